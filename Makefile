@@ -26,7 +26,7 @@ QUICK       := ./placement ./journal/record ./target/iscsi ./target/login ./targ
 RACE        ?= ./journal/... ./cluster/... ./target/... ./appliance/...
 # Whole clusters in virtual time that take a minute each under the race detector; others
 # like them stay, and the unit tests run all.
-RACESKIP    := ^Test(DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|Schedule)$$
+RACESKIP    := ^Test(DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|JoinWithoutQuorum|Schedule|TreeWhileLinksMove)$$
 
 .PHONY: help build install deb rpm trial demo quick test unit race integration sim bench soak fuzz lint deps proto clean
 
@@ -85,8 +85,8 @@ race: ## unit tests of what runs concurrently, under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
 	CGO_ENABLED=1 go test -timeout 30m -race -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore)
 
-integration: build ## bin/petal as real processes, with real initiators
-	PETAL_BIN=$(CURDIR)/bin/petal go test -count=1 -timeout 30m -v ./appliance/integration | grep -v -e '^=== ' -e '^    --- PASS'; exit $${PIPESTATUS[0]}
+integration: build ## bin/petal as real processes, with real initiators; ONLY=PATTERN: tests with such names
+	packaging/integration.sh '$(ONLY)'
 
 sim: ## whole clusters in one process: fresh seeds for SIMTIME=3m, or one again with SEED=n
 ifdef SEED
@@ -100,9 +100,10 @@ bench: build ## petal beside tgtd and gotgt, alternating; BENCHTIME=10s a job; N
 
 soak: build ## nodes of the first release are upgraded, nodes are killed, stopped, paused, cut off, 100 kills at least, and slowed down under verified load, fresh seeds, SOAKTIME=1h for each; make test and trial on a bare Debian
 	packaging/released.sh || true
-	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestNodesComeAndGo' ./appliance/integration
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestChains|TestSnapshotFigures' ./appliance/integration
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
-	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run TestLarge ./cluster/explore ./cluster/sim
+	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim
+	PETAL_SOAK=1 go test -count=1 -timeout 0 -run TestTree ./cluster ./cluster/brick
 	packaging/bare.sh
 	$(MAKE) trial
 

@@ -67,13 +67,17 @@ func (c *contents) after() (placement.Node, error) {
 	if d == nil || since == nil {
 		return 0, notFound("snapshot", c.disk.Name+"@"+c.since.Name, "petal snapshot list")
 	}
-	at := d.Node
+	family, at := d.Family, d.Node
 	if c.snapshot != nil {
 		if now := state.Snapshot(d.ID, c.snapshot.Name); now != nil {
-			at = now.Node
+			family, at = now.Family, now.Node
 		}
 	}
-	if !slices.Contains(state.Family(d.Family).Lineage(at), since.Node) {
+	if since.Family != family {
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the disk has been copied to another scheme or placement after it", d.Name, since.Name),
+			Advice: "send all, or name a snapshot that was made since then: `petal snapshot list`"}
+	}
+	if !slices.Contains(state.Family(family).Lineage(at), since.Node) {
 		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the other contents were not made from snapshot %s@%s", d.Name, since.Name),
 			Advice: "name the earlier snapshot first; after a rollback, one that is no later than what it went back to"}
 	}

@@ -118,6 +118,7 @@ func (e *exports) apply(state *meta.State) {
 // export them. Removed targets come before their disks.
 func (e *exports) applyChanges(state, old *meta.State) {
 	var disks, gone, renamed []*meta.Disk
+	var whole []meta.ID // those that were being copied
 	state.DisksSince(old, func(then, now *meta.Disk) {
 		if now == nil {
 			gone = append(gone, then)
@@ -126,8 +127,14 @@ func (e *exports) applyChanges(state, old *meta.State) {
 		if then != nil && then.Name != now.Name {
 			renamed = append(renamed, then)
 		}
+		if now.Copy != nil { // nobody uses it yet
+			return
+		}
 		disks = append(disks, now)
 		e.applyDisk(now)
+		if then != nil && then.Copy != nil {
+			whole = append(whole, now.ID)
+		}
 	})
 	targets := false
 	state.TargetsSince(old, func(then, now *meta.Target) {
@@ -137,6 +144,11 @@ func (e *exports) applyChanges(state, old *meta.State) {
 		}
 		e.applyTarget(now)
 	})
+	for _, id := range whole {
+		for _, x := range state.Exports(id) {
+			e.applyTarget(state.Target(x.Target))
+		}
+	}
 	for _, d := range gone {
 		if u := e.units[d.ID]; u != nil {
 			u.Close()

@@ -21,6 +21,7 @@ type linkView struct {
 	degraded time.Time
 	spare    bool // a node is up that could take over a lost copy
 	members  []memberView
+	shards   shardsView
 }
 
 type memberView struct {
@@ -45,6 +46,18 @@ func (m memberView) gone() bool { return !m.down.IsZero() || m.lost }
 // isComplete reports whether the member's own copy has every acknowledged write.
 func (m memberView) isComplete() bool { return m.inSync && !m.filling }
 
+// serves reports whether the member has everything and is up.
+func (m memberView) serves() bool { return m.isComplete() && m.up() }
+
+// holders returns the link's members and shard places.
+func (l *linkView) holders() []memberView {
+	all := slices.Clip(l.members)
+	for _, p := range l.shards.places {
+		all = append(all, p.memberView)
+	}
+	return all
+}
+
 func (l *linkView) has(name string) bool {
 	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.name == name })
 }
@@ -52,7 +65,7 @@ func (l *linkView) has(name string) bool {
 // lacksCopies reports whether the link has fewer copies than it should. While data moves, the
 // link has an extra member, which does not count as missing.
 func (l *linkView) lacksCopies() bool {
-	return l.countNodes(func(m memberView) bool { return m.isComplete() && m.up() }) < l.copies
+	return l.countNodes(memberView.serves) < l.copies
 }
 
 // countNodes counts the nodes with such members. A node may have the link on two bricks while it
@@ -161,24 +174,31 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 		v := &views[p]
 		v.id = placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		l := s.LinkInfo(v.id)
-		v.degraded, v.copies = l.Degraded, g.Copies
+		v.degraded, v.copies, v.shards = l.Degraded, g.Copies, viewShards(s, v.id, homes)
 		for m, id := range l.Members() {
-			view := memberView{name: s.NameOf(id), inSync: l.InSync.Has(m), filling: l.Filling.Has(m), blank: l.Blank.Has(m), coming: l.Coming.Has(m)}
-			if srv := s.Server(id); srv != nil {
-				if view.down, view.failed = srv.Down, srv.Brick(l.Bricks[m]).Failed; !srv.Down.IsZero() && !srv.Maintenance {
-					view.replaced = replaced(s, srv)
-				}
-				if len(srv.Further) > 0 && !view.failed.IsZero() {
-					view.brick = srv.Brick(l.Bricks[m]).Path
-				}
-			} else {
-				view.lost = true
-			}
+			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
+			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view)
 		}
 		v.spare = slices.ContainsFunc(homes, func(h *meta.Server) bool { return !slices.Contains(l.Servers, h.ID) })
 	}
 	return slices.DeleteFunc(views, func(v linkView) bool { return v.buckets == 0 })
+}
+
+// viewBrick returns what a member's view says about its brick and its node.
+func viewBrick(s *meta.State, b placement.Brick) memberView {
+	srv := s.Server(b.Server)
+	if srv == nil {
+		return memberView{name: s.NameOf(b.Server), lost: true}
+	}
+	view := memberView{name: s.NameOf(b.Server), down: srv.Down, failed: srv.Brick(b.Number).Failed}
+	if !srv.Down.IsZero() && !srv.Maintenance {
+		view.replaced = replaced(s, srv)
+	}
+	if len(srv.Further) > 0 && !view.failed.IsZero() {
+		view.brick = srv.Brick(b.Number).Path
+	}
+	return view
 }
 
 // healthOf derives a disk's health from its links.
@@ -187,15 +207,15 @@ func healthOf(links []linkView) api.Health {
 	lost := 0
 	for i := range links {
 		l := &links[i]
-		if !l.lacksCopies() {
+		if !l.lacksCopies() && !l.shards.lacks() {
 			continue
 		}
 		h.State = worse(h.State, "degraded")
 		since := l.degraded
-		for _, m := range l.members {
+		for _, m := range l.holders() {
 			since = earlier(earlier(since, m.down), m.failed)
 		}
-		if !l.isServed("") {
+		if !l.isServed("") || !l.shards.isServed("") {
 			h.State = worse(h.State, "unavailable")
 			lost += l.buckets
 		}
@@ -204,7 +224,7 @@ func healthOf(links []linkView) api.Health {
 		}
 	}
 	h.Served = 100 - percent(lost)
-	h.Why, h.Fix = reasons(merged(links))
+	h.Why, h.Fix = reasons(links)
 	h.Risks = risks(links)
 	return h
 }
@@ -249,8 +269,8 @@ func reasons(links []linkView) (why, fix []string) {
 		}
 	}
 	homeless, bare, coming := false, 0, []string{}
-	for i := range links {
-		l := &links[i]
+	for _, kind := range merged(links) {
+		l := &kind
 		if !l.lacksCopies() {
 			continue
 		}
@@ -266,23 +286,8 @@ func reasons(links []linkView) (why, fix []string) {
 				if l.spare && l.hasSource() {
 					say(&fix, "wait until other nodes have taken over the copies of %s", m.name)
 				}
-			case !m.down.IsZero():
-				say(&why, "%s is down, or cut off from the others (since %s)", m.name, m.down.Local().Format(time.DateTime))
-				say(&fix, "start %s again, or mend the network to it; it then copies the writes that it has missed by itself", m.name)
-				switch {
-				case !l.hasSource():
-				case m.replaced.IsZero():
-					say(&fix, "while %s is in maintenance, no other node gets its copies; if it does not come back, run `petal node maintenance %s off`", m.name, m.name)
-				case l.spare:
-					say(&fix, "or wait: if %s does not come back, other nodes get its copies from %s on", m.name, m.replaced.Local().Format(time.DateTime))
-				}
-			case !m.failed.IsZero():
-				which, flag := "the brick", "--accept-loss"
-				if m.brick != "" {
-					which, flag = "brick "+m.brick, "--accept-loss-of "+m.brick
-				}
-				say(&why, "%s of %s has failed (at %s): %s is up, but does not serve the data of that brick", which, m.name, m.failed.Local().Format(time.DateTime), m.name)
-				say(&fix, "run `petal status` on %s: if the physical disk works again, restart %s; if the disk is lost, mount an empty one in its place and start %s with `petal serve %s`", m.name, m.name, m.name, flag)
+			case !m.up():
+				m.explainAway(say, &why, &fix, l.hasSource(), l.spare)
 			case !m.inSync && !l.hasSource():
 				say(&why, "%s is up but has missed writes of %v, and no node that has them is up", m.name, l)
 			case !m.inSync:
@@ -310,7 +315,32 @@ func reasons(links []linkView) (why, fix []string) {
 	if homeless {
 		say(&fix, "let another node join (`petal cluster token`): no present node can take the missing copies")
 	}
+	explainShards(links, say, &why, &fix)
 	return why, fix
+}
+
+// explainAway says that a node is down or its brick has failed, and how to repair that. source says
+// that others have its data, and spare that another node could take it.
+func (m memberView) explainAway(say func(*[]string, string, ...any), why, fix *[]string, source, spare bool) {
+	switch {
+	case !m.down.IsZero():
+		say(why, "%s is down, or cut off from the others (since %s)", m.name, m.down.Local().Format(time.DateTime))
+		say(fix, "start %s again, or mend the network to it; it then copies the writes that it has missed by itself", m.name)
+		switch {
+		case !source:
+		case m.replaced.IsZero():
+			say(fix, "while %s is in maintenance, no other node gets its copies; if it does not come back, run `petal node maintenance %s off`", m.name, m.name)
+		case spare:
+			say(fix, "if %s does not come back, other nodes get its copies from %s on", m.name, m.replaced.Local().Format(time.DateTime))
+		}
+	case !m.failed.IsZero():
+		which, flag := "the brick", "--accept-loss"
+		if m.brick != "" {
+			which, flag = "brick "+m.brick, "--accept-loss-of "+m.brick
+		}
+		say(why, "%s of %s has failed (at %s): %s is up, but does not serve the data of that brick", which, m.name, m.failed.Local().Format(time.DateTime), m.name)
+		say(fix, "run `petal status` on %s: if the physical disk works again, restart %s; if the disk is lost, mount an empty one in its place and start %s with `petal serve %s`", m.name, m.name, m.name, flag)
+	}
 }
 
 // explainUnserved says which members hold the data of a link that is not served, and how to
@@ -393,8 +423,8 @@ func onlyHave(names []string) string {
 func risks(links []linkView) (out []api.Risk) {
 	names := map[string]bool{}
 	for i := range links {
-		for _, m := range links[i].members {
-			names[m.name] = m.up()
+		for _, m := range links[i].holders() {
+			names[m.name] = names[m.name] || m.up()
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
@@ -404,11 +434,12 @@ func risks(links []linkView) (out []api.Risk) {
 		gone, lost := 0, false
 		for i := range links {
 			l := &links[i]
-			if !l.has(name) || !l.isServed("") || l.isServed(name) {
+			stops := l.has(name) && !l.isServed(name) || !l.shards.isServed(name)
+			if !stops || !l.isServed("") || !l.shards.isServed("") {
 				continue
 			}
 			gone += l.buckets
-			lost = lost || !slices.ContainsFunc(l.members, func(m memberView) bool { return m.name != name && m.isComplete() })
+			lost = lost || !l.shards.survives(name) || !slices.ContainsFunc(l.members, func(m memberView) bool { return m.name != name && m.isComplete() })
 		}
 		if gone > 0 {
 			out = append(out, api.Risk{Node: name, Percent: percent(gone), Lost: lost})

@@ -48,6 +48,9 @@ func withLoss(h api.Health, s *meta.State, d *meta.Disk) api.Health {
 	}
 	h.Why = append([]string{fmt.Sprintf("%s, %d %% of the disk, lost data for good at %s: hosts read zeros or older data there, without an error",
 		someLinks(links), percent(buckets), since.Local().Format(time.DateTime))}, h.Why...)
+	if g.Scheme.Seals() {
+		h.Why[0] += ", or get an I/O error where sealed data has too few shards"
+	}
 	h.Fix = append([]string{fmt.Sprintf("restore the disk from a backup, then `petal disk set %s --clear-loss`; or delete it", d.Name)}, h.Fix...)
 	return h
 }

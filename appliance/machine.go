@@ -22,6 +22,7 @@ import (
 // node does not run as root, while root asks.
 func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
 	owner, known := ownerOf(conf.Node.Dir)
+	given := lackingOf(conf)
 	var errs config.Errors
 	check := func(key, dir string) bool {
 		problem, advice := checkDir(dir)
@@ -30,6 +31,9 @@ func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
 			return false
 		}
 		if problem, advice = checkAccess(dir, owner, known); problem != "" && os.Geteuid() == 0 && owner.Uid != 0 {
+			if slices.Contains(given, dir) {
+				advice = "`petal cluster init`, `node join` and `serve` do that if root runs them; if the service comes first, " + advice
+			}
 			doubts = append(doubts, conf.Source.Blame(key, dir, problem, advice))
 		} else if problem != "" {
 			errs = append(errs, conf.Source.Blame(key, dir, problem, advice))

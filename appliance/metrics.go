@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/target"
 	"petal/target/scsi"
@@ -220,20 +221,27 @@ var (
 	descDiskSnaps    = prometheus.NewDesc("petal_disk_snapshots", "Snapshots that a disk has.", []string{"disk"}, nil)
 	descDiskServed   = prometheus.NewDesc("petal_disk_served_percent", "Part of a disk that the cluster serves now.", []string{"disk"}, nil)
 	descDiskRatio    = prometheus.NewDesc("petal_disk_served_ratio", "Part of a disk that the cluster serves now, from 0 to 1.", []string{"disk"}, nil)
-	descDiskHealthy  = prometheus.NewDesc("petal_disk_healthy", "1 while a disk has all its copies.", []string{"disk"}, nil)
+	descDiskHealthy  = prometheus.NewDesc("petal_disk_healthy", "1 while a disk has all its copies and shards.", []string{"disk"}, nil)
 	descDiskLost     = prometheus.NewDesc("petal_disk_lost_links", "Links of a disk that have lost data for good, until `petal disk set --clear-loss`.", []string{"disk"}, nil)
 	descLease        = prometheus.NewDesc("petal_lease", "1 while the cluster lets this node serve disks.", nil, nil)
 	descQuorum       = prometheus.NewDesc("petal_quorum", "1 while this node hears from a majority of the voters.", nil, nil)
 	descNodes        = prometheus.NewDesc("petal_nodes", "Members of the cluster.", []string{"state"}, nil)
 	descNodeFull     = prometheus.NewDesc("petal_node_full_percent", "The threshold that a node's brick is beyond, 80 or 95; 0: none. Every node tells of all.", []string{"node"}, nil)
-	descNodeLinks    = prometheus.NewDesc("petal_node_links", "Links of which a node has a copy; 0 once it is drained. Every node tells of all.", []string{"node"}, nil)
-	descMoves        = prometheus.NewDesc("petal_moves", "Copies of links that are still to be made at other nodes: missing ones, those of nodes that are drained, and for even shares. Every node tells of all.", nil, nil)
+	descNodeLinks    = prometheus.NewDesc("petal_node_links", "Links of which a node has a copy or shards; 0 once it is drained. Every node tells of all.", []string{"node"}, nil)
+	descMoves        = prometheus.NewDesc("petal_moves", "Copies and shard places of links that are still to be made at other nodes: missing ones, those of nodes that are drained, and for even shares. Every node tells of all.", nil, nil)
 	descResyncLeft   = prometheus.NewDesc("petal_resync_left_bytes", "What this node still has to copy of what it missed.", []string{"link"}, nil)
 	descResyncCopied = prometheus.NewDesc("petal_resync_copied_bytes", "What this node has copied since it began to catch up.", []string{"link"}, nil)
 	descResyncRate   = prometheus.NewDesc("petal_resync_bytes_per_second", "How fast this node catches up.", []string{"link"}, nil)
 	descResyncETA    = prometheus.NewDesc("petal_resync_seconds_left", "How long this node still catches up at its present rate; absent while it copies nothing.", []string{"link"}, nil)
 	descUnrecovered  = prometheus.NewDesc("petal_unrecoverable_bytes", "What this node misses and no node has any more: reading it is an error.", []string{"link"}, nil)
 	descPath         = prometheus.NewDesc("petal_path_total", "Parts of commands by what became of them on the way: remote (sent to another node), redirect (by a view that was old), retry, cancel, expired, hedge (a late read asked of another copy too), hedge_won.", []string{"what"}, nil)
+	descReplicaLag   = prometheus.NewDesc("petal_replication_lag_seconds", "How old the latest snapshot is that the other cluster has; absent: it has none. Every node tells of all.", []string{"disk"}, nil)
+	descReplicaFails = prometheus.NewDesc("petal_replication_failures", "Attempts to send snapshots to the other cluster that have failed since the last success. Every node tells of all.", []string{"disk"}, nil)
+	descScrubLinks   = prometheus.NewDesc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was away. Every node tells of all.", []string{"state"}, nil)
+	descScrubDamage  = prometheus.NewDesc("petal_scrub_damage_bytes", "What the last scrub of each link has found: mended, lost, differing, unmended. Every node tells of all.", []string{"kind"}, nil)
+	descDiskParity   = prometheus.NewDesc("petal_disk_parity_bytes", "What a disk with parity takes on all bricks: hot, sealed, overhead.", []string{"disk", "kind"}, nil)
+	descUpkeep       = prometheus.NewDesc("petal_upkeep_bytes_total", "What this node has done for the links that it leads: sealed, rebuilt, collected (shards that nobody needs), scrubbed.", []string{"what"}, nil)
+	descDegraded     = prometheus.NewDesc("petal_degraded_reads_total", "Reads of sealed data that this node has computed from other shards.", nil, nil)
 	descProblems     = prometheus.NewDesc("petal_problems", "Number of problems that `petal status` lists.", nil, nil)
 )
 
@@ -250,11 +258,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
 	}
 	st, _ := c.a.Status(context.Background())
-	path := c.a.node.Status().Path
-	for what, n := range map[string]uint64{"remote": path.Remote, "redirect": path.Redirects, "retry": path.Retries, "cancel": path.Cancels, "expired": path.Expired,
-		"hedge": path.Hedges, "hedge_won": path.HedgeWins} {
-		counter(descPath, n, what)
-	}
+	c.collectWork(counter)
 	for _, b := range st.Bricks {
 		up := 1.0
 		if b.State != "ok" {
@@ -279,9 +283,17 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	state := c.a.node.State()
 	for _, srv := range state.Servers() {
 		gauge(descNodeFull, float64(srv.Fullest()), srv.Name)
-		gauge(descNodeLinks, float64(len(state.LinksOf(srv.ID))), srv.Name)
+		gauge(descNodeLinks, float64(len(state.PartsOf(srv.ID))), srv.Name)
 	}
 	gauge(descMoves, float64(len(state.Moves(time.Now()))))
+	for _, r := range describeReplications(state, time.Now()) {
+		for _, disk := range r.Disks {
+			gauge(descReplicaFails, float64(r.Failures), disk)
+			if r.Made != nil {
+				gauge(descReplicaLag, r.Lag, disk)
+			}
+		}
+	}
 	for _, r := range st.Resync {
 		gauge(descResyncLeft, float64(r.Left), r.Link)
 		gauge(descResyncCopied, float64(r.Copied), r.Link)
@@ -294,6 +306,33 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for target, n := range c.a.sessionsOf() {
 		gauge(descSessions, float64(n), target)
 	}
+	collectScrub(gauge, st.Scrub)
+	c.collectDisks(gauge)
+}
+
+func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...string)) {
+	path := c.a.node.Status().Path
+	for what, n := range map[string]uint64{"remote": path.Remote, "redirect": path.Redirects, "retry": path.Retries, "cancel": path.Cancels, "expired": path.Expired,
+		"hedge": path.Hedges, "hedge_won": path.HedgeWins} {
+		counter(descPath, n, what)
+	}
+	upkeep := c.a.node.Upkeep()
+	for what, n := range map[string]uint64{"sealed": upkeep.Sealed, "rebuilt": upkeep.Rebuilt, "collected": upkeep.Collected, "scrubbed": upkeep.Scrubbed} {
+		counter(descUpkeep, n, what)
+	}
+	counter(descDegraded, upkeep.DegradedReads)
+}
+
+func collectScrub(gauge func(*prometheus.Desc, float64, ...string), x *api.Scrub) {
+	for state, n := range map[string]int{"due": x.Due, "overdue": x.Overdue, "partial": x.Partial} {
+		gauge(descScrubLinks, float64(n), state)
+	}
+	for kind, n := range map[string]uint64{"mended": x.Mended, "lost": x.Lost, "differing": x.Differing, "unmended": x.Unmended} {
+		gauge(descScrubDamage, float64(n), kind)
+	}
+}
+
+func (c nodeCollector) collectDisks(gauge func(*prometheus.Desc, float64, ...string)) {
 	disks, _ := c.a.Disks(context.Background())
 	for _, d := range disks {
 		gauge(descDiskSize, float64(d.Size), d.Name)
@@ -303,6 +342,11 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descDiskRatio, float64(d.Health.Served)/100, d.Name)
 		gauge(descDiskHealthy, one(d.Health.State == "healthy"), d.Name)
 		gauge(descDiskLost, float64(d.Health.LostLinks), d.Name)
+		if p := d.Parity; p != nil {
+			gauge(descDiskParity, float64(p.Hot), d.Name, "hot")
+			gauge(descDiskParity, float64(p.Sealed), d.Name, "sealed")
+			gauge(descDiskParity, float64(p.Overhead), d.Name, "overhead")
+		}
 	}
 }
 

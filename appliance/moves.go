@@ -48,7 +48,7 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.Server]clust
 	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
 	perLink := map[placement.Server]uint64{}
 	for id, c := range copying {
-		if n := len(s.LinksOf(id)); n > 0 {
+		if n := len(s.LinksOf(id)) + len(s.PlacesOf(id)); n > 0 {
 			perLink[id] = (c.Used + c.Left) / uint64(n)
 		}
 	}
@@ -61,7 +61,9 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.Server]clust
 		if sums[w] == nil {
 			sums[w] = describeWay(s, w.from, w.to)
 		}
-		sums[w].Links++
+		if sums[w].Links++; m.Shards {
+			sums[w].Shards++
+		}
 		sums[w].Bytes += linkSize(s.LinkInfo(m.Link), perLink)
 	}
 	out := []api.Move{}
@@ -144,7 +146,7 @@ func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Serv
 	homes := homesWithout(s, srv, time.Now())
 	if why := tooFew(s, srv, homes); why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
-			Advice: "let another node join first (`petal cluster token`), or start one that is down; or copy these disks to new ones with fewer copies (`petal disk create --scheme`) and delete them"}
+			Advice: "let another node join first (`petal cluster token`), or start one that is down; or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
 	defer cancel()
@@ -167,13 +169,26 @@ func tooFew(s *meta.State, srv *meta.Server, homes []*meta.Server) string {
 		return "no other node could take its data"
 	}
 	held := map[uint32]bool{}
-	for _, l := range s.LinksOf(srv.ID) {
+	for _, l := range s.PartsOf(srv.ID) {
 		held[l.GMap] = true
 	}
-	most, disks := 0, []string{}
+	var widest placement.Scheme
+	var disks []string
+	needsMore := func(name string, f placement.Family) {
+		g := s.GMap(s.Family(f).GMap)
+		if !held[g.ID] || g.Scheme.Width() <= len(homes) {
+			return
+		}
+		if disks = append(disks, name); g.Scheme.Width() > widest.Width() {
+			widest = g.Scheme
+		}
+	}
 	for _, d := range s.Disks() {
-		if g := s.GMap(s.Family(d.Family).GMap); held[g.ID] && g.Copies > len(homes) {
-			most, disks = max(most, g.Copies), append(disks, d.Name)
+		needsMore(d.Name, d.Family)
+		for _, x := range s.Snapshots(d.ID) {
+			if x.Family != d.Family { // it keeps the scheme that the disk had
+				needsMore(d.Name+"@"+x.Name, x.Family)
+			}
 		}
 	}
 	if len(disks) == 0 {
@@ -183,7 +198,11 @@ func tooFew(s *meta.State, srv *meta.Server, homes []*meta.Server) string {
 	if len(disks) > 1 {
 		what = "disks " + listed(disks) + " need"
 	}
-	return fmt.Sprintf("%s %s for the copies, and without %s there is only %s", what, plural(most, "node"), srv.Name, listed(serverNames(homes)))
+	parts := "copies"
+	if widest.Seals() {
+		parts = "shards of " + widest.String()
+	}
+	return fmt.Sprintf("%s %s for the %s, and without %s there is only %s", what, plural(widest.Width(), "node"), parts, srv.Name, listed(serverNames(homes)))
 }
 
 // tooSmall says that the other nodes lack the space for a node's data. It is empty if they have
@@ -194,7 +213,7 @@ func tooSmall(srv *meta.Server, homes []*meta.Server, space map[placement.Server
 	for _, h := range homes {
 		c, ok := space[h.ID]
 		known = known && ok
-		free += c.Available - min(c.Available, c.Total/20) // a brick that is 95 % full counts as full
+		free += roomFor(c)
 	}
 	if !known || own.Used <= free {
 		return ""
@@ -221,3 +240,6 @@ func listed(names []string) string {
 		return strings.Join(names, "")
 	}
 }
+
+// roomFor returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
+func roomFor(c cluster.Copying) uint64 { return c.Available - min(c.Available, c.Total/20) }

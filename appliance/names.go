@@ -61,7 +61,7 @@ const notePause = retryPortals / 2
 const maxDisksFile = 64 << 20 // bytes
 
 // readNotes reads the disksFile in dir. If it can't be read, the result is empty.
-func readNotes(dir string) map[placement.Family]diskNote {
+func readNotes(dir string) map[placement.Family][]diskNote {
 	path := filepath.Join(dir, disksFile)
 	if info, err := os.Stat(path); err != nil || info.Size() > maxDisksFile {
 		return nil
@@ -71,22 +71,29 @@ func readNotes(dir string) map[placement.Family]diskNote {
 	if err != nil || json.Unmarshal(text, &notes) != nil {
 		return nil
 	}
-	out := map[placement.Family]diskNote{}
+	out := map[placement.Family][]diskNote{}
 	for _, n := range notes {
 		if n.BlockSize == 512 || n.BlockSize == placement.BlockSize {
-			out[n.Family] = n
+			out[n.Family] = append(out[n.Family], n)
 		}
 	}
 	return out
 }
 
 // where says which blocks of which disk a problem affects, in the numbering of initiators. It is
-// empty if that is unknown.
-func where(p brick.Problem, names map[placement.Family]diskNote) string {
-	n, ok := names[p.Key.Family]
-	if !ok || p.Blocks == 0 {
+// empty if that is unknown. A shard has no LBA here: only the members of its link know what it holds.
+func where(p brick.Problem, names map[placement.Family][]diskNote) string {
+	family := p.Key.Family.Disks()
+	disks := names[family]
+	switch {
+	case len(disks) == 0 || p.Blocks == 0:
 		return ""
+	case p.Key.Family == family.DataShards():
+		return oneOf(disks) + ", a data shard"
+	case p.Key.Family == family.ParityShards():
+		return oneOf(disks) + ", a parity shard"
 	}
+	sector := uint64(disks[0].BlockSize)
 	var ranges []string
 	for m := uint32(p.Blocks); m != 0; {
 		first := bits.TrailingZeros32(m)
@@ -94,7 +101,20 @@ func where(p brick.Problem, names map[placement.Family]diskNote) string {
 		m &^= (1<<length - 1) << first
 		at := uint64(p.Key.Chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize
 		end := at + uint64(length)*placement.BlockSize
-		ranges = append(ranges, fmt.Sprintf("%d to %d", at/uint64(n.BlockSize), end/uint64(n.BlockSize)-1))
+		ranges = append(ranges, fmt.Sprintf("%d to %d", at/sector, end/sector-1))
 	}
-	return fmt.Sprintf("disk %s, LBA %s", n.Disk, strings.Join(ranges, ", "))
+	return fmt.Sprintf("%s, LBA %s", oneOf(disks), strings.Join(ranges, ", "))
+}
+
+// oneOf names the disks of a family. Any of them may read a block of it.
+func oneOf(disks []diskNote) string {
+	const most = 4
+	var names []string
+	for _, d := range disks[:min(len(disks), most)] {
+		names = append(names, d.Disk)
+	}
+	if len(disks) > most {
+		names = append(names, fmt.Sprintf("%d more", len(disks)-most))
+	}
+	return "disk " + strings.Join(names, " or ")
 }

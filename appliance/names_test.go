@@ -13,7 +13,8 @@ import (
 // TestWhere: a chunk and a mask of blocks in a disk's own terms.
 func TestWhere(t *testing.T) {
 	dir := t.TempDir()
-	notes := `[{"disk": "a", "family": 3, "block_size": 512}, {"disk": "b", "family": 4, "block_size": 4096}, {"disk": "c", "family": 5, "block_size": 0}]`
+	notes := `[{"disk": "a", "family": 3, "block_size": 512}, {"disk": "b", "family": 4, "block_size": 4096}, {"disk": "c", "family": 5, "block_size": 0},
+		{"disk": "d", "family": 7, "block_size": 512}` + strings.Repeat(`, {"disk": "e", "family": 7, "block_size": 512}`, 5) + "]"
 	if err := os.WriteFile(filepath.Join(dir, disksFile), []byte(notes), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -27,6 +28,9 @@ func TestWhere(t *testing.T) {
 		{3, 0, 1, "disk a, LBA 0 to 7"},
 		{3, 2, 1<<3 | 1<<4 | 1<<15, "disk a, LBA 280 to 295, 376 to 383"},
 		{4, 1, placement.Full, "disk b, LBA 16 to 31"},
+		{placement.Family(3).DataShards(), 1 << 28, 1, "disk a, a data shard"},
+		{placement.Family(4).ParityShards(), 1 << 28, 1, "disk b, a parity shard"},
+		{7, 0, 1, "disk d or e or e or e or 2 more, LBA 0 to 7"},
 		{5, 1, 1, ""}, // a block size that cannot be
 		{6, 1, 1, ""}, // a disk that nobody has noted
 		{3, 1, 0, ""},

@@ -1,13 +1,15 @@
 package appliance
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
-	"slices"
+	"strconv"
+	"strings"
 
 	"petal/appliance/api"
 	"petal/appliance/stream"
@@ -26,6 +28,7 @@ type receiving struct {
 	h    stream.Header
 	base *meta.Snapshot // nil: the stream has it all
 	ask  api.Receive
+	lun  *uint16 // nil: the lowest that is free
 }
 
 // wholeName is the part's snapshot if the stream does not name one.
@@ -39,12 +42,13 @@ func (a *appliance) Receive(ctx context.Context, name string, ask api.Receive, f
 	if err != nil {
 		return api.Disk{}, badStream(err)
 	}
-	in := &receiving{a: a, name: name, h: s.Header, ask: ask}
-	if err := in.checkHeader(); err != nil {
+	in := a.newReceiving(name, s.Header, ask)
+	if err := cmp.Or(in.checkHeader(), in.checkExport()); err != nil {
 		return api.Disk{}, err
 	}
-	id := sha256.Sum256(fmt.Append(nil, name, "\n", in.h.ID, "\n", in.h.SinceID))
-	in.part = fmt.Sprintf("%s.part-%x", name[:min(len(name), 46)], id[:5])
+	if err := in.checkReplica(); err != nil {
+		return api.Disk{}, err
+	}
 	if !in.taken() || a.node.State().Disk(in.part) != nil {
 		if err := in.checkDisk(ctx); err != nil {
 			return api.Disk{}, err
@@ -56,11 +60,36 @@ func (a *appliance) Receive(ctx context.Context, name string, ask api.Receive, f
 			return api.Disk{}, err
 		}
 		a.log.Info("disk received", "disk", name, "contents", in.h.String())
+	} else if err := in.goBack(ctx); err != nil {
+		return api.Disk{}, err
 	}
 	if err := in.export(ctx); err != nil {
 		return api.Disk{}, err
 	}
 	return a.Disk(ctx, name)
+}
+
+func (a *appliance) newReceiving(name string, h stream.Header, ask api.Receive) *receiving {
+	id := sha256.Sum256(fmt.Append(nil, h.ID, "\n", h.SinceID))
+	return &receiving{a: a, name: name, h: h, ask: ask, part: fmt.Sprintf("%s%x", partsOf(name), id[:6])}
+}
+
+// partsOf is how the names of a disk's parts begin.
+func partsOf(disk string) string {
+	id := sha256.Sum256([]byte(disk))
+	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
+}
+
+// dropParts deletes the parts of a disk but one: nobody goes on with them.
+func (a *appliance) dropParts(ctx context.Context, disk, but string) error {
+	for _, d := range a.node.State().Disks() {
+		if d.Name != but && meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk)) {
+			if err := a.changed(ctx, a.node.DeleteDisk(ctx, d.Name, false, true)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // badStream says what is wrong with a stream.
@@ -73,6 +102,20 @@ func badStream(err error) error {
 		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` takes images of other programs"}
 	}
 	return refusal(err)
+}
+
+// checkExport finds out before the data comes whether a new disk can be exported as is asked.
+func (in *receiving) checkExport() (err error) {
+	if in.ask.LUN != "" {
+		n, err := strconv.ParseUint(in.ask.LUN, 10, 8)
+		if err != nil {
+			return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("LUN %q", in.ask.LUN), Advice: "use 0 to 255"}
+		}
+		lun := uint16(n)
+		in.lun = &lun
+	}
+	in.ask.Initiators, err = accessList(in.ask.Initiators)
+	return err
 }
 
 func (in *receiving) checkHeader() error {
@@ -106,6 +149,17 @@ func (in *receiving) taken() bool {
 	return x != nil && contentsID(x) == in.h.ID
 }
 
+// checkReplica refuses what is for a replica if the disk is none, and the other way round.
+func (in *receiving) checkReplica() error {
+	switch d := in.a.node.State().Disk(in.name); {
+	case d == nil || d.Replica == in.ask.Replica:
+		return nil
+	case d.Replica:
+		return refusal(meta.RefuseReplica(d))
+	}
+	return refusal(meta.RefuseTaken(in.name))
+}
+
 // checkDisk finds out whether the stream is for the disk as it is.
 func (in *receiving) checkDisk(ctx context.Context) error {
 	state := in.a.node.State()
@@ -121,13 +175,23 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	if err := state.CheckCut(d, in.h.Snapshot, ""); err != nil {
 		return refusal(err)
 	}
-	all := state.Snapshots(d.ID)
-	at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return contentsID(x) == in.h.SinceID })
-	if at < 0 {
+	if in.base = in.findBase(state, d); in.base == nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream builds", in.name, in.h.Since), Advice: "receive that snapshot first, or send all: `petal snapshot send` without --since"}
 	}
-	in.base = all[at]
+	if d.Replica { // nobody can change it, and what it held before is a snapshot
+		return in.checkReplica()
+	}
 	return in.checkUnchanged(ctx, d)
+}
+
+// findBase returns the snapshot of the disk on which the stream builds, or nil.
+func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
+	for _, x := range state.Snapshots(d.ID) {
+		if contentsID(x) == in.h.SinceID {
+			return x
+		}
+	}
+	return nil
 }
 
 // made reports whether a disk was made of the part.
@@ -169,7 +233,8 @@ func (in *receiving) finish(ctx context.Context) error {
 		return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q, to which the stream went, was deleted", in.part), Advice: "receive it again"}
 	}
 	if in.base == nil && a.node.State().Disk(in.name) == nil {
-		if _, err := a.CreateDisk(ctx, api.NewDisk{Name: in.name, From: in.part + "@" + snapshot, NoExport: true}); err != nil {
+		_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack, ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica})
+		if err := a.changed(ctx, err); err != nil {
 			return err
 		}
 	}
@@ -183,29 +248,57 @@ func (in *receiving) finish(ctx context.Context) error {
 				return err
 			}
 		}
-		if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}}, nil); err != nil {
+		next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
+		if in.ask.Replica {
+			next.Replica = cluster.NextOfReplica
+		}
+		if _, err := a.cutDisks(ctx, []cluster.CutDisk{next}, nil); err != nil {
 			return err
 		}
 	}
 	return a.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
 }
 
+// goBack has a replica that has the contents as a snapshot, but holds something else, go back to that.
+func (in *receiving) goBack(ctx context.Context) error {
+	state := in.a.node.State()
+	d := state.Disk(in.name)
+	if d == nil || !d.Replica {
+		return nil
+	}
+	if past := pastOf(state, d.ID); len(past) > 0 && contentsID(past[0]) == in.h.ID {
+		return nil
+	}
+	_, err := in.a.cutDisks(ctx, []cluster.CutDisk{{Disk: in.name, BackTo: in.h.Snapshot, Replica: cluster.NextOfReplica}}, nil)
+	return err
+}
+
 // export maps a new disk to a target, if that is wanted.
 func (in *receiving) export(ctx context.Context) error {
-	a, target := in.a, in.ask.Target
+	if !in.ask.Export || in.h.Since != "" {
+		return nil
+	}
+	return in.a.exportDisk(ctx, in.name, in.ask.Target, in.lun, in.ask.Initiators)
+}
+
+// exportDisk maps a disk to a target, if it has none. An empty one stands for one of its own.
+// For lun and initiators see cluster.Node.ExportDisk.
+func (a *appliance) exportDisk(ctx context.Context, name, target string, lun *uint16, initiators []string) error {
 	state := a.node.State()
-	d := state.Disk(in.name)
-	if !in.ask.Export || in.h.Since != "" || d == nil || len(state.Exports(d.ID)) > 0 {
+	d := state.Disk(name)
+	if d == nil || len(state.Exports(d.ID)) > 0 {
 		return nil
 	}
 	if target = targetName(target); target == "" {
-		target = a.defaultTarget(in.name)
+		target = a.defaultTarget(name)
 	}
-	if state.Target(target) == nil {
-		if _, err := a.CreateTarget(ctx, target); err != nil {
-			return err
-		}
+	_, err := a.node.ExportDisk(ctx, target, name, lun, initiators)
+	if err == nil {
+		a.warnMistaken(ctx, target, name)
 	}
-	_, err := a.MapLUN(ctx, target, nil, in.name)
+	err = a.changed(ctx, err)
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message), Advice: e.Advice + "; `petal target map` exports it"}
+	}
 	return err
 }

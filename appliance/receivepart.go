@@ -3,8 +3,11 @@ package appliance
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
+	"fmt"
 	"io"
 	"iter"
+	"strings"
 	"sync"
 
 	"petal/appliance/api"
@@ -24,10 +27,17 @@ func (in *receiving) takePart(ctx context.Context, s *stream.Reader) error {
 	a := in.a
 	from := uint64(0)
 	part := a.node.State().Disk(in.part)
+	if in.ask.Replica {
+		if err := a.dropParts(ctx, in.name, in.part); err != nil {
+			return err
+		}
+	}
 	if part == nil {
-		spec := cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize, Scheme: in.ask.Scheme}
+		spec := cluster.DiskSpec{Name: in.part, Size: in.h.Size, BlockSize: in.h.BlockSize}
 		if in.base != nil {
 			spec = cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name}
+		} else {
+			spec.Scheme = a.scheme(ctx, in.ask.Scheme)
 		}
 		var err error
 		if part, err = a.node.CreateDisk(ctx, spec); err != nil {
@@ -42,6 +52,9 @@ func (in *receiving) takePart(ctx context.Context, s *stream.Reader) error {
 		}
 		a.log.Info("a stream goes on", "disk", in.name, "offset", from)
 	}
+	if in.h.From > from {
+		return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("the stream begins at offset %d, and only what lies before %d has come", in.h.From, from), Advice: "send it again from there"}
+	}
 	if part.Size != in.h.Size {
 		if _, err := a.node.UpdateDisk(ctx, in.part, cluster.DiskChange{Size: &in.h.Size, Shrink: true}); err != nil {
 			return refusal(err)
@@ -54,8 +67,29 @@ func (in *receiving) takePart(ctx context.Context, s *stream.Reader) error {
 	if err := writeStream(ctx, v, s, from); err != nil {
 		return badStream(err)
 	}
-	_, err = a.cutDisks(ctx, []cluster.CutDisk{{Disk: in.part, Snapshot: in.snapshotName()}}, []string{receivedLabel + in.h.ID})
+	whole := cluster.CutDisk{Disk: in.part, Snapshot: in.snapshotName()}
+	if id, err := hex.DecodeString(strings.ReplaceAll(in.h.Cut, "-", "")); err == nil && len(id) == len(whole.OfCut) {
+		whole.OfCut, whole.Created = meta.ID(id), in.h.Created
+	}
+	_, err = a.cutDisks(ctx, []cluster.CutDisk{whole}, []string{receivedLabel + in.h.ID})
 	return err
+}
+
+// Reached returns the offset before which a part has all of what is being sent.
+func (a *appliance) Reached(ctx context.Context, disk string, r api.Reached) (api.Offset, error) {
+	in, state := a.newReceiving(disk, stream.Header{ID: r.ID, SinceID: r.Since}, api.Receive{}), a.node.State()
+	part, d := state.Disk(in.part), state.Disk(disk)
+	if r.Since != "" && d != nil {
+		in.base = in.findBase(state, d)
+	}
+	if part == nil || r.Since != "" && in.base == nil {
+		return api.Offset{}, nil
+	}
+	if len(state.Snapshots(part.ID)) > 0 {
+		return api.Offset{Offset: part.Size}, nil
+	}
+	at, err := in.reached(ctx, part)
+	return api.Offset{Offset: at}, refusal(err)
 }
 
 // reached returns the offset up to which a part surely has what came before a crash.

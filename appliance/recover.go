@@ -142,6 +142,9 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	if out.Text = strings.Join(text, ", "); out.Left == "whole" {
 		out.Text = "whole"
 	}
+	if d.SealedLost > 0 {
+		out.Left, out.Text = "gone", fmt.Sprintf("sealed data: %d %% gone; data that is not sealed yet: %s", percent(d.SealedLost), out.Text)
+	}
 	return out, next
 }
 

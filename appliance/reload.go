@@ -26,7 +26,7 @@ type Reload struct {
 
 // fixed lists the beginnings of those keys of petal.toml that take effect only at the next start.
 // All others take effect when the file is read again.
-var fixed = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "time.", "cache."}
+var fixed = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
 
 // introduceAgain is how often the node retries to tell the cluster about its configuration.
 const introduceAgain = time.Second

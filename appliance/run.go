@@ -52,9 +52,10 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	notify(daemon.SdNotifyReady)
 	go feedWatchdog(ctx, func() { a.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
-	var reloads sync.WaitGroup
-	reloads.Go(func() { a.reloads(ctx, again) })
-	defer func() { cancel(); reloads.Wait() }()
+	var besides sync.WaitGroup
+	besides.Go(func() { a.reloads(ctx, again) })
+	besides.Go(func() { a.replicate(ctx) })
+	defer func() { cancel(); besides.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err
 	}
@@ -219,7 +220,7 @@ func nodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
 	k := conf.Cluster
 	opt := cluster.Options{Dir: conf.Node.Dir, Name: conf.Node.Name, CacheBytes: conf.Cache, AcceptLoss: conf.AcceptLoss, Log: log, Times: Times(conf.Time),
 		Site: k.Site, Peers: k.Peers, Listen: k.Listen, Advertise: k.Address(), Plain: k.Plain, Witness: k.Witness, Portals: announce(conf.Portals),
-		Version: Version, CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate}
+		Version: Version, CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter}
 	for _, b := range conf.Bricks {
 		o := brickOptions(b, log)
 		o.AcceptLoss = slices.Contains(conf.AcceptLossOf, b.Path)

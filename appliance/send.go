@@ -3,6 +3,7 @@ package appliance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"strings"
@@ -37,11 +38,16 @@ func (a *appliance) Send(ctx context.Context, disk string, of api.Contents, to i
 	if of.Snapshot == "" {
 		return &api.Error{Kind: api.Invalid, Message: "disk " + disk + " as it is can't be sent, since it may change meanwhile", Advice: "make a snapshot and send that: `petal snapshot create " + disk + "`"}
 	}
+	return a.sendFrom(ctx, disk, of, 0, to)
+}
+
+// sendFrom is Send without what lies before an offset.
+func (a *appliance) sendFrom(ctx context.Context, disk string, of api.Contents, from uint64, to io.Writer) error {
 	c, err := a.contents(disk, of)
 	if err != nil {
 		return err
 	}
-	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: contentsID(c.snapshot), Size: c.snapshot.Size, BlockSize: c.disk.BlockSize, Created: c.snapshot.Created}
+	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: contentsID(c.snapshot), Size: c.snapshot.Size, BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: uuid(c.snapshot.Cut), From: from}
 	if c.since != nil {
 		h.Since, h.SinceID = of.Since, contentsID(c.since)
 	}
@@ -49,12 +55,15 @@ func (a *appliance) Send(ctx context.Context, disk string, of api.Contents, to i
 	if err != nil {
 		return err
 	}
-	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, 0)), func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }, func(p *stream.Packed) error {
+	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }, func(p *stream.Packed) error {
 		if p == nil {
 			return nil
 		}
 		return w.Add(*p)
 	})
+	if _, gone := a.Snapshot(ctx, disk, of.Snapshot); errors.Is(err, volume.ErrClosed) && gone != nil {
+		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was sent", disk, of.Snapshot), Advice: "send a later one"}
+	}
 	if err != nil {
 		return refusal(err)
 	}

@@ -46,7 +46,7 @@ func (a *appliance) Nodes(context.Context) ([]api.Node, error) {
 	conf, needed, versions := s.Conf(), pivotal(viewVotes(s)), a.node.Versions()
 	out := []api.Node{}
 	for _, srv := range s.Servers() {
-		n := api.Node{Bricks: bricksOf(s, srv), Full: srv.Fullest(), Draining: srv.Draining, Maintenance: srv.Maintenance, Links: len(s.LinksOf(srv.ID)), Needed: slices.Contains(needed, srv.Name), ID: uint32(srv.ID), Name: srv.Name, Kind: srv.Kind.String(), Site: srv.Site, State: "up", Vote: "none", Leader: srv.ID == agreed.Leader,
+		n := api.Node{Bricks: bricksOf(s, srv), Full: srv.Fullest(), Draining: srv.Draining, Maintenance: srv.Maintenance, Links: len(s.PartsOf(srv.ID)), Shards: len(s.PlacesOf(srv.ID)), Needed: slices.Contains(needed, srv.Name), ID: uint32(srv.ID), Name: srv.Name, Kind: srv.Kind.String(), Site: srv.Site, State: "up", Vote: "none", Leader: srv.ID == agreed.Leader,
 			Self: srv.ID == a.node.Self(), Incarnation: srv.Incarnation, Release: srv.Release, Version: versions[srv.ID], Addresses: append([]string{}, srv.Addresses...), Portals: []string{}, Joined: srv.Joined}
 		for _, p := range srv.Portals {
 			if address, _, ok := parseAnnounced(p); ok {
@@ -77,7 +77,7 @@ func (a *appliance) Nodes(context.Context) ([]api.Node, error) {
 func bricksOf(s *meta.State, srv *meta.Server) []api.NodeBrick {
 	out := []api.NodeBrick{}
 	for _, b := range srv.AllBricks() {
-		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.LinksOn(srv.ID, b.Number)), Draining: b.Draining}
+		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.PartsOn(srv.ID, b.Number)), Shards: len(s.PlacesOn(srv.ID, b.Number)), Draining: b.Draining}
 		switch {
 		case !b.Failed.IsZero():
 			x.State, x.Since = "failed", &b.Failed
@@ -189,6 +189,9 @@ func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 		if placement.Member(i) == l.Head {
 			out.Head = m.name
 		}
+	}
+	for _, p := range v.shards.places {
+		out.Shards = append(out.Shards, api.ShardPlace{Node: p.name, To: p.to, Lacks: p.filling, Away: !p.up()})
 	}
 	if out.State != "healthy" && !l.Degraded.IsZero() {
 		out.Since = &l.Degraded
@@ -305,14 +308,14 @@ func clusterProblems(s *meta.State, c api.Cluster, replace time.Duration) (out [
 func drainProblems(s *meta.State) (out []string) {
 	for _, srv := range s.Servers() {
 		for _, b := range srv.AllBricks() {
-			if !b.Draining || srv.Draining || len(s.LinksOn(srv.ID, b.Number)) == 0 {
+			if !b.Draining || srv.Draining || len(s.PartsOn(srv.ID, b.Number)) == 0 {
 				continue
 			}
 			if why := stuck(s, srv, b.Number, time.Now()); why != "" {
 				out = append(out, fmt.Sprintf("the drain of brick %s of %s can't end: %s; give the node one more disk (`petal brick add`), let another node join, or end the drain (`petal brick drain %s %d --off`)", b.Path, srv.Name, why, srv.Name, b.Number))
 			}
 		}
-		if !srv.Draining || len(s.LinksOf(srv.ID)) == 0 {
+		if !srv.Draining || len(s.PartsOf(srv.ID)) == 0 {
 			continue
 		}
 		if why := tooFew(s, srv, homesWithout(s, srv, time.Now())); why != "" {

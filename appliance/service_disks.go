@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"petal/appliance/api"
 	"petal/cluster"
@@ -11,29 +13,31 @@ import (
 	"petal/target/lun"
 )
 
-func (a *appliance) Disks(context.Context) ([]api.Disk, error) {
+func (a *appliance) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.sessionsOf()
-	health, tree := healths(state, a.Quorum()), treeOf(state)
+	health, tree, withParity := healths(state, a.Quorum()), treeOf(state), a.parities(ctx, state, 0)
 	out := []api.Disk{}
 	for _, d := range state.Disks() {
-		out = append(out, a.describeDisk(state, d, sessions, tree, health(d)))
+		out = append(out, withParity(d, a.describeDisk(state, d, sessions, tree, health(d))))
 	}
 	return out, nil
 }
 
-func (a *appliance) Disk(_ context.Context, name string) (api.Disk, error) {
+func (a *appliance) Disk(ctx context.Context, name string) (api.Disk, error) {
 	state := a.node.State()
 	d := state.Disk(name)
 	if d == nil {
 		return api.Disk{}, notFound("disk", name, "petal disk list")
 	}
-	return a.describeDisk(state, d, a.sessionsOf(), treeOf(state), healths(state, a.Quorum())(d)), nil
+	withParity := a.parities(ctx, state, d.Family)
+	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), treeOf(state), healths(state, a.Quorum())(d))), nil
 }
 
 func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree tree, health api.Health) api.Disk {
-	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), BlockSize: d.BlockSize,
+	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Node), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health, Exports: []api.Export{}, URLs: []string{},
-		From: tree.origin(state, d), Snapshots: len(state.Snapshots(d.ID)), SnapshotsLeft: snapshotsLeft(state, d)}
+		From: tree.origin(state, d), Snapshots: len(slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+	_, out.Clone = beginning(state, d)
 	var portals []string
 	if self := state.Server(a.node.Self()); self != nil {
 		portals = self.Portals
@@ -68,20 +72,17 @@ func uuid(id meta.ID) string {
 }
 
 func (a *appliance) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
+	d.Scheme = a.scheme(ctx, d.Scheme)
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
-	if d.From != "" {
-		var err error
-		if spec.FromDisk, spec.FromSnapshot, err = api.ParseSnapshot(d.From); err != nil {
-			return api.Disk{}, err
-		}
-		if d.Size != 0 || d.BlockSize != 0 || d.Scheme != "" {
-			return api.Disk{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: a clone has the size, block size and scheme of its snapshot", d.Name), Advice: "leave them out, and resize it afterwards: `petal disk resize`"}
-		}
-	} else if spec.BlockSize == 0 {
-		spec.BlockSize = 512
+	err := a.fromWhat(ctx, &spec, d)
+	if err != nil {
+		return api.Disk{}, err
 	}
 	if spec.Target == "" && !d.NoExport {
 		spec.Target = a.defaultTarget(d.Name)
+	}
+	if spec.ACL, err = accessList(d.Initiators); err != nil {
+		return api.Disk{}, err
 	}
 	made, err := a.node.CreateDisk(ctx, spec)
 	if err := a.changed(ctx, err); err != nil {
@@ -90,6 +91,25 @@ func (a *appliance) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, er
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
 	a.warnMistaken(ctx, spec.Target, d.Name)
 	return a.Disk(ctx, d.Name)
+}
+
+// fromWhat says in spec of what a disk is made.
+func (a *appliance) fromWhat(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
+	if d.From == "" && !d.Copy {
+		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
+		return nil
+	}
+	if d.Size != 0 || d.BlockSize != 0 || d.Scheme != "" && !d.Copy {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: a clone has the size, block size and scheme of its snapshot, and a copy the size and block size of its disk", d.Name),
+			Advice: "leave them out, and resize it afterwards: `petal disk resize`"}
+	}
+	if d.Copy {
+		spec.Copy = true
+		spec.FromDisk, spec.FromSnapshot, _ = strings.Cut(d.From, "@")
+		return a.roomForCopy(ctx, d.From, d.Scheme)
+	}
+	spec.FromDisk, spec.FromSnapshot, err = api.ParseSnapshot(d.From)
+	return err
 }
 
 // warnMistaken warns the administrator if hosts may take a newly exported disk for another one.
@@ -132,8 +152,11 @@ func (a *appliance) ChangeDisk(ctx context.Context, name string, c api.DiskChang
 		}
 		change.Name = *c.Name
 	}
-	_, err := a.node.UpdateDisk(ctx, name, change)
+	d, err := a.node.UpdateDisk(ctx, name, change)
 	if err := a.changed(ctx, err); err != nil {
+		return api.Disk{}, err
+	}
+	if err := a.renew(ctx, d, c); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk changed", "disk", name, "called", cmp.Or(change.Name, name))

@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,7 @@ func (a *appliance) Snapshots(_ context.Context, disk string) ([]api.Snapshot, e
 	out, tree := []api.Snapshot{}, treeOf(state)
 	for _, d := range disks {
 		for _, s := range state.Snapshots(d.ID) {
-			out = append(out, tree.describe(d, s))
+			out = append(out, a.describeSnapshot(tree, d, s))
 		}
 	}
 	return out, nil
@@ -37,7 +38,7 @@ func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot
 	state := a.node.State()
 	if d := state.Disk(disk); d != nil {
 		if s := state.Snapshot(d.ID, name); s != nil {
-			return treeOf(state).describe(d, s), nil
+			return a.describeSnapshot(treeOf(state), d, s), nil
 		}
 	}
 	return api.Snapshot{}, notFound("snapshot", disk+"@"+name, "petal snapshot list")
@@ -47,6 +48,28 @@ func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot
 type tree struct {
 	snapshots map[epoch]string   // as DISK@NAME
 	clones    map[epoch][]string // disks that begin there
+	state     *meta.State
+	bases     map[epoch]base // of the families that baseOf was asked about
+}
+
+// base is what an epoch node builds on.
+type base struct {
+	snapshot string // the nearest one among its ancestors, as DISK@NAME
+	bytes    uint64 // stored at all its ancestors
+}
+
+// baseOf goes through a family once, however many of its snapshots are listed.
+func (a *appliance) baseOf(t tree, at epoch) base {
+	if _, known := t.bases[at]; !known {
+		for _, x := range t.state.Family(at.family).Nodes { // parents come first
+			var b base
+			if up := (epoch{at.family, x.Parent}); x.Parent != 0 {
+				b = base{cmp.Or(t.snapshots[up], t.bases[up].snapshot), t.bases[up].bytes + a.node.Stored(up.family, up.node)}
+			}
+			t.bases[epoch{at.family, x.ID}] = b
+		}
+	}
+	return t.bases[at]
 }
 
 // epoch is an epoch node of any family.
@@ -56,10 +79,10 @@ type epoch struct {
 }
 
 func treeOf(s *meta.State) tree {
-	t := tree{map[epoch]string{}, map[epoch][]string{}}
+	t := tree{map[epoch]string{}, map[epoch][]string{}, s, map[epoch]base{}}
 	for _, d := range s.Disks() {
 		for _, snap := range s.Snapshots(d.ID) {
-			t.snapshots[epoch{d.Family, snap.Node}] = d.Name + "@" + snap.Name
+			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
 		}
 	}
 	for _, d := range s.Disks() {
@@ -90,8 +113,10 @@ func (t tree) origin(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
-func (t tree) describe(d *meta.Disk, s *meta.Snapshot) api.Snapshot {
-	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{d.Family, s.Node}]}
+func (a *appliance) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
+	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Node), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Node}], Contents: contentsID(s)}
+	on := a.baseOf(t, epoch{s.Family, s.Node})
+	out.Parent, out.Shared = on.snapshot, on.bytes
 	if out.Clones == nil {
 		out.Clones = []string{}
 	}
@@ -106,7 +131,7 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 	state := a.node.State()
 	name := n.Name
 	if name == "" {
-		name = snapshotNow(state, n.Disks, time.Now())
+		name = snapshotNow(state, "", n.Disks, time.Now())
 	}
 	var disks []cluster.CutDisk
 	for _, d := range slices.Compact(slices.Sorted(slices.Values(n.Disks))) {
@@ -124,7 +149,7 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 	out, tree := []api.Snapshot{}, treeOf(state)
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
-		out = append(out, tree.describe(d, state.Snapshot(d.ID, name)))
+		out = append(out, a.describeSnapshot(tree, d, state.Snapshot(d.ID, name)))
 		if left := snapshotsLeft(state, d); left < fewSnapshots {
 			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, plural(left, "more snapshot")))
 		}
@@ -140,10 +165,10 @@ func snapshotsLeft(s *meta.State, d *meta.Disk) int {
 	return meta.MaxEpochNodes - len(s.Family(d.Family).Nodes)
 }
 
-// snapshotNow is the name of snapshots that are to have none: the time, and a number if one of
+// snapshotNow is the name of snapshots that are to have none: a prefix, the time, and a number if one of
 // the disks has a snapshot of that second.
-func snapshotNow(s *meta.State, disks []string, now time.Time) string {
-	second := now.UTC().Format(time.RFC3339)
+func snapshotNow(s *meta.State, prefix string, disks []string, now time.Time) string {
+	second := prefix + now.UTC().Format(time.RFC3339)
 	name := second
 	for i := 2; slices.ContainsFunc(disks, func(disk string) bool {
 		d := s.Disk(disk)

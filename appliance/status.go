@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"petal/appliance/api"
 	"petal/cluster"
@@ -29,6 +30,10 @@ func (a *appliance) Status(context.Context) (api.Status, error) {
 	}
 	out.Problems = append(out.Problems, clusterProblems(state, agreed, Times(a.conf.Time).Replace)...)
 	out.Problems = append(out.Problems, resyncProblems(out.Resync)...)
+	out.Problems = append(out.Problems, replicationProblems(state)...)
+	scrub := describeScrub(state, a.started, time.Now())
+	out.Problems = append(out.Problems, scrubProblems(scrub)...)
+	out.Scrub, scrub.Findings = &scrub, nil
 	if who := a.node.Superseded(); len(who) > 0 && !agreed.Lease {
 		out.Problems = append(out.Problems, "another process runs with this node's identity, say "+strings.Join(who, ", ")+": two copies of one node; stop this one, and delete it or the other")
 	}
@@ -92,7 +97,7 @@ func brickProblems(b cluster.BrickStatus) (out []string) {
 		out = append(out, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed))
 	}
 	if b.ChecksumErrors > 0 {
-		out = append(out, fmt.Sprintf("brick %s: %d blocks failed their checksum; `petal brick check` (node stopped) lists them", b.Path, b.ChecksumErrors))
+		out = append(out, fmt.Sprintf("brick %s: %d blocks failed their checksum since the node started; `petal scrub now --wait` mends them or lists what is lost, and a restart ends this message", b.Path, b.ChecksumErrors))
 	}
 	if b.Total > 0 && b.Available < b.Total/50 {
 		out = append(out, fmt.Sprintf("brick %s is full: writes to new places fail, all else goes on", b.Path))

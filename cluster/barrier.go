@@ -39,7 +39,8 @@ type barrier struct {
 	n       *Node
 	disk    meta.ID
 	vver    uint64
-	answers []meta.Answer // under fanouts.mu, until it is over
+	answers []meta.Answer                         // under fanouts.mu, until it is over
+	have    map[replica.LinkVer]placement.Members // the same, to be looked up
 	fanout  fanout
 
 	completing atomic.Bool
@@ -53,7 +54,7 @@ func (n *Node) awaitBarrier(s *meta.State, disk meta.ID, done func(error)) {
 
 // raiseBarrier is awaitBarrier with a limit, for callers that need the answers.
 func (n *Node) raiseBarrier(s *meta.State, disk meta.ID, limit time.Duration, done func(*barrier, error)) {
-	b := &barrier{n: n, disk: disk}
+	b := &barrier{n: n, disk: disk, have: map[replica.LinkVer]placement.Members{}}
 	d := s.DiskByID(disk)
 	if d == nil {
 		done(b, nil)
@@ -73,13 +74,25 @@ func (n *Node) raiseBarrier(s *meta.State, disk meta.ID, limit time.Duration, do
 
 // missing returns the members in sync that have not answered under the present versions
 // of their links.
-func (b *barrier) missing() (out []placement.Server) {
+func (b *barrier) missing() []placement.Server {
 	s := b.n.State()
-	for _, id := range s.Outstanding(b.disk, b.answers) {
+	if d := s.DiskByID(b.disk); d != nil && (placement.Key{Family: d.Family, Node: d.FirstNode}) != b.fanout.request.Key {
+		return nil // before it went on there, nothing older was left here
+	}
+	return b.missingIn(s)
+}
+
+// missingIn returns the servers for whose sake s.Outstanding would name a link.
+func (b *barrier) missingIn(s *meta.State) (out []placement.Server) {
+	d := s.DiskByID(b.disk)
+	if d == nil {
+		return nil
+	}
+	for _, id := range s.LinksIn(s.Family(d.Family).GMap) {
 		l := s.LinkInfo(id)
+		silent := l.InSync &^ b.have[replica.LinkVer{Link: id, Ver: l.Ver}]
 		for m, srv := range l.Members() {
-			answered := slices.Contains(b.answers, meta.Answer{Link: id, Ver: l.Ver, Member: m})
-			if l.InSync.Has(m) && !answered && !slices.Contains(out, srv) {
+			if silent.Has(m) && !slices.Contains(out, srv) {
 				out = append(out, srv)
 			}
 		}
@@ -94,11 +107,10 @@ func (b *barrier) accept(from placement.Server, body []byte) bool {
 	s := b.n.State()
 	for _, l := range links {
 		info := s.LinkInfo(l.Link)
-		for on := info.On(from); on != 0; on = on.Without(on.First()) { // it speaks for all its members
-			if a := (meta.Answer{Link: l.Link, Ver: l.Ver, Member: on.First()}); !slices.Contains(b.answers, a) {
-				b.answers = append(b.answers, a)
-			}
+		for on := info.On(from) &^ b.have[l]; on != 0; on = on.Without(on.First()) { // it speaks for all its members
+			b.answers = append(b.answers, meta.Answer{Link: l.Link, Ver: l.Ver, Member: on.First()})
 		}
+		b.have[l] |= info.On(from)
 	}
 	return ok
 }

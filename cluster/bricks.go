@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/keeper"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
+	"petal/cluster/shard"
 	"petal/placement"
 )
 
@@ -20,6 +22,8 @@ import (
 type storage struct {
 	bricks  []openBrick // the first one first, without which the node does not start
 	replica *replica.Server
+	shards  *shard.Service
+	keeper  *keeper.Keeper
 }
 
 // openBrick is an open brick.
@@ -79,9 +83,9 @@ func (l localBricks) Missing(link placement.LinkID) error {
 }
 
 // Usage implements volume.Brick.
-func (l localBricks) Usage(f placement.Family) (sum int64) {
+func (l localBricks) Usage(f placement.Family, n placement.Node) (sum int64) {
 	for _, b := range l.n.storage.Load().bricks {
-		sum += b.Usage(f)
+		sum += b.Usage(f, n)
 	}
 	return sum
 }
@@ -213,7 +217,7 @@ func numberOf(srv *meta.Server, id meta.ID) uint32 {
 func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	for _, b := range s.Server(n.self).Further {
-		if len(s.LinksOn(n.self, b.Number)) > 0 && n.unopened(&b) == errNotNamed {
+		if len(s.PartsOn(n.self, b.Number)) > 0 && n.unopened(&b) == errNotNamed {
 			n.reportBrickFailed(incarnation, b.Number, errNotNamed)
 		}
 	}
@@ -271,7 +275,7 @@ func (x *furtherBrick) fail(err error) {
 		if b.Number != known && (known != 0 || b.Path != x.Path) {
 			continue
 		}
-		if b.Confirmed != 0 || len(s.LinksOn(n.self, b.Number)) > 0 {
+		if b.Confirmed != 0 || len(s.PartsOn(n.self, b.Number)) > 0 {
 			n.reportBrickFailed(x.incarnation, b.Number, err)
 			return
 		}

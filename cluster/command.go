@@ -92,8 +92,24 @@ func command(kind any) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_SetSchedule{SetSchedule: k}}
 	case *metapb.RemoveSchedule:
 		return &metapb.Command{Kind: &metapb.Command_RemoveSchedule{RemoveSchedule: k}}
+	case *metapb.Replication:
+		return &metapb.Command{Kind: &metapb.Command_SetReplication{SetReplication: k}}
+	case *metapb.RemoveReplication:
+		return &metapb.Command{Kind: &metapb.Command_RemoveReplication{RemoveReplication: k}}
+	case *metapb.NoteReplicated:
+		return &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: k}}
+	case *metapb.StepCopy:
+		return &metapb.Command{Kind: &metapb.Command_StepCopy{StepCopy: k}}
 	case *metapb.DeleteSnapshot:
 		return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: k}}
+	case *metapb.ShardsChecked:
+		return &metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: k}}
+	case *metapb.Freeze:
+		return &metapb.Command{Kind: &metapb.Command_Freeze{Freeze: k}}
+	case *metapb.SetScrub:
+		return &metapb.Command{Kind: &metapb.Command_SetScrub{SetScrub: k}}
+	case *metapb.Scrubbed:
+		return &metapb.Command{Kind: &metapb.Command_Scrubbed{Scrubbed: k}}
 	case *metapb.SwapReservation:
 		return &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: k}}
 	}

@@ -3,11 +3,8 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
-	"maps"
-	"sync"
 
 	"petal/cluster/meta/metapb"
-	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -43,25 +40,13 @@ func (n *Node) copying() (c Copying) {
 // Copying asks all servers what they are copying, until ctx ends. The answer lacks servers that
 // have not answered by then, that hold no data or that run an older release.
 func (n *Node) Copying(ctx context.Context) map[placement.Server]Copying {
-	var mu sync.Mutex
-	all := map[placement.Server]Copying{n.self: n.copying()}
-	over := make(chan struct{})
-	n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askCopying}, func(from placement.Server, body []byte) bool {
-		c, ok := parseCopying(body)
-		if ok {
-			mu.Lock()
+	own, all := n.copying(), map[placement.Server]Copying{}
+	for from, body := range n.gather(ctx, askCopying, nil, appendCopying(nil, &own)) {
+		if c, ok := parseCopying(body); ok {
 			all[from] = c
-			mu.Unlock()
 		}
-		return ok
-	}, func([]placement.Server) { close(over) })
-	select {
-	case <-over:
-	case <-ctx.Done():
 	}
-	mu.Lock()
-	defer mu.Unlock()
-	return maps.Clone(all)
+	return all
 }
 
 // copyingLen is the length of an answer: the fields of Copying in their order, u64

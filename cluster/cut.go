@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
+	"time"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -19,6 +19,12 @@ type CutDisk struct {
 	// TakenFrom is another disk of the family whose snapshot BackTo is, until it becomes
 	// this one's.
 	TakenFrom string
+
+	Replica ReplicaRule // the zero one: if the disk goes back, it is no replica
+
+	// OfCut and Created say when a snapshot was made that came from elsewhere. Zero: now.
+	OfCut   meta.ID
+	Created time.Time
 }
 
 // Cut makes snapshots of disks, all at one moment, or takes disks back to one. Writes
@@ -32,9 +38,15 @@ func (n *Node) Cut(ctx context.Context, disks []CutDisk, labels []string) (*meta
 
 // CutAsync is Cut for callers that must not wait.
 func (n *Node) CutAsync(disks []CutDisk, labels []string, done func(*meta.State, error)) {
+	n.cut(disks, labels, nil, done)
+}
+
+// cut is CutAsync. With between, readers wait, too, and the hold goes on after the cut: between makes
+// a second one of it.
+func (n *Node) cut(disks []CutDisk, labels []string, between func(*diskCut), done func(*meta.State, error)) {
 	id := n.newID()
-	c := &diskCut{n: n, cmd: &metapb.Cut{Cut: id[:], Labels: labels}, done: done}
-	hold := &metapb.Hold{Cut: id[:]}
+	c := &diskCut{n: n, cmd: &metapb.Cut{Cut: id[:], Labels: labels, HoldOn: between != nil}, between: between, done: done}
+	hold := &metapb.Hold{Cut: id[:], Reads: between != nil}
 	s := n.State()
 	for _, x := range disks {
 		d := s.Disk(x.Disk)
@@ -58,13 +70,16 @@ func (n *Node) CutAsync(disks []CutDisk, labels []string, done func(*meta.State,
 		}
 		hold.Disks = append(hold.Disks, d.ID[:])
 		c.disks = append(c.disks, d.ID)
-		cut := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo}
+		cut := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica}
+		if x.OfCut != (meta.ID{}) {
+			cut.OfCut, cut.CreatedMs = x.OfCut[:], x.Created.UnixMilli()
+		}
 		if from != d {
 			cut.TakenFrom = from.ID[:]
 		}
 		c.cmd.Disks = append(c.cmd.Disks, cut)
 	}
-	c.awaitBarriers(s, func(err error) { // else writes would wait only to learn that some node does not answer
+	c.probe(s, func(err error) { // else writes would wait only to learn that some node does not answer
 		if err != nil {
 			done(nil, err)
 			return
@@ -81,14 +96,24 @@ func (n *Node) CutAsync(disks []CutDisk, labels []string, done func(*meta.State,
 
 // diskCut is a cut under way.
 type diskCut struct {
-	n     *Node
-	disks []meta.ID
-	cmd   *metapb.Cut
-	done  func(*meta.State, error)
+	n       *Node
+	disks   []meta.ID
+	cmd     *metapb.Cut
+	between func(*diskCut) // nil: with this cut it is done
+	done    func(*meta.State, error)
 
 	barriers []*barrier
-	left     atomic.Int32
-	failed   atomic.Bool
+}
+
+// probe waits for one barrier in each placement of the disks: the same members answer for all.
+func (c *diskCut) probe(s *meta.State, done func(error)) {
+	one, seen := &diskCut{n: c.n}, map[uint32]bool{}
+	for _, id := range c.disks {
+		if gmap := s.Family(s.DiskByID(id).Family).GMap; !seen[gmap] {
+			one.disks, seen[gmap] = append(one.disks, id), true
+		}
+	}
+	one.awaitBarriers(s, done)
 }
 
 // settle waits until all that the disks were sent before the hold is committed.
@@ -106,22 +131,11 @@ func (c *diskCut) settle(s *meta.State) {
 // an older vver than that of s.
 func (c *diskCut) awaitBarriers(s *meta.State, done func(error)) {
 	c.barriers = make([]*barrier, len(c.disks))
-	c.failed.Store(false)
-	c.left.Store(int32(len(c.disks)))
+	through := whenAll(len(c.disks), done)
 	for i, id := range c.disks {
 		c.n.raiseBarrier(s, id, c.n.opt.Times.Admission, func(b *barrier, err error) {
 			c.barriers[i] = b
-			if err != nil {
-				c.failed.Store(true)
-			}
-			if c.left.Add(-1) > 0 {
-				return
-			}
-			if c.failed.Load() {
-				done(ErrBarrier)
-				return
-			}
-			done(nil)
+			through(err)
 		})
 	}
 }
@@ -136,7 +150,7 @@ func (c *diskCut) finish() {
 		if d == nil {
 			continue
 		}
-		if len(s.Outstanding(b.disk, b.answers)) > 0 {
+		if len(b.missingIn(s)) > 0 {
 			c.settle(s)
 			return
 		}
@@ -151,6 +165,8 @@ func (c *diskCut) finish() {
 			c.settle(c.n.State())
 		case err != nil:
 			c.giveUp(err)
+		case c.between != nil:
+			c.between(c)
 		default:
 			c.done(s, nil)
 		}

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -161,4 +163,25 @@ func (n *Node) askNodes(release uint32, request wire.Message, accept func(from p
 			}
 			return ok
 		}})
+}
+
+// gather asks the other nodes a question, and returns the answers that have come when ctx ends or
+// none is missing, together with this node's own.
+func (n *Node) gather(ctx context.Context, code uint8, question, own []byte) map[placement.Server][]byte {
+	var mu sync.Mutex
+	all := map[placement.Server][]byte{n.self: own}
+	over := make(chan struct{})
+	n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: code, Body: question}, func(from placement.Server, body []byte) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		all[from] = slices.Clone(body)
+		return true
+	}, func([]placement.Server) { close(over) })
+	select {
+	case <-over:
+	case <-ctx.Done():
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	return maps.Clone(all)
 }

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
+	"time"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -17,29 +19,33 @@ func (n *Node) watchFolds() {
 	if n.ctx.Err() != nil {
 		return
 	}
-	defer n.env.Clock.AfterFunc(n.opt.Times.Lease, func() { n.run(n.watchFolds) })
-	s := n.State()
+	n.foldNext()
+	n.env.Clock.AfterFunc(n.opt.Times.Lease, func() { n.run(n.watchFolds) })
+}
+
+// foldNext begins a fold if there is one to be done and none under way.
+func (n *Node) foldNext() {
+	s, now := n.State(), n.env.Clock.Now()
 	if !n.isFirstUp(s) || !n.folding.CompareAndSwap(false, true) {
 		return
 	}
+	maps.DeleteFunc(n.foldPauses, func(x meta.Fold, _ time.Duration) bool { return !slices.Contains(s.Folds(s.Family(x.Family)), x) })
 	all := s.Families()
 	next := slices.IndexFunc(all, func(f *meta.Family) bool { return f.ID > n.lastFold.Family })
 	for _, f := range slices.Concat(all[max(next, 0):], all[:max(next, 0)]) { // each has its turn
-		if d := s.CutToFold(f); d != nil {
-			n.CutAsync([]CutDisk{{Disk: d.Name}}, nil, func(*meta.State, error) { n.folding.Store(false) })
-			return
-		}
-		x := s.Fold(f)
-		if x == nil {
-			continue
-		}
-		if v, err := n.coord.Fold(s, x); err == nil {
-			if n.lastFold.Fold != *x {
-				n.lastFold = fold{n: n, Fold: *x}
+		for _, x := range s.Folds(f) {
+			if now < n.foldPauses[x] {
+				continue
 			}
-			n.lastFold.v, n.lastFold.todo = v, nil
-			n.lastFold.list()
-			return
+			if v, err := n.coord.Fold(s, x); err == nil {
+				if n.lastFold.Fold != x {
+					n.lastFold = fold{n: n, Fold: x}
+				}
+				n.lastFold.v, n.lastFold.todo, n.lastFold.began = v, nil, now
+				n.lastFold.findReader(s)
+				n.lastFold.list()
+				return
+			}
 		}
 	}
 	n.folding.Store(false)
@@ -49,53 +55,87 @@ func (n *Node) watchFolds() {
 // end is agreed on, nobody sees what was written.
 type fold struct {
 	meta.Fold
-	n *Node
-	v *volume.Volume
+	n     *Node
+	v     *volume.Volume
+	began time.Duration
 
-	at, next placement.Chunk // the chunks before at are written, and those from there to next listed
+	// reader is the disk that alone reads the node, if the children stay. As long as it is set, blocks
+	// that are not covered move into the disk's own node, where chunks have most of their blocks.
+	reader *volume.Volume
+
+	at, next placement.Chunk // the chunks before at are done, and those from there to next listed
 	todo     []blockRun      // of them
 }
 
-// blockRun is a run of blocks of one chunk.
-type blockRun struct {
-	off uint64 // bytes
-	len int
+// findReader finds the disk into whose node blocks are to move.
+func (x *fold) findReader(s *meta.State) {
+	if x.reader = nil; !x.Stays {
+		return
+	}
+	if d := s.SoleReader(x.Fold); d != nil && !d.ReadOnly && !d.Replica {
+		x.reader, _ = x.n.coord.Volume(s, d.ID)
+	}
 }
 
-// list asks for more chunks that the child has, and ends the fold when there are none.
+// list asks for more chunks that the child has, or that are covered if the children stay. When there
+// are none, the fold is at its end.
 func (x *fold) list() {
-	x.v.ChangedAsync(x.Into, x.at, func(found []replica.MappedChunk, next placement.Chunk, err error) {
+	since := x.Into
+	if x.reader != nil {
+		since = 0
+	}
+	x.v.ChangedAsync(since, x.at, func(found []replica.MappedChunk, next placement.Chunk, err error) {
 		if err != nil {
 			x.n.folding.Store(false) // the next look goes on
 			return
 		}
 		for _, c := range found {
-			x.todo = append(x.todo, runsOf(c)...)
+			x.todo = append(x.todo, runsOf(c, x.v.Size())...)
 		}
-		if x.next = next; len(x.todo) == 0 && next <= x.at {
-			x.n.ProposeAsync(command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}), func(*meta.State, error) { x.n.folding.Store(false) })
+		x.next = next
+		switch end := len(x.todo) == 0 && next <= x.at; {
+		case end && x.reader != nil:
+			x.reader, x.at = nil, 0
+			x.list()
+			return
+		case end && x.Stays:
+			x.pause()
+			return
+		case end:
+			x.n.ProposeAsync(command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}), x.agreed)
 			return
 		}
-		x.copy()
+		x.work()
 	})
 }
 
-func runsOf(c replica.MappedChunk) (runs []blockRun) {
-	for i := 0; i < placement.BlocksPerChunk; i++ {
-		n := 0
-		for i+n < placement.BlocksPerChunk && c.Mask>>(i+n)&1 != 0 {
-			n++
-		}
-		if n > 0 {
-			runs = append(runs, blockRun{uint64(c.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize, n * placement.BlockSize})
-			i += n
-		}
+// agreed goes on with the next fold, or if the end of this one was refused, looks again later.
+func (x *fold) agreed(_ *meta.State, err error) {
+	if err != nil {
+		x.n.folding.Store(false)
+		return
 	}
-	return runs
+	x.end()
 }
 
-// copy writes the next run of blocks into the node, and then rests for as long as that took.
-func (x *fold) copy() {
+// pause ends a look at children that stay. The next one comes the later the longer this one took.
+func (x *fold) pause() {
+	n, now := x.n, x.n.env.Clock.Now()
+	n.foldPauses[x.Fold] = now + max(8*n.opt.Times.Lease, 10*(now-x.began))
+	x.at = 0
+	x.end()
+}
+
+// end lets the next fold begin.
+func (x *fold) end() {
+	n := x.n
+	n.folding.Store(false)
+	n.env.Clock.AfterFunc(0, func() { n.run(n.foldNext) })
+}
+
+// work writes the next blocks into the node, or erases them there, and then rests for as long as that
+// took.
+func (x *fold) work() {
 	if len(x.todo) == 0 {
 		x.at = x.next
 		x.list()
@@ -103,51 +143,68 @@ func (x *fold) copy() {
 	}
 	clock := x.n.env.Clock
 	began := clock.Now()
-	x.copyRun(&x.todo[0], func(err error) {
-		if err != nil {
+	do := x.copy
+	if x.reader != nil {
+		do = func(done func(error)) { x.several(x.move, done) }
+	} else if x.Stays {
+		do = func(done func(error)) { x.several(x.erase, done) }
+	}
+	do(func(err error) {
+		if err != nil && x.reader == nil {
 			x.n.folding.Store(false)
 			return
+		} else if err != nil { // those that have moved can be erased
+			x.reader, x.todo, x.next = nil, nil, 0
 		}
-		if x.todo[0].len == 0 {
-			x.todo = x.todo[1:]
-		}
-		clock.AfterFunc(clock.Now()-began, x.copy)
+		clock.AfterFunc(clock.Now()-began, x.work)
 	})
 }
 
-// copyRun writes the first blocks of a run that are alike, zeros or not, and takes them off it.
-func (x *fold) copyRun(r *blockRun, done func(error)) {
+// foldedAtOnce is how many runs of blocks are erased or moved at a time.
+const foldedAtOnce = 32
+
+// several does something with the next runs at the same time.
+func (x *fold) several(do func(r blockRun, done func(error)), done func(error)) {
+	runs := x.todo[:min(len(x.todo), foldedAtOnce)]
+	x.todo = x.todo[len(runs):]
+	through := whenAll(len(runs), done)
+	for _, r := range runs {
+		do(r, through)
+	}
+}
+
+// erase erases blocks that are covered.
+func (x *fold) erase(r blockRun, done func(error)) { x.v.Zero(r.off, uint64(r.len), true, done) }
+
+// move has the disk write what it reads. If a host writes the block at the same time, that counts.
+func (x *fold) move(r blockRun, done func(error)) {
 	x.v.Read(r.off, r.len, func(vec [][]byte, lent any, err error) {
 		if err != nil {
-			if lent != nil {
-				x.v.Release(lent)
-			}
 			done(err)
 			return
 		}
 		data := slices.Concat(vec...)
 		x.v.Release(lent)
-		zero := isZero(data[:placement.BlockSize])
-		n := placement.BlockSize
-		for n < len(data) && isZero(data[n:n+placement.BlockSize]) == zero {
-			n += placement.BlockSize
+		var next func(int, error)
+		next = func(_ int, err error) {
+			if len(data) == 0 || err != nil {
+				done(err)
+				return
+			}
+			b, off := data[:placement.BlockSize], r.off
+			data, r.off = data[len(b):], off+uint64(len(b))
+			x.reader.CompareAndWrite(off, b, b, next)
 		}
-		off := r.off
-		r.off, r.len = r.off+uint64(n), r.len-n
-		if zero {
-			x.v.Zero(off, uint64(n), true, done)
-			return
-		}
-		into, loan, err := x.v.Reserve(off, n)
-		if err != nil {
-			done(err)
-			return
-		}
-		for _, b := range into {
-			data = data[copy(b, data):]
-		}
-		x.v.Write(loan, true, done)
+		next(0, nil)
 	})
 }
 
-func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(x byte) bool { return x != 0 }) }
+// copy writes blocks into the node.
+func (x *fold) copy(done func(error)) {
+	copyRun(x.v, x.v, &x.todo[0], func(err error) {
+		if x.todo[0].len == 0 {
+			x.todo = x.todo[1:]
+		}
+		done(err)
+	})
+}

@@ -57,6 +57,14 @@ func journalLoss(t *testing.T) {
 		if !slices.Equal(x.rec.GivenUp, given) {
 			t.Errorf("%s: gives up %v, want %v", x.name, x.rec.GivenUp, given)
 		}
+		for _, d := range n.State().Disks() {
+			for _, id := range n.State().LinksIn(n.State().Family(d.Family).GMap) {
+				had := slices.ContainsFunc(x.rec.GivenUp, func(g brick.GivenUp) bool { return g.Link == id })
+				if d.Lost.Has(id.Position) != had {
+					t.Errorf("%s: disk %s has lost %v: %v", x.name, d.Name, id, !had)
+				}
+			}
+		}
 	}
 }
 

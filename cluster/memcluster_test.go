@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +42,7 @@ type memServer struct {
 	maps  *pebblefs.MemFS
 	more  []memDisk // of its further bricks
 	rng   *rand.Rand
+	tell  atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
 	mu    sync.Mutex
 }
 
@@ -104,7 +106,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 }
 
 func (c *memCluster) env(s *memServer) Env {
-	bricks := []BrickEnv{{FS: s.disk, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
+	bricks := []BrickEnv{{FS: spyFS{s.disk, &s.tell}, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
 	for i, d := range s.more {
 		bricks = append(bricks, BrickEnv{FS: d.disk, MapFS: d.maps, Path: s.opt.Bricks[i+1].Path})
 	}
@@ -182,7 +184,7 @@ func (c *memCluster) kill(i int) {
 // that the loss of one who used to vote alone may stop everything.
 func (c *memCluster) settled() {
 	c.t.Helper()
-	want := []int{0, 1, 1, 3, 3, 5}[len(c.nodes)]
+	want := []int{0, 1, 1, 3, 3, 5}[min(5, len(c.nodes))]
 	for _, s := range c.nodes {
 		eventually(c.t, s.Node, func(s *meta.State) bool {
 			conf := s.Conf()

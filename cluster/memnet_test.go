@@ -15,6 +15,7 @@ type memNet struct {
 	mu    sync.Mutex
 	ports map[placement.Server]*memPort
 	cuts  map[[2]placement.Server]bool
+	lost  func(from, to placement.Server, m *wire.Message) bool // what never arrives
 }
 
 func newMemNet() *memNet {
@@ -100,6 +101,9 @@ func (p *memPort) Send(to placement.Server, m *wire.Message) bool {
 	if q == nil || n.ports[p.self] != p || n.cuts[edgeOf(p.self, to)] || !raft && !p.up[to] {
 		return false
 	}
+	if n.lost != nil && n.lost(p.self, to, m) {
+		return true
+	}
 	frame, err := m.AppendFrame(nil)
 	if err != nil {
 		panic(err)
@@ -150,6 +154,13 @@ func (n *memNet) disconnect(p, q *memPort) {
 	delete(q.up, p.self)
 	p.post(func() { p.h.Down(q.self) })
 	q.post(func() { q.h.Down(p.self) })
+}
+
+// lose has the network lose what f says; nil: nothing.
+func (n *memNet) lose(f func(from, to placement.Server, m *wire.Message) bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lost = f
 }
 
 // cut takes an edge away, or gives it back.

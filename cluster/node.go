@@ -42,11 +42,13 @@ type Node struct {
 	ctx            context.Context // ends with Close
 	cancel         context.CancelFunc
 	state          atomic.Pointer[meta.State]
-	storage        atomic.Pointer[storage]    // once it is open
-	dataBytes      atomic.Uint64              // bytes of data in the bricks, as of a moment ago
-	folding        atomic.Bool                // this node folds an epoch node
-	lastFold       fold                       // of whoever has set folding
-	scheduleFailed atomic.Int64               // when a scheduled snapshot could not be made, by the clock; 0: never
+	storage        atomic.Pointer[storage]     // once it is open
+	dataBytes      atomic.Uint64               // bytes of data in the bricks, as of a moment ago
+	folding        atomic.Bool                 // this node folds an epoch node
+	lastFold       fold                        // of whoever has set folding
+	foldPauses     map[meta.Fold]time.Duration // until when each that has no end rests; likewise
+	scheduleFailed atomic.Int64                // when a scheduled snapshot could not be made, by the clock; 0: never
+	diskCopies     diskCopies
 	readyGroup     atomic.Pointer[meta.Group] // group, once messages may be taken: the transport is there before
 
 	resizing sync.Mutex // one UpdateDisk at a time; never taken under mu
@@ -113,8 +115,9 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 		return nil, fmt.Errorf("cluster: %d bricks in the environment, %d in the options", len(env.Bricks), len(opt.Bricks))
 	}
 	n := &Node{opt: opt, env: env, began: env.Clock.Now(), ready: make(chan struct{}), reservations: map[meta.ID]*Reservations{},
-		freeing: map[placement.Key]bool{}, refused: refusals{}, refusedLogins: refusals{}}
+		freeing: map[placement.Key]bool{}, foldPauses: map[meta.Fold]time.Duration{}, refused: refusals{}, refusedLogins: refusals{}}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.diskCopies.slots = make(chan struct{}, copiesAtOnce)
 	n.state.Store(&meta.State{})
 	n.initBricks()
 	if err := n.open(); err != nil {

@@ -15,13 +15,21 @@ type DiskSpec struct {
 	BlockSize int    // 512 or 4096
 	WriteBack bool
 	ReadOnly  bool
-	Target    string  // exports it; made if missing; empty: not exported
-	LUN       *uint16 // nil: the lowest that is free, see lunRule
-	Scheme    string  // stripe, mirror or mirror3; empty: mirror if there are servers for it
+	Target    string   // exports it; made if missing; empty: not exported
+	LUN       *uint16  // nil: the lowest that is free, see lunRule
+	ACL       []string // who may log in to the target, as for SetACL: it must be new then, and goes with the disk; empty: all
+	Scheme    string   // stripe, mirror or mirror3; empty: mirror if there are servers for it
 
 	// FromDisk and FromSnapshot name a snapshot of which the disk is a clone. Size,
 	// BlockSize and Scheme are those of the snapshot then.
 	FromDisk, FromSnapshot string
+
+	Replica bool // of a disk of another cluster: nothing but NextOfReplica changes it
+
+	// Copy makes the disk no clone, but gives it data of its own. FromSnapshot may be empty, and
+	// Scheme counts. On return copying has only begun: see meta.DiskCopy. With Replaces, FromDisk
+	// goes on with these data when they are whole, and the disk is gone.
+	Copy, Replaces bool
 }
 
 // CreateDisk makes a disk. On return the disk is durable and exported.
@@ -34,7 +42,7 @@ func (n *Node) CreateDiskAsync(spec DiskSpec, done func(*meta.Disk, error)) {
 	id := n.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil, Scheme: spec.Scheme, Links: n.State().NewLinks(),
-		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot}
+		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
 	}
@@ -151,12 +159,21 @@ func (n *Node) DeleteTarget(ctx context.Context, name string) error {
 // MapLUN exports a disk through a target. With lun nil the lowest number is taken that
 // is free and that no other disk has had, if there is one; it is returned.
 func (n *Node) MapLUN(ctx context.Context, target, disk string, lun *uint16) (uint16, error) {
-	cmd := &metapb.MapLun{Target: target, Disk: disk, Auto: lun == nil}
-	if lun != nil {
+	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk}, lun)
+}
+
+// ExportDisk is MapLUN for a target that is made if it is missing. With initiators it must be
+// new, only they may log in, and it goes with the disk.
+func (n *Node) ExportDisk(ctx context.Context, target, disk string, lun *uint16, initiators []string) (uint16, error) {
+	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Make: true, Acl: initiators}, lun)
+}
+
+func (n *Node) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uint16, error) {
+	if cmd.Auto = lun == nil; lun != nil {
 		cmd.Number = uint32(*lun)
 	}
 	s, err := waitFor(ctx, func(done func(*meta.State, error)) {
-		n.lunRule(target, func(rule metapb.LunRule) {
+		n.lunRule(cmd.Target, func(rule metapb.LunRule) {
 			cmd.LunRule = rule
 			n.ProposeAsync(command(cmd), done)
 		})
@@ -167,8 +184,8 @@ func (n *Node) MapLUN(ctx context.Context, target, disk string, lun *uint16) (ui
 	if lun != nil {
 		return *lun, nil
 	}
-	id := s.Disk(disk).ID
-	for _, l := range s.Target(target).LUNs {
+	id := s.Disk(cmd.Disk).ID
+	for _, l := range s.Target(cmd.Target).LUNs {
 		if l.Disk == id {
 			return l.Number, nil
 		}

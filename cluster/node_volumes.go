@@ -22,6 +22,10 @@ func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 	return n.coord.Snapshot(n.State(), x)
 }
 
+// Stored returns how many bytes the disk or snapshot at an epoch node takes by itself, by this node's
+// estimate and without further copies: what was written since the snapshot before and is still kept.
+func (n *Node) Stored(f placement.Family, at placement.Node) uint64 { return n.coord.Stored(f, at) }
+
 // Reservations returns where the disk's reservations are kept.
 func (n *Node) Reservations(id meta.ID) *Reservations {
 	n.mu.Lock()
@@ -42,6 +46,7 @@ func (n *Node) freeDropped(s, old *meta.State) {
 	if st == nil {
 		return
 	}
+	st.sweepShards(s, old)
 	if s.LinksChanged(old) { // this server may have got something of those dropped before
 		old = &meta.State{}
 	}
@@ -255,9 +260,11 @@ func (n *Node) Abandon() {
 	n.cancel()
 	if s := n.storage.Load(); s != nil {
 		s.replica.Close()
+		s.shards.Close()
 		for _, b := range s.bricks {
 			b.Kill()
 		}
+		s.keeper.Close()
 	}
 	n.pool.Discard()
 }
@@ -271,6 +278,7 @@ func (n *Node) release() error {
 	}
 	if st != nil {
 		st.replica.Close()
+		st.shards.Close()
 	}
 	if n.coord != nil {
 		n.coord.Close()
@@ -282,6 +290,7 @@ func (n *Node) release() error {
 		for _, b := range st.bricks {
 			err = errors.Join(err, b.Close())
 		}
+		st.keeper.Close()
 	}
 	if n.cache != nil {
 		n.cache.Clear() // of disks that are no more there may be something, too

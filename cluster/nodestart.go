@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -224,6 +225,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	n.watchSpace()
 	n.watchSchedules()
 	n.watchFolds()
+	n.watchCopies()
 	n.resume()
 }
 
@@ -238,12 +240,14 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 		return err
 	}
 	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
+	s.shards = n.newShards(incarnation)
 	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec, Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
-		Propose: n.proposeLink, Log: n.opt.Log}
+		Shards: s.shards, Propose: n.proposeLink, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
 	}
 	s.replica = replica.New(c)
+	s.keeper = n.newKeeper(s)
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	n.storage.Store(s)
@@ -264,7 +268,7 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
 	if b.AcceptLoss {
 		rec.GivenUp = n.soleCopies(number)
-		return nil
+		return n.recordJournalLoss(rec)
 	}
 	alone := 0
 	for _, g := range rec.Gaps {
@@ -278,6 +282,26 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 	}
 	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the brick's journal", Why: fmt.Sprintf("acknowledged writes have rotted in the journal before they reached their place on the brick (records %d to %d, in %s), and it is not known which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
 		Advice: brick.HintLoss}
+}
+
+// recordJournalLoss has the cluster know which links have lost writes for good, before the
+// brick forgets it.
+func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
+	var lost []*metapb.SeenLink
+	for _, x := range rec.GivenUp {
+		if rec.LostUnknown > 0 || slices.ContainsFunc(rec.Gaps, func(g brick.Gap) bool { return g.Link == x.Link }) {
+			lost = append(lost, &metapb.SeenLink{Gmap: x.Link.GMap, Position: x.Link.Position})
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("node %s goes on without acknowledged writes that only it had: they have rotted in its journal, and that was accepted", n.State().NameOf(n.self))
+	if n.State().Release() < releaseOfAsk { // it would not know of them
+		lost = nil
+	}
+	_, err := n.Propose(n.ctx, command(&metapb.Note{Kind: "loss", Server: uint32(n.self), Text: text, Lost: lost}))
+	return err
 }
 
 // soleCopies returns the links on a brick of which only this server is in sync. What the

@@ -210,6 +210,9 @@ func (n *Node) Down(peer placement.Server) {
 	}
 	n.applying.Unlock()
 	n.coord.Down(peer)
+	if s := n.storage.Load(); s != nil {
+		s.shards.Down(peer)
+	}
 }
 
 // Receive: see Handler.
@@ -235,6 +238,12 @@ func (n *Node) Receive(from placement.Server, incarnation uint64, m *wire.Messag
 		n.answerAsk(from, m)
 	case wire.Answer:
 		n.fanouts.receive(from, wire.Ask, m)
+	case wire.Call, wire.Put, wire.Got, wire.CallDone:
+		if s := n.storage.Load(); s != nil {
+			s.shards.Receive(from, m)
+			return
+		}
+		n.answerNotReady(from, m)
 	default:
 		if s := n.storage.Load(); s != nil {
 			s.replica.Receive(from, incarnation, m)
@@ -254,6 +263,8 @@ func (n *Node) answerNotReady(from placement.Server, m *wire.Message) {
 		reply.Kind = wire.CancelReply
 	case wire.Mapped:
 		reply.Kind = wire.MappedReply
+	case wire.Call, wire.Put:
+		reply.Kind = wire.CallDone
 	default:
 		return
 	}

@@ -57,6 +57,8 @@ type Options struct {
 	// ResyncRate bounds the copying of blocks that were missed, in bytes a second
 	// over all links; 0: 1 GiB, negative: no bound.
 	ResyncRate int64
+	// ColdAfter is how often what was written to parity disks is sealed; 0: DefaultColdAfter.
+	ColdAfter time.Duration
 	// Listener is used instead of Listen, and Dial instead of the net package's:
 	// for demonstrations that cut connections.
 	Listener net.Listener

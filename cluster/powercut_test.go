@@ -122,7 +122,7 @@ func (l *lives) live(n int) {
 	}
 	l.m.start()
 	for _, f := range l.dropped {
-		if n := l.m.storage.Load().bricks[0].Usage(f); n != 0 {
+		if n := l.m.storage.Load().bricks[0].Usage(f, 0); n != 0 {
 			l.t.Errorf("seed %d: family %d was dropped and takes %d bytes", l.seed, f, n)
 		}
 	}

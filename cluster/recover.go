@@ -48,6 +48,8 @@ type Recovery struct {
 type Outlook struct {
 	Disk  string
 	Parts []OutlookPart // the worst first; of a whole disk one
+	// SealedLost counts the buckets whose links are left with too few shards, whatever their copies are.
+	SealedLost int
 }
 
 // OutlookPart is a part of a disk that has the same outlook throughout.
@@ -200,10 +202,10 @@ func (r *Recovery) readSuperblocks(s *meta.State, srv *meta.Server) error {
 // outlook says what there is of a disk on the servers that are left.
 func outlook(s *meta.State, d *meta.Disk, left []placement.Server) Outlook {
 	g := s.GMap(s.Family(d.Family).GMap)
-	parts := make([]OutlookPart, g.NumLinks)
+	parts, tooFewShards := make([]OutlookPart, g.NumLinks), make([]bool, g.NumLinks)
 	for p := range parts {
 		id := placement.LinkID{GMap: g.ID, Position: uint32(p)}
-		parts[p].Link = id
+		parts[p].Link, tooFewShards[p] = id, !s.SealedSurvives(id, left)
 		l := s.LinkInfo(id)
 		for m, srv := range l.Members() {
 			is := NoCopy
@@ -221,15 +223,19 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.Server) Outlook {
 			}
 		}
 	}
+	sealedLost := 0
 	for _, at := range g.Table {
 		parts[at].Buckets++
+		if tooFewShards[at] {
+			sealedLost++
+		}
 	}
 	parts = slices.DeleteFunc(parts, func(p OutlookPart) bool { return p.Buckets == 0 })
 	slices.SortStableFunc(parts, func(a, b OutlookPart) int { return int(a.Copy) - int(b.Copy) })
 	if parts[0].Copy == WholeCopy {
 		parts = []OutlookPart{{Copy: WholeCopy, Buckets: placement.Buckets}}
 	}
-	return Outlook{Disk: d.Name, Parts: parts}
+	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost}
 }
 
 // probeLost finds out who of the lost answers.

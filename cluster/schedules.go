@@ -31,9 +31,12 @@ func (n *Node) watchSchedules() {
 	now := n.env.Wall().UTC()
 	failed := time.Duration(n.scheduleFailed.Load())
 	wait := failed > 0 && n.env.Clock.Now()-failed < scheduleRetry
-	for _, x := range s.Schedules() {
+	for _, x := range schedules(s) {
 		for _, id := range x.Disks {
 			for _, snap := range expired(scheduled(s, id, x.Name), x.Keep) {
+				if s.Replicates(snap) {
+					continue
+				}
 				n.ProposeAsync(command(&metapb.DeleteSnapshot{Disk: s.DiskByID(id).Name, Name: snap.Name}), func(*meta.State, error) {}) // the next look tries again
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petal/cluster/meta"
 	"petal/cluster/wire"
@@ -136,6 +137,26 @@ func waitFor[T any](ctx context.Context, begin func(done func(T, error))) (T, er
 	case <-ctx.Done():
 		var none T
 		return none, ctx.Err()
+	}
+}
+
+// whenAll returns what each of n steps calls when it is through, with its error. The last of them
+// calls done, with the error of one that has failed, if there is any.
+func whenAll(n int, done func(error)) func(error) {
+	var left atomic.Int32
+	var failed atomic.Pointer[error]
+	left.Store(int32(n))
+	return func(err error) {
+		if err != nil {
+			failed.Store(&err)
+		}
+		if left.Add(-1) > 0 {
+			return
+		}
+		if one := failed.Load(); one != nil {
+			err = *one
+		}
+		done(err)
 	}
 }
 

@@ -12,7 +12,7 @@ const (
 	costStep    = 1                 // a step of a path, so that no path runs in a circle
 	costPartial = costStep << 12    // a member whose copy is not whole
 	costMove    = costPartial << 16 // a new copy, or a new head
-	costSite    = costMove << 16    // a second copy in one site, a third again
+	costSite    = costMove << 16    // each pair of copies in one site
 )
 
 // task is a link that must choose rooms for its copies, each on another server.
@@ -159,17 +159,22 @@ func (f *flow) price(t *task, others []int32, room int32) (int64, bool) {
 	if !ok && (!t.open || f.rooms[room].Full) {
 		return 0, false
 	}
-	same := false
 	for _, o := range others {
 		if f.rooms[o].Server == f.rooms[room].Server {
 			return 0, false
 		}
-		same = same || f.sites[o] == f.sites[room]
 	}
-	if same {
-		cost += costSite
+	return cost + f.crowding(others, f.sites[room]), true
+}
+
+// crowding returns what a site costs a task that has chosen others already.
+func (f *flow) crowding(others []int32, site int32) (cost int64) {
+	for _, o := range others {
+		if f.sites[o] == site {
+			cost += costSite
+		}
 	}
-	return cost, true
+	return cost
 }
 
 // fit says how well a room goes with a task's other rooms. It decides between rooms of equal
@@ -282,7 +287,7 @@ func (f *flow) steps(node int32, more int64) iter.Seq[step] {
 // times the number of rooms.
 func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 	t, room := &f.tasks[task], cell%int32(len(f.rooms))
-	var rest [MaxCopies]int32
+	var rest [MaxShards]int32
 	others := without(rest[:0], t.chosen, room)
 	now, _ := f.price(t, others, room)
 	try := func(r int32) bool {
@@ -295,10 +300,7 @@ func (f *flow) swaps(task, cell int32, more int64, yield func(step) bool) bool {
 		}
 	}
 	for s, rooms := range f.bySite {
-		cost := costMove - now + costStep
-		if slices.ContainsFunc(others, func(o int32) bool { return f.sites[o] == int32(s) }) {
-			cost += costSite
-		}
+		cost := costMove - now + costStep + f.crowding(others, int32(s))
 		reach := &f.reach[int(cell-room)/len(f.rooms)*len(f.bySite)+s]
 		if !t.open || f.dist[cell]+cost >= *reach+more {
 			continue
@@ -390,7 +392,7 @@ func (f *flow) take(from int32, s step) {
 
 // best returns the step to take on a shortest path. Of several it returns the one that fits best.
 func (f *flow) best(node int32) (best step, ok bool) {
-	var rest [MaxCopies]int32
+	var rest [MaxShards]int32
 	var how fit
 	for s := range f.steps(node, 1) {
 		if f.dist[s.to] != f.dist[node]+s.cost {

@@ -6,44 +6,6 @@ import (
 	"slices"
 )
 
-// Scheme says how many copies a GMap keeps.
-type Scheme uint8
-
-// The schemes. Their numbers and names are part of the formats.
-const (
-	Stripe  Scheme = 1 + iota // one copy: losing a server loses data
-	Mirror                    // two copies, on neighbours of the ring
-	Mirror3                   // three copies, on three neighbours of the ring
-)
-
-var schemeNames = [...]string{Stripe: "stripe", Mirror: "mirror", Mirror3: "mirror3"}
-
-func (s Scheme) String() string {
-	if s.Copies() == 0 {
-		return fmt.Sprintf("scheme %d", uint8(s))
-	}
-	return schemeNames[s]
-}
-
-// ParseScheme returns the scheme with that name.
-func ParseScheme(name string) (Scheme, error) {
-	for s := Stripe; int(s) < len(schemeNames); s++ {
-		if schemeNames[s] == name {
-			return s, nil
-		}
-	}
-	return 0, fmt.Errorf("placement: no scheme is called %q; there are stripe, mirror and mirror3", name)
-}
-
-// Copies returns the number of copies that the scheme keeps, which is also the least number of
-// servers that it needs. It returns 0 for an unknown scheme.
-func (s Scheme) Copies() int {
-	if s < Stripe || int(s) >= len(schemeNames) {
-		return 0
-	}
-	return int(s)
-}
-
 // MaxRing is the greatest number of servers of a GMap that New makes. It limits how many servers
 // a barrier must ask, and how much data the loss of neighbours can hit.
 const MaxRing = 64
@@ -91,7 +53,7 @@ type Place struct {
 // makes, has one link for each position of the ring. Its buckets are dealt out one by one, so its
 // Table must be stored.
 //
-// All methods may be used concurrently. Only Links allocates.
+// All methods may be used concurrently. Only Links and ShardServers allocate.
 type GMap struct {
 	ID       uint32
 	Scheme   Scheme
@@ -212,6 +174,9 @@ func checkRing(id uint32, scheme Scheme, servers []Place, most int) error {
 		return fmt.Errorf("%w: no gmap has the number 0", ErrInvalidGMap)
 	case scheme.Copies() == 0:
 		return fmt.Errorf("%w: gmap %d has the unknown %v", ErrInvalidGMap, id, scheme)
+	case scheme.Seals() && n < scheme.Width():
+		return fmt.Errorf("%w: %v keeps %d shards, each on another node; nodes with disks: %d; add nodes or choose a narrower scheme",
+			ErrTooFewServers, scheme, scheme.Width(), n)
 	case n < scheme.Copies():
 		return fmt.Errorf("%w: %v keeps %d copies, each on another node; nodes with disks: %d; add nodes or choose a scheme with fewer copies",
 			ErrTooFewServers, scheme, scheme.Copies(), n)
@@ -242,6 +207,14 @@ func (g *GMap) Members(position uint32) []Server {
 		return nil
 	}
 	return g.members[position]
+}
+
+// ShardServers returns the servers on which the shards of a link begin, by place: its first
+// member and those that follow on the ring. The link must exist.
+func (g *GMap) ShardServers(position uint32) []Server {
+	k, m := g.Scheme.Shards()
+	at := slices.Index(g.Ring, g.members[position][0])
+	return slices.Concat(g.Ring[at:], g.Ring[:at])[:k+m]
 }
 
 // MemberOf returns which of a link's Members a server is, or false if it is none of them.

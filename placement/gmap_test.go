@@ -204,7 +204,7 @@ func TestWhatNoGMapIs(t *testing.T) {
 		{"stripe on none", func() (*GMap, error) { return New(1, Stripe, nil) }, ErrTooFewServers, "stripe"},
 		{"a large ring", func() (*GMap, error) { return New(1, Stripe, servers(MaxRing+1)) }, ErrTooManyServers, "at most 64"},
 		{"number 0", func() (*GMap, error) { return New(0, Stripe, servers(3)) }, ErrInvalidGMap, "number 0"},
-		{"no scheme", func() (*GMap, error) { return New(1, 4, servers(9)) }, ErrInvalidGMap, "scheme 4"},
+		{"no scheme", func() (*GMap, error) { return New(1, 10, servers(9)) }, ErrInvalidGMap, "scheme 10"},
 		{"node 0", func() (*GMap, error) { return New(1, Stripe, []Place{{0, ""}}) }, ErrInvalidGMap, "node 0"},
 		{"twice", func() (*GMap, error) { return New(1, Stripe, twice) }, ErrInvalidGMap, "node 2 twice"},
 		{"short table", func() (*GMap, error) { return Restore(1, Mirror, []Server{1, 2}, table[1:]) }, ErrInvalidGMap, "4095"},

@@ -73,3 +73,16 @@ type OpID struct {
 	Incarnation uint32 // of that server
 	Number      uint64
 }
+
+// Chunks returns the chunks of a family that belong to a link of the gmap, as a function that gives the
+// first one from any chunk on.
+func (g *GMap) Chunks(f Family, position uint32) func(from Chunk) Chunk {
+	var ahead [Buckets]uint16
+	for b, n := 2*Buckets-1, uint16(0); b >= 0; b-- {
+		if n++; g.Position(Bucket(b%Buckets)) == position {
+			n = 0
+		}
+		ahead[b%Buckets] = n
+	}
+	return func(from Chunk) Chunk { return from + Chunk(ahead[BucketOf(f, from)]) }
+}

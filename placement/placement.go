@@ -8,7 +8,12 @@
 //	bucket         (chunk + rot(family)) mod 4096              unit of sequencing, fencing and local disk placement
 package placement
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"math/bits"
+)
 
 // Sizes of the address space. They are part of the on-disk format.
 const (
@@ -48,11 +53,27 @@ func Span(first, n int) Mask {
 	return Mask((1<<n - 1) << first)
 }
 
+// Len returns the number of blocks in the set.
+func (m Mask) Len() int { return bits.OnesCount16(uint16(m)) }
+
+// All returns the blocks of the set, ascending.
+func (m Mask) All() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for left := m; left != 0 && yield(bits.TrailingZeros16(uint16(left))); left &= left - 1 {
+		}
+	}
+}
+
 // Key identifies the version of a chunk that was written at one node of its family's epoch tree.
 type Key struct {
 	Family Family
 	Node   Node
 	Chunk  Chunk
+}
+
+// CompareKeys orders keys as bricks list them: by family, then chunk, newest node first.
+func CompareKeys(a, b Key) int {
+	return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Chunk, b.Chunk), cmp.Compare(b.Node, a.Node))
 }
 
 // BucketOf returns the bucket of a chunk. It rotates the buckets by an amount that depends on the

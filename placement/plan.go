@@ -46,7 +46,7 @@ type Holding struct {
 //   - no two copies of a link are on one server;
 //   - each room has its share, by weight, of the copies: to within one link or
 //     5 %, whichever is more;
-//   - copies of a link stand in different sites;
+//   - copies of a link stand in different sites, or as few pairs of them as can be in one;
 //   - as few copies as possible are made: members stay members, and a member
 //     whose copy is whole stays rather than one that is still being filled;
 //   - a new member is a neighbour of the others on a ring of all servers, as in a
@@ -70,10 +70,7 @@ func PlanEven(rooms []Room, links []Holding) [][]Brick { return plan(rooms, link
 
 func plan(rooms []Room, links []Holding, even bool) [][]Brick {
 	p := newPlanner(rooms, links)
-	copies, still := p.spread(near)
-	if even || !still {
-		copies, _ = p.spread(exact)
-	}
+	copies := p.choose(even)
 	heads := p.lead(copies)
 	plan := make([][]Brick, len(links))
 	for i, l := range p.links {
@@ -178,6 +175,16 @@ func (p *planner) locate() {
 			p.bySite[site] = append(p.bySite[site], int32(r))
 		}
 	}
+}
+
+// choose returns the rooms of each link's copies. Unless even is set, it leaves small differences
+// between shares alone as long as nothing else has to change.
+func (p *planner) choose(even bool) [][]int32 {
+	rooms, still := p.spread(near)
+	if even || !still {
+		rooms, _ = p.spread(exact)
+	}
+	return rooms
 }
 
 // spread returns the rooms of each link's copies, and whether these are the rooms that the link

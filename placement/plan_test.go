@@ -221,12 +221,10 @@ func (c cost) less(d cost) bool {
 }
 
 func (p *planner) costOf(link int, rooms []int32) (c cost) {
-	sites := map[string]bool{}
+	sites := map[string]int{}
 	for _, r := range rooms {
-		if sites[p.rooms[r].Site] {
-			c.sites++
-		}
-		sites[p.rooms[r].Site] = true
+		c.sites += sites[p.rooms[r].Site]
+		sites[p.rooms[r].Site]++
 		i := slices.IndexFunc(p.links[link].Have, func(c Copy) bool { return c.Brick == p.rooms[r].Brick })
 		if i < 0 {
 			c.moves++

@@ -222,7 +222,7 @@ func requests() []asked {
 		{"Status", nil, aStatus},
 		{"Disks", nil, []Disk{aDisk}},
 		{"Disk", []any{odd}, aDisk},
-		{"CreateDisk", []any{NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true, ReadOnly: true, Target: "t", LUN: &five}}, aDisk},
+		{"CreateDisk", []any{NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true, ReadOnly: true, Target: "t", LUN: &five, Initiators: []string{"a"}}}, aDisk},
 		{"CreateDisk", []any{NewDisk{Name: "data", Size: size, NoExport: true}}, aDisk},
 		{"ChangeDisk", []any{"data", DiskChange{Name: &name, Size: &size, Shrink: true, WriteBack: &yes, ReadOnly: &yes}}, aDisk},
 		{"ChangeDisk", []any{"data", DiskChange{}}, aDisk},
@@ -234,6 +234,12 @@ func requests() []asked {
 		{"Reload", nil, nil},
 		{"Rebalance", []any{true}, nil},
 		{"RebalanceNow", nil, nil},
+		{"Scrub", nil, aScrub},
+		{"ScrubNow", nil, aScrub},
+		{"ChangeScrub", []any{ScrubChange{Every: new(uint32)}}, aScrub},
+		{"Space", nil, aSpace},
+		{"SealDisk", []any{"data"}, aSealing},
+		{"Sealing", []any{"data"}, aSealing},
 		{"Moves", nil, someMoves},
 		{"DeleteDisk", []any{"data", DeleteDisk{Force: true}}, nil},
 		{"DeleteDisk", []any{"data", DeleteDisk{Snapshots: true}}, nil},
@@ -305,8 +311,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[Service]().NumMethod(); n != 47 {
-		t.Errorf("Service has %d methods; the list above was written for 47", n)
+	if n := reflect.TypeFor[Service]().NumMethod(); n != 53 {
+		t.Errorf("Service has %d methods; the list above was written for 53", n)
 	}
 }
 

@@ -134,6 +134,10 @@ func (c *Client) brokeOff(ctx context.Context, err error) error {
 	case errors.As(err, &e), errors.As(context.Cause(ctx), &e):
 		return e
 	}
+	var asked *url.Error
+	if errors.As(err, &asked) {
+		err = asked.Err // without what was asked
+	}
 	return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has closed the connection: %v", err), Advice: "see its log; it may be stopping"}
 }
 

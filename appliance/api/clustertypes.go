@@ -20,11 +20,11 @@ type Cluster struct {
 
 // Health says whether a disk can be used, and which failures would interrupt it or lose data.
 type Health struct {
-	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: all is served, from fewer copies than it should have, or after a loss of data; unavailable: a part is not served; unknown: the node that answers has no quorum, and the rest is what it knew last"`
-	Served int        `json:"served_percent" doc:"of the disk"`
+	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: all is served, from fewer copies or shards than it should have, or after a loss of data; unavailable: a part is not served; unknown: the node that answers has no quorum, and the rest is what it knew last"`
+	Served int        `json:"served_percent" doc:"share of the disk that is served, in percent"`
 	Since  *time.Time `json:"since,omitempty"`
 	Why    []string   `json:"why,omitempty"`
-	Fix    []string   `json:"fix,omitempty" doc:"what mends it"`
+	Fix    []string   `json:"fix,omitempty" doc:"what to do about it"`
 	Risks  []Risk     `json:"risks,omitempty" doc:"what the failure of one more node would do"`
 	// What is lost for good, until somebody says that it is dealt with.
 	LostLinks int        `json:"lost_links,omitempty" doc:"links of the disk that have lost data for good: hosts read zeros or older data there"`
@@ -34,7 +34,7 @@ type Health struct {
 // Risk says what the failure of one more node would do to a disk.
 type Risk struct {
 	Node     string `json:"node"`
-	Percent  int    `json:"percent" doc:"of the disk that would not be served"`
+	Percent  int    `json:"percent" doc:"share of the disk that would not be served"`
 	Lost     bool   `json:"lost" doc:"it would be lost if the node never came back: there is no other whole copy"`
 	Majority bool   `json:"majority,omitempty" doc:"no majority of the voters would be left, and without one nothing is served"`
 }
@@ -59,11 +59,12 @@ type Node struct {
 	Incarnation uint64      `json:"incarnation" doc:"starts so far"`
 	Release     uint32      `json:"release"`
 	Version     string      `json:"version,omitempty" doc:"of its program, as petal version prints it; absent: the node that answers has not heard it"`
-	Addresses   []string    `json:"addresses" doc:"for the other nodes"`
-	Portals     []string    `json:"portals" doc:"for initiators"`
+	Addresses   []string    `json:"addresses" doc:"addresses at which the other nodes reach it"`
+	Portals     []string    `json:"portals" doc:"addresses at which initiators reach it"`
 	Joined      time.Time   `json:"joined"`
 	Full        int         `json:"full_percent,omitempty" enum:"80,95" doc:"one of its bricks is more than so full"`
-	Links       int         `json:"links" doc:"of which it has a copy; 0: nothing is lost with it"`
+	Links       int         `json:"links" doc:"number of links of which it has a copy or shards; 0: nothing is lost with the node"`
+	Shards      int         `json:"shards,omitempty" doc:"number of those links of which it has shards"`
 	Draining    bool        `json:"draining,omitempty" doc:"its data moves to the other nodes, and it gets none"`
 	Maintenance bool        `json:"maintenance,omitempty" doc:"it will be off for a while: its copies are not made anew elsewhere"`
 	Needed      bool        `json:"needed,omitempty" doc:"without it there would be no majority of the voters"`
@@ -80,13 +81,14 @@ type Maintenance struct {
 
 // NodeBrick is a disk of a node, as all nodes know it.
 type NodeBrick struct {
-	Number uint32     `json:"number" doc:"among the node's; 0: the first"`
-	Path   string     `json:"path,omitempty" doc:"of its directory, if the node has said"`
+	Number uint32     `json:"number" doc:"number of the brick at its node; the first one is 0"`
+	Path   string     `json:"path,omitempty" doc:"path of its directory; absent: the node has not told it yet"`
 	State  string     `json:"state" enum:"ok,failed,missing" doc:"failed: the node serves nothing of it since then; missing: the node has not opened it, or not yet"`
 	Since  *time.Time `json:"since,omitempty" doc:"failed since"`
 	Total  uint64     `json:"total" doc:"bytes that it can hold; 0: not known"`
 	Full   int        `json:"full_percent,omitempty" enum:"80,95" doc:"it is more than so full"`
-	Links  int        `json:"links" doc:"of which it has a copy"`
+	Links  int        `json:"links" doc:"number of links of which it has a copy or shards"`
+	Shards int        `json:"shards,omitempty" doc:"number of those links of which it has shards"`
 
 	Draining bool `json:"draining,omitempty" doc:"its data moves to others, and it gets none"`
 }
@@ -101,10 +103,11 @@ type Moves struct {
 
 // Move says how many links get a copy at one node that replaces the copy at another.
 type Move struct {
-	From  string `json:"from,omitempty" doc:"empty: that copy is missing"`
-	To    string `json:"to"`
-	Links int    `json:"links"`
-	Bytes uint64 `json:"bytes,omitempty" doc:"about so many in all; 0: not known"`
+	From   string `json:"from,omitempty" doc:"empty: that copy is missing"`
+	To     string `json:"to"`
+	Links  int    `json:"links"`
+	Shards int    `json:"shards,omitempty" doc:"how many of these are shard places, and not copies"`
+	Bytes  uint64 `json:"bytes,omitempty" doc:"about so many in all; 0: not known"`
 
 	FromBrick string `json:"from_brick,omitempty" doc:"the disk, where it moves within a node"`
 	ToBrick   string `json:"to_brick,omitempty"`
@@ -113,7 +116,7 @@ type Move struct {
 // Copying describes a node that copies the data it lacks.
 type Copying struct {
 	Node          string  `json:"node"`
-	Links         int     `json:"links" doc:"of which it misses something"`
+	Links         int     `json:"links" doc:"number of links of which it lacks data"`
 	Left          uint64  `json:"left" doc:"bytes to copy"`
 	Copied        uint64  `json:"copied" doc:"bytes since it began"`
 	Rate          float64 `json:"rate" doc:"bytes per second"`
@@ -124,7 +127,7 @@ type Copying struct {
 
 // NewToken asks for a join token.
 type NewToken struct {
-	Seconds int64 `json:"seconds,omitempty" doc:"how long it is good for; default an hour"`
+	Seconds int64 `json:"seconds,omitempty" doc:"seconds until the token expires; default: 3600"`
 	Uses    int   `json:"uses,omitempty" doc:"how many nodes may join with it; default 1"`
 }
 
@@ -138,22 +141,32 @@ type Token struct {
 // Link is a group of nodes that hold the same part of some disks.
 type Link struct {
 	ID      string     `json:"id"`
-	Nodes   []string   `json:"nodes" doc:"that hold it; the first orders the writes when all is well"`
-	InSync  []string   `json:"in_sync" doc:"that have every acknowledged write"`
-	Filling []string   `json:"filling,omitempty" doc:"in sync, but still copying blocks that they missed"`
-	Head    string     `json:"head" doc:"that orders the writes now"`
+	Nodes   []string   `json:"nodes" doc:"nodes that hold the link; the first one orders the writes when all is well"`
+	InSync  []string   `json:"in_sync" doc:"nodes that have every acknowledged write"`
+	Filling []string   `json:"filling,omitempty" doc:"nodes that are in sync, but still copy blocks that they missed"`
+	Head    string     `json:"head" doc:"the node that orders the writes now"`
 	Version uint64     `json:"version"`
 	State   string     `json:"state" enum:"healthy,degraded,unavailable"`
 	Since   *time.Time `json:"since,omitempty"`
 	Disks   []string   `json:"disks"`
-	Percent int        `json:"percent" doc:"of each of them that lies there"`
+	Percent int        `json:"percent" doc:"share of each of these disks that lies on the link"`
+
+	Shards []ShardPlace `json:"shards,omitempty" doc:"where its sealed data lies, if it has parity: first the data shards, then the parity"`
+}
+
+// ShardPlace is where one shard of each stripe of a link lies.
+type ShardPlace struct {
+	Node  string `json:"node,omitempty" doc:"absent: it is lost for good"`
+	To    string `json:"to,omitempty" doc:"the node that is getting the shards"`
+	Lacks bool   `json:"lacks,omitempty" doc:"the node lacks some of them"`
+	Away  bool   `json:"away,omitempty" doc:"the node is down, or its brick has failed"`
 }
 
 // ForceLink declares that the copy of one node is valid, although it may lack acknowledged
 // writes.
 type ForceLink struct {
-	Node       string `json:"node" doc:"whose copy"`
-	AcceptLoss bool   `json:"accept_loss" doc:"what only others had is lost"`
+	Node       string `json:"node" doc:"the node whose copy is declared valid"`
+	AcceptLoss bool   `json:"accept_loss" doc:"must be true: writes that only other nodes had are lost"`
 }
 
 // Resync describes a copy that is catching up.
@@ -184,12 +197,12 @@ type Access struct {
 	Created time.Time  `json:"created"`
 	Expires *time.Time `json:"expires,omitempty" doc:"absent: never"`
 	State   string     `json:"state" enum:"good,expired,outdated" doc:"outdated: a node has been removed since, and clients do not trust the cluster's new authority by it"`
-	Token   string     `json:"token,omitempty" doc:"its text: only in the answer to who made it"`
+	Token   string     `json:"token,omitempty" doc:"the secret; present only in the answer to the request that made the token"`
 }
 
 // NewAccess asks for such a token.
 type NewAccess struct {
 	Name    string `json:"name"`
 	Role    Role   `json:"role" enum:"viewer,operator,admin"`
-	Seconds int64  `json:"seconds,omitempty" minimum:"0" doc:"how long it holds; without: until it is removed"`
+	Seconds int64  `json:"seconds,omitempty" minimum:"0" doc:"seconds until the token expires; default: it never does"`
 }

@@ -17,8 +17,8 @@ import (
 
 // Contents says what of a disk a request is about.
 type Contents struct {
-	Snapshot string `query:"snapshot" doc:"as the disk was then; default: as it is"`
-	Since    string `query:"since" doc:"only what has changed since this earlier snapshot; default: all that holds data"`
+	Snapshot string `query:"snapshot" doc:"the contents of this snapshot; default: the disk as it is"`
+	Since    string `query:"since" doc:"only what has changed since this earlier snapshot; default: everything that holds data"`
 }
 
 // Range is a part of a disk.
@@ -43,10 +43,18 @@ type ContentsService interface {
 
 // Receive says what becomes of a stream.
 type Receive struct {
-	Scheme string `query:"scheme" doc:"of a new disk: stripe, mirror or mirror3; default: mirror if there are nodes for it"`
-	Export bool   `query:"export" doc:"map a new disk to a target"`
-	Target string `query:"target" doc:"that one; default: one of its own"`
-	Force  bool   `query:"force" doc:"even if initiators use the disk that is taken on"`
+	Scheme string `query:"scheme" doc:"scheme of a new disk: stripe, mirror, mirror3, parity or parity:K+M; default: mirror if there are two nodes with disks"`
+	Export bool   `query:"export" doc:"export a new disk"`
+	Target string `query:"target" doc:"target that exports a new disk, made if missing; default: a target of its own"`
+	Force  bool   `query:"force" doc:"change a disk even if initiators use it"`
+
+	Replica bool `query:"replica" doc:"make a replica, or bring one up to the next snapshot"`
+
+	// The rest is as in NewDisk.
+	LUN        string   `query:"lun" doc:"number of a new disk in its target, 0 to 255; default: the lowest that is free"`
+	Initiators []string `query:"initiators,explode" doc:"the initiators that may log in to the target of a new disk; default: all may"`
+	WriteBack  bool     `query:"write_back" doc:"a new disk acknowledges writes before they are durable"`
+	ReadOnly   bool     `query:"read_only" doc:"a new disk refuses writes"`
 }
 
 const (
@@ -154,7 +162,9 @@ func (c *Client) Send(ctx context.Context, disk string, of Contents, to io.Write
 
 // Receive makes a disk of a stream, or takes one on.
 func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Reader) (Disk, error) {
-	query := url.Values{"scheme": {r.Scheme}, "export": {strconv.FormatBool(r.Export)}, "target": {r.Target}, "force": {strconv.FormatBool(r.Force)}}
+	query := url.Values{"scheme": {r.Scheme}, "export": {strconv.FormatBool(r.Export)}, "target": {r.Target}, "force": {strconv.FormatBool(r.Force)},
+		"replica": {strconv.FormatBool(r.Replica)},
+		"lun":     {r.LUN}, "initiators": r.Initiators, "write_back": {strconv.FormatBool(r.WriteBack)}, "read_only": {strconv.FormatBool(r.ReadOnly)}}
 	return get[Disk](ctx, c, "POST", diskPath(disk)+contentsPath+"?"+query.Encode(), from)
 }
 

@@ -38,13 +38,14 @@ func (r *ranges) Send(_ context.Context, disk string, of Contents, to io.Writer)
 
 func (r *ranges) Receive(_ context.Context, disk string, x Receive, from io.Reader) (Disk, error) {
 	if r.err != nil { // before it has read all
-		return Disk{}, r.err
+		_, err := io.CopyN(io.Discard, from, int64(r.n))
+		return Disk{}, errors.Join(r.err, err)
 	}
 	n, err := io.Copy(io.Discard, from)
 	return Disk{Name: disk, Size: uint64(n)}, errors.Join(r.note("Receive", disk, x), err)
 }
 
-// TestStreams: bodies of any length go both ways, and who is refused hears why while it sends.
+// TestStreams: bodies of any length go both ways, and who is refused hears why at once.
 func TestStreams(t *testing.T) {
 	r, ctx := &ranges{n: 5000}, t.Context()
 	c := NewClient(serve(t, r))
@@ -52,7 +53,7 @@ func TestStreams(t *testing.T) {
 	if err := c.Send(ctx, odd, Contents{Snapshot: "a"}, &got); err != nil || got.Len() != 5_000_000 {
 		t.Errorf("%d bytes, %v", got.Len(), err)
 	}
-	ask := Receive{Scheme: "mirror", Export: true, Target: odd, Force: true}
+	ask := Receive{Scheme: "mirror", Export: true, Target: odd, Force: true, LUN: "7", Initiators: []string{odd, "a,b"}, WriteBack: true, ReadOnly: true}
 	d, err := c.Receive(ctx, odd, ask, io.LimitReader(&got, 1<<40))
 	if err != nil || d.Name != odd || d.Size != 5_000_000 {
 		t.Errorf("%+v, %v", d, err)
@@ -67,11 +68,23 @@ func TestStreams(t *testing.T) {
 	if err := c.Send(ctx, "x", Contents{}, io.Discard); cmp.Diff(r.err, err) != "" {
 		t.Errorf("%v", err)
 	}
+	r.n = 0
+	if _, err := c.Receive(ctx, "x", ask, unwanted{t}); cmp.Diff(r.err, err) != "" {
+		t.Errorf("%v", err)
+	}
 }
 
 type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
+
+// unwanted is what nobody should read.
+type unwanted struct{ t *testing.T }
+
+func (u unwanted) Read(b []byte) (int, error) {
+	u.t.Error("what is refused is sent")
+	return 0, io.EOF
+}
 
 // TestChanges: an answer of any length arrives whole, or with the reason why it does not.
 func TestChanges(t *testing.T) {

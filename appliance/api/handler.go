@@ -24,6 +24,8 @@ type Service interface {
 	DeleteDisk(ctx context.Context, name string, d DeleteDisk) error
 	SnapshotService
 	ScheduleService
+	ScrubService
+	ParityService
 
 	Targets(ctx context.Context) ([]Target, error)
 	Target(ctx context.Context, name string) (Target, error)
@@ -293,8 +295,13 @@ func register(api *routes, s Service) {
 	route(api, Viewer, "GET", "/v1/sessions", "list sessions", func(ctx context.Context, _ *none) ([]Session, error) { return s.Sessions(ctx) })
 	routeEmpty(api, Operator, "DELETE", "/v1/sessions/{name}", "kill session", func(ctx context.Context, in *byName) error { return s.KillSession(ctx, in.Name) })
 	registerCluster(api, s)
+	registerScrub(api, s)
+	registerParity(api, s)
 	if c, ok := s.(ContentsService); ok {
 		registerContents(api, c)
+	}
+	if r, ok := s.(ReplicationService); ok {
+		registerReplications(api, r)
 	}
 }
 

@@ -103,8 +103,8 @@ func TestRoles(t *testing.T) {
 	r := serveRemote(t)
 	changes := map[Role][]string{
 		Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget", "MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
-			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode", "Rebalance", "RebalanceNow", "Throttle"},
-		Admin:    {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink"},
+			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode", "Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
+		Admin:    {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut"},
 	}
 	for _, role := range []Role{Viewer, Operator, Admin} {

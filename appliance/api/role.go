@@ -98,7 +98,7 @@ func requestOf(in any) (out []slog.Attr) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(tree)) {
 		value := fmt.Sprint(tree[key])
-		if name := strings.ToLower(key); tree[key] != nil && !strings.Contains(name, "secret") {
+		if name := strings.ToLower(key); tree[key] != nil && !strings.Contains(name, "secret") && name != "token" {
 			out = append(out, slog.String(name, strings.ToValidUTF8(value[:min(len(value), maxAuditValue)], "")))
 		}
 	}

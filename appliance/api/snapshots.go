@@ -11,11 +11,16 @@ import (
 type Snapshot struct {
 	Disk    string            `json:"disk"`
 	Name    string            `json:"name"`
-	Size    uint64            `json:"size" doc:"of the disk then, in bytes"`
+	Size    uint64            `json:"size" doc:"size of the disk at that moment, in bytes"`
+	Own     uint64            `json:"own" doc:"space in bytes that it takes by itself: what was written since the snapshot before it, and is still kept"`
+	Shared  uint64            `json:"shared" doc:"space in bytes of the earlier snapshots on which it builds, deleted ones too"`
+	Parent  string            `json:"parent,omitempty" doc:"the latest snapshot on which it builds, as DISK@NAME"`
 	Created time.Time         `json:"created"`
 	Labels  map[string]string `json:"labels"`
 	Cut     string            `json:"cut" doc:"UUID; snapshots with the same one were made at the same moment"`
-	Clones  []string          `json:"clones" doc:"disks that were made of it"`
+	Clones  []string          `json:"clones" doc:"disks that were made of this snapshot"`
+
+	Contents string `json:"contents" doc:"identity of the contents: copies of this snapshot have the same one, in other clusters, too"`
 }
 
 // String is the snapshot as people write it.
@@ -24,15 +29,15 @@ func (s Snapshot) String() string { return s.Disk + "@" + s.Name }
 // NewSnapshots asks for snapshots of disks, all at one moment.
 type NewSnapshots struct {
 	Disks  []string          `json:"disks" minItems:"1" maxItems:"256"`
-	Name   string            `json:"name,omitempty" doc:"of each of them; default: the time in UTC"`
+	Name   string            `json:"name,omitempty" doc:"name of each snapshot; default: the time in UTC"`
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // Rollback takes a disk back to a snapshot.
 type Rollback struct {
-	Snapshot string `json:"snapshot" doc:"its name"`
-	KeepAs   string `json:"keep_as,omitempty" doc:"name of a snapshot of the disk as it was until then; default: that is lost"`
-	Force    bool   `json:"force,omitempty" doc:"even if initiators use the disk"`
+	Snapshot string `json:"snapshot" doc:"name of the snapshot"`
+	KeepAs   string `json:"keep_as,omitempty" doc:"keep the present contents as a snapshot of this name; default: they are lost"`
+	Force    bool   `json:"force,omitempty" doc:"roll back even if initiators use the disk"`
 }
 
 // SnapshotService is the part of Service that is about snapshots.
@@ -48,7 +53,7 @@ type SnapshotService interface {
 
 type (
 	byDisk struct {
-		Disk string `query:"disk" doc:"only of this one"`
+		Disk string `query:"disk" doc:"list only the snapshots of this disk"`
 	}
 	bySnapshot struct {
 		Name     string `path:"name"`

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"bytes"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,6 +37,24 @@ func (p *patientReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// wholeAnswer keeps an answer until it can say how long that is. Who still sends the request then
+// knows at once that it has all of the answer.
+type wholeAnswer struct {
+	http.ResponseWriter
+	status int
+	body   bytes.Buffer
+}
+
+func (a *wholeAnswer) WriteHeader(status int)      { a.status = status }
+func (a *wholeAnswer) Write(b []byte) (int, error) { return a.body.Write(b) }
+func (a *wholeAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+
+func (a *wholeAnswer) send() {
+	a.Header().Set("Content-Length", strconv.Itoa(a.body.Len()))
+	a.ResponseWriter.WriteHeader(a.status)
+	a.ResponseWriter.Write(a.body.Bytes())
+}
+
 // boundBodies bounds what requests may send, but for uploads.
 func boundBodies(next http.Handler) http.Handler {
 	bounded := http.MaxBytesHandler(next, maxBody)
@@ -45,7 +65,9 @@ func boundBodies(next http.Handler) http.Handler {
 		}
 		control := http.NewResponseController(w)
 		control.EnableFullDuplex()
-		next.ServeHTTP(w, r)
+		answer := &wholeAnswer{ResponseWriter: w, status: http.StatusOK}
+		next.ServeHTTP(answer, r)
+		answer.send()
 		// Who is still sending hears of a refusal only if the connection stays open until then.
 		control.Flush()
 		control.SetReadDeadline(time.Now().Add(clientPatience))

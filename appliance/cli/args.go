@@ -120,7 +120,7 @@ func unknownCommand(app *cli.App, path []string, commands []*cli.Command, word s
 		names = append(names, c.Name)
 	}
 	hint := "one of: " + strings.Join(names, ", ")
-	if same := commandsNamed(word, app.Name, app.Commands); len(same) > 0 && (len(path) == 1 || len(same) <= 2) {
+	if same := commandsNamed(word, app.Name, app.Commands); len(same) > 0 && (len(path) == 1 || len(same) <= 3) {
 		hint = "did you mean " + strings.Join(same, " or ") + "?"
 	}
 	near := config.Nearest(word, names)
@@ -153,3 +153,11 @@ func commandsNamed(name, path string, commands []*cli.Command) (found []string) 
 
 // synonyms lists words that other programs use for the same action.
 var synonyms = [][]string{{"delete", "remove", "rm", "del"}, {"list", "ls"}, {"create", "new", "add"}, {"show", "info", "get"}, {"serve", "start", "run"}}
+
+// commaWords takes lists apart that are written with commas.
+func commaWords(words ...string) (out []string) {
+	for _, word := range words {
+		out = append(out, strings.FieldsFunc(word, func(r rune) bool { return r == ',' })...)
+	}
+	return out
+}

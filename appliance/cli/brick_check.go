@@ -15,7 +15,7 @@ func (s streams) brickCheck() *cli.Command {
 	return s.command(spec{
 		name: "check", usage: "verify a brick's superblock, journal, map and every checksum", args: "DIR",
 		description: "The node must be stopped. The command changes nothing. Its exit status is 6 if it finds a problem.\n" +
-			"Blocks are named by disk and LBA where the node's directory is at hand.",
+			"Blocks are named by disk and LBA, and shards by disk, where the node's directory is at hand.",
 		flags: []cli.Flag{jsonFlag,
 			&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), which knows the disks' names", DefaultText: "the directory that the brick lies in"}},
 		run: runBrickCheck,
@@ -46,7 +46,7 @@ func runBrickCheck(c *call) error {
 			r.Path, r.Entries, r.Extents, r.Blocks, r.Records, r.Found, r.Seconds)
 	})
 	if err == nil && r.Found > 0 {
-		err = hinted{fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path), "the blocks named here are read from another copy where the disk is mirrored, and with MEDIUM ERROR elsewhere, until they are written anew; all others are sound"}
+		err = hinted{fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path), "the blocks named here are read from other copies or shards, or else with MEDIUM ERROR until they are written anew; start the node, and `petal scrub now --wait` mends them or lists what is lost"}
 	}
 	return err
 }

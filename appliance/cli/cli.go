@@ -70,8 +70,8 @@ COMMAND explains a command.
 const exitHelp = `Exit status: 0 done; 1 failed; 2 wrong command line; 3 wrong configuration;
 4 no node answers; 5 refused (no such thing, taken, in use, invalid, not allowed;
 bench of a disk that holds something); 6 damaged or wrong data found (brick check,
-bench --verify); 7 the node cannot do it now (no quorum): try again, or ask another
-node.
+scrub, bench --verify); 7 the node cannot do it now (no quorum): try again, or ask
+another node.
 petal demo --exec CMD exits with the status of CMD.
 
 With --json an error is one line of JSON on standard error: kind, message, hint and
@@ -298,7 +298,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 		HideHelpCommand: true, OnUsageError: onUsageError,
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
 		Commands: []*cli.Command{
-			s.setup(), s.serve(), s.demo(), s.status(), s.disk(), s.snapshot(), s.target(), s.session(), s.cluster(), s.node(), s.link(), s.events(), s.access(), s.witness(),
+			s.setup(), s.serve(), s.demo(), s.status(), s.disk(), s.snapshot(), s.replicate(), s.target(), s.session(), s.cluster(), s.node(), s.link(), s.scrub(), s.events(), s.access(), s.witness(),
 			s.config(), s.brick(), s.bench(), s.version(), s.completion(), s.man(),
 		},
 	}

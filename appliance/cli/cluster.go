@@ -31,6 +31,10 @@ type clusterReport struct {
 	Problems []string     `json:"problems"`
 	Moves    *api.Moves   `json:"moves,omitempty"`   // nil if the node runs an older release
 	Upgrade  *upgrade     `json:"upgrade,omitempty"` // nil if all nodes run the same release
+
+	Replications []api.Replication `json:"replications,omitempty"`
+	Space        *api.Space        `json:"space,omitempty"`
+	Scrub        *api.Scrub        `json:"scrub,omitempty"`
 }
 
 func runClusterStatus(c *call) error {
@@ -39,7 +43,7 @@ func runClusterStatus(c *call) error {
 	if err != nil {
 		return err
 	}
-	r := clusterReport{Cluster: st.Cluster, Resync: st.Resync, Problems: st.Problems}
+	r := clusterReport{Cluster: st.Cluster, Resync: st.Resync, Problems: st.Problems, Space: c.space(node, st), Scrub: st.Scrub}
 	if r.Nodes, err = node.Nodes(ctx); err != nil {
 		return err
 	}
@@ -49,6 +53,9 @@ func runClusterStatus(c *call) error {
 	}
 	if m, err := node.Moves(ctx); err == nil {
 		r.Moves = &m
+	}
+	if list, err := node.Replications(ctx); err == nil { // a node of an older release has none
+		r.Replications = list
 	}
 	if err := c.result(r, func(w io.Writer) { showCluster(w, r) }); err != nil {
 		return err
@@ -78,6 +85,10 @@ func showCluster(w io.Writer, r clusterReport) {
 	if r.Upgrade != nil {
 		about = append(about, "upgrade", r.Upgrade.String())
 	}
+	about = append(about, spaceFacts(r.Space)...)
+	if r.Scrub != nil {
+		about = append(about, "scrub", scrubProgress(*r.Scrub))
+	}
 	facts(w, about...)
 	fmt.Fprintln(w)
 	showNodes(w, r.Nodes)
@@ -85,15 +96,23 @@ func showCluster(w io.Writer, r clusterReport) {
 		fmt.Fprintln(w)
 		rows := make([][]string, len(r.Disks))
 		for i, d := range r.Disks {
-			rows[i] = []string{d.Name, size(d.Size), d.Scheme, healthWord(d.Health)}
+			rows[i] = []string{d.Name, size(d.Size), d.Scheme, diskWord(d)}
 		}
 		columns(w, []string{"disk", ">size", "scheme", "health"}, rows)
 	}
+	var unwell []api.Unwell
 	for _, d := range r.Disks {
 		if d.Health.State != "healthy" {
-			fmt.Fprintln(w)
-			showHealth(w, d.Name, d.Health)
+			unwell = append(unwell, api.Unwell{Disk: d.Name, Health: d.Health})
 		}
+	}
+	if len(unwell) > 0 {
+		fmt.Fprintln(w)
+		showHealth(w, unwell)
+	}
+	if len(r.Replications) > 0 {
+		fmt.Fprintln(w)
+		showReplications(w, r.Replications)
 	}
 	if r.Moves != nil {
 		showMoves(w, r.Moves)

@@ -158,8 +158,10 @@ func valuesOf(path, name string, node whom) []string {
 	switch path + " " + name {
 	case "disk create NAME", "target create IQN":
 		return nil // a new name
-	case "disk create scheme":
-		return schemes
+	case "scrub set every":
+		return []string{"7d", "14d", "30d", "off"}
+	case "scrub set between":
+		return []string{"always"}
 	case "disk create block-size":
 		return []string{"512", "4096"}
 	case "disk set write":
@@ -188,6 +190,8 @@ func valuesOf(path, name string, node whom) []string {
 		name = "IQN"
 	}
 	switch {
+	case name == "scheme":
+		return schemes
 	case name == "IQN":
 		return namesOf(node, (*api.Client).Targets, func(t api.Target) string { return t.Name })
 	case name == "DISK@NAME":

@@ -39,7 +39,8 @@ nodes. It prints a line "ready iscsi://127.0.0.1:PORT/` + demoTarget + `/0" and
 serves until it is interrupted, or runs CMD and exits with its status.
 
 Meanwhile, from another terminal, "petal demo kill 3" kills node 3 and "petal
-demo start 3" starts it again; pause and resume, cut and heal do what they say.
+demo start 3" starts it again. "pause" stops a process, and "resume" continues it.
+"cut" breaks a node's network to the other nodes, and "heal" restores it.
 Nodes talk to each other at 127.0.1.I:PORT, over TLS unless --plain.
 
 CMD finds in its environment: PETAL_URL (as in the ready line), PETAL_PORTALS
@@ -48,15 +49,16 @@ first node's admin socket, so that "petal status" works). DIR/nI holds node I:
 petal.toml, pid, log, and its data. A DIR that is kept starts again with its data;
 without --dir everything is removed at the end.`,
 		flags: []cli.Flag{
-			&cli.IntFlag{Name: "nodes", Usage: "`N` nodes, 1 to 64", DefaultText: "those that DIR has, else 4", Value: 4},
+			&cli.IntFlag{Name: "nodes", Usage: "start `N` nodes, 1 to 64", DefaultText: "those that DIR has, else 4", Value: 4},
 			&cli.StringFlag{Name: "dir", Usage: "keep everything in `DIR`", DefaultText: "a temporary directory"},
 			&cli.IntFlag{Name: "port", Usage: "listen on `PORT`", DefaultText: "that of DIR, else 3260", Value: 3260},
-			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the disk, if it is new", Value: "10GiB"},
-			&cli.StringFlag{Name: "exec", Usage: "run `CMD` with sh, then stop"},
-			&cli.BoolFlag{Name: "plain", Usage: "no TLS between the nodes: what it costs can then be measured; never where others are on the network"},
-			&cli.StringSliceFlag{Name: "set", Usage: "a further `TABLE.KEY=VALUE` in each node's petal.toml, such as time.replace=\"10s\""},
-			&cli.BoolFlag{Name: "unsupervised", Usage: "do not tell the cluster when a node's process ends: as if its machine had died"},
-			&cli.Float64Flag{Name: "scale", Usage: "stretch the cluster's times by `FACTOR`: for slow machines", Value: 1},
+			&cli.StringFlag{Name: "size", Usage: "make the disk with `SIZE`; one that DIR has keeps its own", Value: "10GiB"},
+			&cli.StringFlag{Name: "scheme", Usage: "make the disk with " + schemeUsage, DefaultText: "mirror where there are two nodes"},
+			&cli.StringFlag{Name: "exec", Usage: "run `CMD` with sh, and stop the nodes when it ends"},
+			&cli.BoolFlag{Name: "plain", Usage: "connect the nodes without TLS, to measure what TLS costs; do not use it on a network with others"},
+			&cli.StringSliceFlag{Name: "set", Usage: "write `TABLE.KEY=VALUE` into each node's petal.toml, such as time.replace=\"10s\""},
+			&cli.BoolFlag{Name: "unsupervised", Usage: "do not tell the cluster when a node's process ends, so that it looks as if the machine had died"},
+			&cli.Float64Flag{Name: "scale", Usage: "multiply the cluster's timeouts by `FACTOR`, for slow machines", Value: 1},
 		},
 		run: runDemo,
 	})
@@ -102,6 +104,9 @@ func demoArgs(c *call) (bytes uint64, err error) {
 	}
 	if port := c.Int("port"); port < 1 || port > 65535 {
 		return 0, usageError{fmt.Sprintf("petal demo: --port %d", port), "a port is a number from 1 to 65535"}
+	}
+	if err := checkScheme(c); err != nil {
+		return 0, err
 	}
 	bytes, err = diskSizeOf("petal demo", "--size", c.String("size"))
 	return c.wholeBlocks(c.String("size"), bytes, 512), err
@@ -328,10 +333,14 @@ func (d *demo) makeDisk(ctx context.Context, bytes uint64) error {
 	var refused *api.Error
 	if errors.As(err, &refused) && refused.Kind == api.NotFound {
 		lun := uint16(0)
-		if _, err = client.CreateDisk(ctx, api.NewDisk{Name: demoDisk, Size: bytes, Target: demoTarget, LUN: &lun}); err != nil {
+		client.OnWarning = func(text string) { d.c.say("petal: %s", text) }
+		if _, err = client.CreateDisk(ctx, api.NewDisk{Name: demoDisk, Size: bytes, Scheme: d.c.String("scheme"), Target: demoTarget, LUN: &lun}); err != nil {
 			return err
 		}
 		return d.waitTarget(ctx)
+	}
+	if asked := d.c.String("scheme"); err == nil && asked != "" && !hasScheme(disk, asked) {
+		d.c.say("the disk in %s is kept, and with it its scheme %s; change it with: petal disk set %s --scheme %s", d.dir, disk.Scheme, demoDisk, asked)
 	}
 	if err == nil && d.c.IsSet("size") && disk.Size != bytes {
 		d.c.say("the disk in %s is kept, and with it its size of %s; change it with: petal disk resize %s %s", d.dir, size(disk.Size), demoDisk, d.c.String("size"))

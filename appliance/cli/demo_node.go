@@ -165,14 +165,33 @@ size = "%s"
 `, size(config.MinJournal), n.peers, n.plain, n.scale, size(uint64(max(config.MinCache, config.DefaultCache()/int64(n.of)&^(1<<20-1)))))
 	}
 	for _, key := range n.keys {
-		table, line, _ := strings.Cut(key, ".")
-		head := "[" + table + "]\n"
-		if !strings.Contains(text, head) {
-			text += head
-		}
-		text = strings.Replace(text, head, head+line+"\n", 1)
+		text = withSetting(text, key)
 	}
 	return []byte(text)
+}
+
+// withSetting writes TABLE.KEY=VALUE into a demo's configuration, in place of what that says of the key.
+func withSetting(text, setting string) string {
+	keyOf := func(line string) string {
+		key, _, _ := strings.Cut(line, "=")
+		return strings.TrimSpace(key)
+	}
+	table, line, _ := strings.Cut(setting, ".")
+	out, inside, found := "", false, false
+	for old := range strings.Lines(text) {
+		if strings.HasPrefix(old, "[") {
+			if inside = strings.Trim(old, "[]\n") == table; inside {
+				old, found = old+line+"\n", true
+			}
+		} else if inside && keyOf(old) == keyOf(line) {
+			continue
+		}
+		out += old
+	}
+	if !found {
+		out += "[" + table + "]\n" + line + "\n"
+	}
+	return out
 }
 
 // waitLease waits until the node may serve. In a cluster it also waits until the node knows that

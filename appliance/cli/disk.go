@@ -14,7 +14,7 @@ import (
 )
 
 func (s streams) disk() *cli.Command {
-	return group("disk", "make, list, change and delete virtual disks", s.diskCreate(), s.diskList(), s.diskShow(), s.diskResize(), s.diskSet(), s.diskRename(), s.diskDelete(), s.diskImport(), s.diskExport())
+	return group("disk", "make, list, change and delete virtual disks", s.diskCreate(), s.diskList(), s.diskShow(), s.diskResize(), s.diskSet(), s.diskRename(), s.diskDelete(), s.diskCopy(), s.diskFlatten(), s.diskSeal(), s.diskImport(), s.diskExport())
 }
 
 func showDisk(w io.Writer, d api.Disk) {
@@ -27,13 +27,27 @@ func showDisk(w io.Writer, d api.Disk) {
 		"write-back", yesNo(d.WriteBack),
 		"read-only", yesNo(d.ReadOnly),
 		"scheme", d.Scheme,
-		"health", healthWord(d.Health),
+		"health", diskWord(d),
 		"created", d.Created.Local().Format(time.RFC3339),
-		"exports", exports(d.Exports),
+		"exports", exportsOf(d),
 		"sessions", fmt.Sprintf("%d at this node", d.Sessions),
+	}
+	lines = append(lines, parityFacts(d.Parity)...)
+	if x := d.Copy; x != nil {
+		of := x.Of
+		if x.Snapshot != "" {
+			of += "@" + x.Snapshot
+		}
+		lines = append(lines, "copy of", fmt.Sprintf("%s, %s", of, copyWord(x)))
+	}
+	if d.CopiedTo != "" {
+		lines = append(lines, "copied to", d.CopiedTo)
 	}
 	if d.From != "" {
 		lines = append(lines, "from", d.From)
+	}
+	if d.Snapshots > 0 || d.Clone {
+		lines = append(lines, "own", size(d.Own))
 	}
 	if d.Snapshots > 0 {
 		lines = append(lines, "snapshots", fmt.Sprintf("%d, and %d more possible", d.Snapshots, d.SnapshotsLeft))

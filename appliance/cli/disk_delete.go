@@ -17,8 +17,8 @@ would write to it as if it were the old one.
 A disk that has snapshots is refused without --snapshots. Clones stay.
 There is no way back.`,
 		flags: nodeFlags(
-			&cli.BoolFlag{Name: "force", Usage: "even while it is in use"},
-			&cli.BoolFlag{Name: "snapshots", Usage: "its snapshots, too"},
+			&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
+			&cli.BoolFlag{Name: "snapshots", Usage: "delete its snapshots, too"},
 		),
 		run: func(c *call) error {
 			name := c.Args().First()

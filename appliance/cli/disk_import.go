@@ -14,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 
-	"petal/appliance/api"
 	"petal/appliance/stream"
 	"petal/target/initiator"
 )
@@ -28,12 +27,10 @@ write to it meanwhile. Parts that are all zeros take no space.
 
 The disk is there when all has come. If the command is cut short, give it again: for a file
 that has not changed it goes on where it was.`,
-		flags: nodeFlags(formatFlag,
+		flags: nodeFlags(append([]cli.Flag{formatFlag,
 			&cli.IntFlag{Name: "block-size", Usage: "logical block length, 512 or 4096", Value: 512},
-			&cli.StringFlag{Name: "scheme", Usage: "`SCHEME` stripe, mirror or mirror3", DefaultText: "mirror where there are two nodes"},
-			&cli.StringFlag{Name: "target", Usage: "export it in `IQN`, made if missing"},
-			&cli.BoolFlag{Name: "no-export", Usage: "do not export it yet"},
-		),
+			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "mirror where there are two nodes"},
+		}, exportFlags()...)...),
 		run: runDiskImport,
 	})
 }
@@ -48,6 +45,10 @@ type image struct {
 }
 
 func runDiskImport(c *call) error {
+	ask, err := c.newReceive()
+	if err != nil {
+		return err
+	}
 	ctx, cancel := c.untilSignal()
 	defer cancel()
 	from, err := c.openImage(ctx, c.Args().First())
@@ -64,7 +65,7 @@ func runDiskImport(c *call) error {
 	r, w := io.Pipe()
 	go func() { w.CloseWithError(from.write(w, h)) }()
 	defer r.Close()
-	return c.sendTo(c.Args().Get(1), r, api.Receive{Scheme: c.String("scheme"), Export: !c.Bool("no-export"), Target: c.String("target")})
+	return c.sendTo(c.Args().Get(1), r, ask)
 }
 
 // write writes an image as a stream.

@@ -16,7 +16,7 @@ func (s streams) diskResize() *cli.Command {
 		name: "resize", usage: "grow a disk, or shrink it", args: "NAME SIZE",
 		description: "SIZE is the whole new size; with a plus, as in +10GiB, it is what is added. Initiators are told at\nonce (CAPACITY DATA HAS CHANGED), but most use the new size only after a rescan.",
 		flags: nodeFlags(
-			&cli.BoolFlag{Name: "shrink", Usage: "SIZE may be smaller: the data beyond it is lost"},
+			&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost"},
 			&cli.BoolFlag{Name: "force", Usage: "shrink it even if initiators use it"},
 		),
 		run: runDiskResize,

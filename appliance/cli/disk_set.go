@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -13,9 +14,11 @@ func (s streams) diskSet() *cli.Command {
 	return s.command(spec{
 		name: "set", usage: "change how a disk behaves", args: "NAME",
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "write", Usage: "`through` (durable before it is acknowledged) or back (durable when flushed)"},
-			&cli.StringFlag{Name: "read-only", Usage: "`yes` or no"},
-			&cli.BoolFlag{Name: "clear-loss", Usage: "the data that it has lost is restored, or not needed: status no longer tells of it"},
+			&cli.StringFlag{Name: "write", Usage: "acknowledge writes when they are durable (`through`), or before (back)"},
+			&cli.StringFlag{Name: "read-only", Usage: "refuse writes: `yes` or no"},
+			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + ": its data are copied while hosts use it"},
+			noWaitFlag,
+			&cli.BoolFlag{Name: "clear-loss", Usage: "status no longer says that the disk has lost data, because that is restored or not needed"},
 		),
 		run: runDiskSet,
 	})
@@ -31,15 +34,31 @@ func runDiskSet(c *call) error {
 		return err
 	}
 	change.ClearLoss = c.Bool("clear-loss")
+	if c.IsSet("scheme") {
+		if err := checkScheme(c); err != nil {
+			return err
+		}
+		scheme := c.String("scheme")
+		change.Scheme = &scheme
+	}
 	if change == (api.DiskChange{}) {
-		return usageError{"petal disk set: nothing to set", "give --write, --read-only or --clear-loss"}
+		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme or --clear-loss"}
 	}
 	d, err := c.node().ChangeDisk(c.Context.Context, c.Args().First(), change)
+	if err == nil {
+		d, err = c.awaitRenewed(d)
+	}
 	if err != nil {
 		return err
 	}
+	if change.Scheme != nil && d.CopiedTo == "" && !hasScheme(d, *change.Scheme) {
+		return givenUp(d)
+	}
 	return c.result(d, func(w io.Writer) { showDisk(w, d) })
 }
+
+// hasScheme reports whether a disk has the scheme that was asked for, which may be any parity.
+func hasScheme(d api.Disk, asked string) bool { return strings.HasPrefix(d.Scheme+":", asked+":") }
 
 // choice returns the value of a flag that has two possible values, or nil if it was not given.
 func choice(c *call, flag, no, yes string) (*bool, error) {

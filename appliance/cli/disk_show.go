@@ -4,6 +4,8 @@ import (
 	"io"
 
 	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
 )
 
 func (s streams) diskShow() *cli.Command {
@@ -18,7 +20,7 @@ func runDiskShow(c *call) error {
 	return c.result(d, func(w io.Writer) {
 		showDisk(w, d)
 		if d.Health.State != "healthy" {
-			showHealth(w, d.Name, d.Health)
+			showHealth(w, []api.Unwell{{Disk: d.Name, Health: d.Health}})
 		}
 	})
 }

@@ -3,11 +3,20 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"petal/appliance/api"
 )
+
+// diskWord returns how a disk is as a word for a table.
+func diskWord(d api.Disk) string {
+	if d.Copy != nil && d.Health.State == "healthy" {
+		return fmt.Sprintf("%d %% copied", d.Copy.Percent)
+	}
+	return healthWord(d.Health)
+}
 
 // healthWord returns a disk's health as a word for a table.
 func healthWord(h api.Health) string {
@@ -20,35 +29,82 @@ func healthWord(h api.Health) string {
 	return h.State
 }
 
-// showHealth says what is wrong with a disk, how to repair it, and which further failures would
-// cause harm.
-func showHealth(w io.Writer, disk string, h api.Health) {
-	since := ""
-	if h.Since != nil {
-		since = fmt.Sprintf(" since %s (%s)", h.Since.Local().Format(time.DateTime), ago(*h.Since))
+// showHealth says what is wrong with disks, how to repair it, and which further failures would
+// cause harm. What holds for several disks is said once.
+func showHealth(w io.Writer, disks []api.Unwell) {
+	var states, why, fix, risk said
+	now := time.Now()
+	for _, d := range disks {
+		state := healthWord(d.Health)
+		if since := d.Health.Since; since != nil {
+			state += fmt.Sprintf(" since %s (%s)", since.Local().Format(time.DateTime), now.Sub(*since).Round(time.Second))
+		}
+		states.add(d.Disk, state)
+		for _, x := range d.Health.Why {
+			why.add(d.Disk, x)
+		}
+		for _, x := range d.Health.Fix {
+			fix.add(d.Disk, x)
+		}
+		for _, r := range d.Health.Risks {
+			risk.add(d.Disk, riskText(r))
+		}
 	}
-	fmt.Fprintf(w, "disk %s: %s%s\n", disk, healthWord(h), since)
-	for _, x := range h.Why {
-		fmt.Fprintf(w, "  why   %s\n", x)
+	for _, x := range states {
+		noun := "disk"
+		if len(x.disks) > 1 {
+			noun += "s"
+		}
+		fmt.Fprintf(w, "%s %s: %s\n", noun, someNames(x.disks), x.text)
 	}
-	for _, x := range h.Fix {
-		fmt.Fprintf(w, "  fix   %s\n", x)
+	for _, list := range []struct {
+		word string
+		said
+	}{{"why", why}, {"fix", fix}, {"risk", risk}} {
+		for _, x := range list.said {
+			if len(x.disks) < len(disks) {
+				x.text = someNames(x.disks) + ": " + x.text
+			}
+			fmt.Fprintf(w, "  %-4s  %s\n", list.word, x.text)
+		}
 	}
-	for _, r := range h.Risks {
-		fmt.Fprintf(w, "  risk  %s\n", riskText(r))
+}
+
+// said lists sentences, each with the disks that it is about.
+type said []sentence
+
+type sentence struct {
+	text  string
+	disks []string
+}
+
+func (s *said) add(disk, text string) {
+	i := slices.IndexFunc(*s, func(x sentence) bool { return x.text == text })
+	if i < 0 {
+		i = len(*s)
+		*s = append(*s, sentence{text: text})
 	}
+	(*s)[i].disks = append((*s)[i].disks, disk)
+}
+
+// someNames lists names for use in a sentence: at most five of them.
+func someNames(names []string) string {
+	if more := len(names) - 5; more > 1 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:5], ", "), more)
+	}
+	return strings.Join(names, ", ")
 }
 
 func riskText(r api.Risk) string {
 	switch s := fmt.Sprintf("if %s fails too, ", r.Node); {
 	case r.Majority && r.Lost:
-		return s + "nothing is served, since no majority of the voters is left, and a part of it is lost if it never comes back"
+		return s + "nothing is served, since no majority of the voters is left, and a part of the disk is lost if it never comes back"
 	case r.Majority:
 		return s + "nothing is served, since no majority of the voters is left"
 	case r.Lost:
-		return s + fmt.Sprintf("%d %% of it is not served, and lost if it never comes back", r.Percent)
+		return s + fmt.Sprintf("%d %% of the disk is not served, and lost if it never comes back", r.Percent)
 	default:
-		return s + fmt.Sprintf("%d %% of it is not served", r.Percent)
+		return s + fmt.Sprintf("%d %% of the disk is not served", r.Percent)
 	}
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -41,7 +42,33 @@ func showLinks(w io.Writer, links []api.Link) {
 		}
 		rows[i] = []string{l.ID, strings.Join(l.Nodes, " "), inSync, l.Head, fmt.Sprint(l.Version), state, fmt.Sprintf("%d %% of %s", l.Percent, orDash(strings.Join(l.Disks, " ")))}
 	}
-	columns(w, []string{"link", "nodes", "in sync", "head", ">version", "state", "holds"}, rows)
+	headers := []string{"link", "nodes", "in sync", "head", ">version", "state", "holds"}
+	if slices.ContainsFunc(links, func(l api.Link) bool { return len(l.Shards) > 0 }) {
+		headers = append(headers, "shards")
+		for i, l := range links {
+			rows[i] = append(rows[i], placeWords(l.Shards))
+		}
+	}
+	columns(w, headers, rows)
+}
+
+// placeWords lists shard places, such as "n1 n2(lacks) n3(away)->n4".
+func placeWords(places []api.ShardPlace) string {
+	words := make([]string, len(places))
+	for i, p := range places {
+		switch words[i] = p.Node; {
+		case p.Node == "":
+			words[i] = "(lost)"
+		case p.Away:
+			words[i] += "(away)"
+		case p.Lacks:
+			words[i] += "(lacks)"
+		}
+		if p.To != "" {
+			words[i] += "->" + p.To
+		}
+	}
+	return orDash(strings.Join(words, " "))
 }
 
 func (s streams) linkForce() *cli.Command {
@@ -52,7 +79,9 @@ the writes since the link became degraded and, if the chosen node was still copy
 the blocks that it had not copied (petal events shows both). If the chosen node is in sync
 itself, but still copies from a node that is gone, the blocks that it has not copied are
 lost: reading them is an error until they are written. If the other nodes ever return,
-they get all of the data anew. An event records who ran the command.`,
+they get all of the data anew. If the chosen copy lacks nothing and the link has parity, a
+rebuild of shards stops waiting for the node that had them: sealed blocks that can't be
+computed without it are lost. An event records who ran the command.`,
 		flags: nodeFlags(
 			&cli.StringFlag{Name: "node", Usage: "the copy of node `NAME`"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "confirm that the writes which this copy lacks are lost"},

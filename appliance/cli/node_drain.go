@@ -122,27 +122,3 @@ func drainProgress(n api.Node, m api.Moves) string {
 	}
 	return text
 }
-
-// progressLine is a line that is overwritten at a terminal. Elsewhere it is printed at intervals,
-// if it has changed.
-type progressLine struct {
-	c    *call
-	last string
-	at   time.Time
-}
-
-func (p *progressLine) say(text string) {
-	switch {
-	case isTerminal(p.c.err) && !p.c.Bool("json"):
-		fmt.Fprintf(p.c.err, "\r%s\x1b[K", text)
-	case text != p.last && time.Since(p.at) >= drainSpeak:
-		p.c.say("petal: %s", text)
-		p.last, p.at = text, time.Now()
-	}
-}
-
-func (p *progressLine) clear() {
-	if isTerminal(p.c.err) && !p.c.Bool("json") {
-		fmt.Fprint(p.c.err, "\r\x1b[K")
-	}
-}

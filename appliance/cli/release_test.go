@@ -55,7 +55,7 @@ func TestNewCommandsAtAnOldNode(t *testing.T) {
 		"GET /v1/status": `{"node":"n1","cluster":{"release":2}}`,
 		"GET /v1/nodes":  `[{"id":1,"name":"n1","self":true,"release":2}]`,
 	})
-	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick list", "brick drain n1 0", "brick remove n1 0", "brick add /b", "snapshot list", "snapshot create data"} {
+	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick list", "brick drain n1 0", "brick remove n1 0", "brick add /b", "snapshot list", "snapshot create data", "scrub status", "disk seal data"} {
 		var out, talk bytes.Buffer
 		args := append([]string{"petal", "--admin", socket}, strings.Fields(line)...)
 		if status := Run(args, strings.NewReader(""), &out, &talk); status == 0 || !strings.Contains(talk.String(), "this node runs an older release") {

@@ -15,7 +15,7 @@ import (
 
 func (s streams) snapshot() *cli.Command {
 	return group("snapshot", "keep disks as they are now, go back to that, or make other disks of it",
-		s.snapshotCreate(), s.snapshotList(), s.snapshotShow(), s.snapshotDelete(), s.snapshotRollback(), s.snapshotClone(), s.snapshotSchedule(),
+		s.snapshotCreate(), s.snapshotList(), s.snapshotShow(), s.snapshotDelete(), s.snapshotRollback(), s.snapshotClone(), s.snapshotExport(), s.snapshotSchedule(),
 		s.snapshotDiff(), s.snapshotSend(), s.snapshotReceive())
 }
 
@@ -51,11 +51,12 @@ func age(t time.Time) string {
 	return fmt.Sprintf("%ds", max(0, d/time.Second))
 }
 
-func showSnapshots(w io.Writer, list []api.Snapshot) {
+// showSnapshots prints a table. branches, which may be nil, has what stands before each name.
+func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string) {
 	rows := make([][]string, len(list))
 	for i, s := range list {
 		moment, _, _ := strings.Cut(s.Cut, "-")
-		rows[i] = []string{s.String(), size(s.Size), age(s.Created), moment, labelWords(s.Labels), orDash(strings.Join(s.Clones, " "))}
+		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own), size(s.Shared), age(s.Created), moment, labelWords(s.Labels), orDash(strings.Join(s.Clones, " "))}
 	}
-	columns(w, []string{"snapshot", ">size", ">age", "cut", "labels", "clones"}, rows)
+	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "moment", "labels", "clones"}, rows)
 }

@@ -23,7 +23,8 @@ all the disks, so a file system or a database on several disks belongs into one 
 is not enough:
 --before "ssh db1 fsfreeze --freeze /srv" --after "ssh db1 fsfreeze --unfreeze /srv"
 
-One command takes at most 256 disks. A disk and its clones have at most 511 snapshots.`,
+One command takes at most 256 disks. A disk, its clones and all their snapshots are at most
+512 together.`,
 		flags: nodeFlags(append([]cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the snapshots", DefaultText: "the time in UTC"},
 			&cli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` to find them by; may be given several times"},
@@ -33,10 +34,7 @@ One command takes at most 256 disks. A disk and its clones have at most 511 snap
 }
 
 func runSnapshotCreate(c *call) error {
-	ask := api.NewSnapshots{Name: c.String("name"), Labels: map[string]string{}}
-	for _, word := range c.Args().Slice() {
-		ask.Disks = append(ask.Disks, strings.FieldsFunc(word, func(r rune) bool { return r == ',' })...)
-	}
+	ask := api.NewSnapshots{Disks: commaWords(c.Args().Slice()...), Name: c.String("name"), Labels: map[string]string{}}
 	for _, label := range c.StringSlice("label") {
 		key, value, ok := strings.Cut(label, "=")
 		if !ok || key == "" {

@@ -22,17 +22,21 @@ that has that one, and has not changed since: it gets the later contents, and th
 Until all has come, the disk is not there, or as it was. What has come so far is in a disk
 NAME.part-... meanwhile. If the command is cut short, give it again with the same snapshot:
 it goes on where it was. To give up, delete that disk.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "scheme", Usage: "of a new disk: `SCHEME` stripe, mirror or mirror3", DefaultText: "mirror where there are two nodes"},
-			&cli.BoolFlag{Name: "export", Usage: "export a new disk"},
-			&cli.StringFlag{Name: "target", Usage: "export it in `IQN`, made if missing"},
-			&cli.BoolFlag{Name: "force", Usage: "even while hosts are logged in to the disk"},
-		),
+		flags: nodeFlags(append([]cli.Flag{
+			&cli.StringFlag{Name: "scheme", Usage: "of a new disk: " + schemeUsage, DefaultText: "mirror where there are two nodes"},
+			&cli.BoolFlag{Name: "export", Usage: "export a new disk; --to, --target and --lun do so, too"},
+			&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
+		}, newDiskFlags()...)...),
 		run: runSnapshotReceive,
 	})
 }
 
 func runSnapshotReceive(c *call) error {
+	ask, err := c.newReceive()
+	if err != nil {
+		return err
+	}
+	ask.Export, ask.Force = c.Bool("export") || c.IsSet("to") || c.IsSet("target") || c.IsSet("lun"), c.Bool("force")
 	from, name := c.in, c.Args().Get(c.NArg()-1)
 	if path := c.Args().First(); c.NArg() == 2 && path != "-" {
 		f, err := os.Open(path)
@@ -44,7 +48,21 @@ func runSnapshotReceive(c *call) error {
 	} else if c.terminal() != nil {
 		return usageError{c.Command.HelpName + ": there is no stream", "name a file, or have `petal snapshot send` write to this command"}
 	}
-	return c.sendTo(name, from, api.Receive{Scheme: c.String("scheme"), Export: c.Bool("export") || c.IsSet("target"), Target: c.String("target"), Force: c.Bool("force")})
+	return c.sendTo(name, from, ask)
+}
+
+// newReceive asks for a new disk that behaves and is exported as the flags say.
+func (c *call) newReceive() (api.Receive, error) {
+	if err := checkScheme(c); err != nil {
+		return api.Receive{}, err
+	}
+	var d api.NewDisk
+	err := c.describe(&d)
+	ask := api.Receive{Scheme: c.String("scheme"), Export: !d.NoExport, Target: d.Target, Initiators: d.Initiators, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
+	if d.LUN != nil {
+		ask.LUN = fmt.Sprint(*d.LUN)
+	}
+	return ask, err
 }
 
 // sendTo has the node make a disk of a stream.

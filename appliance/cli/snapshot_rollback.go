@@ -23,7 +23,7 @@ of the later contents in memory, and damages the file system with them.
 At a terminal it asks first.`,
 		flags: nodeFlags(
 			&cli.StringFlag{Name: "keep-as", Usage: "keep the disk as it is until then as the snapshot DISK@`NAME`"},
-			&cli.BoolFlag{Name: "force", Usage: "even while hosts are logged in to the disk"},
+			&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 		),
 		run: runSnapshotRollback,

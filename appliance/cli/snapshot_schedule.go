@@ -47,13 +47,10 @@ func runScheduleSet(c *call) error {
 	case every < time.Minute:
 		return usageError{fmt.Sprintf("petal snapshot schedule set: --every %v is too short", every), "the shortest time is 1m"}
 	}
-	ask := api.Schedule{Name: c.Args().First(), Every: uint64(every / time.Second),
+	ask := api.Schedule{Name: c.Args().First(), Disks: commaWords(c.Args().Tail()...), Every: uint64(every / time.Second),
 		Keep: api.Keep{Last: c.Int("keep-last"), Hourly: c.Int("keep-hourly"), Daily: c.Int("keep-daily"), Weekly: c.Int("keep-weekly"), Monthly: c.Int("keep-monthly")}}
 	if ask.Keep == (api.Keep{}) {
 		return usageError{"petal snapshot schedule set: say which snapshots to keep", "add --keep-last, --keep-hourly, --keep-daily, --keep-weekly or --keep-monthly"}
-	}
-	for _, word := range c.Args().Tail() {
-		ask.Disks = append(ask.Disks, strings.FieldsFunc(word, func(r rune) bool { return r == ',' })...)
 	}
 	made, err := c.node().SetSchedule(c.Context.Context, ask)
 	if err != nil {

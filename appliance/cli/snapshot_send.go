@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"io"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,13 +12,14 @@ import (
 
 func (s streams) snapshotSend() *cli.Command {
 	return s.command(spec{
-		name: "send", usage: "write a snapshot as a stream, to a file or to another cluster", args: "DISK@NAME",
+		name: "send", usage: "write a snapshot as a stream, to a file or to another cluster", args: "DISK@A [DISK@B]",
 		description: `The stream is compressed and has checksums, and only what holds data. With --since it
 has only what has changed since that snapshot. ` + "`petal snapshot receive`" + ` makes a disk of it:
 
     petal snapshot send data@monday -o monday.petal
     petal snapshot send data@tuesday --since monday | petal snapshot receive data --node OTHER
 
+Two snapshots are taken as by petal snapshot diff: the stream has B, since A.
 A file that is there already is not overwritten.`,
 		flags: nodeFlags(
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write it to `FILE`", Value: "-", DefaultText: "standard output"},
@@ -28,7 +30,7 @@ A file that is there already is not overwritten.`,
 }
 
 func runSnapshotSend(c *call) error {
-	disk, name, err := snapshotArg(c, c.Args().First())
+	disk, of, err := sendArgs(c)
 	if err != nil {
 		return err
 	}
@@ -38,10 +40,25 @@ func runSnapshotSend(c *call) error {
 	}
 	ctx, cancel := c.untilSignal()
 	defer cancel()
-	return finish(c.receiveFrom(ctx, disk, api.Contents{Snapshot: name, Since: c.String("since")}, func(p *passing) error {
+	return finish(c.receiveFrom(ctx, disk, of, func(p *passing) error {
 		_, err := io.Copy(out, p)
 		return err
 	}))
+}
+
+// sendArgs returns what is to be sent.
+func sendArgs(c *call) (disk string, of api.Contents, err error) {
+	if disk, of.Snapshot, err = snapshotArg(c, c.Args().Get(c.NArg()-1)); err != nil {
+		return "", of, err
+	}
+	since := c.String("since")
+	if c.NArg() == 2 {
+		if since = c.Args().First(); c.IsSet("since") || !strings.HasPrefix(since, disk+"@") || since == disk+"@" {
+			return "", of, usageError{c.Command.HelpName + ": " + since + " and " + c.Args().Get(1), "name a snapshot, and then a later one of the same disk, without --since: data@monday data@tuesday"}
+		}
+	}
+	of.Since = strings.TrimPrefix(since, disk+"@")
+	return disk, of, nil
 }
 
 // receiveFrom has the node send what a disk holds, and f read it.

@@ -19,12 +19,20 @@ func (s streams) status() *cli.Command {
 	})
 }
 
+// statusReport is the result of petal status.
+type statusReport struct {
+	api.Status
+	Space *api.Space `json:"space,omitempty"`
+}
+
 func runStatus(c *call) error {
-	st, err := c.node().Status(c.Context.Context)
+	node := c.node()
+	st, err := node.Status(c.Context.Context)
 	if err != nil {
 		return err
 	}
-	if err := c.result(st, func(w io.Writer) { showStatus(w, st) }); err != nil {
+	r := statusReport{st, c.space(node, st)}
+	if err := c.result(r, func(w io.Writer) { showStatus(w, r) }); err != nil {
 		return err
 	}
 	if st.State == "degraded" || st.State == "suspended" || len(st.Unhealthy) > 0 {
@@ -41,7 +49,7 @@ func count(n int, noun string) string {
 	return fmt.Sprintf("%d %s", n, noun)
 }
 
-func showStatus(w io.Writer, st api.Status) {
+func showStatus(w io.Writer, st statusReport) {
 	lines := []string{
 		"node", fmt.Sprintf("%s, version %s, pid %d", st.Node, st.Version, st.PID),
 		"state", st.State,
@@ -71,13 +79,17 @@ func showStatus(w io.Writer, st api.Status) {
 		lines = append(lines, "brick", fmt.Sprintf("%s: %s, %s used, %s available of %s, journal %s of %s, %d checksum errors",
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
 	}
+	lines = append(lines, spaceFacts(st.Space)...)
+	if st.Scrub != nil { // a node of the first release has none
+		lines = append(lines, "scrub", scrubProgress(*st.Scrub))
+	}
 	for _, p := range st.Problems {
 		lines = append(lines, "problem", p)
 	}
 	facts(w, lines...)
-	for _, u := range st.Unhealthy {
+	if len(st.Unhealthy) > 0 {
 		fmt.Fprintln(w)
-		showHealth(w, u.Disk, u.Health)
+		showHealth(w, st.Unhealthy)
 	}
 	if len(st.Resync) > 0 {
 		fmt.Fprintln(w)

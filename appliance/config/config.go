@@ -52,6 +52,7 @@ const (
 	DefaultDrainTimeout = 20 * time.Second
 	DefaultPortalGroup  = 1
 	DefaultResyncRate   = 1 << 30 // bytes per second
+	DefaultColdAfter    = 4 * time.Hour
 	// DefaultCertificateLife is the default of package pki.
 	DefaultCertificateLife = 365 * 24 * time.Hour
 	shortestCertificate    = 10 * time.Second
@@ -121,6 +122,7 @@ type Cluster struct {
 
 	CertificateLife time.Duration // the lifetime of certificates that this node signs
 	ResyncRate      int64         // bytes per second at which the node copies data that it lacks
+	ColdAfter       time.Duration // how often the node seals what was written to disks with parity
 }
 
 // MakeWitness makes the node a witness, which only votes: it has no portals and no bricks.
@@ -268,7 +270,7 @@ func empty() *Config {
 	return &Config{
 		Node:    Node{Drain: DefaultDrainTimeout},
 		Time:    Time{Scale: 1},
-		Cluster: Cluster{CertificateLife: DefaultCertificateLife, ResyncRate: DefaultResyncRate},
+		Cluster: Cluster{CertificateLife: DefaultCertificateLife, ResyncRate: DefaultResyncRate, ColdAfter: DefaultColdAfter},
 		ISCSI:   ISCSI{IQNBase: DefaultIQNBase, NopInterval: DefaultNopInterval, NopTimeout: DefaultNopTimeout, LoginTimeout: DefaultLoginTimeout},
 		Log:     Log{Level: slog.LevelInfo, Format: "text"},
 	}

@@ -75,13 +75,10 @@ func TestMetrics(t *testing.T) {
 	n := startNode(t, "metrics = \""+address+"\"") // goes on in [admin], the last table
 	n.createDisk(t, "data", 64<<20)
 	must(t, runLimit, binary, "bench", n.url("data"), "--time", "300ms", "--read", "50", "--quiet")
-	socket := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return net.Dial("unix", filepath.Join(n.dir, "admin.sock"))
-	}}}
 	for _, get := range []struct {
 		c   *http.Client
 		url string
-	}{{&socket, "http://petal/metrics"}, {http.DefaultClient, "http://" + address + "/metrics"}} {
+	}{{overSocket(n.dir), "http://petal/metrics"}, {http.DefaultClient, "http://" + address + "/metrics"}} {
 		text := fetch(t, get.c, get.url)
 		for _, want := range []string{
 			`petal_io_duration_seconds_count\{disk="data",initiator="iqn\.2026-11\.petal:initiator",op="read"\} [1-9]`,
@@ -105,6 +102,23 @@ func TestMetrics(t *testing.T) {
 		if resp.StatusCode != http.StatusNotFound {
 			t.Errorf("%s over TCP: %s", path, resp.Status)
 		}
+	}
+}
+
+// overSocket returns a client of the admin socket in a node's directory.
+func overSocket(dir string) *http.Client {
+	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", filepath.Join(dir, "admin.sock"))
+	}}}
+}
+
+// wantMetrics waits until each pattern matches the beginning of a line of the first node's metrics.
+func (d *demo) wantMetrics(patterns ...string) {
+	d.t.Helper()
+	c := overSocket(filepath.Join(d.dir, "n1"))
+	for _, want := range patterns {
+		line := regexp.MustCompile(`(?m)^` + want)
+		eventually(d.t, healLimit, "the metrics have "+want, func() bool { return line.MatchString(fetch(d.t, c, "http://petal/metrics")) })
 	}
 }
 

@@ -20,18 +20,23 @@ func (d *demo) disk(node int) *initiator.Disk {
 // diskNamed is disk for another one of its disks.
 func (d *demo) diskNamed(node int, name string) *initiator.Disk {
 	d.t.Helper()
-	target := "iqn.2026-11.petal:" + name
-	awaitLogin(d.t, "iscsi://"+d.portal(node)+"/"+target+"/0")
+	return openDisk(d.t, d.portal(node), "iqn.2026-11.petal:"+name)
+}
+
+// openDisk logs in to LUN 0 of a target.
+func openDisk(t *testing.T, portal, target string) *initiator.Disk {
+	t.Helper()
+	awaitLogin(t, "iscsi://"+portal+"/"+target+"/0")
 	ctx, cancel := context.WithTimeout(context.Background(), healLimit)
 	defer cancel()
-	s, err := initiator.Dial(ctx, initiator.URL{Host: d.portal(node), Target: target}, initiator.Options{Reconnect: healLimit})
+	s, err := initiator.Dial(ctx, initiator.URL{Host: portal, Target: target}, initiator.Options{Reconnect: healLimit})
 	if err != nil {
-		d.t.Fatal(err)
+		t.Fatal(err)
 	}
-	d.t.Cleanup(func() { s.Close() })
+	t.Cleanup(func() { s.Close() })
 	disk, err := initiator.OpenDisk(ctx, s)
 	if err != nil {
-		d.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return disk
 }

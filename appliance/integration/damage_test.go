@@ -5,13 +5,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
 
 // TestFlippedBit: one bit rots in the brick's data. The block that it hits reads
 // with MEDIUM ERROR, its neighbours read as before, and nobody ever gets wrong
-// data. `petal brick check` finds it too.
+// data. `petal brick check` and a scrub tell it by disk and LBA.
 func TestFlippedBit(t *testing.T) {
 	need(t, "qemu-io", "qemu-utils")
 	dir := t.TempDir()
@@ -34,11 +35,18 @@ func TestFlippedBit(t *testing.T) {
 		t.Errorf("a rotten block was read:\n%s%s", o.stdout, o.stderr)
 	}
 	must(t, runLimit, "qemu-io", "-f", "raw", "-t", "none", "-c", "read -P 0x11 1M 12k", "-c", "read -P 0x11 1064960 48k", d.url)
-	if st := d.status(); st.Bricks[0].ChecksumErrors == 0 || st.State != "degraded" {
+	if st := d.status(); st.Bricks[0].ChecksumErrors == 0 || st.State != "degraded" || !strings.Contains(strings.Join(st.Problems, "\n"), "a restart ends") {
 		t.Errorf("status says nothing of it: %+v", st)
 	}
+	if o := d.petal("scrub", "now", "--wait"); o.status != 6 || !regexp.MustCompile(`(?m)^demo +2072 +8 +lost +n1 `).MatchString(o.stdout) {
+		t.Errorf("the scrub does not name the block: status %d\n%s%s", o.status, o.stdout, o.stderr)
+	}
+	d.wantMetrics(`petal_scrub_damage_bytes{kind="lost"} 4096$`, `petal_scrub_damage_bytes{kind="mended"} 0$`,
+		`petal_scrub_links{state="due"} 0$`, `petal_upkeep_bytes_total{what="scrubbed"} [1-9]`)
 	// Written anew it is well again.
 	must(t, runLimit, "qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 0x5b 1060864 4k", "-c", "read -P 0x5b 1060864 4k", d.url)
+	d.well("scrub", "now", "--wait")
+	d.wantMetrics(`petal_scrub_damage_bytes{kind="lost"} 0$`)
 }
 
 // flipBit flips one bit in the middle of every place of dir's files that holds

@@ -324,6 +324,16 @@ func (d *demo) petal(args ...string) outcome {
 	return run(d.t, runLimit, binary, args...)
 }
 
+// well is petal for commands that have to succeed. It returns what they print.
+func (d *demo) well(args ...string) string {
+	d.t.Helper()
+	o := d.petal(args...)
+	if o.status != 0 {
+		d.t.Fatalf("petal %v: status %d\n%s", args, o.status, o.stderr)
+	}
+	return o.stdout
+}
+
 // awaitLogin waits until a portal lets initiators in. A node closes its portal for a
 // moment when it has stood still for longer than its lease, and hears of a new target
 // a little after the node that made it; petal bench does not try a first login again.

@@ -430,14 +430,26 @@ func TestTooFewServers(t *testing.T) {
 	d.refuses(1, 5, []string{"last one", "disks would be lost"}, "node", "remove", "n1")
 }
 
-// TestThreeCopies: a disk of three copies is served whole with any two nodes dead,
-// and says what a third would do; they come back and have all of it.
+// TestThreeCopies: a disk gets a third copy under load, although the node dies that makes it. Then it
+// is served whole with any two nodes dead, and says what a third would do; they come back and have
+// all of it. In the end it has two copies again.
 func TestThreeCopies(t *testing.T) {
-	d := startCluster(t, t.TempDir(), "--size", "64MiB")
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--unsupervised")
 	state := filepath.Join(t.TempDir(), "state")
-	if o := d.at(1, "disk", "create", "three", "--size", "64MiB", "--scheme", "mirror3"); o.status != 0 {
+	if o := d.at(1, "disk", "create", "three", "--size", "64MiB", "--scheme", "mirror"); o.status != 0 {
 		t.Fatalf("status %d\n%s", o.status, o.stderr)
 	}
+	if o := d.at(1, "node", "throttle", "1MiB"); o.status != 0 {
+		t.Fatalf("status %d\n%s", o.status, o.stderr)
+	}
+	d.becomes("three", "mirror3", func() {
+		eventually(t, healLimit, "some is copied", func() bool {
+			disks, err := d.clientOf(3).Disks(context.Background())
+			return err == nil && slices.ContainsFunc(disks, func(x api.Disk) bool { return x.Copy != nil && x.Copy.Percent > 0 })
+		})
+		d.play("kill", 1)
+	})
+	d.play("start", 1)
 	bench := func(node int, args ...string) {
 		t.Helper()
 		url := "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:three/0"
@@ -452,7 +464,8 @@ func TestThreeCopies(t *testing.T) {
 		}
 		return disk.Health
 	}
-	bench(2, "--new", "--time", "500ms")
+	bench(2, "--time", "500ms")
+	eventually(t, healLimit, "n1 has what it missed", func() bool { return health().State == "healthy" }) // else two dead ones may be all who have it
 	learner, voter := d.votes()
 	a, b := int(learner[1]-'0'), int(voter[1]-'0')
 	d.play("kill", a)
@@ -468,5 +481,38 @@ func TestThreeCopies(t *testing.T) {
 	eventually(t, healLimit, "all copies are whole", func() bool { return health().State == "healthy" })
 	for node := 1; node <= 4; node++ {
 		bench(node, "--check")
+	}
+	d.becomes("three", "mirror", func() {})
+	eventually(t, healLimit, "nothing is left of the way", func() bool {
+		disks, err := d.client().Disks(context.Background())
+		all, bad := d.client().Snapshots(context.Background(), "")
+		return err == nil && bad == nil && len(disks) == 2 && len(all) == 0
+	})
+}
+
+// becomes changes the scheme of a disk under a load through nodes 3 and 4, while something
+// happens. The disk stays the same for its hosts.
+func (d *demo) becomes(disk, scheme string, during func()) {
+	d.t.Helper()
+	ctx, client := context.Background(), d.clientOf(3)
+	was, err := client.Disk(ctx, disk)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	l := startLoad(d.t, "iscsi://"+d.portal(3)+"/iqn.2026-11.petal:"+disk+"/0", "--portals", d.portal(4), "--sessions", "2", "--size", "64MiB")
+	if o := d.at(3, "disk", "set", disk, "--scheme", scheme, "--no-wait"); o.status != 0 {
+		d.t.Fatalf("status %d\n%s", o.status, o.stderr)
+	}
+	during()
+	var now api.Disk
+	eventually(d.t, healLimit, disk+" is a "+scheme, func() bool {
+		now, err = client.Disk(ctx, disk)
+		return err == nil && now.Scheme == scheme && now.CopiedTo == ""
+	})
+	l.await(2)
+	r := l.finish()
+	d.t.Logf("to %s: longest stall %v", scheme, stall(r))
+	if stall(r) > within(killStall) || now.ID != was.ID || !slices.Equal(now.Exports, was.Exports) {
+		d.t.Errorf("longest stall %v; the disk was %+v, and is %+v", stall(r), was, now)
 	}
 }

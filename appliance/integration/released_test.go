@@ -19,7 +19,7 @@ import (
 // TestReleased: what released versions wrote opens whole. testdata/released/make.sh
 // made the directories: nodes that were stopped, and some that were killed, after
 // many kinds of commands. All that the release said of them, in JSON that scripts
-// rely on, is said today, and the disks hold the same bytes.
+// rely on, is said today, and the disks hold the same bytes. So do snapshots of them.
 func TestReleased(t *testing.T) {
 	archives, err := filepath.Glob("testdata/released/*.tar.gz")
 	if err != nil || len(archives) == 0 {
@@ -37,7 +37,26 @@ func TestReleased(t *testing.T) {
 			d.compareSaid(filepath.Join(dir, "said.json"))
 			d.compareData(filepath.Join(dir, "data"))
 			d.compareAccess()
+			d.overwriteAndRollBack("demo", "back", "native")
+			d.compareData(filepath.Join(dir, "data"))
 		})
+	}
+}
+
+// overwriteAndRollBack makes snapshots of disks, writes over their beginnings, and takes them back.
+func (d *demo) overwriteAndRollBack(names ...string) {
+	d.t.Helper()
+	d.well("snapshot", "create", strings.Join(names, ","), "--name", "old")
+	for _, name := range names {
+		about, err := d.client().Disk(d.t.Context(), name)
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		disk, data := d.open(about.URLs[0], initiator.Options{Reconnect: healLimit}), slices.Repeat(blockOf("new"), 255)
+		for _, at := range []uint64{0, 1 << 20} {
+			patiently(d.t, func() error { return disk.Write(d.t.Context(), at/uint64(disk.Capacity.BlockLength), data) })
+		}
+		d.well("snapshot", "rollback", name+"@old", "--force")
 	}
 }
 

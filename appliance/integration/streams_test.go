@@ -6,6 +6,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"regexp"
+	"strings"
+	"sync"
 	"testing"
 
 	"petal/appliance/api"
@@ -13,17 +15,18 @@ import (
 )
 
 // TestStreamCutShort: a node is killed while it receives a snapshot. There is no disk then, and the
-// next receive goes on where that was, and has all data. The snapshot comes out as it went in, and a
+// next receive goes on where that was, and has all data, also if who sends it leaves out what has
+// come. The snapshot comes out as it went in, and a
 // flipped bit in it is refused.
 func TestStreamCutShort(t *testing.T) {
 	const size, hole = 160 << 20, 40 << 20
 	random := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{7}).Read(random)
-	made := func(data func(offset uint64) []byte) []byte {
+	made := func(from uint64, data func(offset uint64) []byte) []byte {
 		var b bytes.Buffer
-		w, err := stream.NewWriter(&b, stream.Header{Disk: "far", Snapshot: "monday", ID: "7", Size: size, BlockSize: 4096})
+		w, err := stream.NewWriter(&b, stream.Header{Disk: "far", Snapshot: "monday", ID: "7", Size: size, BlockSize: 4096, From: from})
 		for at := uint64(0); at < size && err == nil; at += 1 << 20 {
-			if at < hole || at >= 2*hole {
+			if at+1<<20 > from && (at < hole || at >= 2*hole) {
 				err = w.Add(stream.Pack([]stream.Extent{{Offset: at, Length: 1 << 20, Data: data(at)}}))
 			}
 		}
@@ -35,7 +38,8 @@ func TestStreamCutShort(t *testing.T) {
 		}
 		return b.Bytes()
 	}
-	whole := made(func(at uint64) []byte { return append(random[at>>20:len(random):len(random)], random[:at>>20]...) })
+	turned := func(at uint64) []byte { return append(random[at>>20:len(random):len(random)], random[:at>>20]...) }
+	whole := made(0, turned)
 
 	n, ctx := startNode(t, ""), context.Background()
 	cut := &killer{r: bytes.NewReader(whole), left: len(whole) * 9 / 10, kill: func() { n.kill() }}
@@ -51,11 +55,29 @@ func TestStreamCutShort(t *testing.T) {
 	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(bad)); err == nil || !regexp.MustCompile(`^far@monday is damaged at byte \d+, which is for offset \d+ of the disk`).MatchString(err.Error()) {
 		t.Errorf("a flipped bit: %v", err)
 	}
-	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(whole)); err != nil {
+	reached, err := n.client().Reached(ctx, "near", api.Reached{ID: "7"})
+	if err != nil || reached.Offset == 0 {
+		t.Fatalf("%+v has come, %v", reached, err)
+	}
+	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(made(reached.Offset+4096, turned))); err == nil {
+		t.Error("a stream with a gap before it is taken")
+	}
+	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(made(reached.Offset, turned))); err != nil {
 		t.Fatal(err)
 	}
 	if !regexp.MustCompile(`a stream goes on.* offset=[1-9]`).MatchString(n.log.String()) {
 		t.Error("it began anew")
+	}
+	// It yields, and is sent the same again: as a replica it goes back to that.
+	yielded, err := n.client().Yield(ctx, api.Yield{Disks: []string{"near"}})
+	if err != nil || !yielded.Disks[0].Replica {
+		t.Fatal(yielded, err)
+	}
+	if _, err := n.client().Receive(ctx, "near", api.Receive{Replica: true}, bytes.NewReader(whole)); err != nil {
+		t.Fatal(err)
+	}
+	if now, err := n.client().TakeOver(ctx, api.Takeover{Disks: []string{"near"}}); err != nil || now.Snapshot != "monday" {
+		t.Errorf("it goes on as %q, %v", now.Snapshot, err)
 	}
 	var back bytes.Buffer
 	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, &back); err != nil {
@@ -64,6 +86,22 @@ func TestStreamCutShort(t *testing.T) {
 	if got, want := contentsOf(t, back.Bytes()), contentsOf(t, whole); !bytes.Equal(got, want) {
 		t.Error("what comes out is not what went in")
 	}
+	remove := sync.OnceFunc(func() {
+		if err := n.client().DeleteSnapshot(ctx, "near", "monday"); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, onWrite(remove)); err == nil || !strings.Contains(err.Error(), "near@monday was deleted while it was sent") {
+		t.Errorf("a snapshot that is deleted while it is sent: %v", err)
+	}
+}
+
+// onWrite calls itself for each part of what is written.
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) {
+	f()
+	return len(b), nil
 }
 
 // killer kills a node when so much has been read.

@@ -1,11 +1,13 @@
 package integration
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -139,5 +141,29 @@ func (d *demo) want(node int, said string, args ...string) {
 	d.t.Helper()
 	if o := d.at(node, args...); o.status != 0 || !strings.Contains(o.stdout, said) {
 		d.t.Fatalf("petal %v at n%d: status %d, want %q\n%s%s", args, node, o.status, said, o.stdout, o.stderr)
+	}
+}
+
+// TestDowngrade: the first release refuses what this one has written, and does it no harm.
+func TestDowngrade(t *testing.T) {
+	first, err := filepath.Glob("../../bin/petal-???????")
+	if err != nil || len(first) != 1 {
+		t.Skip("SKIPPED: no binary of the first release (packaging/released.sh)")
+	}
+	dir, ctx, data := t.TempDir(), context.Background(), bytes.Repeat([]byte("petal..."), 512)
+	d := startDemo(t, dir)
+	disk := d.open(d.url, initiator.Options{})
+	if err := disk.Write(ctx, 0, data); err != nil {
+		t.Fatal(err)
+	}
+	d.stop()
+	o := run(t, runLimit, first[0], "demo", "--dir", dir, "--nodes", "1", "--port", strconv.Itoa(freePort(t)))
+	if o.status == 0 || !strings.Contains(o.stderr, "written by a newer release") {
+		t.Fatalf("the first release: status %d\n%s%s", o.status, o.stdout, o.stderr)
+	}
+	d = startDemo(t, dir)
+	got := make([]byte, len(data))
+	if err := d.open(d.url, initiator.Options{}).Read(ctx, 0, got); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("after the first release was refused: %v, the same data: %v", err, bytes.Equal(got, data))
 	}
 }

@@ -54,6 +54,8 @@ type Header struct {
 	Created   time.Time `json:"created"`            // the snapshot
 	Since     string    `json:"since,omitempty"`    // the snapshot that it builds on; empty: it is all there
 	SinceID   string    `json:"since_id,omitempty"` // of that
+	Cut       string    `json:"cut,omitempty"`      // other snapshots of the same moment have the same
+	From      uint64    `json:"from,omitempty"`     // what lies before it has come with an earlier stream
 }
 
 // String names what it holds as people do.

@@ -57,6 +57,7 @@ type allocator struct {
 	used       int64
 	free       int64 // backed and unused, not resting
 	reserved   int64 // for records that are not destaged yet
+	leastSlack int64 // since the last call of giveBack
 	resting    []restingExtent
 	frags      fragTable
 	cursor     int         // file where the search goes on
@@ -78,9 +79,9 @@ type dataFile struct {
 	word        int // where the search goes on
 	used        [fileWords]uint64
 	backed      [fileWords]uint64
-	mapped      [fileWords]uint64               // by the map; never more than used
-	slots       *[extentsPerFile]placement.Mask // the used slots of extents that are cut into slots; nil: there are none
-	dirtyPieces uint32                          // a bit for each piece that the map's inventory does not have yet
+	mapped      [fileWords]uint64                  // by the map; never more than used
+	slots       [filePieces]*[pieceExtents]slotUse // of extents that are cut into slots; nil: there are none
+	dirtyPieces uint32                             // a bit for each piece that the map's inventory does not have yet
 }
 
 func dataName(i int) string { return fmt.Sprintf("data/%08x", i) }
@@ -157,6 +158,7 @@ func (a *allocator) tryReserve(n int64) bool {
 	ok := a.slackLocked() >= n
 	if ok {
 		a.reserved += n
+		a.leastSlack = min(a.leastSlack, a.slackLocked())
 	}
 	return ok
 }
@@ -204,6 +206,7 @@ func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 			if reserved {
 				a.reserved--
 			}
+			a.leastSlack = min(a.leastSlack, a.slackLocked())
 			return extent, true
 		}
 		a.cursor = (a.cursor + 1) % len(a.files)
@@ -221,6 +224,30 @@ func (d *dataFile) take() uint64 {
 		}
 		d.word = (d.word + 1) % fileWords
 	}
+}
+
+// takeRow hands out n <= RunChunks free extents that lie in a row, or returns nil. The caller has
+// reserved as many, and gives that back afterwards.
+func (a *allocator) takeRow(n int) (row []uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, d := range a.files {
+		for w := 0; d.free >= n && w < fileWords; w++ {
+			begins := d.backed[w] &^ d.used[w]
+			for k := 1; k < n && begins != 0; k++ {
+				begins &= begins >> 1
+			}
+			if begins == 0 {
+				continue
+			}
+			for k := range n {
+				row = append(row, uint64(d.index)*extentsPerFile+uint64(w*64+bits.TrailingZeros64(begins)+k))
+				a.markUsed(row[k])
+			}
+			return row
+		}
+	}
+	return nil
 }
 
 // rest keeps a used extent from being reused until release.

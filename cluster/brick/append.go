@@ -17,6 +17,7 @@ const (
 	Write  Kind = iota // the blocks hold what Buf holds
 	Zero               // the blocks read as zeros; their space is given back where that is possible
 	Absent             // AppendFill only: nothing was ever written there at this node
+	Seal               // the blocks are read from shards; their space here is given back
 )
 
 // OpID identifies a command of an initiator. It stays the same when the command is sent again
@@ -41,6 +42,7 @@ type Record struct {
 	Mask     placement.Mask                   // blocks, at least one
 	Buf      *slab.Buf                        // Write: the blocks of Mask one after another; not written to until Done
 	Sum      [placement.BlocksPerChunk]uint32 // Write: CRC32C of the blocks of Mask, in order
+	Seals    *placement.Seals                 // Seal: of the blocks of Mask; never changed afterwards
 	Link     LinkID
 	Bucket   placement.Bucket
 	Ver, Seq uint64 // the record's stamp; zero: the record does not count for BucketProgress
@@ -76,6 +78,9 @@ func (r *Record) valid() bool {
 	n := bits.OnesCount16(uint16(r.Mask)) * placement.BlockSize
 	if r.Kind == Write {
 		return r.Buf != nil && r.Buf.Len() == n
+	}
+	if r.Kind == Seal {
+		return r.Seals != nil && r.Seals.Mask == r.Mask
 	}
 	return r.Kind == Zero || r.ownType != 0
 }
@@ -122,7 +127,7 @@ func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 // newPendingRecord makes the pending index's entry for a record.
 func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 	p := b.recordPool.get()
-	p.key, p.mask, p.created, p.viaJournal = r.Key, r.Mask, b.now(), journalled
+	p.key, p.mask, p.seals, p.created, p.viaJournal = r.Key, r.Mask, r.Seals, b.now(), journalled
 	p.stamp, p.op, p.excluded, p.progress = r.Stamp(), r.Op, r.Excluded, b.progress.get(r.Link, r.Bucket)
 	switch {
 	case r.ownType != 0:
@@ -132,6 +137,8 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 		}
 	case r.Kind == Zero:
 		p.typ = typeZero
+	case r.Kind == Seal:
+		p.typ = typeSeal
 	default:
 		p.typ = typeWrite
 	}
@@ -154,7 +161,7 @@ func (b *Brick) submit(r *Record, p *pendingRecord) {
 // encode builds the journal record.
 func (b *Brick) encode(r *Record, p *pendingRecord) {
 	h := head{Type: p.typ, Mask: r.Mask, Key: r.Key, Link: r.Link, Bucket: r.Bucket,
-		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded}
+		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded, Seals: p.seals}
 	b.setWatermarks(&h)
 	r.b, r.p = b, p
 	r.Record.Data, r.Record.CRC = nil, nil
@@ -201,8 +208,9 @@ func (b *Brick) reserveSpace(p *pendingRecord) error {
 		s.mu.Unlock()
 		return nil
 	}
+	kept := c.keepsSlots()
 	s.mu.Unlock()
-	reserved, err := b.reserveScarceSpace(p)
+	reserved, err := b.reserveScarceSpace(p, kept)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -246,15 +254,15 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 	return c.reserved
 }
 
-// reserveScarceSpace reserves an extent only if the map shows that the chunk has none to overwrite
-// in place, and asks the file system for more space if it has to. It may wait for the disk. No lock
-// is held.
-func (b *Brick) reserveScarceSpace(p *pendingRecord) (reserved bool, err error) {
+// reserveScarceSpace reserves an extent only if the map shows that the record cannot overwrite its
+// blocks in place, and asks the file system for more space if it has to. kept says that the chunk
+// keeps the slots that the map names. It may wait for the disk. No lock is held.
+func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, err error) {
 	var e entry
 	if err := b.pmap.lookup(p.key, &e); err != nil {
 		return false, err
 	}
-	if e.Kind == kindExtent {
+	if e.Kind == kindExtent || kept && e.Kind == kindFrags && p.mask&^e.Valid == 0 {
 		return false, nil
 	}
 	if err := b.alloc.reserve(1); err != nil {
@@ -294,7 +302,7 @@ func (r *Record) partDone(err error) {
 		r.Done(r, *e)
 		return
 	}
-	if r.ownType != 0 {
+	if r.ownType != 0 || r.Key.Family.IsShards() {
 		r.b.Commit(r)
 	}
 	r.Done(r, nil)
@@ -316,6 +324,8 @@ func (b *Brick) Commit(r *Record) {
 	if b.o.Cache != nil { // inside the lock, so that readers see both or neither
 		switch {
 		case p.typ == typeMarks || p.typ == typeRepair: // nothing to see
+		case p.key.Family.IsShards(): // it is cold
+			b.o.Cache.Drop(p.key, p.mask)
 		case p.typ == typeZero && newest:
 			b.o.Cache.Put(p.key, p.mask, b.o.Pool.Zero())
 		case p.buf != nil && newest && p.typ.ordered():

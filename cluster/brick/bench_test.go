@@ -3,7 +3,9 @@ package brick
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,20 +26,50 @@ func benchOptions(b *testing.B) Options {
 	return Options{FS: fsys, Path: dir, Pool: slab.New(512 << 20), CapacityBytes: 8 << 30}
 }
 
-// BenchmarkWrite appends and commits records of n blocks at random places of 1 GiB, 64 at a time.
-// The CPU time includes the destages that follow.
+// BenchmarkWrite appends and commits records of n blocks at random places of 1 or 8 GiB, 64 at a
+// time. The CPU time includes the destages that follow. The other figures are for each record, after
+// all are destaged: requests and blocks that went home, bytes that the process has written, and
+// extents that the data takes.
 func BenchmarkWrite(b *testing.B) {
 	for _, c := range []struct {
-		name   string
-		blocks int
-	}{{"4K", 1}, {"16K", 4}, {"64K", 16}} {
+		name           string
+		blocks, chunks int
+	}{{"4K", 1, 1 << 14}, {"4K/8GiB", 1, 1 << 17}, {"16K", 4, 1 << 14}, {"64K", 16, 1 << 14}} {
 		b.Run(c.name, func(b *testing.B) {
-			k := openBench(b, benchOptions(b))
+			o := benchOptions(b)
+			o.CapacityBytes = 12 << 30
+			k := openBench(b, o)
 			defer k.Close()
 			b.SetBytes(int64(c.blocks) * placement.BlockSize)
-			benchWrite(b, k, 1, 1<<14, c.blocks, b.N)
+			before := written(b)
+			benchWrite(b, k, 1, c.chunks, c.blocks, b.N)
+			took := b.Elapsed()
+			if err := k.drainIdle(); err != nil {
+				b.Fatal(err)
+			}
+			st := k.Stats()
+			for _, m := range []struct {
+				unit string
+				n    float64
+			}{{"homewrites/op", float64(st.HomeWrites)}, {"homeblocks/op", float64(st.HomeBlocks)}, {"reads/op", float64(st.Reads)},
+				{"written/op", float64(written(b) - before)}, {"extents/op", float64(k.alloc.used)}} {
+				b.ReportMetric(m.n/float64(b.N), m.unit)
+			}
+			b.ReportMetric(float64(b.N)/took.Seconds(), "iops")
 		})
 	}
+}
+
+// written returns how many bytes this process has caused to be written to disks.
+func written(b *testing.B) (n int64) {
+	text, err := os.ReadFile("/proc/self/io")
+	if err != nil {
+		b.Fatal(err)
+	}
+	for _, line := range strings.Split(string(text), "\n") {
+		fmt.Sscanf(line, "write_bytes: %d", &n)
+	}
+	return n
 }
 
 func openBench(b *testing.B, o Options) *Brick {

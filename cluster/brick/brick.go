@@ -144,12 +144,12 @@ type Brick struct {
 	flushWaits atomic.Int64
 
 	usageMu          sync.Mutex
-	usage            map[placement.Family]int64 // blocks
-	dropped          map[placement.Key]bool     // families and nodes (nodeOf) dropped since the start; nothing of them is written to the map any more
-	missingBlocks    map[LinkID]int64           // blocks that are missing, in the map
-	markedChunks     map[memberKey]int64        // chunks with marks, in the map
-	dirtyCounts      map[countKey]int64         // counts that have changed and that the map's inventory does not have yet
-	rebuildInventory bool                       // open has to write the whole inventory again
+	usage            usage                  // of the extent area, by the map
+	dropped          map[placement.Key]bool // families and nodes (nodeOf) dropped since the start; nothing of them is written to the map any more
+	missingBlocks    map[LinkID]int64       // blocks that are missing, in the map
+	markedChunks     map[memberKey]int64    // chunks with marks, in the map
+	dirtyCounts      map[countKey]int64     // counts that have changed and that the map's inventory does not have yet
+	rebuildInventory bool                   // open has to write the whole inventory again
 
 	failure atomic.Pointer[error]
 	rotLog  rate.Sometimes // an initiator may ask for a bad block again and again

@@ -1,7 +1,6 @@
 package brick
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -86,7 +85,7 @@ func (c *checker) run() (err error) {
 	if err := c.super(); err != nil {
 		return err
 	}
-	b := &Brick{o: *o, usage: map[placement.Family]int64{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
+	b := &Brick{o: *o, usage: usage{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
 	b.o.FS = readOnly{o.FS}
 	b.progress.init()
 	if err := b.openData(); err != nil {
@@ -228,7 +227,7 @@ func (c *checker) entries() error {
 }
 
 func (c *checker) entry(k placement.Key, e *entry) {
-	c.b.usage[k.Family] += e.blocks()
+	e.count(k, c.b.usage.add)
 	if fe := (*FormatError)(nil); errors.As(c.b.alloc.readEntry(k, e), &fe) {
 		c.report(Problem{Thing: "map", Key: k, Blocks: e.Valid, Why: fe.Why})
 	}
@@ -287,20 +286,14 @@ const checkReaders = 8
 func (c *checker) read() {
 	buf := c.o.Pool.Get(placement.ChunkSize)
 	defer buf.Release()
+	var to target
+	to.set(0, placement.BlocksPerChunk, buf.Bytes())
 	for e := range c.work {
 		var at places
-		var bad placement.Mask
-		var cause error
 		for i := range at {
 			at[i] = place{kind: placeDisk, slot: e.place(i), sum: e.Sum[i]}
 		}
-		for m := uint16(e.Valid); m != 0; {
-			i := bits.TrailingZeros16(m)
-			n := bits.TrailingZeros16(^(m >> i))
-			wrong, err := c.b.fetch(&at, i, n, buf.Bytes()[:n*placement.BlockSize])
-			bad, cause = bad|wrong, cmp.Or(err, cause)
-			m &^= uint16(placement.Span(i, n))
-		}
+		bad, cause := c.b.fetch(&at, e.Valid, &to)
 		c.blocks.Add(int64(blocks(e.Valid)))
 		if bad == 0 {
 			continue

@@ -38,11 +38,12 @@ func (g *rig) audit() error {
 		return nil
 	})
 	a := &b.alloc
+	frags := a.fragExtents()
 	switch {
 	case err != nil:
 		return err
-	case a.used != int64(len(named)+len(a.frags.used)):
-		return fmt.Errorf("%d extents are used, %d named, %d hold frags", a.used, len(named), len(a.frags.used))
+	case a.used != int64(len(named)+len(frags)):
+		return fmt.Errorf("%d extents are used, %d named, %d hold frags", a.used, len(named), len(frags))
 	case len(a.frags.resting) != 0:
 		return errors.New("slots still rest")
 	case a.reserved != 0:
@@ -54,7 +55,7 @@ func (g *rig) audit() error {
 	case b.pending.bytes.Load() != 0:
 		return fmt.Errorf("%d bytes of buffers are left in the pending index, %d chunks", b.pending.bytes.Load(), b.Stats().PendingChunks)
 	}
-	for x, m := range a.frags.used {
+	for x, m := range frags {
 		for i := range placement.BlocksPerChunk {
 			if slots[slot(x<<4|uint64(i))] != (m>>i&1 != 0) {
 				return fmt.Errorf("slot %d of extent %d: used and named differ", i, x)
@@ -69,6 +70,21 @@ func (g *rig) audit() error {
 		}
 	}
 	return nil
+}
+
+// fragExtents returns the frag extents with their used slots.
+func (a *allocator) fragExtents() map[uint64]placement.Mask {
+	all := map[uint64]placement.Mask{}
+	for i, d := range a.files {
+		for piece, uses := range d.slots {
+			for k := 0; uses != nil && k < len(uses); k++ {
+				if m := uses[k].used; m != 0 {
+					all[uint64(i*extentsPerFile+piece*pieceExtents+k)] = m
+				}
+			}
+		}
+	}
+	return all
 }
 
 // destageAll lets everything that was appended end, and reach the map.

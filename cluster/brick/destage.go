@@ -42,6 +42,7 @@ type destager struct {
 	kick     chan struct{}
 	batch    []*chunkPlan
 	writes   []homeWrite
+	moves    []slotMove
 	runs     []vfs.Request
 	parts    [][]byte    // of the runs
 	dirty    []*openFile // the files that the runs are written to
@@ -137,11 +138,11 @@ func (b *Brick) dueAge() time.Duration {
 }
 
 // mapFlushDue reports whether the map should be flushed: because the journal needs room, because
-// freed extents are wanted, or because the last flush was long ago.
+// freed extents are wanted, or because the last flush was long ago and there is something to do.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
 	resting, slots := b.alloc.restingCount()
-	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 {
+	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 && b.alloc.surplus() == 0 {
 		return false
 	}
 	used, capacity := b.journal.Fill()
@@ -165,7 +166,7 @@ func (b *Brick) flushMap() error {
 	}
 	b.stats.mapFlushes.Add(1)
 	d.flushed, d.flushAt = applied, b.o.Now()
-	if err := b.alloc.release(extents, slots); err != nil {
+	if err := errors.Join(b.alloc.release(extents, slots), b.alloc.giveBack()); err != nil {
 		return err
 	}
 	b.journal.Trim(applied + 1)
@@ -220,6 +221,9 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		if err := b.plan(p); err != nil {
 			return 0, err
 		}
+	}
+	if err := b.queueMoves(); err != nil {
+		return 0, err
 	}
 	if err := b.writeHome(); err != nil {
 		return 0, err
@@ -416,7 +420,8 @@ func (b *Brick) applyBatch() error {
 	}
 	stale.end()
 	for _, p := range d.batch {
-		b.addUsage(p.key.Family, p.after.blocks()-p.before.blocks())
+		b.addUsage(nodeOf(p.key), p.after.blocks()-p.before.blocks())
+		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
 		b.alloc.replaceMapped(&p.before, &p.after)
 	}
 	if err := b.commitDone(batch, done); err != nil {
@@ -485,9 +490,9 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 			b.alloc.unreserve(1)
 		}
 		delete(s.chunks, p.key)
-	case p.after.Kind != kindExtent && len(p.freed) > 0 && !c.reserved:
-		// A later record got no reservation because the chunk had an extent. That
-		// extent has been freed, so the record needs a reservation.
+	case p.after.Kind != kindExtent && len(p.freed)+len(p.slots) > 0 && !c.reserved:
+		// A later record may have no reservation because it was to be written in
+		// place. That place has been freed, so the record needs a reservation.
 		c.reserved = true
 		b.alloc.forceReserve(1)
 	}
@@ -500,15 +505,13 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 	}
 }
 
-func (b *Brick) addUsage(f placement.Family, blocks int64) {
+// addUsage counts what a node takes more than before.
+func (b *Brick) addUsage(node placement.Key, blocks int64) {
 	if blocks == 0 {
 		return
 	}
 	b.usageMu.Lock()
-	b.usage[f] += blocks
-	b.dirtyCounts[familyCount(f)] = b.usage[f]
-	if b.usage[f] == 0 {
-		delete(b.usage, f)
-	}
+	b.usage.add(node, blocks)
+	b.dirtyCounts[nodeCount(node)] = b.usage[node]
 	b.usageMu.Unlock()
 }

@@ -233,7 +233,7 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 		x.done = nil
 	}
 	if err == nil {
-		err = x.apply(f)
+		err = x.apply()
 	}
 	return more, err
 }
@@ -254,7 +254,7 @@ func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more
 		if err := parseEntry(v, &e); err != nil {
 			return err
 		}
-		x.entry(&e)
+		x.entry(k, &e)
 		return errors.Join(x.batch.Delete(it.Key(), nil), listEntry(x.batch, k, true, false))
 	})
 	if err == errStop {

@@ -1,6 +1,7 @@
 // Package brick keeps the data of one disk: a journal for what has just been
 // written, extents of 64 KiB for where it lives, and a map that says which
-// extent holds which chunk and what the checksum of each 4 KiB block is.
+// extent holds which chunk and what the checksum of each 4 KiB block is. A
+// chunk with a few blocks has slots of 4 KiB in shared extents (frags.go).
 //
 //	Append ---> journal -----------------> Done: durable, still invisible
 //	   |  (whole chunks: data straight

@@ -51,7 +51,7 @@ func TestCommittedAfterDrop(t *testing.T) {
 	if err := g.b.StepFlushMap(); err != nil {
 		t.Fatal(err)
 	}
-	if n := g.b.Usage(1); n != 0 {
+	if n := g.b.Usage(1, 0); n != 0 {
 		t.Errorf("the dropped family takes %d bytes", n)
 	}
 	if f, err := g.b.Families(nil); err != nil || len(f) > 0 {

@@ -23,6 +23,9 @@ var (
 	// ErrBlocksMissing means that a read has met blocks that this copy lacks. ReadOp.Missing names
 	// them.
 	ErrBlocksMissing = errors.New("brick: blocks are missing here; another copy has them")
+
+	// ErrBlocksSealed means that a read has met blocks that are read from shards. ReadOp.Seals names them.
+	ErrBlocksSealed = errors.New("brick: blocks are sealed; shards have them")
 )
 
 // FormatError says what is wrong with something that was read from the disk. errors.Is finds one of

@@ -176,27 +176,27 @@ type erasure struct {
 	slots   []slot
 	seen    map[uint64]bool // the extents in rest
 	done    []*pendingRecord
-	freed   int64 // blocks
+	freed   map[placement.Key]int64 // blocks, by nodeOf
 	marks   map[memberKey]int64
 	missing map[LinkID]int64
 }
 
 func (b *Brick) erase(control *pendingRecord) *erasure {
-	return &erasure{b: b, batch: b.pmap.db.NewBatch(), seen: map[uint64]bool{}, done: []*pendingRecord{control}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{}}
+	return &erasure{b: b, batch: b.pmap.db.NewBatch(), seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, done: []*pendingRecord{control}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{}}
 }
 
 // entries erases the entries of a family.
 func (x *erasure) entries(f placement.Family) error {
 	lo, hi := familyBounds(f)
-	if err := x.b.pmap.scan(lo, hi, func(_ placement.Key, e *entry) error { x.entry(e); return nil }); err != nil {
+	if err := x.b.pmap.scan(lo, hi, func(k placement.Key, e *entry) error { x.entry(k, e); return nil }); err != nil {
 		return err
 	}
 	listed := appendNodeKey(nil, placement.Key{Family: f})[:5]
 	return errors.Join(x.batch.DeleteRange(lo, hi, nil), x.batch.DeleteRange(listed, keyAfter(listed), nil))
 }
 
-// entry frees the places that an entry names.
-func (x *erasure) entry(e *entry) {
+// entry frees the places that a chunk's entry names.
+func (x *erasure) entry(k placement.Key, e *entry) {
 	if e.Kind == kindExtent {
 		x.extent(e.Extent)
 	}
@@ -205,7 +205,7 @@ func (x *erasure) entry(e *entry) {
 			x.slots = append(x.slots, e.Slot[i])
 		}
 	}
-	x.freed += e.blocks()
+	e.count(k, func(node placement.Key, n int64) { x.freed[node] += n })
 }
 
 func (x *erasure) extent(e uint64) {
@@ -239,9 +239,11 @@ func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool)
 }
 
 // apply commits the batch and puts the extents and slots that it has freed to rest.
-func (x *erasure) apply(f placement.Family) error {
+func (x *erasure) apply() error {
 	b := x.b
-	b.addUsage(f, -x.freed)
+	for node, n := range x.freed {
+		b.addUsage(node, -n)
+	}
 	b.addCounts(x.missing, x.marks)
 	b.alloc.unmap(x.rest, x.slots)
 	if err := b.commitDone(x.batch, x.done); err != nil {
@@ -273,7 +275,7 @@ func (b *Brick) destageDrop(drop *pendingRecord) error {
 			x.done = append(x.done, p)
 		}
 	}
-	return x.apply(f)
+	return x.apply()
 }
 
 // dropFamily takes the committed records of a family out of the shard.
@@ -287,7 +289,7 @@ func (s *pendingShard) dropFamily(b *Brick, f placement.Family) (gone []*pending
 			keys = append(keys, k)
 		}
 	}
-	slices.SortFunc(keys, compareKeys)
+	slices.SortFunc(keys, placement.CompareKeys)
 	for _, k := range keys {
 		c := s.chunks[k]
 		for p := c.newest; p != nil; p = p.older {

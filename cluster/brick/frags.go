@@ -6,47 +6,95 @@ import (
 	"petal/placement"
 )
 
-// fragTable lists the frag extents. These are 64 KiB extents that are cut into sixteen slots of 4
-// KiB, for chunks of which a node of the epoch tree has only a few blocks of its own. Without them
-// a random 4 KiB write after a snapshot would take sixteen times its size. Like the rest of the
-// allocator the table is rebuilt from the map at open, and like extents, slots rest before they are
-// reused. The allocator's lock guards all of it.
+// Frag extents are cut into sixteen slots of 4 KiB, for chunks of which a node of the epoch tree has
+// only a few blocks. Without them a random 4 KiB write would take sixteen times its size. Like
+// extents, slots rest before they are reused.
+//
+//	unused extent --openFrags()--> open for one node --(all slots taken)--> closed
+//	     ^                            |         ^                             |
+//	     '------(no slot taken)-------+---------+----(some slots are free)----'
+//
+// Each node has at most one open extent, from which it takes its slots in order. So the blocks of a
+// batch lie side by side, and an extent mostly has slots of one node and becomes free with it.
+
+// slotUse says which slots of an extent are taken.
+type slotUse struct {
+	mapped placement.Mask // by the map
+	used   placement.Mask // by the map or by what is on its way there, or they rest
+}
+
+// fragTable is what the allocator knows of frag extents beside slotUse. The allocator's lock guards
+// it.
 type fragTable struct {
-	used    map[uint64]placement.Mask // extent -> slots that are used or rest
-	open    []uint64                  // extents with a free slot; some of them may have been filled or freed since
+	open    map[placement.Key]uint64 // a node's open extent
+	opener  map[uint64]placement.Key // the reverse
+	roomy   []uint64                 // extents in which slots for another chunk became free; some are used otherwise by now
 	resting []slot
 }
 
-func (t *fragTable) set(extent uint64, m placement.Mask) {
-	if t.used == nil {
-		t.used = map[uint64]placement.Mask{}
+func (t *fragTable) setOpen(node placement.Key, extent uint64) {
+	if t.open == nil {
+		t.open, t.opener = map[placement.Key]uint64{}, map[uint64]placement.Key{}
 	}
-	t.used[extent] = m
+	t.open[node], t.opener[extent] = extent, node
 }
 
-// takeSlot takes a slot of an open frag extent; ok is false if there is none.
-func (a *allocator) takeSlot() (s slot, ok bool) {
+// close ends the time in which an extent is open, if it is.
+func (t *fragTable) close(extent uint64) {
+	if node, ok := t.opener[extent]; ok {
+		delete(t.opener, extent)
+		delete(t.open, node)
+	}
+}
+
+// roomy reports whether there are slots for another chunk among others.
+func (u *slotUse) roomy() bool {
+	return u.used != 0 && blocks(u.used) <= placement.BlocksPerChunk-fragsMax
+}
+
+// slotsOf returns what is known of an extent's slots.
+func (d *dataFile) slotsOf(extent uint64) *slotUse {
+	i := extent % extentsPerFile
+	piece := &d.slots[i/pieceExtents]
+	if *piece == nil {
+		*piece = new([pieceExtents]slotUse)
+	}
+	return &(*piece)[i%pieceExtents]
+}
+
+func (a *allocator) slotsOf(extent uint64) *slotUse {
+	return a.files[extent/extentsPerFile].slotsOf(extent)
+}
+
+// takeSlot takes the next slot for a node. ok is false if that needs one more extent.
+func (a *allocator) takeSlot(node placement.Key) (s slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := &a.frags
-	for n := len(t.open); n > 0; n = len(t.open) {
-		x := t.open[n-1]
-		if m, known := t.used[x]; known && m != placement.Full {
-			i := bits.TrailingZeros16(^uint16(m))
-			t.used[x] = m | 1<<i
-			return slot(x<<4 | uint64(i)), true
+	x, ok := t.open[node]
+	for n := len(t.roomy); !ok && n > 0; n-- {
+		x, t.roomy = t.roomy[n-1], t.roomy[:n-1]
+		if _, taken := t.opener[x]; !taken && a.slotsOf(x).roomy() {
+			t.setOpen(node, x)
+			ok = true
 		}
-		t.open = t.open[:n-1]
 	}
-	return 0, false
+	if !ok {
+		return 0, false
+	}
+	u := a.slotsOf(x)
+	i := bits.TrailingZeros16(^uint16(u.used))
+	if u.used |= 1 << i; u.used == placement.Full {
+		t.close(x)
+	}
+	return slot(x<<4 | uint64(i)), true
 }
 
-// openFrags turns an extent that was taken into a frag extent.
-func (a *allocator) openFrags(extent uint64) {
+// openFrags turns an extent that was taken into a node's open frag extent.
+func (a *allocator) openFrags(node placement.Key, extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.frags.set(extent, 0)
-	a.frags.open = append(a.frags.open, extent)
+	a.frags.setOpen(node, extent)
 }
 
 // restSlot puts a used slot away until release.
@@ -62,19 +110,18 @@ func (a *allocator) releaseSlots(n int) {
 	t := &a.frags
 	for _, s := range t.resting[:n] {
 		x := s.extent()
-		was := t.used[x]
-		m := was &^ (1 << (s & 15))
-		switch {
-		case m == was:
+		u := a.slotsOf(x)
+		if u.used>>(s&15)&1 == 0 {
 			panic("brick: a slot freed twice")
-		case m == 0:
-			delete(t.used, x)
+		}
+		wasRoomy := u.roomy()
+		u.used &^= 1 << (s & 15)
+		switch {
+		case u.used == 0:
+			t.close(x)
 			a.markFree(x, true)
-		default:
-			t.used[x] = m
-			if was == placement.Full {
-				t.open = append(t.open, x)
-			}
+		case u.roomy() && !wasRoomy:
+			t.roomy = append(t.roomy, x)
 		}
 	}
 	t.resting = append(t.resting[:0], t.resting[n:]...)

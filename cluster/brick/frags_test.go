@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"syscall"
 	"testing"
 
 	"petal/placement"
@@ -26,8 +27,8 @@ func TestFrags(t *testing.T) {
 		if err := g.audit(); err != nil {
 			t.Fatalf("%s: %v", when, err)
 		}
-		if g.b.alloc.used != extents || g.b.Usage(1) != bytes {
-			t.Errorf("%s: %d extents and %d bytes are used, want %d and %d", when, g.b.alloc.used, g.b.Usage(1), extents, bytes)
+		if g.b.alloc.used != extents || g.b.Usage(1, 0) != bytes {
+			t.Errorf("%s: %d extents and %d bytes are used, want %d and %d", when, g.b.alloc.used, g.b.Usage(1, 0), extents, bytes)
 		}
 	}
 	for c := range 40 {
@@ -39,14 +40,15 @@ func TestFrags(t *testing.T) {
 		put(c, (c+1)%16)
 	}
 	used("8 more", 3, 48<<12)
-	for i := range 5 {
-		put(0, i)
+	for i := range 4 * 5 {
+		put(i/5, i%5)
 	}
-	used("one chunk has 5", 4, 46<<12+extentSize)
-	put(40, 0)
-	put(41, 0)
-	used("two slots used again", 4, 48<<12+extentSize)
-	for c := range 42 {
+	used("four chunks have 5", 7, 40<<12+4*extentSize)
+	for c := 40; c < 44; c++ {
+		put(c, 0)
+	}
+	used("four slots used again", 7, 44<<12+4*extentSize)
+	for c := range 44 {
 		if err := g.verify(2, placement.Chunk(c)); err != nil {
 			t.Fatal(err)
 		}
@@ -55,5 +57,113 @@ func TestFrags(t *testing.T) {
 	if err := g.restart(nil); err != nil {
 		t.Fatal(err)
 	}
-	used("after a crash", 4, 48<<12+extentSize)
+	used("after a crash", 7, 44<<12+4*extentSize)
+}
+
+// TestFragsOfNodes: nodes have slots in extents of their own, which become free with them, and the
+// blocks of a record lie side by side.
+func TestFragsOfNodes(t *testing.T) {
+	g := newRig(13, nil)
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	for c := range 8 {
+		for node := placement.Node(1); node < 4; node++ {
+			k := placement.Key{Family: 1, Node: node, Chunk: placement.Chunk(c)}
+			if err := g.append(&modelRecord{r: &Record{Key: k}, mask: 1<<3 | 1<<9}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if err := g.audit(); err != nil {
+		t.Fatal(err)
+	}
+	nodes := map[uint64]placement.Node{}
+	err := g.b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
+		if x := e.Slot[3].extent(); nodes[x] != 0 && nodes[x] != k.Node {
+			t.Errorf("extent %d has slots of nodes %d and %d", x, nodes[x], k.Node)
+		} else {
+			nodes[x] = k.Node
+		}
+		if e.Slot[9] != e.Slot[3]+1 {
+			t.Errorf("%+v: slots %#x and %#x", k, e.Slot[3], e.Slot[9])
+		}
+		return nil
+	})
+	if err != nil || len(nodes) != 3 {
+		t.Errorf("%d extents, %v", len(nodes), err)
+	}
+}
+
+// TestFullOfFrags: on a full brick, blocks in slots are overwritten in place, also right after others
+// of their chunk were zeroed. Those have lost their space.
+func TestFullOfFrags(t *testing.T) {
+	g := newRig(14, func(o *Options) { o.CapacityBytes = o.capacityFor(8) })
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	put := func(c int, m placement.Mask, kind Kind) error {
+		return g.append(&modelRecord{r: &Record{Kind: kind, Key: placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(c)}}, mask: m})
+	}
+	n := 0
+	for err := error(nil); err == nil; n++ {
+		if err = put(n, 0b1011, Write); err == nil {
+			err = g.destageAll()
+		} else if err != syscall.ENOSPC {
+			t.Fatal(err)
+		}
+	}
+	if n--; n < 7*16/3 {
+		t.Fatalf("8 extents took only %d chunks of 3 blocks", n)
+	}
+	for c := range n {
+		if err := put(c, 0b1010, Write); err != nil {
+			t.Fatalf("chunk %d of %d is overwritten: %v", c, n, err)
+		}
+		if err := put(c, 0b0010, Zero); err != nil {
+			t.Fatal(err)
+		}
+		if err := put(c, 0b0010, Write); c == 0 && err != syscall.ENOSPC {
+			t.Fatalf("block that was zeroed: %v, want ENOSPC", err)
+		}
+		if err := g.destageAll(); err != nil {
+			t.Fatalf("chunk %d: %v", c, err)
+		}
+		if err := g.verify(1, placement.Chunk(c)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := g.audit(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestGiveBack: thin writes reserve a whole extent each. What they did not need goes back to the file
+// system when nobody has needed it from one flush of the map to the next.
+func TestGiveBack(t *testing.T) {
+	g := newRig(15, func(o *Options) { o.CapacityBytes = 0 })
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	const chunks = 4 * stepExtents
+	for c := range placement.Chunk(chunks) {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	backed := g.b.alloc.free + g.b.alloc.used
+	if backed < chunks {
+		t.Fatalf("%d chunks have only %d extents", chunks, backed)
+	}
+	for range 3 {
+		if err := g.audit(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if a := &g.b.alloc; a.used != chunks/16 || a.free < 2*stepExtents || a.free > 3*stepExtents {
+		t.Errorf("of %d extents %d are used and %d free", backed, a.used, a.free)
+	}
+	if err := g.verify(1, 7); err != nil {
+		t.Error(err)
+	}
 }

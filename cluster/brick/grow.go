@@ -27,6 +27,48 @@ func (a *allocator) growAhead() error {
 	return nil
 }
 
+// giveBackMost is how many extents giveBack returns at a time, because the destager waits for it.
+const giveBackMost = 16 * stepExtents
+
+// giveBack returns free extents to the file system of which nobody had need since the last call. Each
+// chunk that is written reserves an extent, and then many take only a slot.
+func (a *allocator) giveBack() error {
+	surplus := a.surplus()
+	a.mu.Lock()
+	var extents []uint64
+	for i := len(a.files) - 1; i >= 0 && surplus > 0; i-- {
+		extents = a.files[i].takeLast(extents, int(min(surplus, giveBackMost)))
+	}
+	a.free -= int64(len(extents))
+	a.used += int64(len(extents))
+	a.leastSlack = a.slackLocked()
+	a.mu.Unlock()
+	return a.punch(extents)
+}
+
+// surplus returns how many extents giveBack would return. Less than a step is not worth it.
+func (a *allocator) surplus() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if n := a.leastSlack - 2*stepExtents; n >= stepExtents {
+		return n
+	}
+	return 0
+}
+
+// takeLast appends free extents from the end of the file, until there are most.
+func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
+	for w := fileWords - 1; w >= 0; w-- {
+		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; m = d.backed[w] &^ d.used[w] {
+			i := bits.Len64(m) - 1
+			d.used[w] |= 1 << i
+			d.free--
+			extents = append(extents, uint64(d.index)*extentsPerFile+uint64(w*64+i))
+		}
+	}
+	return extents
+}
+
 // punchNowBelow is how much space the file system must have left for punchUnused to run later, in
 // the background. Punching may take the disk tens of seconds, and hosts wait for the start.
 const punchNowBelow = 1 << 30

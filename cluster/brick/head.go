@@ -11,7 +11,7 @@ import (
 // A record head is what the brick puts into the opaque head of a journal
 // record. Little-endian, fixed offsets; frozen.
 //
-//	 0  version  u8    3 of typeFillExtent and typeDropNode, which releases that know 2 must refuse; else 2
+//	 0  version  u8    3 from typeFillExtent on, which releases that know 2 must refuse; else 2
 //	 1  type     u8    headType
 //	 2  mask     u16   blocks of the chunk that the record is about; typeAbort: of a typeFillExtent, 0: all
 //	 4  family   u32
@@ -31,6 +31,7 @@ import (
 //	92  position u32
 //	96  crc      16 x u32, typeExtent and typeFillExtent only
 //	    buckets  512   typeDiscard only: bit per bucket
+//	    seals          typeSeal and typeFillSeal only: see placement.Seals
 //	    origin   u64   relocated only: LSN of the record whose place this copy takes
 //
 // Version 1 ended at 88, and only typeExtent, Write, Zero, Abort, Drop and Stamp
@@ -74,6 +75,8 @@ const (
 
 	typeFillExtent headType = 19 // as typeExtent, of the brick's own: the whole chunk was missing at this point
 	typeDropNode   headType = 20 // everything at the node is gone; the map loses its chunks from chunk to target
+	typeSeal       headType = 21 // blocks of mask are read from shards from here on
+	typeFillSeal   headType = 22 // the same, but only for blocks that are missing at this point
 )
 
 var headTypeNames = [...]string{
@@ -81,7 +84,7 @@ var headTypeNames = [...]string{
 	typeDrop: "drop", typeConfig: "config", typeMarks: "marks", typeCheckpoint: "checkpoint", typeMarker: "stamp",
 	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill with nothing",
 	typeRepair: "repair", typeDropMarks: "unmark", typeDiscard: "discard", typeSyncPoint: "cut", typeHistory: "history",
-	typeFillExtent: "extent-fill", typeDropNode: "node drop",
+	typeFillExtent: "extent-fill", typeDropNode: "node drop", typeSeal: "seal", typeFillSeal: "fill with seals",
 }
 
 func (t headType) String() string {
@@ -93,7 +96,7 @@ func (t headType) String() string {
 
 // version returns the version that heads of such records have.
 func (t headType) version() byte {
-	if t == typeFillExtent || t == typeDropNode {
+	if t >= typeFillExtent && t <= typeFillSeal {
 		return 3
 	}
 	return 2
@@ -105,7 +108,24 @@ func (t headType) extent() bool { return t == typeExtent || t == typeFillExtent 
 // ordered reports whether the head of a link puts such records in order. They are first prepared
 // and then committed by the caller. All other types are internal to the brick and take effect as
 // soon as they are durable.
-func (t headType) ordered() bool { return t == typeWrite || t == typeExtent || t == typeZero }
+func (t headType) ordered() bool { return t == typeWrite || t == typeExtent || t.frees() }
+
+// frees reports whether such records may give space back.
+func (t headType) frees() bool { return t == typeZero || t == typeSeal }
+
+// seals reports whether such records have seals.
+func (t headType) seals() bool { return t == typeSeal || t == typeFillSeal }
+
+// kind returns what an ordered record of this type was appended as.
+func (t headType) kind() Kind {
+	switch t {
+	case typeZero:
+		return Zero
+	case typeSeal:
+		return Seal
+	}
+	return Write
+}
 
 // stores reports whether such records may need space.
 func (t headType) stores() bool {
@@ -140,6 +160,7 @@ type head struct {
 	Link      LinkID
 	Sum       [placement.BlocksPerChunk]uint32 // typeExtent, typeFillExtent
 	Buckets   *bucketSet                       // typeDiscard only
+	Seals     *placement.Seals                 // typeSeal, typeFillSeal
 	Origin    journal.LSN                      // zero: not relocated
 	alone     bool                             // has version 1
 }
@@ -195,6 +216,8 @@ func (h *head) append(b []byte) []byte {
 		}
 	case h.Type == typeDiscard:
 		b = append(b, h.Buckets[:]...)
+	case h.Type.seals():
+		b = h.Seals.Append(b)
 	}
 	if h.Origin != 0 {
 		b = le.AppendUint64(b, uint64(h.Origin))
@@ -273,6 +296,8 @@ func (h *head) parseRest(b []byte) error {
 		want = len(h.Sum) * 4
 	case h.Type == typeDiscard:
 		want = len(bucketSet{})
+	case h.Type.seals():
+		want = len(b)
 	}
 	switch {
 	case len(b) != want:
@@ -286,6 +311,10 @@ func (h *head) parseRest(b []byte) error {
 	case h.Type == typeDiscard:
 		set := bucketSet(b) // a copy: b is the reader's
 		h.Buckets = &set
+	case h.Type.seals():
+		if h.Seals = new(placement.Seals); !h.Seals.Parse(b) || h.Seals.Mask != h.Mask {
+			return rotten("record head", "has seals that make no sense")
+		}
 	}
 	return nil
 }
@@ -294,7 +323,7 @@ func (h *head) parseRest(b []byte) error {
 // again.
 func (h *head) check() error {
 	switch h.Type {
-	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair, typeFillExtent:
+	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair, typeFillExtent, typeSeal, typeFillSeal:
 		if h.Mask == 0 || h.Key.Family == 0 || h.Key.Node == 0 {
 			return rotten("record head", "of type %s names nothing: family %d node %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
 		}
@@ -320,7 +349,7 @@ func (h *head) check() error {
 			return rotten("record head", "of type %s names no family", h.Type)
 		}
 	case typeDropNode:
-		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key.Node) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
+		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
 			return rotten("record head", "of type %s names family %d node %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}
 	case typeDropMarks:
@@ -333,7 +362,7 @@ func (h *head) check() error {
 		}
 	case typeMarker:
 	default:
-		return newer("record head", int(h.Type), int(typeDropNode))
+		return newer("record head", int(h.Type), int(typeFillSeal))
 	}
 	return nil
 }

@@ -32,6 +32,13 @@ func headCases() []head {
 		l.Type, l.Ver, l.Seq = t, 0, 0
 		local = append(local, l)
 	}
+	seal := h
+	seal.Type, seal.Seals = typeSeal, new(placement.Seals)
+	seal.Seals.Set(0, placement.NewSeal(26, 27, 3), 28)
+	seal.Seals.Set(15, placement.NewSeal(29, 30, 1), 31)
+	fillSeal := seal
+	fillSeal.Type, fillSeal.Ver, fillSeal.Seq = typeFillSeal, 0, 0
+	local = append(local, seal, fillSeal)
 	return append([]head{h, zero, extent,
 		{Type: typeAbort, Target: 77, Committed: 1, Settled: 2},
 		{Type: typeDrop, Key: placement.Key{Family: 9}, Committed: 3},

@@ -21,9 +21,9 @@ import (
 //
 //	'x' | piece u32, big-endian   a piece is 512 extents: a bit for each that is named, u64 x 8;
 //	                              then of each that is cut into slots, ascending: place in the piece u16, slots named u16
-//	'n' | prefix, then whose      i64, what is not zero: blocks that a family takes ('d' | family u32), that a link
-//	                              misses here ('i' | gmap u32 | position u32), chunks with marks of a member ('s' | .. | member u8)
-//	"minventory"                  opening u64 of the journal, applied u64: who has kept it last
+//	'n' | prefix, then whose      i64, what is not zero: blocks that an epoch node takes ('d' | family u32 | node u32),
+//	                              that a link misses here ('i' | gmap u32 | position u32), chunks with marks of a member ('s' | .. | member u8)
+//	"minventory2"                 opening u64 of the journal, applied u64: who has kept it last
 //
 // A petal that does not know the inventory leaves it as it was. But it opens the journal, and the
 // inventory then lacks the number of that opening. So the inventory is valid only if it was last
@@ -45,23 +45,23 @@ const (
 	inventoryBatch = 4096 // pieces in a batch when the inventory is written again
 )
 
-var keyInventory = []byte("minventory")
+var keyInventory = []byte("minventory2")
 
 // countKey identifies a count of the inventory.
 type countKey struct {
-	prefix byte // prefix of the keys that are counted
-	family placement.Family
+	prefix byte          // prefix of the keys that are counted
+	node   placement.Key // by nodeOf
 	space  memberKey
 }
 
-func familyCount(f placement.Family) countKey { return countKey{prefix: keyData, family: f} }
-func missingCount(l LinkID) countKey          { return countKey{prefix: keyMissing, space: memberKey{link: l}} }
-func marksCount(s memberKey) countKey         { return countKey{prefix: keyMarks, space: s} }
+func nodeCount(node placement.Key) countKey { return countKey{prefix: keyData, node: node} }
+func missingCount(l LinkID) countKey        { return countKey{prefix: keyMissing, space: memberKey{link: l}} }
+func marksCount(s memberKey) countKey       { return countKey{prefix: keyMarks, space: s} }
 
 func (c countKey) key() []byte {
 	k := []byte{keyCount, c.prefix}
 	if c.prefix == keyData {
-		return binary.BigEndian.AppendUint32(k, uint32(c.family))
+		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(k, uint32(c.node.Family)), uint32(c.node.Node))
 	}
 	k = appendLink(k[:1], c.prefix, c.space.link)
 	if c.prefix == keyMarks {
@@ -75,8 +75,8 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 	if len(k) > 1 && len(v) == 8 {
 		n = int64(binary.LittleEndian.Uint64(v))
 		switch c.prefix = k[1]; {
-		case c.prefix == keyData && len(k) == 2+4:
-			c.family = placement.Family(binary.BigEndian.Uint32(k[2:]))
+		case c.prefix == keyData && len(k) == 2+4+4:
+			c.node = placement.Key{Family: placement.Family(binary.BigEndian.Uint32(k[2:])), Node: placement.Node(binary.BigEndian.Uint32(k[6:]))}
 			return c, n, nil
 		case c.prefix == keyMissing && len(k) == 2+8:
 			c.space.link = parseLink(k[1:])
@@ -91,7 +91,7 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 
 // replaceMapped is called when one entry of the map replaces another.
 func (a *allocator) replaceMapped(was, is *entry) {
-	if was.Kind == kindExtent && is.in(was.Extent) {
+	if was.sameHome(is) {
 		return
 	}
 	a.mu.Lock()
@@ -139,7 +139,7 @@ func (a *allocator) setExtentMapped(extent uint64, yes bool) {
 
 func (a *allocator) setSlotMapped(s slot, yes bool) {
 	d := a.files[s.extent()/extentsPerFile]
-	m := d.slotsOf(int(s.extent() % extentsPerFile))
+	m := &d.slotsOf(s.extent()).mapped
 	if yes {
 		*m |= 1 << (s & 15)
 	} else {
@@ -163,12 +163,12 @@ func (d *dataFile) appendPiece(v []byte, piece int) []byte {
 	for _, w := range words {
 		v = le.AppendUint64(v, w)
 	}
-	if d.slots == nil {
+	if d.slots[piece] == nil {
 		return v
 	}
-	for i, m := range d.slots[piece*pieceExtents:][:pieceExtents] {
-		if m != 0 {
-			v = le.AppendUint16(le.AppendUint16(v, uint16(i)), uint16(m))
+	for i, u := range d.slots[piece] {
+		if u.mapped != 0 {
+			v = le.AppendUint16(le.AppendUint16(v, uint16(i)), uint16(u.mapped))
 		}
 	}
 	return v
@@ -193,7 +193,7 @@ func (a *allocator) readPiece(k, v []byte) error {
 		if x >= pieceExtents || m == 0 || d.mapped[(first+x)/64]>>(x%64)&1 == 0 {
 			return rotten("map", "has an inventory with slots %#x of extent %d, which is not used", m, x)
 		}
-		*d.slotsOf(first + x) = m
+		d.slotsOf(uint64(first + x)).mapped = m
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (a *allocator) readEntry(k placement.Key, e *entry) error {
 			twice = atomic.OrUint64(&d.mapped[w], extent)&extent != 0
 		} else {
 			a.mu.Lock()
-			slots := d.slotsOf(int(at.extent() % extentsPerFile))
+			slots := &d.slotsOf(at.extent()).mapped
 			was := atomic.OrUint64(&d.mapped[w], extent)&extent != 0
 			twice = *slots>>(at&15)&1 != 0 || was && *slots == 0
 			*slots |= 1 << (at & 15)
@@ -226,14 +226,6 @@ func (a *allocator) readEntry(k placement.Key, e *entry) error {
 	return nil
 }
 
-// slotsOf returns the mask of the slots of an extent that the map names.
-func (d *dataFile) slotsOf(i int) *placement.Mask {
-	if d.slots == nil {
-		d.slots = new([extentsPerFile]placement.Mask)
-	}
-	return &d.slots[i]
-}
-
 // useMapped marks the extents that the map names as used, and no others, at open.
 func (a *allocator) useMapped() {
 	for _, d := range a.files {
@@ -241,17 +233,15 @@ func (a *allocator) useMapped() {
 		for _, w := range d.mapped {
 			a.used += int64(bits.OnesCount64(w))
 		}
-		if d.slots == nil {
-			continue
-		}
-		for i, m := range d.slots {
-			if m == 0 {
+		for piece, uses := range d.slots {
+			if uses == nil {
 				continue
 			}
-			x := uint64(d.index)*extentsPerFile + uint64(i)
-			a.frags.set(x, m)
-			if m != placement.Full {
-				a.frags.open = append(a.frags.open, x)
+			for i := range uses {
+				u := &uses[i]
+				if u.used = u.mapped; u.roomy() {
+					a.frags.roomy = append(a.frags.roomy, uint64(d.index)*extentsPerFile+uint64(piece*pieceExtents+i))
+				}
 			}
 		}
 	}
@@ -350,19 +340,19 @@ func (b *Brick) readEntries() error {
 	var readers sync.WaitGroup
 	for i := range errs {
 		readers.Go(func() {
-			usage := map[placement.Family]int64{}
+			taken := map[placement.Key]int64{}
 			n := 0
 			errs[i] = b.pmap.scan(at[i], at[i+1], func(k placement.Key, e *entry) error {
 				if n++; n%4096 == 0 && b.stopping() {
 					return errNotScanned
 				}
-				usage[k.Family] += e.blocks()
+				e.count(k, func(node placement.Key, n int64) { taken[node] += n })
 				return b.alloc.readEntry(k, e)
 			})
 			b.usageMu.Lock()
 			defer b.usageMu.Unlock()
-			for f, n := range usage {
-				b.usage[f] += n
+			for node, n := range taken {
+				b.usage.add(node, n)
 			}
 		})
 	}
@@ -416,8 +406,10 @@ func (b *Brick) compareInventory() (same bool, err error) {
 // counts returns all counts that are not zero.
 func (b *Brick) counts() map[countKey]int64 {
 	all := map[countKey]int64{}
-	for f, n := range b.usage {
-		all[familyCount(f)] = n
+	for k, n := range b.usage {
+		if k.Node != 0 {
+			all[nodeCount(k)] = n
+		}
 	}
 	for l, n := range b.missingBlocks {
 		all[missingCount(l)] = n
@@ -439,7 +431,7 @@ func (b *Brick) loadCounts() error {
 		c, n, err := parseCount(k, v)
 		switch c.prefix {
 		case keyData:
-			b.usage[c.family] = n
+			b.usage.add(c.node, n)
 		case keyMissing:
 			b.missingBlocks[c.space.link] = n
 		case keyMarks:

@@ -3,6 +3,8 @@ package brick
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"maps"
 	"math/rand/v2"
 	"path"
 	"slices"
@@ -23,7 +25,7 @@ import (
 
 // reread reads what the entries of a brick's map name.
 func reread(b *Brick) (*Brick, error) {
-	c := &Brick{o: b.o, pmap: b.pmap, usage: map[placement.Family]int64{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
+	c := &Brick{o: b.o, pmap: b.pmap, usage: usage{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
 	for i := range b.alloc.files {
 		c.alloc.files = append(c.alloc.files, &dataFile{index: i})
 	}
@@ -42,6 +44,9 @@ func (g *rig) recount() error {
 	}
 	if same, err := c.compareInventory(); err != nil || !same {
 		return errors.Join(err, errors.New("the map's inventory is not what its entries name"))
+	}
+	if !maps.Equal(g.b.usage, c.usage) {
+		return fmt.Errorf("the nodes take %v blocks, and are counted with %v", c.usage, g.b.usage)
 	}
 	for i, d := range g.b.alloc.files {
 		if d.mapped != c.alloc.files[i].mapped {

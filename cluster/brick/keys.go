@@ -11,8 +11,9 @@ import (
 
 // Sums says what one node of a chunk holds, so that copies can be compared.
 type Sums struct {
-	Valid, Zero, Missing placement.Mask                   // disjoint; blocks in none of them were never written at this node
+	Valid, Zero, Missing placement.Mask                   // disjoint; blocks in none of them, and not sealed, were never written at this node
 	Sum                  [placement.BlocksPerChunk]uint32 // CRC32C of each valid block
+	Seals                placement.Seals                  // other blocks than these
 }
 
 // Sums sets dst to what is committed of a chunk at one node. It reads no data. It may wait for the
@@ -24,14 +25,19 @@ func (b *Brick) Sums(k placement.Key, dst *Sums) error {
 	if err != nil {
 		return err
 	}
-	*dst = Sums{Missing: at.ofKind(placeMissing), Zero: at.ofKind(placeZero) &^ absent}
-	dst.Valid = placement.Full &^ (dst.Missing | dst.Zero | absent)
-	for i := range at {
-		if dst.Valid>>i&1 != 0 {
-			dst.Sum[i] = at[i].sum
-		}
-	}
+	*dst = at.sums(absent)
 	return nil
+}
+
+// sums returns what was found of all blocks at one node.
+func (at *places) sums(absent placement.Mask) Sums {
+	s := Sums{Missing: at.ofKind(placeMissing), Zero: at.ofKind(placeZero) &^ absent}
+	at.seals(&s.Seals)
+	s.Valid = placement.Full &^ (s.Missing | s.Zero | s.Seals.Mask | absent)
+	for i := range s.Valid.All() {
+		s.Sum[i] = at[i].sum
+	}
+	return s
 }
 
 // Keys appends to dst the chunks of a family in a bucket, at each node, for which the brick has
@@ -40,52 +46,95 @@ func (b *Brick) Sums(k placement.Key, dst *Sums) error {
 // is zero, and end when dst is full. If dst is not full, there are no more. Keys may wait for the
 // disk.
 func (b *Brick) Keys(f placement.Family, bucket placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error) {
-	waiting := b.pending.keys(f, bucket, from)
-	upTo := func(k *placement.Key) {
-		for len(waiting) > 0 && len(dst) < cap(dst) && (k == nil || compareKeys(waiting[0], *k) < 0) {
-			dst, waiting = append(dst, waiting[0]), waiting[1:]
+	next := func(c placement.Chunk) placement.Chunk { return bucketChunk(f, bucket, c) }
+	err := b.walk(f, next, from, cap(dst)-len(dst), func(k placement.Key, _ *pebble.Iterator) error {
+		dst = append(dst, k)
+		return nil
+	})
+	return dst, err
+}
+
+// Listed is a chunk at one node, and what it holds there.
+type Listed struct {
+	Key placement.Key
+	Sums
+	Takes   int  // blocks of space; of a chunk with pending records, the least that it will take
+	Pending bool // it has such records
+}
+
+// List is Keys for any set of chunks, and also says what each holds, as of the call or later. That may
+// be nothing any more. next returns the first chunk of the set from a given one on, or NoChunk.
+func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) (list []Listed, err error) {
+	err = b.walk(f, next, from, most, func(k placement.Key, it *pebble.Iterator) error {
+		list = append(list, Listed{Key: k, Pending: it == nil})
+		dst := &list[len(list)-1]
+		if it == nil {
+			err := b.Sums(k, &dst.Sums)
+			if dst.Takes = dst.Valid.Len(); dst.Takes > fragsMax {
+				dst.Takes = placement.BlocksPerChunk
+			}
+			return err
 		}
-	}
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return mapError(err)
+		}
+		var e entry
+		err = parseEntry(v, &e)
+		dst.Takes = int(e.blocks())
+		dst.Sums = Sums{Valid: e.Valid, Zero: e.Zero, Missing: e.Missing, Sum: e.Sum, Seals: e.seals()}
+		return err
+	})
+	return list, err
+}
+
+// NoChunk is beyond all chunks.
+const NoChunk = maxChunk + 1
+
+// walk calls visit for the first keys after from, at most so many, that the map or the pending index
+// has in a set of chunks. The iterator stands at the key's entry, or is nil if the key has pending records.
+func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int, visit func(placement.Key, *pebble.Iterator) error) error {
+	waiting := b.pending.keys(f, next, from)
 	lo, hi := familyBounds(f)
 	if err := b.pmap.beginRead(); err != nil {
-		return dst, err
+		return err
 	}
 	defer b.pmap.endRead()
 	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
 	if err != nil {
-		return dst, mapError(err)
+		return mapError(err)
 	}
 	defer it.Close()
-	at := bucketChunk(f, bucket, from.Chunk)
-	lo = binary.BigEndian.AppendUint64(lo[:5:5], uint64(at))
-	if from.Family != 0 && at == from.Chunk {
+	if from.Family != 0 {
 		lo = append(appendKey(nil, from), 0)
 	}
-	for ok := it.SeekGE(lo); ok && len(dst) < cap(dst); {
-		k, err := parseKey(it.Key())
-		if err != nil {
-			return dst, err
+	ok := it.SeekGE(lo)
+	for most > 0 && err == nil && (ok || len(waiting) > 0) {
+		k := placement.Key{Family: f, Chunk: NoChunk}
+		if ok {
+			if k, err = parseKey(it.Key()); err != nil {
+				return err
+			}
+			if at := next(k.Chunk); at != k.Chunk {
+				ok = at <= maxChunk && it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
+				continue
+			}
 		}
-		if at := bucketChunk(f, bucket, k.Chunk); at > maxChunk {
-			break
-		} else if at != k.Chunk { // seek to the bucket's next chunk
-			ok = it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
+		most--
+		if len(waiting) == 0 || placement.CompareKeys(k, waiting[0]) < 0 {
+			err = visit(k, it)
+			ok = it.Next()
 			continue
 		}
-		upTo(&k)
-		if len(waiting) > 0 && waiting[0] == k {
-			waiting = waiting[1:]
+		if k == waiting[0] {
+			ok = it.Next()
 		}
-		if len(dst) < cap(dst) {
-			dst = append(dst, k)
-		}
-		ok = it.Next()
+		err, waiting = visit(waiting[0], nil), waiting[1:]
 	}
-	if err := it.Error(); err != nil {
-		return dst, mapError(err)
+	if err == nil && it.Error() != nil {
+		return mapError(it.Error())
 	}
-	upTo(nil)
-	return dst, nil
+	return err
 }
 
 // bucketChunk returns the first chunk of a bucket from a given chunk on.
@@ -93,20 +142,20 @@ func bucketChunk(f placement.Family, bucket placement.Bucket, from placement.Chu
 	return from + placement.Chunk((bucket+placement.Buckets-placement.BucketOf(f, from))%placement.Buckets)
 }
 
-// keys returns the keys of a family's committed records in a bucket, in order,
+// keys returns the keys of a family's committed records in a set of chunks, in order,
 // after from.
-func (x *pendingIndex) keys(f placement.Family, bucket placement.Bucket, from placement.Key) (found []placement.Key) {
+func (x *pendingIndex) keys(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key) (found []placement.Key) {
 	for i := range x.shards {
 		s := &x.shards[i]
 		s.mu.Lock()
 		for k, c := range s.chunks {
-			if k.Family == f && placement.BucketOf(f, k.Chunk) == bucket && c.newest != nil && (from.Family == 0 || compareKeys(k, from) > 0) {
+			if k.Family == f && next(k.Chunk) == k.Chunk && c.newest != nil && (from.Family == 0 || placement.CompareKeys(k, from) > 0) {
 				found = append(found, k)
 			}
 		}
 		s.mu.Unlock()
 	}
-	slices.SortFunc(found, compareKeys)
+	slices.SortFunc(found, placement.CompareKeys)
 	return found
 }
 

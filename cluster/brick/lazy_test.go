@@ -56,7 +56,7 @@ func TestTornBeforeALazyWrite(t *testing.T) {
 	if _, err := g.b.findAt(placement.Key{Family: 1, Node: 1, Chunk: other}, placement.Full, &op.place); err != nil {
 		t.Fatal(err)
 	}
-	if bad, _ := g.b.collect(&op); bad != 0 {
+	if bad, _ := g.b.collect(&op, placement.Full); bad != 0 {
 		t.Errorf("blocks %#x are bad", bad)
 	}
 }

@@ -199,7 +199,10 @@ func (g *memberRig) survivors() (prepared []*memberOp, err error) {
 // readPrepared reads what the records in doubt wrote.
 func (g *memberRig) readPrepared(prepared []*memberOp) error {
 	for _, o := range prepared {
-		if o.typ == typeZero {
+		if o.typ == typeSeal && (o.r.Kind != Seal || o.r.Seals.Mask != o.mask) {
+			return fmt.Errorf("record %d comes back with the seals %v", o.n, o.r.Seals)
+		}
+		if o.typ.frees() {
 			continue
 		}
 		over := false

@@ -60,8 +60,11 @@ type memberOp struct {
 
 // What a block may hold beside the number of its content.
 const (
-	lacking = absent - 1
+	lacking    = absent - 1
+	sealedFrom = 1 << 40 // from here on the number is a seal
 )
+
+func isSealed(id uint64) bool { return id >= sealedFrom && id < lacking }
 
 func newMemberRig(seed uint64) *memberRig {
 	g := &memberRig{rig: newRig(seed, hold), ver: 1, seq: map[placement.Bucket]uint64{}, drops: map[placement.Member]uint64{}, maybe: map[placement.Member]uint64{}, next: 1}
@@ -119,6 +122,13 @@ func (g *memberRig) record(o *memberOp) *Record {
 	switch o.typ {
 	case typeZero, typeFillZero:
 		r.Kind = Zero
+	case typeSeal, typeFillSeal:
+		r.Kind, r.Seals = Seal, new(placement.Seals)
+		for i := range o.mask.All() {
+			o.set[i] = sealedFrom + g.next + uint64(i/10)
+			r.Seals.Set(i, placement.Seal(o.set[i]), uint32(o.set[i])+uint32(i))
+		}
+		g.next += 2
 	case typeFillAbsent:
 		r.Kind = Absent
 		for i := range o.set {
@@ -151,8 +161,8 @@ func (g *memberRig) record(o *memberOp) *Record {
 func (g *memberRig) write() error {
 	o := &memberOp{typ: typeWrite, key: g.key(), mask: g.mask()}
 	o.key.Node = g.node
-	if g.rng.IntN(5) == 0 {
-		o.typ = typeZero
+	if g.rng.IntN(3) == 0 {
+		o.typ = []headType{typeZero, typeSeal}[g.rng.IntN(2)]
 	}
 	if g.rng.IntN(2) == 0 {
 		o.excl = placement.Members(0).With(placement.Member(g.rng.IntN(2)))
@@ -262,7 +272,7 @@ func (g *memberRig) localAt(typ headType, k placement.Key, m placement.Mask) err
 	case typeRepair:
 		o.set = g.fold(o.key, true)
 		for i := range o.set { // only what is there, and now and then something else
-			if o.set[i] == 0 || o.set[i] >= lacking {
+			if o.set[i] == 0 || o.set[i] >= sealedFrom {
 				o.mask &^= 1 << i
 			} else if g.rng.IntN(4) == 0 {
 				o.set[i] = 0
@@ -352,9 +362,9 @@ func (g *memberRig) foldOf(k placement.Key, with func(*memberOp) bool) state {
 				continue
 			}
 			switch o.typ {
-			case typeWrite, typeZero, typeMissing:
+			case typeWrite, typeZero, typeSeal, typeMissing:
 				s[i] = o.set[i]
-			case typeFill, typeFillZero, typeFillAbsent:
+			case typeFill, typeFillZero, typeFillAbsent, typeFillSeal:
 				if s[i] == lacking {
 					s[i] = o.set[i]
 				}
@@ -372,7 +382,7 @@ func (g *memberRig) keys() []placement.Key {
 			all[o.key] = true
 		}
 	}
-	return slices.SortedFunc(maps.Keys(all), compareKeys)
+	return slices.SortedFunc(maps.Keys(all), placement.CompareKeys)
 }
 
 // at reads a chunk at one node from the brick.
@@ -392,7 +402,7 @@ func (g *memberRig) finish(op *ReadOp, over *bool, f func() error) error {
 		}
 	}
 	defer op.Bufs.Release()
-	if op.Err != nil && op.Err != ErrBlocksMissing {
+	if op.Err != nil && op.Err != ErrBlocksMissing && op.Err != ErrBlocksSealed {
 		return op.Err
 	}
 	return f()
@@ -408,6 +418,10 @@ func (g *memberRig) readInto(op *ReadOp, s *state) error {
 				return fmt.Errorf("chunk %d: block %d is nothing that was ever written", op.Chunk, i)
 			case op.Missing>>i&1 != 0:
 				id = lacking
+			case op.Seals.Mask>>i&1 != 0:
+				if id = uint64(op.Seals.Seal[i]); op.Err == nil || op.Seals.Sum[i] != uint32(id)+uint32(i) {
+					return fmt.Errorf("chunk %d: sealed block %d has sum %#x, and the error is %v", op.Chunk, i, op.Seals.Sum[i], op.Err)
+				}
 			case op.Absent>>i&1 != 0:
 				id = absent
 			case op.Raw && op.Zero>>i&1 != 0 != (id == 0):
@@ -423,7 +437,7 @@ func (g *memberRig) readInto(op *ReadOp, s *state) error {
 // same compares chunks: at the root, zeros may as well be absent.
 func same(k placement.Key, x, y state) bool {
 	for i := range x {
-		if root(k.Node) {
+		if root(k) {
 			if x[i] == absent {
 				x[i] = 0
 			}
@@ -462,7 +476,7 @@ func (g *memberRig) memberAct() error {
 	case x < 49:
 		return g.local(typeMissing)
 	case x < 56:
-		return g.local([]headType{typeFill, typeFillZero, typeFillAbsent, typeFill}[g.rng.IntN(4)])
+		return g.local([]headType{typeFill, typeFillZero, typeFillAbsent, typeFill, typeFillSeal}[g.rng.IntN(5)])
 	case x < 58:
 		return g.local(typeRepair)
 	case x < 60:

@@ -31,7 +31,7 @@ func (g *memberRig) verify(k placement.Key) error {
 	if err := g.finish(op, &over, func() error { return g.readInto(op, &got) }); err != nil {
 		return err
 	}
-	if got != want || (op.Err == nil) != (op.Missing == 0) {
+	if got != want || (op.Err == nil) != (op.Missing|op.Seals.Mask == 0) {
 		return fmt.Errorf("%+v reads\n%v, want\n%v (%v, missing %#x)", k, got, want, op.Err, op.Missing)
 	}
 	return g.verifySums(k)
@@ -48,14 +48,17 @@ func (g *memberRig) verifySums(k placement.Key) error {
 		ok := false
 		switch id {
 		case absent, 0:
-			ok = !valid && !missing && (root(k.Node) || zero == (id == 0))
+			ok = !valid && !missing && (root(k) || zero == (id == 0))
 		case lacking:
 			ok = missing && !valid && !zero
 		default:
 			fill(b, id)
 			ok = valid && !zero && !missing && sums.Sum[i] == checksum(b)
+			if isSealed(id) {
+				ok = !valid && !zero && !missing && sums.Seals.Seal[i] == placement.Seal(id)
+			}
 		}
-		if !ok {
+		if !ok || isSealed(id) != (sums.Seals.Mask>>i&1 != 0) {
 			return fmt.Errorf("sums of %+v, block %d, which is %d: %+v", k, i, id, sums)
 		}
 	}
@@ -71,7 +74,7 @@ func (g *memberRig) verifyStale() error {
 			if id == lacking {
 				missing[k] |= 1 << i
 			}
-			if id != absent && !(id == 0 && root(k.Node)) {
+			if id != absent && !(id == 0 && root(k)) {
 				present[k] = true
 			}
 		}
@@ -108,7 +111,7 @@ func (g *memberRig) verifyStale() error {
 				return err
 			}
 			for _, k := range dst {
-				if last.Family != 0 && compareKeys(last, k) >= 0 || placement.BucketOf(1, k.Chunk) != bucket {
+				if last.Family != 0 && placement.CompareKeys(last, k) >= 0 || placement.BucketOf(1, k.Chunk) != bucket {
 					return fmt.Errorf("key %+v after %+v in bucket %d", k, last, bucket)
 				}
 				delete(present, k)

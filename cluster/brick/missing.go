@@ -64,6 +64,8 @@ func (b *Brick) AppendFill(r *Record) error {
 		return b.appendConditional(r, typeFill)
 	case Zero:
 		return b.appendConditional(r, typeFillZero)
+	case Seal:
+		return b.appendConditional(r, typeFillSeal)
 	}
 	return b.appendConditional(r, typeFillAbsent)
 }
@@ -83,7 +85,7 @@ func (b *Brick) appendConditional(r *Record, typ headType) error {
 	if err := b.Failed(); err != nil {
 		return err
 	}
-	if r.ownType = typ; !r.valid() || r.Kind > Absent {
+	if r.ownType = typ; !r.valid() || r.Kind > Seal {
 		return syscall.EINVAL
 	}
 	if typ == typeFill && r.Mask == placement.Full && b.fillExtent(r) {
@@ -147,7 +149,7 @@ func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.
 			return dst, nil
 		}
 		after = candidates[len(candidates)-1].Key
-		n, _ := slices.BinarySearchFunc(pending, after, func(m Mark, k placement.Key) int { return compareKeys(m.Key, k) })
+		n, _ := slices.BinarySearchFunc(pending, after, func(m Mark, k placement.Key) int { return placement.CompareKeys(m.Key, k) })
 		for pending = pending[n:]; len(pending) > 0 && pending[0].Key == after; {
 			pending = pending[1:]
 		}

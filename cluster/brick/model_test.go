@@ -483,7 +483,7 @@ func (g *rig) restart(change func(*Options)) error {
 			return err
 		}
 	}
-	return nil
+	return g.checkCovered()
 }
 
 // reopen opens the brick on what the crash has left.
@@ -550,7 +550,7 @@ func (g *rig) entryAt(k placement.Key) (s state, mask placement.Mask, err error)
 		return s, 0, err
 	}
 	defer op.Bufs.Release()
-	if bad, _ := g.b.collect(&op); bad != 0 {
+	if bad, _ := g.b.collect(&op, placement.Full); bad != 0 {
 		return s, 0, fmt.Errorf("%+v: blocks %#x are bad", k, bad)
 	}
 	i := 0

@@ -41,7 +41,7 @@ func parseNodeKey(b []byte) (k placement.Key, err error) {
 // listEntry has a batch change the list of a node's chunks when an entry comes or goes.
 func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	switch {
-	case root(k.Node) || was == is:
+	case root(k) || was == is:
 		return nil
 	case is:
 		return batch.Set(appendNodeKey(nil, k), nil, nil)
@@ -86,7 +86,7 @@ func (x *pendingIndex) nodes(f placement.Family, dst []placement.Node) []placeme
 		s := &x.shards[i]
 		s.mu.Lock()
 		for k, c := range s.chunks {
-			if k.Family == f && !root(k.Node) && c.newest != nil {
+			if k.Family == f && !root(k) && c.newest != nil {
 				dst = append(dst, k.Node)
 			}
 		}
@@ -107,7 +107,7 @@ var dropNodeEntries = 1 << 13
 //
 // DropNode works in pieces, so that other work goes on. It does not wait for the disk.
 func (b *Brick) DropNode(f placement.Family, node placement.Node, done func(error)) {
-	if f == 0 || node == 0 || root(node) {
+	if f == 0 || node == 0 || root(placement.Key{Family: f, Node: node}) {
 		done(fmt.Errorf("brick: node %d of family %d cannot be dropped by itself", node, f))
 		return
 	}
@@ -175,7 +175,7 @@ func (b *Brick) destageDropNode(p *pendingRecord) error {
 		if err := b.pmap.lookup(k, &e); err != nil {
 			return err
 		}
-		x.entry(&e)
+		x.entry(k, &e)
 		return errors.Join(x.batch.Delete(appendKey(nil, k), nil), listEntry(x.batch, k, true, false))
 	})
 	if err == nil && p.extent == maxChunk {
@@ -184,5 +184,5 @@ func (b *Brick) destageDropNode(p *pendingRecord) error {
 	if err != nil {
 		return err
 	}
-	return x.apply(p.key.Family)
+	return x.apply()
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"testing"
 
@@ -15,7 +16,9 @@ import (
 type epochTree struct {
 	grows   bool // act changes the tree
 	parents map[placement.Node]placement.Node
-	erased  map[placement.Node]bool // the dropped nodes, and whether the brick has said that it is done; under model.mu
+	erased  map[placement.Node]bool          // the dropped nodes, and whether the brick has said that it is done; under model.mu
+	unnamed map[placement.Node]bool          // read only through others
+	covered map[placement.Key]placement.Mask // blocks of these that were erased
 }
 
 // live returns the nodes that are not dropped, ascending.
@@ -28,8 +31,9 @@ func (g *rig) live() (all []placement.Node) {
 	return all
 }
 
+// anyNode returns a node that is read.
 func (g *rig) anyNode() placement.Node {
-	all := g.live()
+	all := slices.DeleteFunc(g.live(), func(n placement.Node) bool { return g.tree.unnamed[n] })
 	return all[g.rng.IntN(len(all))]
 }
 
@@ -48,11 +52,24 @@ func (g *rig) lineage(n placement.Node) (l []placement.Node) {
 	return l
 }
 
-// changeTree makes a snapshot, goes on from an older one, or drops a node.
+// changeTree makes a snapshot, goes on from an older one, deletes one, erases what is covered, or
+// drops a node.
 func (g *rig) changeTree() error {
+	switch g.rng.IntN(4) {
+	case 0:
+		if n := g.anyNode(); n != g.node {
+			g.unname(n)
+		}
+		return nil
+	case 1:
+		return g.eraseCovered()
+	}
 	if leaves := g.leaves(); len(leaves) > 0 && (len(g.live()) > 5 || g.rng.IntN(2) == 0) {
 		n := leaves[g.rng.IntN(len(leaves))]
 		if n == g.node { // the disk goes back to what it was before
+			if g.tree.unnamed[g.parent(n)] {
+				return nil
+			}
 			g.node++
 			g.setParent(g.node, n)
 		}
@@ -190,7 +207,7 @@ func (g *rig) auditDropped() error {
 func (b *Brick) compareLists() error {
 	entries := map[placement.Key]bool{}
 	err := b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, _ *entry) error {
-		if !root(k.Node) {
+		if !root(k) {
 			entries[k] = true
 		}
 		return nil
@@ -233,7 +250,7 @@ func TestTreeModel(t *testing.T) {
 				t.Fatalf("seed %d, act %d: %v", seed, i, err)
 			}
 		}
-		if err := g.auditDropped(); err != nil {
+		if err := errors.Join(g.auditCovered(), g.auditDropped()); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		if err := g.b.Close(); err != nil {
@@ -249,6 +266,9 @@ func TestTreeCrashAtEveryCall(t *testing.T) {
 		stride := 3
 		if seed > 0 || testing.Short() {
 			stride = 17
+		}
+		if os.Getenv("PETAL_SOAK") != "" {
+			stride = 1
 		}
 		for at := 1 + int(seed); ; at += stride {
 			more, err := treeLives(seed, at)
@@ -279,7 +299,7 @@ func treeLives(seed uint64, at int) (more bool, err error) {
 		}
 		at = 1 + g.rng.IntN(60)
 	}
-	if err := g.auditDropped(); err != nil {
+	if err := errors.Join(g.auditCovered(), g.auditDropped()); err != nil {
 		return false, err
 	}
 	return more, errors.Join(g.b.Close(), g.o.Pool.Close())

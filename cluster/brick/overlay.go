@@ -6,7 +6,7 @@ import "petal/placement"
 // depends on what the block is at that place in the journal:
 //
 //	record    takes effect if the block is    and makes it
-//	fill      missing                         what the record holds, zeros, or absent
+//	fill      missing                         what the record holds, zeros, sealed, or absent
 //	repair    here, with the same checksum    the same, in a place that can be read
 //
 // The condition is checked when the block is read or destaged, and never earlier. So it does not
@@ -66,7 +66,7 @@ func (o *overlay) over(i int, below place) place {
 // fromMap looks up the blocks of left in the map's entry, and returns those that are not there
 // either. The shard's lock is held.
 func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.Mask {
-	gone := left&^(e.Valid|e.Zero|e.Missing) | o.absent(left&e.Missing)
+	gone := left&^(e.held()|e.Zero) | o.absent(left&e.Missing)
 	for i := range at {
 		if left>>i&1 == 0 {
 			continue
@@ -74,6 +74,8 @@ func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.M
 		switch {
 		case e.Valid>>i&1 != 0:
 			at[i] = o.over(i, place{kind: placeDisk, slot: e.place(i), sum: e.Sum[i]})
+		case e.Sealed>>i&1 != 0:
+			at[i] = place{kind: placeSealed, slot: e.Slot[i], sum: e.Sum[i]}
 		case e.Missing>>i&1 != 0:
 			at[i] = o.over(i, place{kind: placeMissing})
 		}
@@ -100,7 +102,7 @@ func (e *entry) effect(p *pendingRecord) placement.Mask {
 	switch p.typ {
 	case typeMarks:
 		return 0
-	case typeFill, typeFillZero, typeFillAbsent:
+	case typeFill, typeFillZero, typeFillAbsent, typeFillSeal:
 		return p.mask & e.Missing
 	case typeRepair:
 		m := p.mask & e.Valid

@@ -48,8 +48,9 @@ type pendingRecord struct {
 	pinned       bool              // it cannot be relocated; under the shard's lock
 	abandoned    bool              // it was abandoned; under the shard's lock
 	op           OpID
-	buckets      *bucketSet  // typeDiscard
-	onDestaged   func(error) // typeDiscard, typeDropNode: called when it is destaged
+	seals        *placement.Seals // typeSeal, typeFillSeal
+	buckets      *bucketSet       // typeDiscard
+	onDestaged   func(error)      // typeDiscard, typeDropNode: called when it is destaged
 }
 
 // LSN returns the record's number in the journal, or zero until it is durable. A relocation changes
@@ -141,6 +142,19 @@ func (c *pendingChunk) conflicts(m placement.Mask) bool {
 	return false
 }
 
+// keepsSlots reports whether no record of the chunk may free slots other than by moving their
+// blocks to an extent.
+func (c *pendingChunk) keepsSlots() bool {
+	for _, list := range []*pendingRecord{c.open, c.newest} {
+		for p := list; p != nil; p = p.older {
+			if !p.typ.stores() && p.typ != typeMarks {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // recordPool lends pendingRecord structs.
 type recordPool struct{ pool sync.Pool }
 
@@ -162,18 +176,18 @@ func (x *recordPool) put(p *pendingRecord) {
 type pendingIndex struct {
 	shards [64]pendingShard
 	bytes  atomic.Int64 // memory held by buffers
-	zeros  atomic.Int64 // how many committed records write zeros
+	zeros  atomic.Int64 // how many committed records write zeros or seals
 }
 
-// countZero and uncountZero count the committed records that write zeros.
+// countZero and uncountZero count the committed records that write zeros or seals.
 func (x *pendingIndex) countZero(p *pendingRecord) {
-	if p.typ == typeZero {
+	if p.typ.frees() {
 		x.zeros.Add(1)
 	}
 }
 
 func (x *pendingIndex) uncountZero(p *pendingRecord) {
-	if p.typ == typeZero {
+	if p.typ.frees() {
 		x.zeros.Add(-1)
 	}
 }

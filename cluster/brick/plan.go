@@ -1,9 +1,9 @@
 package brick
 
 import (
-	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/bits"
 
 	"petal/cluster/slab"
 	"petal/placement"
@@ -68,7 +68,7 @@ func (b *Brick) plan(p *chunkPlan) error {
 		p.apply(r, p.bufs[i])
 	}
 	if p.dropped = b.isDropped(p.key); p.dropped {
-		p.after.Valid, p.after.Zero, p.after.Missing, p.src = 0, 0, 0, [placement.BlocksPerChunk]source{}
+		p.after.Valid, p.after.Zero, p.after.Missing, p.after.Sealed, p.src = 0, 0, 0, 0, [placement.BlocksPerChunk]source{}
 	}
 	var dirty placement.Mask
 	for i := range p.src {
@@ -79,7 +79,8 @@ func (b *Brick) plan(p *chunkPlan) error {
 	if err := b.choosePlace(p); err != nil {
 		return err
 	}
-	return errors.Join(b.queueWrites(p, dirty), b.queueMoves(p))
+	b.noteMove(p)
+	return b.queueWrites(p, dirty)
 }
 
 // apply changes the entry as one record says, and notes where the data comes from. It does not
@@ -94,11 +95,14 @@ func (p *chunkPlan) apply(r *pendingRecord, buf *slab.Buf) {
 	e.Valid &^= m
 	e.Zero &^= m
 	e.Missing &^= m
+	e.Sealed &^= m
 	switch r.typ {
 	case typeMissing:
 		e.Missing |= m
 	case typeZero, typeFillZero:
 		e.Zero |= m
+	case typeSeal, typeFillSeal:
+		e.seal(r.seals, m)
 	case typeFillAbsent:
 	default:
 		e.Valid |= m
@@ -135,7 +139,7 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 			p.freed = append(p.freed, restingExtent{e.Extent, true})
 		}
 		e.Kind, e.Extent = kindZero, 0
-		if root(p.key.Node) {
+		if root(p.key) {
 			e.Zero = 0 // there is no older node whose data the zeros would hide
 		}
 	case e.Kind != kindExtent:
@@ -151,7 +155,7 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 		if p.before.Kind == kindFrags && p.before.Valid>>i&1 != 0 && !kept {
 			p.slots = append(p.slots, p.before.Slot[i])
 		}
-		if !kept {
+		if !kept && e.Sealed>>i&1 == 0 {
 			e.Slot[i] = 0
 		}
 	}
@@ -159,33 +163,41 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 }
 
 // findHome finds a place for the valid blocks of a chunk that has no extent of its own. A few
-// blocks at a node with ancestors go to slots. In all other cases an extent is taken.
+// blocks go to slots. Otherwise an extent is taken.
 //
 // The chunk also gets an extent if it has later records that count on the reservation that is used
 // up here. These records will be written in place.
 func (b *Brick) findHome(p *chunkPlan) error {
 	e := &p.after
+	homeless := e.Valid
+	if p.before.Kind == kindFrags {
+		homeless &^= p.before.Valid
+		for i := range (e.Valid & p.before.Valid).All() { // a seal may have stood there in between
+			e.Slot[i] = p.before.Slot[i]
+		}
+	}
+	if homeless == 0 {
+		return nil // the reservation stays for later records
+	}
 	alone, reserved := b.takeReservation(p)
-	if !alone || root(p.key.Node) || blocks(e.Valid) > fragsMax {
+	if !alone || blocks(e.Valid) > fragsMax {
 		x, err := b.takeExtent(p.key, reserved)
 		e.Kind, e.Extent = kindExtent, x
 		return err
 	}
-	for i := range e.Slot {
-		if e.Valid>>i&1 == 0 || p.before.Kind == kindFrags && p.before.Valid>>i&1 != 0 {
-			continue
-		}
-		s, ok := b.alloc.takeSlot()
+	node := nodeOf(p.key)
+	for ; homeless != 0; homeless &= homeless - 1 {
+		s, ok := b.alloc.takeSlot(node)
 		if !ok {
 			x, err := b.takeExtent(p.key, reserved)
 			if err != nil {
 				return err
 			}
 			reserved = false
-			b.alloc.openFrags(x)
-			s, _ = b.alloc.takeSlot()
+			b.alloc.openFrags(node, x)
+			s, _ = b.alloc.takeSlot(node)
 		}
-		e.Slot[i] = s
+		e.Slot[bits.TrailingZeros16(uint16(homeless))] = s
 	}
 	e.Kind = kindFrags
 	if reserved {
@@ -220,8 +232,8 @@ func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
 	}
 }
 
-// root reports whether a node of the epoch tree has no ancestor.
-func root(n placement.Node) bool { return n == 1 }
+// root reports whether the key's node has no ancestor. The nodes of shards are in no tree.
+func root(k placement.Key) bool { return k.Node == 1 || k.Family.IsShards() }
 
 // queueWrites queues the home writes of the dirty blocks.
 func (b *Brick) queueWrites(p *chunkPlan, dirty placement.Mask) error {
@@ -247,70 +259,37 @@ func (b *Brick) queueWrites(p *chunkPlan, dirty placement.Mask) error {
 	return nil
 }
 
-// queueMoves queues the writes of blocks that no record touches and that move from slots to an
-// extent. A block that cannot be read stays unreadable, because its checksum moves with it.
-func (b *Brick) queueMoves(p *chunkPlan) error {
-	if p.before.Kind != kindFrags || p.after.Kind != kindExtent {
-		return nil
-	}
-	move := p.before.Valid &^ p.touched
-	for i := range p.after.Sum {
-		if move>>i&1 == 0 {
-			continue
-		}
-		t := b.o.Pool.Get(placement.BlockSize)
-		p.temp = append(p.temp, t)
-		var at places
-		at[i] = place{kind: placeDisk, slot: p.before.Slot[i], sum: p.before.Sum[i]}
-		bad, _, err := b.fetchOrFail(&at, i, 1, t.Bytes())
-		if err != nil {
-			return err
-		}
-		if bad == 0 {
-			b.destager.writes = append(b.destager.writes, homeWrite{p.after.place(i), t.Bytes()})
-		}
-	}
-	return nil
-}
-
 // fetchOrFail is fetch for data that is given up if it cannot be read. A disk that is gone, or out
 // of reach for a moment, cannot be read either. So the disk must first take a write, and then it is
 // read once more. If the write fails, the brick has failed.
-func (b *Brick) fetchOrFail(at *places, i, n int, dst []byte) (bad placement.Mask, cause, err error) {
-	if bad, cause = b.fetch(at, i, n, dst); cause == nil {
+func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
+	if bad, cause = b.fetch(at, want, to); cause == nil {
 		return bad, nil, nil
 	}
 	if err := b.UpdateSuper(func(*Super) error { return nil }); err != nil {
 		return 0, nil, err
 	}
-	bad, cause = b.fetch(at, i, n, dst)
+	bad, cause = b.fetch(at, want, to)
 	return bad, cause, nil
 }
 
-// cached queues the blocks of [i, i+n) that the cache still has as their record wrote them, and
-// returns which these are. It compares checksums, because the cache may have the block of a newer
-// record.
-func (b *Brick) cached(p *chunkPlan, i, n int) (found placement.Mask) {
-	if b.o.Cache == nil {
-		return 0
+// cached queues a block if the cache has it with this checksum. The cache may have the block of a
+// newer record.
+func (b *Brick) cached(p *chunkPlan, i int, sum uint32) bool {
+	d := &b.destager
+	d.refs = d.refs[:0]
+	if b.o.Cache == nil || !b.o.Cache.Get(p.key, i, 1, &d.refs) {
+		return false
 	}
-	s := &p.src[i]
-	for k := range n {
-		b.destager.refs = b.destager.refs[:0]
-		if !b.o.Cache.Get(p.key, i+k, 1, &b.destager.refs) {
-			continue
-		}
-		ref := b.destager.refs[0]
-		data := ref.Buf.Bytes()[ref.Off : ref.Off+ref.Len]
-		if crc32.Checksum(data, castagnoli) != s.rec.sums()[s.rank+k] {
-			ref.Buf.Release()
-			continue
-		}
-		p.temp = append(p.temp, ref.Buf)
-		b.destager.writes = append(b.destager.writes, homeWrite{p.after.place(i + k), data})
-		found |= placement.Span(i+k, 1)
+	ref := d.refs[0]
+	data := ref.Buf.Bytes()[ref.Off : ref.Off+ref.Len]
+	if crc32.Checksum(data, castagnoli) != sum {
+		ref.Buf.Release()
+		return false
 	}
-	return found
+	p.temp = append(p.temp, ref.Buf)
+	d.writes = append(d.writes, homeWrite{p.after.place(i), data})
+	return true
 }
 
 // readBack queues n blocks from block i on whose memory was released. It takes them from the cache,
@@ -318,18 +297,25 @@ func (b *Brick) cached(p *chunkPlan, i, n int) (found placement.Mask) {
 // new entry has the checksum that the block should have, so reading it is a medium error and never
 // old data.
 func (b *Brick) readBack(p *chunkPlan, i, n int) error {
-	found := b.cached(p, i, n)
+	s := &p.src[i]
+	var found placement.Mask
+	for k := range n {
+		if b.cached(p, i+k, s.rec.sums()[s.rank+k]) {
+			found |= 1 << (i + k)
+		}
+	}
 	if found == placement.Span(i, n) {
 		return nil
 	}
 	t := b.o.Pool.Get(n * placement.BlockSize)
 	p.temp = append(p.temp, t)
 	var at places
-	s := &p.src[i]
 	for k := range n {
 		at[i+k] = place{kind: placeJournal, pos: s.rec.pos, rank: s.rank + k, sum: s.rec.sums()[s.rank+k]}
 	}
-	bad, cause, err := b.fetchOrFail(&at, i, n, t.Bytes())
+	var to target
+	to.set(i, n, t.Bytes())
+	bad, cause, err := b.fetchOrFail(&at, placement.Span(i, n), &to)
 	if err != nil {
 		return err
 	}
@@ -347,6 +333,17 @@ func (b *Brick) readBack(p *chunkPlan, i, n int) error {
 	return nil
 }
 
+// sameHome reports whether two entries have their blocks in the same places.
+func (e *entry) sameHome(f *entry) bool {
+	switch {
+	case e.Kind != f.Kind:
+		return false
+	case e.Kind == kindExtent:
+		return e.Extent == f.Extent
+	}
+	return e.Valid == f.Valid && e.Slot == f.Slot
+}
+
 // in reports whether the entry's home is that extent.
 func (e *entry) in(extent uint64) bool { return e.Kind == kindExtent && e.Extent == extent }
 
@@ -359,4 +356,17 @@ func (e *entry) blocks() int64 {
 		return int64(blocks(e.Valid))
 	}
 	return 0
+}
+
+// count calls add with what an entry counts for in the usage: its space, and its sealed blocks.
+func (e *entry) count(k placement.Key, add func(node placement.Key, blocks int64)) {
+	add(nodeOf(k), e.blocks())
+	if e.Sealed != 0 {
+		add(sealsOf(k), int64(e.Sealed.Len()))
+	}
+}
+
+// sealsOf returns the key under which the usage counts the sealed blocks of a key's node.
+func sealsOf(k placement.Key) placement.Key {
+	return placement.Key{Family: k.Family.Seals(), Node: k.Node}
 }

@@ -1,8 +1,6 @@
 package brick
 
 import (
-	"math/bits"
-
 	"petal/journal"
 	"petal/placement"
 )
@@ -66,18 +64,7 @@ func (b *Brick) loadBlocks(op *ReadOp, over placement.Mask) (bad placement.Mask,
 		r.Sum[rank(r.Mask, i)] = op.place[i].sum
 	}
 	s.mu.Unlock()
-	defer op.place.release()
-	for m := r.Mask; m != 0; {
-		i := bits.TrailingZeros16(uint16(m))
-		n := op.run(i, i+bits.TrailingZeros16(^(uint16(m)>>i)))
-		wrong, err := b.collectRun(op, i, n)
-		bad |= wrong
-		if err != nil {
-			cause = err
-		}
-		m &^= placement.Span(i, n)
-	}
-	return bad, cause
+	return b.collect(op, r.Mask)
 }
 
 // nextAbove returns the oldest record after an LSN that has data for block i.

@@ -15,17 +15,20 @@ type queue[T any] struct {
 
 func (q *queue[T]) init() { q.wake.L = &q.mu }
 
-func (q *queue[T]) push(v T) {
+// push adds items, all at one moment.
+func (q *queue[T]) push(items ...T) {
 	q.mu.Lock()
-	if q.n == len(q.items) {
-		bigger := make([]T, max(64, 2*q.n))
-		for i := range q.n {
-			bigger[i] = q.items[(q.first+i)%len(q.items)]
+	for _, v := range items {
+		if q.n == len(q.items) {
+			bigger := make([]T, max(64, 2*q.n))
+			for i := range q.n {
+				bigger[i] = q.items[(q.first+i)%len(q.items)]
+			}
+			q.items, q.first = bigger, 0
 		}
-		q.items, q.first = bigger, 0
+		q.items[(q.first+q.n)%len(q.items)] = v
+		q.n++
 	}
-	q.items[(q.first+q.n)%len(q.items)] = v
-	q.n++
 	q.mu.Unlock()
 	q.wake.Signal()
 }

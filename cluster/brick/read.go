@@ -1,13 +1,11 @@
 package brick
 
 import (
-	"hash/crc32"
 	"math/bits"
 
 	"petal/cluster/cache"
 	"petal/cluster/slab"
 	"petal/journal"
-	"petal/journal/vfs"
 	"petal/placement"
 )
 
@@ -32,8 +30,8 @@ type ReadOp struct {
 
 	// These are the results. If Err is nil, Bufs has the blocks in order, with a reference for each
 	// run, and Bufs.Release() gives them back. The next Read of this op reuses the slice's memory.
-	// If Err is a *MediumError or ErrBlocksMissing, Bufs is there, too, and the blocks that the
-	// error or Missing names are zeros in it. With any other error Bufs is empty.
+	// If Err is a *MediumError, ErrBlocksMissing or ErrBlocksSealed, Bufs is there, too, and the blocks
+	// that the error, Missing or Seals names are zeros in it. With any other error Bufs is empty.
 	Bufs cache.Refs
 	Err  error
 	// Missing has the blocks that this copy lacks and another one has (R9). If there are any, Err
@@ -41,10 +39,13 @@ type ReadOp struct {
 	Missing placement.Mask
 	Zero    placement.Mask // with Raw: blocks that were written as zeros
 	Absent  placement.Mask // with Raw: blocks that were never written at any node of Lineage
+	// Seals has the blocks that are read from shards. If there are any, Err is not nil.
+	Seals placement.Seals
 
 	b        *Brick
 	prefetch bool
-	record   *Record // of ReadPrepared
+	record   *Record  // of ReadPrepared
+	several  []ReadOp // of ReadRun
 	place    places
 }
 
@@ -54,7 +55,7 @@ type places [placement.BlocksPerChunk]place
 // place is where a block was found.
 type place struct {
 	kind placeKind
-	slot slot             // placeDisk
+	slot slot             // placeDisk; placeSealed: the seal
 	pos  journal.Position // placeJournal
 	rank int              // placeJournal: which block of the record
 	buf  *slab.Buf        // placeMemory: a reference
@@ -66,6 +67,7 @@ type placeKind uint8
 
 const (
 	placeZero    placeKind = iota // the block reads as zeros
+	placeSealed                   // a shard has it
 	placeMissing                  // this copy lacks the block
 	placeMemory                   // in the buffer of a pending record or of the cache, block rank
 	placeJournal                  // in a segment
@@ -115,7 +117,7 @@ func (op *ReadOp) key() placement.Key {
 // and of each record it sees all blocks or none.
 func (b *Brick) Read(op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], nil
-	op.Missing, op.Zero, op.Absent = 0, 0, 0
+	op.Missing, op.Zero, op.Absent, op.Seals.Mask = 0, 0, 0, 0
 	if op.Err != nil {
 		op.Done(op)
 		return
@@ -154,6 +156,11 @@ func (b *Brick) Prefetch(f placement.Family, lineage []placement.Node, c placeme
 // runRead does a read on a reader's goroutine.
 func (b *Brick) runRead(op *ReadOp) {
 	var fill *cache.Fill
+	if op.several != nil {
+		b.serveRun(op.several)
+		op.Done(op)
+		return
+	}
 	if op.record != nil {
 		op.Err = b.loadRecord(op)
 		op.Done(op)
@@ -193,11 +200,14 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 		if fill != nil && len(op.Lineage) > 1 {
 			op.borrow(fill)
 		}
-		bad, cause := b.collect(op)
+		bad, cause := b.collect(op, placement.Span(op.First, op.Count))
 		if bad == 0 {
 			op.fill(fill)
 			if op.Missing != 0 {
 				return ErrBlocksMissing
+			}
+			if op.Seals.Mask != 0 {
+				return ErrBlocksSealed
 			}
 			return nil
 		}
@@ -223,21 +233,44 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 	}
 }
 
-// collect reads the blocks of op from their places into Bufs. Blocks that could not be read, or are
-// not what was written, are returned as bad, and are zeros in Bufs.
-func (b *Brick) collect(op *ReadOp) (bad placement.Mask, cause error) {
-	end := op.First + op.Count
-	for i := op.First; i < end; {
-		n := op.run(i, end)
-		wrong, err := b.collectRun(op, i, n)
-		bad |= wrong
-		if err != nil {
-			cause = err
+// collect reads blocks from the op's places into Bufs, and releases the places. Blocks that could not
+// be read, or are not what was written, are returned as bad, and are zeros in Bufs.
+func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, cause error) {
+	var stored placement.Mask
+	var to target
+	for want != 0 {
+		i := bits.TrailingZeros16(uint16(want))
+		n := op.run(i, i+bits.TrailingZeros16(^(uint16(want)>>i)))
+		want &^= placement.Span(i, n)
+		if op.place[i].kind < placeJournal {
+			b.collectRun(op, i, n)
+			continue
 		}
-		i += n
+		buf := b.o.Pool.Get(n * placement.BlockSize)
+		to.set(i, n, buf.Bytes())
+		stored |= placement.Span(i, n)
+		op.Bufs.Add(buf, 0, n*placement.BlockSize)
+		buf.Release()
+	}
+	if stored != 0 {
+		bad, cause = b.fetch(&op.place, stored, &to)
+	}
+	for m := bad; m != 0; m &= m - 1 {
+		clear(to.block(bits.TrailingZeros16(uint16(m))))
 	}
 	op.place.release()
 	return bad, cause
+}
+
+// collectRun adds n blocks from i on, all in memory or zeros, to the op's data.
+func (b *Brick) collectRun(op *ReadOp, i, n int) {
+	if op.place[i].kind != placeMemory {
+		op.Bufs.Add(b.o.Pool.Zero(), 0, n*placement.BlockSize)
+		return
+	}
+	for k := i; k < i+n; k++ {
+		op.Bufs.Add(op.place[k].buf, op.place[k].rank*placement.BlockSize, placement.BlockSize)
+	}
 }
 
 // borrow takes blocks from the cache that are there at the nodes where they were found. It does so
@@ -280,7 +313,7 @@ func (op *ReadOp) fill(f *cache.Fill) {
 		if r.Off != 0 || kind == placeMemory { // it was not made for this read, and is not the shared one of zeros
 			buf = nil
 		}
-		for rest := all; rest != 0 && kind != placeMissing; {
+		for rest := all; rest != 0 && kind != placeMissing && kind != placeSealed; {
 			node := op.place[bits.TrailingZeros16(uint16(rest))].node
 			found := op.place.atNode(node) & rest
 			f.Put(node, found, all, buf)
@@ -309,252 +342,4 @@ func (op *ReadOp) run(i, end int) int {
 		n++
 	}
 	return n
-}
-
-// find fills in where the blocks of op are. At each node of the lineage it looks first at the
-// pending records and then at the map. Nodes without pending records share one look into the map.
-//
-// The two look-ups at a node must show the same moment. Otherwise, if a record were committed and
-// destaged in between, some of its blocks could be seen and others not. The destager increments the
-// shard's count of destages before it changes the map. So if that count is unchanged, nothing was
-// missed.
-func (b *Brick) find(op *ReadOp, at *places) (err error) {
-	all := placement.Span(op.First, op.Count)
-	want := all
-	key := op.key()
-	*at = places{}
-	busy := 1
-	if len(op.Lineage) > 1 {
-		busy = b.pending.busy(key, op.Lineage)
-	}
-	for _, key.Node = range op.Lineage[:busy] {
-		left, err := b.findAt(key, want, at)
-		if err != nil {
-			at.release()
-			return err
-		}
-		at.found(key.Node, want&^left)
-		if want = left; want == 0 {
-			break
-		}
-	}
-	if want != 0 && busy < len(op.Lineage) {
-		if want, err = b.findInMap(key, op.Lineage[busy:], want, at); err != nil {
-			at.release()
-			return err
-		}
-	}
-	at.found(op.Lineage[len(op.Lineage)-1], want) // these read as zeros
-	op.Missing = at.ofKind(placeMissing) & all
-	if op.Raw {
-		op.Zero, op.Absent = at.ofKind(placeZero)&all&^want, want
-	}
-	return nil
-}
-
-// found sets the node of some blocks.
-func (at *places) found(node placement.Node, m placement.Mask) {
-	for ; m != 0; m &= m - 1 {
-		at[bits.TrailingZeros16(uint16(m))].node = node
-	}
-}
-
-// busy returns how many nodes of a lineage have to be looked at to find all committed records of a
-// chunk that are in the index.
-func (x *pendingIndex) busy(k placement.Key, lineage []placement.Node) (n int) {
-	s := x.shard(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i, node := range lineage {
-		k.Node = node
-		if c := s.chunks[k]; c != nil && c.newest != nil {
-			n = i + 1
-		}
-	}
-	return n
-}
-
-// findInMap looks up blocks at nodes that have no pending records, or had none a moment ago. What
-// was committed since is found whole or not at all, because each record belongs to one node. It
-// returns the blocks that are at none of the nodes.
-func (b *Brick) findInMap(k placement.Key, lineage []placement.Node, want placement.Mask, at *places) (placement.Mask, error) {
-	err := b.pmap.lookupAlong(k, lineage, func(node placement.Node, e *entry) (more bool) {
-		var none *overlay
-		left := none.fromMap(e, want, at)
-		at.found(node, want&^left)
-		want = left
-		return want != 0
-	})
-	return want, err
-}
-
-// ofKind returns the blocks that were found in a kind of place.
-func (at *places) ofKind(k placeKind) (m placement.Mask) {
-	for i := range at {
-		if at[i].kind == k {
-			m |= 1 << i
-		}
-	}
-	return m
-}
-
-// findAt looks at one node. It returns the blocks that have to be looked up at older nodes.
-func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
-	s := b.pending.shard(key)
-	for {
-		left, gone, above, moves := s.find(key, want, at)
-		if left == 0 {
-			return gone, nil
-		}
-		var e entry
-		if err := b.pmap.lookup(key, &e); err != nil {
-			return 0, err
-		}
-		s.mu.Lock()
-		stable := s.destages == moves
-		if stable {
-			gone |= above.fromMap(&e, left, at)
-		}
-		s.mu.Unlock()
-		if stable {
-			return gone, nil
-		}
-		at.forget(want)
-	}
-}
-
-// find looks into the pending records of a chunk. It returns the blocks that have to be looked up
-// in the map, the blocks that are absent at this node, and the overlay for the map's entry.
-func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, moves uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c := s.chunks[key]
-	if c == nil {
-		return want, 0, nil, s.destages
-	}
-	for p := c.newest; p != nil && want != 0; p = p.older {
-		hit := want & p.mask
-		if !p.typ.hides() {
-			above = above.add(p, hit)
-			continue
-		}
-		for i := range at {
-			if hit>>i&1 != 0 {
-				at[i] = above.over(i, p.place(i))
-			}
-		}
-		if p.typ == typeMissing {
-			gone |= above.absent(hit)
-		}
-		want &^= hit
-	}
-	return want, gone, above, s.destages
-}
-
-// place returns where block i of a pending record is. The shard's lock is held.
-func (p *pendingRecord) place(i int) place {
-	switch p.typ {
-	case typeZero, typeFillZero, typeFillAbsent:
-		return place{kind: placeZero}
-	case typeMissing:
-		return place{kind: placeMissing}
-	}
-	k := rank(p.mask, i)
-	switch {
-	case p.buf != nil:
-		return place{kind: placeMemory, buf: p.buf.Retain(), rank: k, sum: p.sums()[k]}
-	case p.typ.extent():
-		return place{kind: placeDisk, slot: slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
-	}
-	return place{kind: placeJournal, pos: p.pos, rank: k, sum: p.sums()[k]}
-}
-
-// collectRun adds n blocks from i on to the op's data.
-func (b *Brick) collectRun(op *ReadOp, i, n int) (bad placement.Mask, cause error) {
-	switch op.place[i].kind {
-	case placeZero, placeMissing:
-		op.Bufs.Add(b.o.Pool.Zero(), 0, n*placement.BlockSize)
-		return 0, nil
-	case placeMemory:
-		for k := i; k < i+n; k++ {
-			op.Bufs.Add(op.place[k].buf, op.place[k].rank*placement.BlockSize, placement.BlockSize)
-		}
-		return 0, nil
-	}
-	buf := b.o.Pool.Get(n * placement.BlockSize)
-	defer buf.Release()
-	bad, cause = b.fetch(&op.place, i, n, buf.Bytes())
-	for k := i; k < i+n; k++ {
-		if bad>>k&1 != 0 {
-			clear(block(buf.Bytes(), k-i))
-		}
-	}
-	op.Bufs.Add(buf, 0, n*placement.BlockSize)
-	return bad, cause
-}
-
-func block(b []byte, i int) []byte {
-	return b[i*placement.BlockSize : (i+1)*placement.BlockSize]
-}
-
-// fetch reads n blocks from i on, all in extents or segments, with one request
-// for each contiguous run, and returns which of them are not what was written.
-func (b *Brick) fetch(at *places, i, n int, dst []byte) (bad placement.Mask, cause error) {
-	for k := 0; k < n; {
-		m := 1
-		for k+m < n && at[i+k+m].follows(&at[i+k+m-1]) {
-			m++
-		}
-		part := dst[k*placement.BlockSize : (k+m)*placement.BlockSize]
-		err := b.readPlace(&at[i+k], part)
-		for j := range m {
-			p, data := &at[i+k+j], block(part, j)
-			e := err
-			if err != nil && m > 1 { // read one at a time to find the bad ones
-				e = b.readPlace(p, data)
-			}
-			if e != nil {
-				cause = e
-			}
-			if e != nil || crc32.Checksum(data, castagnoli) != p.sum {
-				bad |= 1 << (i + k + j)
-			}
-		}
-		k += m
-	}
-	return bad, cause
-}
-
-// readPlace reads from a place on and does not verify what it reads.
-func (b *Brick) readPlace(p *place, dst []byte) error {
-	b.stats.reads.Add(1)
-	if p.kind == placeJournal {
-		return b.journal.ReadBlocks(p.pos, p.rank, dst)
-	}
-	if b.alloc.file(p.slot.extent()) == nil {
-		return rotten("map", "names extent %d, which is nowhere", p.slot.extent())
-	}
-	return b.readExtents(p.slot, dst)
-}
-
-// readExtents reads from a slot on, within one file.
-func (b *Brick) readExtents(at slot, dst []byte) error {
-	f, err := b.awaitFile(int(at.extent()/extentsPerFile), vfs.Direct)
-	if err != nil {
-		return err
-	}
-	defer b.alloc.open.put(f)
-	_, err = f.ReadAt(dst, int64(at.offset()%fileBytes))
-	return err
-}
-
-// follows reports whether the block lies directly after another one.
-func (p *place) follows(q *place) bool {
-	if p.kind != q.kind {
-		return false
-	}
-	if p.kind == placeJournal {
-		return p.pos == q.pos && p.rank == q.rank+1
-	}
-	return p.slot == q.slot+1 && p.slot.extent() == q.slot.extent()
 }

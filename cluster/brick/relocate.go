@@ -88,7 +88,7 @@ func (b *Brick) relocateOne(p *pendingRecord) int64 {
 		}
 	}
 	h := head{Type: p.typ, Mask: p.mask, Key: p.key, Link: p.progress.link, Bucket: p.progress.bucket, Ver: p.stamp.Ver, Seq: p.stamp.Seq,
-		Op: p.op, Excluded: p.excluded, Origin: p.origin()}
+		Op: p.op, Excluded: p.excluded, Seals: p.seals, Origin: p.origin()}
 	b.setWatermarks(&h)
 	r := &journal.Record{}
 	size := int64(0)

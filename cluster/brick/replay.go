@@ -163,7 +163,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	for i := range log {
 		r := &log[i]
 		h := &r.head
-		r.committed = !b.o.HoldPrepared || h.alone || !h.Type.ordered() || r.lsn <= watermark || r.home
+		r.committed = !b.o.HoldPrepared || h.alone || h.Key.Family.IsShards() || !h.Type.ordered() || r.lsn <= watermark || r.home
 		if s := h.stamp(); !r.committed && s != (placement.Stamp{}) {
 			l := b.progress.find(h.Link, h.Bucket)
 			r.committed = l != nil && !l.Committed.Before(s)
@@ -397,7 +397,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	if r.lsn > known {
 		b.restoreProgress(r)
 	}
-	if r.committed && !r.linkDiscarded && (h.Type == typeSyncPoint || h.Type.ordered() && (!r.void || r.covered)) {
+	if r.committed && !r.linkDiscarded && !h.Key.Family.IsShards() && (h.Type == typeSyncPoint || h.Type.ordered() && (!r.void || r.covered)) {
 		rec.Recent = append(rec.Recent, r.recent())
 	}
 	if r.rotten && !r.home && !r.void {
@@ -418,7 +418,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 		return nil
 	}
 	p := &pendingRecord{key: h.Key, mask: h.Mask, typ: h.Type, pos: r.pos, extent: h.Target, created: b.now(),
-		stamp: h.stamp(), op: h.Op, progress: b.progress.get(h.Link, h.Bucket), excluded: h.Excluded}
+		stamp: h.stamp(), op: h.Op, progress: b.progress.get(h.Link, h.Bucket), excluded: h.Excluded, seals: h.Seals}
 	if r.covered { // only its marks are left, and the fact that it was relocated
 		p.typ, p.extent = typeMarks, 0
 	}
@@ -476,11 +476,7 @@ func (b *Brick) restoreProgress(r *loggedRecord) {
 // recent returns the description of the record for Recovery.
 func (r *loggedRecord) recent() Recent {
 	h := &r.head
-	kind := Write
-	if h.Type == typeZero {
-		kind = Zero
-	}
-	return Recent{Link: h.Link, Bucket: h.Bucket, Stamp: h.stamp(), Op: h.Op, Kind: kind, Key: h.Key, Mask: h.Mask, Excluded: h.Excluded, LSN: r.lsn}
+	return Recent{Link: h.Link, Bucket: h.Bucket, Stamp: h.stamp(), Op: h.Op, Kind: h.Type.kind(), Key: h.Key, Mask: h.Mask, Excluded: h.Excluded, LSN: r.lsn}
 }
 
 // claimExtent marks the extent of an extent-write as used, unless the map names it already.
@@ -494,12 +490,10 @@ func (b *Brick) claimExtent(p *pendingRecord) error {
 
 // prepared makes the record that the caller has to commit or abandon.
 func (b *Brick) prepared(p *pendingRecord, h *head) *Record {
-	r := &Record{Key: p.key, Mask: p.mask, Link: h.Link, Ver: h.Ver, Seq: h.Seq, Bucket: h.Bucket, Op: h.Op, Excluded: h.Excluded, b: b, p: p}
+	r := &Record{Kind: p.typ.kind(), Seals: p.seals, Key: p.key, Mask: p.mask, Link: h.Link, Ver: h.Ver, Seq: h.Seq, Bucket: h.Bucket, Op: h.Op, Excluded: h.Excluded, b: b, p: p}
 	r.LSN, r.Position = p.LSN(), p.pos
-	if p.typ == typeZero {
-		r.Kind = Zero
-		return r
+	if r.Kind == Write {
+		copy(r.Sum[:], p.sums())
 	}
-	copy(r.Sum[:], p.sums())
 	return r
 }

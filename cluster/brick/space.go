@@ -9,12 +9,25 @@ import (
 	"petal/placement"
 )
 
-// Usage returns how many bytes of the extent area a family takes. Records that are not destaged yet
-// do not count.
-func (b *Brick) Usage(f placement.Family) int64 {
+// usage is how many blocks each epoch node takes, and each family, by nodeOf.
+type usage map[placement.Key]int64
+
+// add counts blocks of a node, for its family, too.
+func (u usage) add(node placement.Key, blocks int64) {
+	for _, k := range [...]placement.Key{node, {Family: node.Family}} {
+		if u[k] += blocks; u[k] == 0 {
+			delete(u, k)
+		}
+	}
+}
+
+// Usage returns how many bytes of the extent area an epoch node takes by itself, or its whole family
+// if the node is 0. Records that are not destaged yet do not count. For f.Seals() it returns the bytes
+// of the sealed blocks of f, which take no space here.
+func (b *Brick) Usage(f placement.Family, n placement.Node) int64 {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
-	return b.usage[f] * placement.BlockSize
+	return b.usage[placement.Key{Family: f, Node: n}] * placement.BlockSize
 }
 
 // Space returns how full the brick is, in bytes, for the next writes. used is what data takes,
@@ -66,9 +79,10 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Node, c plac
 }
 
 // Mapped returns the chunks between from and last, both included, that have data or missing blocks
-// at any node of the family, with zeros also those that have zeroed ones. They may be in the map, or committed and not destaged yet. Chunks
-// ascend. If an error occurs, it is the last element. Mapped may wait for the disk.
-func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, zeros bool) iter.Seq2[placement.Chunk, error] {
+// at any node of the family; if nodes is not nil, those that have anything at one of them, zeroed
+// blocks too. The family's first node can't be among these, and what the others have costs nothing. They may be in the map, or committed and not destaged yet: of these some may be of other
+// nodes. Chunks ascend. If an error occurs, it is the last element. Mapped may wait for the disk.
+func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, nodes []placement.Node) iter.Seq2[placement.Chunk, error] {
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
 		add := func(c placement.Chunk) error {
@@ -81,24 +95,25 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, zeros boo
 			return nil
 		}
 		// Look into the index before the map, because a destage moves records from the index to the map.
-		waiting := b.pending.mapped(f, from, last, zeros)
+		waiting := b.pending.mapped(f, from, last, nodes != nil)
 		upTo := func(c placement.Chunk) (err error) {
 			for ; err == nil && len(waiting) > 0 && waiting[0] <= c; waiting = waiting[1:] {
 				err = add(waiting[0])
 			}
 			return err
 		}
-		family, _ := familyBounds(f)
-		at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(family), uint64(c)) }
-		err := b.pmap.scan(at(from), at(min(last, maxChunk)+1), func(k placement.Key, e *entry) error {
-			if e.Valid|e.Missing == 0 && (!zeros || e.Zero == 0) {
-				return nil
-			}
-			if err := upTo(k.Chunk); err != nil {
+		reach := func(c placement.Chunk) error {
+			if err := upTo(c); err != nil {
 				return err
 			}
-			return add(k.Chunk)
-		})
+			return add(c)
+		}
+		var err error
+		if nodes == nil {
+			err = b.scanFamily(f, from, min(last, maxChunk), reach)
+		} else {
+			err = b.scanNodes(placement.Key{Family: f, Chunk: from}, nodes, last, func(k placement.Key) (bool, error) { return true, reach(k.Chunk) })
+		}
 		if err == nil {
 			err = upTo(last)
 		}
@@ -106,6 +121,19 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, zeros boo
 			yield(0, err)
 		}
 	}
+}
+
+// scanFamily calls f for each entry that the map has of a family with data or missing blocks, from one
+// chunk to another, both included, in order.
+func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
+	lo, _ := familyBounds(family)
+	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
+	return b.pmap.scan(at(from), at(last+1), func(k placement.Key, e *entry) error {
+		if e.held() == 0 {
+			return nil
+		}
+		return f(k.Chunk)
+	})
 }
 
 // mapped returns the chunks of a range that have committed writes, ascending; with
@@ -129,7 +157,7 @@ func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, ze
 // record of the whole chunk do not.
 func (c *pendingChunk) writes() bool {
 	for p := c.newest; p != nil; p = p.older {
-		if p.typ.stores() || p.typ == typeMissing {
+		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing {
 			return true
 		}
 		if p.typ == typeZero && p.mask == placement.Full {

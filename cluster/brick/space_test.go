@@ -42,7 +42,7 @@ func TestFull(t *testing.T) {
 	for c := range chunks { // half by journal, half straight to extents
 		m := placement.Full
 		if c%2 == 0 {
-			m = placement.Span(c%16, 1)
+			m = placement.Span(c%12, fragsMax+1)
 		}
 		if err := put(c, m, Write); err != nil {
 			t.Fatalf("chunk %d of %d: %v", c, chunks, err)
@@ -121,8 +121,20 @@ func TestMapped(t *testing.T) {
 	}
 	put(1, Write, 2, 4, 6, 20)
 	put(2, Write, 4, 9)
+	put(3, Zero, 15)
+	put(3, Write, 9)
 	if err := g.destageAll(); err != nil {
 		t.Fatal(err)
+	}
+	var changed []placement.Chunk
+	for at, err := range g.b.Mapped(1, 3, maxChunk, []placement.Node{3, 2}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed = append(changed, at)
+	}
+	if !slices.Equal(changed, []placement.Chunk{4, 9, 15}) {
+		t.Errorf("nodes 2 and 3 have chunks %d", changed)
 	}
 	put(2, Write, 1, 2, 5, 9, 12, 30)
 	put(1, Write, 5)
@@ -136,7 +148,7 @@ func TestMapped(t *testing.T) {
 	}{{0, maxChunk, []placement.Chunk{1, 2, 4, 5, 6, 9, 12, 20, 30}}, {2, 12, []placement.Chunk{2, 4, 5, 6, 9, 12}}, {13, 19, nil}, {12, 3, nil}, {21, math.MaxUint64, []placement.Chunk{30}}} {
 		for most := range len(c.want) + 1 {
 			var found []placement.Chunk
-			for at, err := range g.b.Mapped(1, c.from, c.last, false) {
+			for at, err := range g.b.Mapped(1, c.from, c.last, nil) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -182,7 +194,7 @@ func TestFileSystemFull(t *testing.T) {
 	}
 	full := false
 	for c := range placement.Chunk(1 << 14) {
-		err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: 1})
+		err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: 0xff})
 		for g.b.Step() {
 		}
 		if full = err == syscall.ENOSPC; full {

@@ -88,11 +88,6 @@ func markValue(m placement.Mask, ver uint64) []byte {
 	return binary.LittleEndian.AppendUint64(missingValue(m), ver)
 }
 
-// compareKeys orders keys as the map does: newest node first.
-func compareKeys(x, y placement.Key) int {
-	return cmp.Or(cmp.Compare(x.Family, y.Family), cmp.Compare(x.Chunk, y.Chunk), cmp.Compare(y.Node, x.Node))
-}
-
 // staleCall is a call of AddMarks or AddMissing that is under way.
 type staleCall struct {
 	mu   sync.Mutex
@@ -204,14 +199,14 @@ func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, miss
 		if missing != (p.typ == typeMissing) || !missing && !p.marksMember(m, void) {
 			continue
 		}
-		if after.Family == 0 || compareKeys(p.key, after) > 0 {
+		if after.Family == 0 || placement.CompareKeys(p.key, after) > 0 {
 			all[p.key] |= p.mask
 		}
 	}
 	for k, m := range all {
 		marks = append(marks, Mark{l.bucket, k, m})
 	}
-	slices.SortFunc(marks, func(x, y Mark) int { return compareKeys(x.Key, y.Key) })
+	slices.SortFunc(marks, func(x, y Mark) int { return placement.CompareKeys(x.Key, y.Key) })
 	return marks
 }
 
@@ -232,7 +227,7 @@ func (b *Brick) mergeStale(dst []Mark, bucket placement.Bucket, prefix []byte, v
 		return nil
 	}
 	upTo := func(k *placement.Key) error {
-		for len(pending) > 0 && (k == nil || compareKeys(pending[0].Key, *k) <= 0) {
+		for len(pending) > 0 && (k == nil || placement.CompareKeys(pending[0].Key, *k) <= 0) {
 			if err := add(pending[0].Key, pending[0].Mask); err != nil {
 				return err
 			}

@@ -11,21 +11,22 @@ import (
 // A map value says where the blocks of one chunk lie that were written at one
 // node of the family's epoch tree. Little-endian; frozen.
 //
-//	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format, 1
+//	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format, 2 if there are seals, else 1
 //	 1  extent   u40  of kindExtent; else 0
 //	 6  valid    u16  blocks that are present here
 //	 8  zero     u16  blocks that read as zeros and hide older nodes
 //	10  missing  u16  blocks that this copy lacks; ask another
 //	12  crc      u32 for each valid block, in order
 //	    slot     u48 for each valid block, in order; kindFrags only: extent << 4 | block within it
+//	    seals         format 2 only: blocks that are read from shards, see placement.Seals
 //
-// valid, zero and missing are disjoint. A block in none of them is found at the
+// These four sets are disjoint. A block in none of them is found at the
 // parent node, and reads as zeros where there is none.
 const (
-	valueFormat = 1
+	valueFormat = 2 // the newest
 	valueFixed  = 12
-	valueMax    = valueFixed + placement.BlocksPerChunk*4
-	fragsMax    = 4 // most valid blocks of a kindFrags entry; 4*(4+6) < 16*4
+	valueMax    = valueFixed + placement.BlocksPerChunk*4 // without seals
+	fragsMax    = 4                                       // most valid blocks of a kindFrags entry; 4*(4+6) < 16*4
 )
 
 type valueKind uint8
@@ -34,7 +35,6 @@ const (
 	kindExtent valueKind = 1 // valid blocks lie at their own places in a 64 KiB extent
 	kindFrags  valueKind = 2 // each valid block lies in a 4 KiB slot of a shared extent
 	kindZero   valueKind = 3 // no valid blocks
-	kindEC     valueKind = 4 // reserved: a shard of a parity stripe
 )
 
 // maxExtent is the greatest extent number: 40 bits, 64 PiB of extents.
@@ -47,16 +47,36 @@ func (s slot) extent() uint64 { return uint64(s >> 4) }
 func (s slot) offset() uint64 { return uint64(s) * placement.BlockSize }
 
 // entry is a decoded map value. Sum and Slot are indexed by block of the chunk
-// and mean something for valid blocks only.
+// and mean something for valid and sealed blocks only.
 type entry struct {
 	Kind    valueKind
 	Valid   placement.Mask
 	Zero    placement.Mask
 	Missing placement.Mask
+	Sealed  placement.Mask
 	Extent  uint64
 	Sum     [placement.BlocksPerChunk]uint32
-	Slot    [placement.BlocksPerChunk]slot // kindFrags only
+	Slot    [placement.BlocksPerChunk]slot // of a valid block of kindFrags; of a sealed block it is the seal
 }
+
+// seals returns the sealed blocks.
+func (e *entry) seals() (s placement.Seals) {
+	for i := range e.Sealed.All() {
+		s.Set(i, placement.Seal(e.Slot[i]), e.Sum[i])
+	}
+	return s
+}
+
+// seal makes the blocks of m sealed as s says.
+func (e *entry) seal(s *placement.Seals, m placement.Mask) {
+	e.Sealed |= m
+	for i := range m.All() {
+		e.Slot[i], e.Sum[i] = slot(s.Seal[i]), s.Sum[i]
+	}
+}
+
+// held returns the blocks that hold data, be it here or elsewhere.
+func (e *entry) held() placement.Mask { return e.Valid | e.Sealed | e.Missing }
 
 // place returns where valid block i lies.
 func (e *entry) place(i int) slot {
@@ -67,12 +87,16 @@ func (e *entry) place(i int) slot {
 }
 
 // empty reports that the entry says nothing that an absent one would not.
-func (e *entry) empty() bool { return e.Valid|e.Zero|e.Missing == 0 }
+func (e *entry) empty() bool { return e.held()|e.Zero == 0 }
 
 // append encodes e behind b.
 func (e *entry) append(b []byte) []byte {
 	le := binary.LittleEndian
-	b = append(b, byte(e.Kind)|valueFormat<<4)
+	format := byte(1)
+	if e.Sealed != 0 {
+		format = 2
+	}
+	b = append(b, byte(e.Kind)|format<<4)
 	ext := uint64(0)
 	if e.Kind == kindExtent {
 		ext = e.Extent
@@ -92,6 +116,10 @@ func (e *entry) append(b []byte) []byte {
 			b = le.AppendUint16(b, uint16(s>>32))
 		}
 	}
+	if e.Sealed != 0 {
+		s := e.seals()
+		b = s.Append(b)
+	}
 	return b
 }
 
@@ -101,7 +129,7 @@ func parseEntry(b []byte, e *entry) error {
 		return rotten("map value", "of %d bytes is shorter than %d", len(b), valueFixed)
 	}
 	le := binary.LittleEndian
-	if f := b[0] >> 4; f != valueFormat {
+	if f := b[0] >> 4; f == 0 || f > valueFormat {
 		return newer("map value", int(f), valueFormat)
 	}
 	*e = entry{
@@ -110,6 +138,14 @@ func parseEntry(b []byte, e *entry) error {
 		Valid:   placement.Mask(le.Uint16(b[6:])),
 		Zero:    placement.Mask(le.Uint16(b[8:])),
 		Missing: placement.Mask(le.Uint16(b[10:])),
+	}
+	if b[0]>>4 == 2 {
+		var s placement.Seals
+		if len(b) <= e.size() || !s.Parse(b[e.size():]) || s.Mask&(e.held()|e.Zero) != 0 {
+			return rotten("map value", "has seals that make no sense")
+		}
+		e.seal(&s, s.Mask)
+		b = b[:e.size()]
 	}
 	if err := e.check(len(b)); err != nil {
 		return err
@@ -132,6 +168,14 @@ func parseEntry(b []byte, e *entry) error {
 	return nil
 }
 
+// size returns how many bytes the value has before its seals.
+func (e *entry) size() int {
+	if e.Kind == kindFrags {
+		return valueFixed + (4+6)*e.Valid.Len()
+	}
+	return valueFixed + 4*e.Valid.Len()
+}
+
 // check refuses a value of n bytes that no brick ever wrote.
 func (e *entry) check(n int) error {
 	if e.Valid&e.Zero|e.Valid&e.Missing|e.Zero&e.Missing != 0 {
@@ -141,7 +185,6 @@ func (e *entry) check(n int) error {
 		return rotten("map value", "says nothing")
 	}
 	valid := bits.OnesCount16(uint16(e.Valid))
-	want := valueFixed + 4*valid
 	switch e.Kind {
 	case kindExtent:
 		if valid == 0 {
@@ -151,17 +194,14 @@ func (e *entry) check(n int) error {
 		if valid == 0 || valid > fragsMax || e.Extent != 0 {
 			return rotten("map value", "of frags has %d valid blocks and extent %d", valid, e.Extent)
 		}
-		want += 6 * valid
 	case kindZero:
 		if valid != 0 || e.Extent != 0 {
 			return rotten("map value", "of zeros has %d valid blocks and extent %d", valid, e.Extent)
 		}
-	case kindEC:
-		return newer("map value kind", int(e.Kind), int(kindZero))
 	default:
 		return rotten("map value", "has unknown kind %d", e.Kind)
 	}
-	if n != want {
+	if want := e.size(); n != want {
 		return rotten("map value", "has %d bytes, not %d", n, want)
 	}
 	return nil
@@ -218,8 +258,6 @@ func (k valueKind) String() string {
 		return "frags"
 	case kindZero:
 		return "zero"
-	case kindEC:
-		return "ec"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

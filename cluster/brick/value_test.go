@@ -21,7 +21,13 @@ func valueCases() []entry {
 	frags := entry{Kind: kindFrags, Valid: 0x4002, Zero: 1}
 	frags.Sum[1], frags.Sum[14] = 7, 8
 	frags.Slot[1], frags.Slot[14] = maxExtent<<4|15, 0x123
-	return []entry{full, part, frags, {Kind: kindZero, Zero: placement.Full}, {Kind: kindZero, Missing: 3, Zero: 4}}
+	var seals placement.Seals
+	seals.Set(2, placement.NewSeal(9, 10, 3), 11)
+	seals.Set(5, seals.Seal[2], 12)
+	sealed, mixed := entry{Kind: kindZero}, frags
+	sealed.seal(&seals, seals.Mask)
+	mixed.seal(&seals, seals.Mask)
+	return []entry{full, part, frags, {Kind: kindZero, Zero: placement.Full}, {Kind: kindZero, Missing: 3, Zero: 4}, sealed, mixed}
 }
 
 func TestValueRoundTrip(t *testing.T) {
@@ -62,8 +68,9 @@ func TestValueRefuses(t *testing.T) {
 		b    []byte
 		want error
 	}{
-		"newer format":    {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000"), ErrNewer},
-		"parity shard":    {mustHex("14" + "0000000000" + "0000" + "ffff" + "0000"), ErrNewer},
+		"newer format":    {mustHex("33" + "0000000000" + "0000" + "ffff" + "0000"), ErrNewer},
+		"no seals":        {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000"), ErrRotten},
+		"sealed zeros":    {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000" + "0100" + "0100000001000000" + "00000000"), ErrRotten},
 		"unknown kind":    {mustHex("15" + "0000000000" + "0000" + "ffff" + "0000"), ErrRotten},
 		"says nothing":    {mustHex("13" + "0000000000" + "0000" + "0000" + "0000"), ErrRotten},
 		"masks overlap":   {mustHex("13" + "0000000000" + "0000" + "ffff" + "0100"), ErrRotten},

@@ -69,13 +69,21 @@ func (n *State) apply(cmd *metapb.Command) error {
 		return n.setSchedule(k.SetSchedule)
 	case *metapb.Command_RemoveSchedule:
 		return n.removeSchedule(k.RemoveSchedule)
+	case *metapb.Command_SetReplication:
+		return n.setReplication(k.SetReplication)
+	case *metapb.Command_RemoveReplication:
+		return n.removeReplication(k.RemoveReplication)
+	case *metapb.Command_NoteReplicated:
+		return n.noteReplicated(k.NoteReplicated)
 	case *metapb.Command_DeleteSnapshot:
 		return n.deleteSnapshot(k.DeleteSnapshot)
+	case *metapb.Command_StepCopy:
+		return n.stepCopy(k.StepCopy)
 	}
 	return n.applyCluster(cmd)
 }
 
-// applyCluster is apply for the commands that are about servers and links.
+// applyCluster is apply for the commands that are about servers and access.
 func (n *State) applyCluster(cmd *metapb.Command) error {
 	switch k := cmd.Kind.(type) {
 	case *metapb.Command_Init:
@@ -100,30 +108,12 @@ func (n *State) applyCluster(cmd *metapb.Command) error {
 		return n.removeBrick(k.RemoveBrick)
 	case *metapb.Command_BrickSpace:
 		return n.brickSpace(k.BrickSpace)
-	case *metapb.Command_Reopen:
-		return severally(k.Reopen, k.Reopen.More, n.reopen)
-	case *metapb.Command_Reconfigure:
-		return n.reconfigure(k.Reconfigure)
-	case *metapb.Command_Fence:
-		return n.fence(k.Fence)
-	case *metapb.Command_FenceConfirm:
-		return severally(k.FenceConfirm, k.FenceConfirm.More, n.fenceConfirm)
-	case *metapb.Command_Rejoined:
-		return severally(k.Rejoined, k.Rejoined.More, n.rejoined)
-	case *metapb.Command_Filled:
-		return severally(k.Filled, k.Filled.More, n.filled)
-	case *metapb.Command_AddMember:
-		return severally(k.AddMember, k.AddMember.More, n.addMember)
-	case *metapb.Command_DropMember:
-		return severally(k.DropMember, k.DropMember.More, n.dropMember)
 	case *metapb.Command_Drain:
 		return n.drain(k.Drain)
 	case *metapb.Command_Rebalance:
 		return n.rebalance(k.Rebalance)
 	case *metapb.Command_Maintain:
 		return n.maintain(k.Maintain)
-	case *metapb.Command_ForceLink:
-		return n.forceLink(k.ForceLink)
 	case *metapb.Command_CreateToken:
 		return n.createToken(k.CreateToken)
 	case *metapb.Command_DeleteToken:
@@ -137,20 +127,7 @@ func (n *State) applyCluster(cmd *metapb.Command) error {
 	case *metapb.Command_Note:
 		return n.note(k.Note)
 	}
-	// A command of a newer release: never guess. The gate lets none through that
-	// a member does not know, so this is damage or a server that was let in by force.
-	return refuse(ErrInvalid, "command", "of a kind this release does not know", "upgrade this node")
-}
-
-// severally applies what one command says of many links. It is refused if all are.
-func severally[C any](first C, more []C, apply func(C) error) error {
-	err := apply(first)
-	for _, c := range more {
-		if apply(c) == nil {
-			err = nil
-		}
-	}
-	return err
+	return n.applyLinks(cmd)
 }
 
 func (n *State) createDisk(c *metapb.CreateDisk) error {
@@ -161,7 +138,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 	if err := CheckDiskName(c.Name); err != nil {
 		return err
 	}
-	if c.FromSnapshot == "" {
+	if c.FromDisk == "" {
 		if err := CheckSize(c.Size, int(c.BlockSize)); err != nil {
 			return err
 		}
@@ -173,49 +150,69 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		return refuse(ErrExists, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	var d *Disk
-	if c.FromSnapshot != "" {
+	made := "made"
+	switch {
+	case c.Copy:
+		d, err = n.copyDisk(c)
+		made = "being copied from " + c.FromDisk
+	case c.FromDisk != "":
 		d, err = n.cloneDisk(c)
-	} else {
-		d, err = n.blankDisk(c)
+		made = "made of " + c.FromDisk + "@" + c.FromSnapshot
+	default:
+		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, c.Links)
 	}
 	if err != nil {
 		return err
 	}
-	d.ID, d.Name, d.WriteBack, d.ReadOnly, d.VVer, d.Created = id, c.Name, c.WriteBack, c.ReadOnly, 1, time.Unix(c.CreatedUnix, 0).UTC()
-	if from := n.Disk(c.FromDisk); from != nil {
-		d.Lost, d.LostSince = from.Lost, from.LostSince
-	}
+	d.ID, d.Name, d.WriteBack, d.ReadOnly, d.VVer, d.Created, d.Replica = id, c.Name, c.WriteBack, c.ReadOnly && !c.Copy, 1, time.Unix(c.CreatedUnix, 0).UTC(), c.Replica
 	n.disks.set(id, d)
 	n.diskNames.set(c.Name, id)
-	if c.FromSnapshot != "" {
-		n.event("disk", 0, "disk %s of %d bytes is made of %s", c.Name, d.Size, c.FromDisk+"@"+c.FromSnapshot)
-	} else {
-		n.event("disk", 0, "disk %s of %d bytes is made", c.Name, d.Size)
+	if d.Copy != nil {
+		n.diskCopies.set(d.Copy.Of, id)
+	}
+	if !n.isQuiet(c.Name) {
+		n.event("disk", 0, "disk %s of %s is %s", c.Name, exactSize(d.Size), made)
 	}
 	if c.Target == "" {
 		return nil
 	}
-	if n.targets.get(c.Target) == nil {
-		if err := n.createTarget(c.Target); err != nil {
-			return err
-		}
+	return n.mapLUN(&metapb.MapLun{Target: c.Target, Disk: c.Name, Number: c.Lun, Auto: c.AutoLun, LunRule: c.LunRule, Make: true, Acl: c.Acl})
+}
+
+// targetFor makes the target of a disk, unless it is there.
+func (n *State) targetFor(c *metapb.MapLun) error {
+	there := n.targets.get(c.Target) != nil
+	if there && len(c.Acl) > 0 {
+		return refuse(ErrExists, targetThing(c.Target), "only a target that is made with the disk gets an access list with it",
+			"choose another target; or leave the list out, and see `petal target acl`")
 	}
-	return n.mapLUN(&metapb.MapLun{Target: c.Target, Disk: c.Name, Number: c.Lun, Auto: c.AutoLun, LunRule: c.LunRule})
+	if there || !c.Make {
+		return nil
+	}
+	if err := n.createTarget(c.Target); err != nil || len(c.Acl) == 0 {
+		return err
+	}
+	t := *n.targets.get(c.Target)
+	t.WithDisk = true
+	n.setTarget(&t)
+	return n.setACL(&metapb.SetAcl{Target: c.Target, Acl: c.Acl, Text: true})
 }
 
 // blankDisk makes a disk in a family of its own.
-func (n *State) blankDisk(c *metapb.CreateDisk) (*Disk, error) {
-	links := int(c.Links)
+func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint32) (*Disk, error) {
 	if n.Release() < 3 { // it would make of it what this does
 		links = 0
 	}
-	g, err := n.placementFor(c.Scheme, links)
+	g, err := n.placementFor(scheme, int(links))
 	if err != nil {
 		return nil, err
 	}
 	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextNode: 2, Nodes: []EpochNode{{ID: 1}}}
+	if fam.ID > placement.MaxFamily {
+		return nil, refuse(ErrInUse, "cluster", "it has made as many disks as it can number", "make a clone of a snapshot, which needs no new number")
+	}
 	n.setFamily(fam)
-	return &Disk{Size: c.Size, BlockSize: int(c.BlockSize), Family: fam.ID, Node: 1, FirstNode: 1}, nil
+	return &Disk{Size: size, BlockSize: blockSize, Family: fam.ID, Node: 1, FirstNode: 1}, nil
 }
 
 func (n *State) updateDisk(c *metapb.UpdateDisk) error {
@@ -223,22 +220,33 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	if err != nil {
 		return err
 	}
+	if d.Replica && (c.Size != nil || c.Rename != "") {
+		return RefuseReplica(d)
+	}
 	if c.IfSize != nil && *c.IfSize != d.Size {
-		return refuse(ErrStale, diskThing(c.Name), fmt.Sprintf("somebody has made it %d bytes long, from %d", d.Size, *c.IfSize), "look at it again: `petal disk list`")
+		return refuse(ErrStale, diskThing(c.Name), fmt.Sprintf("somebody has changed its size from %s to %s", exactSize(*c.IfSize), exactSize(d.Size)), "look at it again: `petal disk list`")
 	}
 	if err := n.renameDisk(d, c.Rename); err != nil {
 		return err
+	}
+	if c.Size != nil || c.ReadOnly != nil {
+		if err := d.checkWhole(); err != nil {
+			return err
+		}
 	}
 	if c.Size != nil {
 		if err := CheckSize(*c.Size, d.BlockSize); err != nil {
 			return err
 		}
 		if *c.Size < d.Size && !c.AllowShrink {
-			return refuse(ErrInvalid, diskThing(c.Name), fmt.Sprintf("size %d is less than the present %d bytes", *c.Size, d.Size),
-				"name the whole new size, not what is added; shrinking throws data away: say so with --shrink")
+			return refuse(ErrInvalid, diskThing(c.Name), fmt.Sprintf("%s is less than its present size, %s", exactSize(*c.Size), exactSize(d.Size)),
+				fmt.Sprintf("to add so much, write +%s; shrinking throws data away: say so with --shrink", exactSize(*c.Size)))
 		}
-		if *c.Size != d.Size {
-			n.event("disk", 0, "disk %s of %d bytes has %d now", d.Name, d.Size, *c.Size)
+		if err := n.resizeReplacement(d, *c.Size); err != nil {
+			return err
+		}
+		if *c.Size != d.Size && !n.isQuiet(d.Name) {
+			n.event("disk", 0, "disk %s of %s has %s now", d.Name, exactSize(d.Size), exactSize(*c.Size))
 		}
 		d.Size = *c.Size
 		d.VVer++
@@ -304,82 +312,34 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	if err != nil {
 		return err
 	}
-	snaps := n.Snapshots(d.ID)
-	if len(snaps) > 0 && !c.Snapshots {
-		return refuse(ErrInUse, diskThing(c.Name), fmt.Sprintf("it has %d snapshots", len(snaps)), "to delete them with it, add --snapshots")
+	if x := n.CopyOf(d.ID); x != nil {
+		return beingCopied(diskThing(c.Name), x)
 	}
+	snaps := n.Snapshots(d.ID)
+	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.ForCopy() }) {
+		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete them with it, add --snapshots")
+	}
+	n.unexport(d, c.InUse)
+	n.dropSnapshots(append(snaps, d.asSnapshot())...)
+	n.forgetDisk(d)
+	if !n.isQuiet(d.Name) {
+		n.event("disk", 0, "disk %s of %s is deleted", d.Name, exactSize(d.Size))
+	}
+	return nil
+}
+
+// unexport takes a disk out of all targets. With inUse, hosts may remember it.
+func (n *State) unexport(d *Disk, inUse bool) {
 	for _, x := range n.Exports(d.ID) {
-		if c.InUse {
+		if inUse {
 			n.remember(remembered{x, d.ID})
 		}
 		t := *n.targets.get(x.Target)
-		t.LUNs = slices.DeleteFunc(slices.Clone(t.LUNs), func(l LUN) bool { return l.Disk == d.ID })
+		t.LUNs = slices.DeleteFunc(slices.Clone(t.LUNs), func(l LUN) bool { return l.Number == x.LUN })
 		n.setTarget(&t)
-	}
-	n.dropSnapshots(d, append(snaps, &Snapshot{Node: d.Node})...)
-	n.disks.remove(d.ID)
-	n.diskNames.remove(d.Name)
-	n.reservations.remove(d.ID)
-	n.unschedule(d.ID)
-	n.event("disk", 0, "disk %s of %d bytes is deleted", d.Name, d.Size)
-	return nil
-}
-
-// familyFreed notes that a server has freed its part of a dropped family.
-func (n *State) familyFreed(c *metapb.FamilyFreed) error {
-	old := n.families.get(placement.Family(c.Family))
-	if old == nil || !old.Dropped && c.Node == 0 {
-		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
-	}
-	holders := n.Holders(old.GMap)
-	who := placement.Server(c.Server)
-	if who == 0 && len(holders) == 1 {
-		who = holders[0]
-	}
-	if !slices.Contains(holders, who) {
-		return refuse(ErrInvalid, serverThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
-	}
-	if c.Node != 0 {
-		return n.nodeFreed(old, placement.Node(c.Node), who)
-	}
-	f := *old
-	if at, had := slices.BinarySearch(f.Freed, who); !had {
-		f.Freed = slices.Insert(slices.Clone(f.Freed), at, who)
-	}
-	n.setFamily(&f)
-	n.dropFreed(&f)
-	return nil
-}
-
-// dropFreed forgets the dropped nodes of a family that no member has anything of, or all of
-// it if it is dropped itself, and its placement with it if it was the last.
-func (n *State) dropFreed(f *Family) {
-	if !f.Dropped {
-		c := f.clone()
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(x EpochNode) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed) })
-		if len(c.Nodes) < len(f.Nodes) {
-			n.setFamily(c)
+		if t.WithDisk && len(t.LUNs) == 0 {
+			n.deleteTarget(&metapb.DeleteTarget{Name: t.Name, Forget: true})
 		}
-		return
-	}
-	if !n.allFreed(f.GMap, f.Freed) {
-		return
-	}
-	n.families.remove(f.ID)
-	n.dropped.remove(f.ID)
-	n.dropGMap(f.GMap)
-}
-
-// allFreed reports whether all who hold a placement's data are among some servers.
-func (n *State) allFreed(gmap uint32, freed []placement.Server) bool {
-	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.Server) bool { return n.servers[id] != nil && !slices.Contains(freed, id) })
-}
-
-// dropAllFreed calls dropFreed for all families, after a change of the servers that
-// hold data of them.
-func (n *State) dropAllFreed() {
-	for _, f := range n.dropped.all() {
-		n.dropFreed(f)
 	}
 }
 
@@ -423,6 +383,9 @@ func (n *State) targetForChange(name string) (*Target, error) {
 }
 
 func (n *State) mapLUN(c *metapb.MapLun) error {
+	if err := n.targetFor(c); err != nil {
+		return err
+	}
 	t, err := n.targetForChange(c.Target)
 	if err != nil {
 		return err
@@ -430,6 +393,9 @@ func (n *State) mapLUN(c *metapb.MapLun) error {
 	d, err := n.diskForChange(c.Disk)
 	if err != nil {
 		return err
+	}
+	if d.Replica {
+		return RefuseReplica(d)
 	}
 	lun, err := n.chooseLUN(t, d.ID, c)
 	if err != nil {
@@ -481,7 +447,7 @@ func (n *State) setACL(c *metapb.SetAcl) error {
 	if len(t.ACL) == 0 {
 		n.event("target", 0, "every initiator may log in to %s", t.Name)
 	} else {
-		n.event("target", 0, "the access list of %s is changed: it names %d initiators", t.Name, len(t.ACL))
+		n.event("target", 0, "initiators that may log in to %s now: %d", t.Name, len(t.ACL))
 	}
 	n.setTarget(t)
 	return nil

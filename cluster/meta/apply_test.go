@@ -24,7 +24,7 @@ func TestApply(t *testing.T) {
 		first := initCmd()
 		first.GetInit().Release = Release
 		s, replica := must(t, s, first), must(t, s, first)
-		for _, c := range []*metapb.Command{join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"), diskOf("d1", 2, "mirror3")}[:d.n(0, 5, "beginning")] {
+		for _, c := range []*metapb.Command{join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"), diskOf("d1", 2, "mirror3"), diskOf("d2", 3, "parity:2+1"), join("n4", nil)}[:d.n(0, 7, "beginning")] {
 			s, replica = must(t, s, c), must(t, replica, c)
 		}
 		s.conf = Conf{Voters: []placement.Server{1}}
@@ -49,6 +49,7 @@ func TestApply(t *testing.T) {
 			}
 			checkState(t, next, pairs)
 			checkLinks(t, s, next)
+			checkShards(t, s, next, cmd)
 			s, replica = next, again
 			if d.n(0, 4, "snapshot") == 0 {
 				replica = reread(t, replica)
@@ -525,13 +526,13 @@ func TestChangesAreTold(t *testing.T) {
 		cmd  *metapb.Command
 		want string
 	}{
-		{&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Name: "d", Id: make([]byte, 16), Size: 1 << 20, BlockSize: 512}}}, "disk d of 1048576 bytes is made"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Size: &size}}}, "disk d of 1048576 bytes has 2097152 now"},
+		{&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Name: "d", Id: make([]byte, 16), Size: 1 << 20, BlockSize: 512}}}, "disk d of 1MiB is made"},
+		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Size: &size}}}, "disk d of 1MiB has 2MiB now"},
 		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Rename: "e"}}}, "disk d is called e from now on"},
 		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "e", Rename: "d"}}}, "disk e is called d from now on"},
 		{&metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: iqn}}}, "target " + iqn + " is made"},
 		{&metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Number: 3}}}, "disk d is LUN 3 of " + iqn},
-		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}}}, "the access list of " + iqn + " is changed: it names 1 initiators"},
+		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}}}, "initiators that may log in to " + iqn + " now: 1"},
 		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn}}}, "every initiator may log in to " + iqn},
 		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn}}}, iqn + " asks for no CHAP any more"},
 		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", SealedSecret: []byte("sealed")}}}}, "the CHAP names and secrets of " + iqn + " are changed"},
@@ -539,7 +540,7 @@ func TestChangesAreTold(t *testing.T) {
 		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", ReadOnly: &yes}}}, "disk d refuses writes now"},
 		{&metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: iqn, Number: 3}}}, "disk d is no longer LUN 3 of " + iqn},
 		{&metapb.Command{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: iqn}}}, "target " + iqn + " is deleted"},
-		{&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d"}}}, "disk d of 2097152 bytes is deleted"},
+		{&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d"}}}, "disk d of 2MiB is deleted"},
 	} {
 		before := s.nextEvent
 		s = s.with(t, c.cmd)

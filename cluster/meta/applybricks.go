@@ -42,7 +42,7 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	if c.Brick == 0 {
 		return refuse(ErrInvalid, brickThing(srv, &b), "it is the first one, with which the node starts", "drain it, stop the node, mount an empty disk in its place, and start with `petal serve --accept-loss-of "+b.Path+"`")
 	}
-	if links := n.LinksOn(srv.ID, c.Brick); len(links) > 0 {
+	if links := n.PartsOn(srv.ID, c.Brick); len(links) > 0 {
 		return refuse(ErrInUse, brickThing(srv, &b), fmt.Sprintf("it holds %d links of %s", len(links), n.disksText(links)),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves them to others; then remove it", srv.Name, c.Brick))
 	}

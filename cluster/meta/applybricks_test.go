@@ -2,6 +2,7 @@ package meta
 
 import (
 	"testing"
+	"time"
 
 	"petal/cluster/meta/metapb"
 )
@@ -33,5 +34,15 @@ func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	s = s.with(t, openBrickOf(s, 1, 0x53, "/d", 0, false))
 	if b := s.Server(1).AllBricks(); len(b) != 3 || b[2].Number != 3 || b[2].Path != "/d" {
 		t.Errorf("the bricks are %+v", b)
+	}
+}
+
+// A failure that a wrong calendar has dated far ahead does not put the rebuilding off until then.
+func TestFailureInTheFuture(t *testing.T) {
+	s, now := bricked(t), time.Unix(1e9, 0)
+	for ahead, want := range map[time.Duration]bool{-time.Hour: true, -time.Minute: false, time.Minute: false, time.Hour: true} {
+		if got := s.failedForLong(now.Add(ahead), now.UnixMilli()); got != want {
+			t.Errorf("a brick that fails in %v is given up: %t", ahead, got)
+		}
 	}
 }

@@ -9,6 +9,54 @@ import (
 	"petal/placement"
 )
 
+// applyLinks is apply for the commands that are about links, their shards and their scrubs.
+func (n *State) applyLinks(cmd *metapb.Command) error {
+	switch k := cmd.Kind.(type) {
+	case *metapb.Command_Reopen:
+		return severally(k.Reopen, k.Reopen.More, n.reopen)
+	case *metapb.Command_Reconfigure:
+		return n.reconfigure(k.Reconfigure)
+	case *metapb.Command_Fence:
+		return n.fence(k.Fence)
+	case *metapb.Command_FenceConfirm:
+		return severally(k.FenceConfirm, k.FenceConfirm.More, n.fenceConfirm)
+	case *metapb.Command_Rejoined:
+		return severally(k.Rejoined, k.Rejoined.More, n.rejoined)
+	case *metapb.Command_Filled:
+		return severally(k.Filled, k.Filled.More, n.filled)
+	case *metapb.Command_AddMember:
+		return severally(k.AddMember, k.AddMember.More, n.addMember)
+	case *metapb.Command_DropMember:
+		return severally(k.DropMember, k.DropMember.More, n.dropMember)
+	case *metapb.Command_ForceLink:
+		return n.forceLink(k.ForceLink)
+	case *metapb.Command_MoveShards:
+		return severally(k.MoveShards, k.MoveShards.More, n.moveShards)
+	case *metapb.Command_ShardsChecked:
+		return n.shardsChecked(k.ShardsChecked)
+	case *metapb.Command_Freeze:
+		return n.freeze(k.Freeze)
+	case *metapb.Command_SetScrub:
+		return n.setScrub(k.SetScrub)
+	case *metapb.Command_Scrubbed:
+		return n.scrubbed(k.Scrubbed)
+	}
+	// A command of a newer release: never guess. The gate lets none through that
+	// a member does not know, so this is damage or a server that was let in by force.
+	return refuse(ErrInvalid, "command", "of a kind this release does not know", "upgrade this node")
+}
+
+// severally applies what one command says of many links. It is refused if all are.
+func severally[C any](first C, more []C, apply func(C) error) error {
+	err := apply(first)
+	for _, c := range more {
+		if apply(c) == nil {
+			err = nil
+		}
+	}
+	return err
+}
+
 func linkThing(l placement.LinkID) string { return "link " + l.String() }
 
 func linkID(gmap, position uint32) placement.LinkID {
@@ -322,7 +370,8 @@ func (n *State) hasAll(server placement.Server) bool {
 
 // forceLink gives a link to a copy that lacks acknowledged writes, because the members
 // that have them are gone. All other members are Blank from then on: a member that was
-// out of sync may have newer data than this one, and no marks exist for it.
+// out of sync may have newer data than this one, and no marks exist for it. If the copy
+// lacks nothing, what is given up are shards that the link waits for.
 func (n *State) forceLink(c *metapb.ForceLink) error {
 	l, err := n.linkForChange(c.Gmap, c.Position)
 	if err != nil {
@@ -331,7 +380,10 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	if !l.has(c.Member) {
 		return refuse(ErrNotFound, fmt.Sprintf("member %d of %s", c.Member, linkThing(l.ID)), "", "see `petal link list`")
 	}
-	m := placement.Member(c.Member)
+	m, who := placement.Member(c.Member), strings.ToValidUTF8(c.Who[:min(len(c.Who), maxWho)], "")
+	if l.whole().Has(m) && n.awaited(l.ID) != 0 {
+		return n.forceShards(l.ID, c.AcceptLoss, who)
+	}
 	lost, err := n.forcible(l, m, c.Over)
 	if err != nil {
 		return err
@@ -342,7 +394,7 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	l.force(m)
 	n.newVersion(l)
 	n.recordLoss(l.ID)
-	how := fmt.Sprintf("forced to node %s by %q: %s are lost", n.NameOf(l.Servers[m]), strings.ToValidUTF8(c.Who[:min(len(c.Who), maxWho)], ""), lost)
+	how := fmt.Sprintf("forced to node %s by %q: %s are lost", n.NameOf(l.Servers[m]), who, lost)
 	if n.gmaps[c.Gmap].Uniform { // many are, for the same reason
 		n.eventOnce("loss", l.Servers[m], "links were "+how)
 	} else {

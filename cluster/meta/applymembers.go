@@ -136,9 +136,16 @@ func (n *State) vacate(l *Link, out placement.Members) {
 	l.trim()
 	n.links.set(l.ID, l)
 	for m, id := range was {
-		if out.Has(placement.Member(m)) && len(n.LinksOf(id)) == 0 {
-			n.event("member", id, "node %s holds no data any more", n.NameOf(id))
+		if out.Has(placement.Member(m)) {
+			n.tellIfEmpty(id)
 		}
+	}
+}
+
+// tellIfEmpty writes an event if what a server has just given up was its last data.
+func (n *State) tellIfEmpty(id placement.Server) {
+	if len(n.PartsOf(id)) == 0 {
+		n.event("member", id, "node %s holds no data any more", n.NameOf(id))
 	}
 }
 

@@ -34,7 +34,10 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	}
 	kind, err := placement.ParseScheme(scheme)
 	if err != nil {
-		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3")
+		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
+	}
+	if kind.Seals() && len(servers) < kind.Width() { // though a placement of it may be there
+		return nil, n.tooFew(kind, servers)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
 		if g.Scheme == kind && n.fits(g, servers, links) {
@@ -63,6 +66,8 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	n.gmaps[g.ID] = g
 	n.nextGMap++
 	n.assignLinksToBricks(g.ID)
+	n.placeShards(g)
+	n.beginScrubs(g)
 	return g, nil
 }
 
@@ -107,6 +112,10 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 			return g, nil
 		}
 	}
+	if all > maxLinks && !slices.ContainsFunc(n.GMaps(), func(g *placement.GMap) bool { return g.Scheme == kind }) {
+		return nil, refuse(ErrInUse, "scheme "+kind.String(), fmt.Sprintf("the cluster's disks have %d links, and there is no room for those of one more scheme", all-links),
+			"choose a scheme that other disks have (`petal disk list`)")
+	}
 	if all > maxLinks {
 		return nil, refuse(ErrInUse, "scheme "+kind.String(), fmt.Sprintf("the cluster's disks have %d links, and nodes that are down have the only copies of some", all-links),
 			"start these nodes, then make the disk")
@@ -129,12 +138,17 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 	return n.nextFamily - 1
 }
 
-// tooFew refuses a scheme that has more copies than there are servers for them.
+// tooFew refuses a scheme that has more copies or shards than there are servers for them.
 func (n *State) tooFew(kind placement.Scheme, present []*Server) error {
-	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Copies(), len(present))
+	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Width(), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
 		fewer += " or mirror (two)"
+	}
+	if kind.Seals() && len(present) >= placement.Parity(2, 1).Width() {
+		fewer = "take the parity that these nodes allow: --scheme parity"
+	} else if kind.Seals() && len(present) >= 2 {
+		fewer = "choose --scheme mirror"
 	}
 	var gone []string
 	for _, v := range n.DataServers() {
@@ -182,6 +196,8 @@ func (n *State) dropGMap(id uint32) {
 	}
 	for _, l := range n.LinksIn(id) {
 		n.links.remove(l)
+		n.shards.remove(l)
+		n.scrubs.remove(l)
 	}
 	delete(n.gmaps, id)
 }

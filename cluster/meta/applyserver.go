@@ -12,56 +12,6 @@ import (
 	"petal/placement"
 )
 
-// Release is the number of this release. A cluster's servers are at most one
-// release apart, and commands that a release brought are accepted once every
-// member has it:
-//
-//	1  one node: disks, targets, reservations
-//	2  several nodes: members, links, leases, barriers
-//	3  what a unit shares over all nodes, recovery of a lost majority, data that moves
-//
-// What apply makes of a command never changes, since a log that an older release
-// wrote is applied again: other behaviour is asked for by a new field of the
-// command, which proposers set only where State.Release says that all know it.
-const Release = 3
-
-// since returns the release that introduced a command; it is 1 if the command is not
-// listed.
-func since(cmd *metapb.Command) uint32 {
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_UpdateDisk:
-		if k.UpdateDisk.Rename != "" {
-			return 3
-		}
-	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_UpdateServer, *metapb.Command_Reopen,
-		*metapb.Command_Reconfigure, *metapb.Command_Fence, *metapb.Command_FenceConfirm, *metapb.Command_Rejoined, *metapb.Command_Filled,
-		*metapb.Command_ForceLink, *metapb.Command_BumpVver, *metapb.Command_CompleteBarrier, *metapb.Command_CreateToken,
-		*metapb.Command_DeleteToken, *metapb.Command_SetCa, *metapb.Command_Note, *metapb.Command_BrickFailed:
-		return 2
-	case *metapb.Command_BrickSpace, *metapb.Command_AddMember, *metapb.Command_DropMember, *metapb.Command_Drain, *metapb.Command_Rebalance,
-		*metapb.Command_OpenBrick, *metapb.Command_Maintain, *metapb.Command_DrainBrick, *metapb.Command_RemoveBrick,
-		*metapb.Command_CreateAccess, *metapb.Command_RemoveAccess,
-		*metapb.Command_Hold, *metapb.Command_ReleaseHold, *metapb.Command_Cut, *metapb.Command_DeleteSnapshot, *metapb.Command_FoldNode, *metapb.Command_SetSchedule, *metapb.Command_RemoveSchedule:
-		return 3
-	}
-	return 1
-}
-
-// enabled refuses a command that some member does not know yet.
-func (n *State) enabled(cmd *metapb.Command) error {
-	if need := since(cmd); len(n.servers) > 0 && need > n.Release() {
-		var old []string
-		for _, v := range n.Servers() {
-			if v.Release < need {
-				old = append(old, v.Name)
-			}
-		}
-		return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need release %d for that: upgrade %s first", need, strings.Join(old, " and ")),
-			"`petal cluster status` shows how far the upgrade is")
-	}
-	return nil
-}
-
 func serverThing(id placement.Server) string { return fmt.Sprintf("node %d", id) }
 
 // NameOf names a server for people: by its number if it has no name or is no member.
@@ -250,32 +200,6 @@ func (n *State) compatible(thing string, self placement.Server, release, times u
 	return nil
 }
 
-// needsRelease3 reports whether the state holds facts that release 2 would ignore: the
-// public keys of servers, further bricks, servers that are drained or in maintenance,
-// placements without a table, members of links that do not follow from the ring, and disks
-// that have lost data.
-func (n *State) needsRelease3() bool {
-	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Draining || v.Maintenance }) {
-		return true
-	}
-	for _, g := range n.gmaps {
-		if g.Uniform {
-			return true
-		}
-	}
-	for _, v := range n.servers {
-		if len(v.Further) > 0 || v.FirstDraining {
-			return true
-		}
-	}
-	for _, l := range n.links.all() {
-		if !n.asBegun(l) {
-			return true
-		}
-	}
-	return false
-}
-
 // leave begins to take a server out. It is gone once raft has let go of it.
 func (n *State) leave(c *metapb.Leave) error {
 	old := n.ServerByName(c.Name)
@@ -293,6 +217,7 @@ func (n *State) leave(c *metapb.Leave) error {
 	srv.Leaving = true
 	n.servers[srv.ID] = &srv
 	n.event("member", srv.ID, "node %s is being removed", srv.Name)
+	n.vacatePlaces(srv.ID) // they are of deleted disks
 	n.forget()
 	return nil
 }
@@ -312,12 +237,15 @@ func (n *State) checkRemovable(v *Server, thing string) error {
 	case n.conf.Voter(v.ID) && len(voters) == 0:
 		return refuse(ErrInUse, thing, "it is the only voter: all that the cluster has agreed on would be lost", "wait until another node has become a voter (`petal cluster status`), or add one")
 	}
-	disks := n.disksOn(n.LinksOf(v.ID))
+	disks := n.disksOn(n.PartsOf(v.ID))
 	if len(disks) == 0 {
 		return nil
 	}
 	last := n.onlyOn(v.ID)
 	why := fmt.Sprintf("it holds copies of disks %s", someOf(disks))
+	if len(n.LinksOf(v.ID)) == 0 {
+		why = fmt.Sprintf("it holds shards of disks %s", someOf(disks))
+	}
 	if len(last) > 0 {
 		why = fmt.Sprintf("it has the last copy of %d of its %d links: data of %s would be lost", len(last), len(n.LinksOf(v.ID)), n.disksText(last))
 	}
@@ -337,10 +265,15 @@ func (n *State) onlyOn(id placement.Server) (links []placement.LinkID) {
 // DisksOnlyOn names the disks of which a part is on no other server, or on none that
 // has all of it: what is lost with the bricks of this one. It is "no disk" if there
 // are none.
-func (n *State) DisksOnlyOn(id placement.Server) string { return n.disksText(n.onlyOn(id)) }
+func (n *State) DisksOnlyOn(id placement.Server) string {
+	sealed := slices.DeleteFunc(n.PlacesOf(id), func(l placement.LinkID) bool {
+		return n.spareOf(l, func(b placement.Brick) bool { return b.Server != id }) >= 0
+	})
+	return n.disksText(unionOf(n.onlyOn(id), sealed))
+}
 
 // DisksOn names the disks that have a part on a server.
-func (n *State) DisksOn(id placement.Server) string { return n.disksText(n.LinksOf(id)) }
+func (n *State) DisksOn(id placement.Server) string { return n.disksText(n.PartsOf(id)) }
 
 func (n *State) disksText(links []placement.LinkID) string {
 	if names := n.disksOn(links); len(names) > 0 {
@@ -349,11 +282,16 @@ func (n *State) disksText(links []placement.LinkID) string {
 	return "no disk"
 }
 
-// disksOn names the disks that have a part on one of the links.
+// disksOn names the disks that have a part on one of the links. That may be a snapshot from
+// before the disk got another scheme.
 func (n *State) disksOn(links []placement.LinkID) (names []string) {
+	gmaps := map[uint32]bool{}
+	for _, l := range links {
+		gmaps[l.GMap] = true
+	}
+	on := func(f placement.Family) bool { return gmaps[n.families.get(f).GMap] }
 	for _, d := range n.Disks() {
-		gmap := n.families.get(d.Family).GMap
-		if slices.ContainsFunc(links, func(l placement.LinkID) bool { return l.GMap == gmap }) {
+		if on(d.Family) || slices.ContainsFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return on(x.Family) }) {
 			names = append(names, d.Name)
 		}
 	}
@@ -498,5 +436,8 @@ func (n *State) note(c *metapb.Note) error {
 		return refuse(ErrInvalid, "event", "without a kind or a text", "")
 	}
 	n.eventOnce(c.Kind, placement.Server(c.Server), c.Text)
+	for _, l := range c.Lost {
+		n.recordLoss(linkID(l.Gmap, l.Position))
+	}
 	return nil
 }

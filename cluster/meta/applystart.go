@@ -63,6 +63,7 @@ func (n *State) start(c *metapb.Start) error {
 		n.times = c.TimesPermille
 	}
 	n.reopenLinks(srv.ID, n.LinksOf(srv.ID), true)
+	n.recheckShards(n.PlacesOf(srv.ID))
 	n.event("member", srv.ID, "node %s starts (process %d)", n.NameOf(srv.ID), srv.Incarnation)
 	return nil
 }
@@ -168,7 +169,7 @@ func (n *State) blank(srv *Server, brick uint32, past brickHistory, acceptLoss b
 		n.event("loss", srv.ID, "the bricks of node %s are not the same or older than before, and no other node had all of links %s: the loss of writes to %s was accepted, and the older copies on other nodes are given up, too", n.NameOf(srv.ID), someOf(linkNames(only)), n.disksText(only))
 	}
 	n.event("link", srv.ID, "the bricks of node %s are not the same or older than before: their data is void and is copied again from other nodes", n.NameOf(srv.ID))
-	return nil
+	return n.blankShards(placement.Brick{Server: srv.ID, Number: brick}, acceptLoss)
 }
 
 // reopenLinks gives links of a server new versions: those in which it is in

@@ -37,16 +37,23 @@ func (v *Server) AllBricks() []Brick {
 	if v.Kind == Witness {
 		return nil
 	}
+	return append([]Brick{v.firstBrick()}, v.Further...)
+}
+
+func (v *Server) firstBrick() Brick {
 	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining}
 	if len(v.Bricks) > 0 {
 		first.ID = v.Bricks[0]
 	}
-	return append([]Brick{first}, v.Further...)
+	return first
 }
 
 // Brick returns the brick with that number, the zero Brick if there is none.
 func (v *Server) Brick(number uint32) Brick {
-	for _, b := range v.AllBricks() {
+	if number == 0 && v.Kind != Witness {
+		return v.firstBrick()
+	}
+	for _, b := range v.Further {
 		if b.Number == number {
 			return b
 		}
@@ -113,9 +120,9 @@ func (n *State) lost(l *Link, m placement.Member, now int64) bool {
 }
 
 // failedForLong reports whether something failed so long ago that the cluster should
-// not wait for it any longer.
+// not wait for it any longer. A time as far ahead comes from a wrong calendar, and counts too.
 func (n *State) failedForLong(failed time.Time, now int64) bool {
-	return !failed.IsZero() && now-failed.UnixMilli() >= n.goneAfter().Milliseconds()
+	return !failed.IsZero() && time.UnixMilli(now).Sub(failed).Abs() >= n.goneAfter()
 }
 
 // openBrick prepares a further brick of a server process, of which nothing is served until
@@ -161,6 +168,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		}
 		n.reopenLinks(srv.ID, n.LinksOn(srv.ID, b.Number), true)
 	}
+	n.recheckShards(n.PlacesOn(srv.ID, b.Number))
 	n.servers[srv.ID] = srv
 	return nil
 }
@@ -175,7 +183,7 @@ func (n *State) numberBrick(srv *Server, c *metapb.OpenBrick, thing string) (at 
 			continue
 		}
 		srv.Further[i].Confirmed, srv.Further[i].Draining = 0, false
-		switch lie := len(n.LinksOn(srv.ID, b.Number)) > 0; {
+		switch lie := len(n.PartsOn(srv.ID, b.Number)) > 0; {
 		case !lie:
 			return i, asKnown, nil
 		case !c.AcceptLoss:
@@ -205,6 +213,7 @@ func (n *State) confirmBrick(srv *Server, number uint32) error {
 	b.Confirmed = srv.Incarnation
 	n.servers[srv.ID] = srv
 	n.reopenLinks(srv.ID, n.LinksOn(srv.ID, number), false)
+	n.recheckShards(n.PlacesOn(srv.ID, number))
 	return nil
 }
 

@@ -2,39 +2,57 @@ package meta
 
 import (
 	"fmt"
+	"time"
 
-	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
-// recordLoss marks the disks on some links, which have lost acknowledged writes for good:
-// what hosts read there looks like good data. The marks stay until somebody clears them,
-// or the disk is deleted.
+// Loss says which links of a disk, or of a snapshot, have lost acknowledged writes for good:
+// what hosts read there looks like good data.
+type Loss struct {
+	Lost      placement.Positions
+	LostSince time.Time // zero: none has
+}
+
+// recordLoss marks the disks on some links that have lost writes, and all snapshots there. A disk
+// keeps its marks until somebody clears them, or it goes back to a snapshot without them. A
+// snapshot keeps them for good: nothing can restore it.
 func (n *State) recordLoss(links ...placement.LinkID) {
 	if n.Release() < 3 { // it would not know of them
 		return
 	}
-	for _, old := range n.Disks() {
-		d, gmap := *old, n.families.get(old.Family).GMap
+	with := func(old Loss, family placement.Family) Loss {
+		now, gmap := old, n.families.get(family).GMap
 		for _, l := range links {
 			if l.GMap == gmap {
-				d.Lost.Add(l.Position)
+				now.Lost.Add(l.Position)
 			}
 		}
-		if d.Lost == old.Lost {
-			continue
+		if now.Lost != old.Lost && now.LostSince.IsZero() {
+			now.LostSince = unixMs(max(n.now, 1))
 		}
-		if d.LostSince.IsZero() {
-			d.LostSince = unixMs(max(n.now, 1))
+		return now
+	}
+	for _, old := range n.Disks() {
+		if now := with(old.Loss, old.Family); now != old.Loss {
+			d := *old
+			d.Loss = now
+			n.disks.set(d.ID, &d)
 		}
-		n.disks.set(d.ID, &d)
+		for _, old := range n.Snapshots(old.ID) {
+			if now := with(old.Loss, old.Family); now != old.Loss {
+				x := *old
+				x.Loss = now
+				n.snapshots.set(snapshotKey{x.Disk, x.Name}, &x)
+			}
+		}
 	}
 }
 
 // clearLoss takes the marks of recordLoss away from a disk.
 func (n *State) clearLoss(d *Disk) {
 	if !d.LostSince.IsZero() {
-		d.Lost, d.LostSince = placement.Positions{}, unixMs(0)
+		d.Loss = Loss{}
 		n.event("disk", 0, "disk %s no longer counts as one that has lost data", d.Name)
 	}
 }
@@ -49,17 +67,18 @@ func (n *State) hasLoss() bool {
 	return false
 }
 
-func (d *Disk) encodeLoss(p *metapb.Disk) {
-	if !d.LostSince.IsZero() {
-		p.Lost, p.LostMs = d.Lost[:], toMs(d.LostSince)
+func (l *Loss) encode() (lost []byte, ms int64) {
+	if l.LostSince.IsZero() {
+		return nil, 0
 	}
+	return l.Lost[:], toMs(l.LostSince)
 }
 
-func (d *Disk) decodeLoss(p *metapb.Disk) error {
-	if len(p.Lost) > len(d.Lost) {
-		return fmt.Errorf("meta: disk %q has lost links in %d bytes", p.Name, len(p.Lost))
+func lossOf(lost []byte, ms int64) (l Loss, err error) {
+	if len(lost) > len(l.Lost) {
+		return l, fmt.Errorf("meta: lost links in %d bytes", len(lost))
 	}
-	copy(d.Lost[:], p.Lost)
-	d.LostSince = unixMs(p.LostMs)
-	return nil
+	copy(l.Lost[:], lost)
+	l.LostSince = unixMs(ms)
+	return l, nil
 }

@@ -73,7 +73,8 @@ func TestLossDuringUpgrade(t *testing.T) {
 	}
 }
 
-// TestCloneHasLoss: a clone of a disk that has lost data lacks it, too.
+// TestCloneHasLoss: a clone of a snapshot that has lost data lacks it, too, and so does a disk
+// that goes back to it, whatever was cleared or restored since.
 func TestCloneHasLoss(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	d := s.Disk("stripe")
@@ -86,5 +87,29 @@ func TestCloneHasLoss(t *testing.T) {
 	clone.GetCreateDisk().FromDisk, clone.GetCreateDisk().FromSnapshot = "stripe", "before"
 	if s = s.with(t, clone); lostLinks(s, "clone") != 32 || s.Disk("clone").LostSince != s.Disk("stripe").LostSince {
 		t.Errorf("%d links of the clone have lost data", lostLinks(s, "clone"))
+	}
+	cleared := &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "stripe", ClearLoss: true}}}
+	cut := func(x *metapb.CutDisk) {
+		t.Helper()
+		x.Disk = d.ID[:]
+		s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}}})
+		s = s.with(t, &metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{x}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}}})
+		var err error
+		if s, err = decode(s.encode()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s = s.with(t, cleared)
+	cut(&metapb.CutDisk{Snapshot: "restored"})
+	if n := lostLinks(s, "stripe"); n != 0 {
+		t.Errorf("%d links have lost data after that is cleared", n)
+	}
+	cut(&metapb.CutDisk{BackTo: "before"})
+	if n := lostLinks(s, "stripe"); n != 32 {
+		t.Errorf("after it went back to a snapshot with a loss, %d links have lost data", n)
+	}
+	cut(&metapb.CutDisk{BackTo: "restored"})
+	if n := lostLinks(s, "stripe"); n != 0 {
+		t.Errorf("after it went back to what was restored, %d links have lost data", n)
 	}
 }

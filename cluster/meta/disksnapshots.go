@@ -35,6 +35,7 @@ type Snapshot struct {
 	Labels    []string // "key=value", sorted
 	Cut       ID       // the same for all that were made at one moment
 
+	Loss
 	First placement.Node // the node at which it was made, if it was folded into another one; else 0
 }
 
@@ -42,6 +43,7 @@ type Snapshot struct {
 type Hold struct {
 	Cut   ID
 	Disks []ID
+	Reads bool // they wait, too
 }
 
 // Bounds of snapshots.
@@ -97,7 +99,7 @@ func (s *State) Snapshots(disk ID) []*Snapshot {
 		}
 		out = append(out, snap)
 	}
-	slices.SortStableFunc(out, func(a, b *Snapshot) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortStableFunc(out, func(a, b *Snapshot) int { return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Node, b.Node)) })
 	return out
 }
 
@@ -171,36 +173,44 @@ func (n *State) hold(c *metapb.Hold) error {
 	for _, id := range h.Disks {
 		d := *n.disks.get(id)
 		d.VVer++
-		d.Held = true
 		n.disks.set(id, &d)
 	}
-	n.holds = append(slices.Clip(n.holds), h)
+	n.setHold(h)
 	return nil
 }
 
-// unhold takes a hold away, and returns copies of its disks that are there still.
-func (n *State) unhold(cut ID) ([]*Disk, error) {
+// setHold adds a hold of those of its disks that are there.
+func (n *State) setHold(h Hold) {
+	h.Disks = slices.DeleteFunc(slices.Clone(h.Disks), func(id ID) bool { return n.disks.get(id) == nil })
+	for _, id := range h.Disks {
+		d := *n.disks.get(id)
+		d.Held, d.ReadsHeld = true, h.Reads
+		n.disks.set(id, &d)
+	}
+	n.holds = append(slices.Clip(n.holds), h)
+}
+
+// unhold takes a hold away, and returns it with copies of its disks.
+func (n *State) unhold(cut ID) (h Hold, disks []*Disk, err error) {
 	at := slices.IndexFunc(n.holds, func(h Hold) bool { return h.Cut == cut })
 	if at < 0 {
-		return nil, refuse(ErrStale, "cut", "its nodes did not answer in time, or it was given up", "try again")
+		return h, nil, refuse(ErrStale, "cut", "its nodes did not answer in time, or it was given up", "try again")
 	}
-	var disks []*Disk
-	for _, id := range n.holds[at].Disks {
-		if old := n.disks.get(id); old != nil {
-			d := *old
-			d.Held = false
-			n.disks.set(id, &d)
-			disks = append(disks, &d)
-		}
+	h = n.holds[at]
+	for _, id := range h.Disks {
+		d := *n.disks.get(id)
+		d.Held, d.ReadsHeld = false, false
+		n.disks.set(id, &d)
+		disks = append(disks, &d)
 	}
 	n.holds = slices.Delete(slices.Clone(n.holds), at, at+1)
-	return disks, nil
+	return h, disks, nil
 }
 
 func (n *State) releaseHold(c *metapb.ReleaseHold) error {
 	id, err := idOf(c.Cut, "cut id")
 	if err == nil {
-		_, err = n.unhold(id)
+		_, _, err = n.unhold(id)
 	}
 	return err
 }
@@ -212,7 +222,7 @@ func (n *State) cut(c *metapb.Cut) error {
 	if err != nil {
 		return err
 	}
-	disks, err := n.unhold(id)
+	h, disks, err := n.unhold(id)
 	if err != nil {
 		return err
 	}
@@ -228,11 +238,19 @@ func (n *State) cut(c *metapb.Cut) error {
 		if !slices.ContainsFunc(c.Versions, func(v *metapb.GMapVersions) bool { return v.Gmap == gmap && v.Sum == n.Versions(gmap) }) {
 			return refuse(ErrNotYet, diskThing(d.Name), "its links have changed meanwhile", "")
 		}
-		if err := n.cutDisk(d, c.Disks[at], id, c.Labels); err != nil {
+		if len(c.Disks[at].Become) > 0 {
+			err = n.become(d, c.Disks[at].Become, h)
+		} else {
+			err = n.cutDisk(d, c.Disks[at], id, c.Labels)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	if !slices.ContainsFunc(c.Labels, isScheduled) {
+	if c.HoldOn {
+		n.setHold(h)
+	}
+	if !slices.ContainsFunc(c.Labels, isAutomatic) && !slices.ContainsFunc(c.Disks, isNext) {
 		n.tellCut(disks, c)
 	}
 	return nil
@@ -242,11 +260,15 @@ func (n *State) cut(c *metapb.Cut) error {
 // events, which would leave no room for others.
 const ScheduleLabel = "schedule="
 
-func isScheduled(label string) bool { return strings.HasPrefix(label, ScheduleLabel) }
+func isAutomatic(label string) bool {
+	return strings.HasPrefix(label, ScheduleLabel) || strings.HasPrefix(label, copyLabel)
+}
+
+func isNext(c *metapb.CutDisk) bool { return c.Replica == metapb.ReplicaRule_NEXT }
 
 // tellCut adds one event for a cut, however many disks it has.
 func (n *State) tellCut(disks []*Disk, c *metapb.Cut) {
-	if len(disks) == 0 { // all have been deleted meanwhile
+	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // all have been deleted meanwhile, or it is a part
 		return
 	}
 	first := c.Disks[0]
@@ -268,11 +290,22 @@ func (n *State) tellCut(disks []*Disk, c *metapb.Cut) {
 // CheckCut says whether a disk can be cut so: what it was gets the name of a snapshot,
 // unless that is empty, and it goes on as another one was, or as it is.
 func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
-	if backTo != "" && n.Snapshot(d.ID, backTo) == nil {
-		return refuse(ErrNotFound, snapshotThing(d.Name, backTo), "", "see `petal snapshot list`")
+	if backTo != "" {
+		switch back := n.Snapshot(d.ID, backTo); {
+		case back == nil:
+			return refuse(ErrNotFound, snapshotThing(d.Name, backTo), "", "see `petal snapshot list`")
+		case back.Family != d.Family:
+			return refuse(ErrInvalid, snapshotThing(d.Name, backTo), "the disk has been copied to another scheme or placement since, and can't go back to it", "make a disk of it: `petal snapshot clone`")
+		}
+	}
+	if x := n.replacement(d.ID); x != nil && backTo != "" {
+		return beingCopied(diskThing(d.Name), x)
 	}
 	if snapshot == "" {
 		return nil
+	}
+	if err := d.checkWhole(); err != nil {
+		return err
 	}
 	if n.Snapshot(d.ID, snapshot) != nil {
 		return refuse(ErrExists, snapshotThing(d.Name, snapshot), "", "choose another name, or delete that one: `petal snapshot delete`")
@@ -288,17 +321,26 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 	if err := n.CheckCut(d, c.Snapshot, c.BackTo); err != nil {
 		return err
 	}
-	parent := d.Node
+	if err := n.applyReplicaRule(d, c); err != nil {
+		return err
+	}
+	if len(c.OfCut) > 0 {
+		var err error
+		if cut, err = idOf(c.OfCut, "cut id"); err != nil {
+			return err
+		}
+	}
+	parent, old := d.Node, *d
 	if c.BackTo != "" {
 		back := n.Snapshot(d.ID, c.BackTo)
-		parent, d.Size = back.Node, back.Size
+		parent, d.Size, d.Loss = back.Node, back.Size, back.Loss
 		d.Revoked = d.VVer + 1 // what hosts sent before is not for what the disk is now
 	}
 	if c.Snapshot != "" {
-		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Node: d.Node, BlockSize: d.BlockSize, Size: n.disks.get(d.ID).Size,
-			Created: unixMs(n.now), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
+		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Node: d.Node, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
+			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
-	f, err := n.grow(d, parent)
+	f, err := n.grow(d.Family, parent, d.Name)
 	if err != nil {
 		return err
 	}
@@ -327,6 +369,9 @@ func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	if err := n.CheckCut(d, c.BackTo, ""); err != nil {
 		return err
 	}
+	if same := slices.IndexFunc(n.Snapshots(d.ID), func(x *Snapshot) bool { return x.Cut == old.Cut }); same >= 0 {
+		return refuse(ErrExists, snapshotThing(d.Name, n.Snapshots(d.ID)[same].Name), "it was made at the same moment", "")
+	}
 	now := *old
 	now.Disk = d.ID
 	n.snapshots.remove(snapshotKey{id, c.BackTo})
@@ -334,11 +379,11 @@ func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 	return nil
 }
 
-// grow returns a copy of a disk's family with one more node.
-func (n *State) grow(d *Disk, parent placement.Node) (*Family, error) {
-	f := n.families.get(d.Family).clone()
+// grow returns a copy of a family with one more node, for the disk of that name.
+func (n *State) grow(family placement.Family, parent placement.Node, disk string) (*Family, error) {
+	f := n.families.get(family).clone()
 	if len(f.Nodes) >= MaxEpochNodes {
-		return nil, refuse(ErrInUse, diskThing(d.Name), fmt.Sprintf("it and its clones have %d snapshots, which is all that they can have", MaxEpochNodes), "delete some: `petal snapshot list`")
+		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it, its clones and all their snapshots are %d, and more are not possible", MaxEpochNodes), "delete old snapshots: `petal snapshot list` shows them")
 	}
 	f.Nodes = append(f.Nodes, EpochNode{ID: f.NextNode, Parent: parent})
 	f.NextNode++
@@ -365,13 +410,13 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if snap == nil {
 		return nil, refuse(ErrNotFound, snapshotThing(from.Name, c.FromSnapshot), "", "see `petal snapshot list`")
 	}
-	f, err := n.grow(from, snap.Node)
+	f, err := n.grow(snap.Family, snap.Node, from.Name)
 	if err != nil {
 		return nil, err
 	}
 	n.setFamily(f)
 	node := f.NextNode - 1
-	return &Disk{Size: snap.Size, BlockSize: from.BlockSize, Family: f.ID, Node: node, FirstNode: node}, nil
+	return &Disk{Size: snap.Size, BlockSize: from.BlockSize, Family: f.ID, Node: node, FirstNode: node, Loss: snap.Loss}, nil
 }
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
@@ -383,24 +428,29 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	if snap == nil {
 		return refuse(ErrNotFound, snapshotThing(d.Name, c.Name), "", "see `petal snapshot list`")
 	}
-	n.dropSnapshots(d, snap)
-	if !slices.ContainsFunc(snap.Labels, isScheduled) {
+	if x := n.Replication(d.ID); x != nil && n.Replicates(snap) {
+		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next one that is sent to "+x.To[0]+" builds on it", "wait until a later one is there, or `petal replicate delete "+d.Name+"`")
+	}
+	if x := n.CopyOf(d.ID); x != nil && x.reads(c.Name) {
+		return beingCopied(snapshotThing(d.Name, c.Name), x)
+	}
+	n.dropSnapshots(snap)
+	if !slices.ContainsFunc(snap.Labels, isAutomatic) {
 		n.event("snapshot", 0, "snapshot %s of disk %s is deleted", c.Name, d.Name)
 	}
 	return nil
 }
 
-// dropSnapshots takes some of a disk's snapshots away.
-func (n *State) dropSnapshots(d *Disk, snaps ...*Snapshot) {
-	f := n.families.get(d.Family).clone()
-	for _, s := range snaps {
-		n.snapshots.remove(snapshotKey{d.ID, s.Name})
-		f.Nodes[f.at(s.Node)].Unnamed = true
+// dropSnapshots takes some snapshots away.
+func (n *State) dropSnapshots(snaps ...*Snapshot) {
+	for len(snaps) > 0 {
+		f := n.families.get(snaps[0].Family).clone()
+		for ; len(snaps) > 0 && snaps[0].Family == f.ID; snaps = snaps[1:] {
+			n.snapshots.remove(snapshotKey{snaps[0].Disk, snaps[0].Name})
+			f.Nodes[f.at(snaps[0].Node)].Unnamed = true
+		}
+		n.setFamily(n.pruned(f))
 	}
-	for i := range f.Nodes {
-		f.Nodes[i].Folded = false
-	}
-	n.setFamily(n.pruned(f))
 }
 
 // pruned drops what nobody reads any more of a copy of a family: nodes at which neither a
@@ -441,6 +491,7 @@ func (n *State) nodeFreed(f *Family, node placement.Node, who placement.Server) 
 }
 
 func holdOf(p *metapb.Hold) (h Hold, err error) {
+	h.Reads = p.Reads
 	if h.Cut, err = idOf(p.Cut, "cut id"); err != nil {
 		return h, err
 	}
@@ -456,14 +507,22 @@ func holdOf(p *metapb.Hold) (h Hold, err error) {
 
 func (s *State) encodeSnapshots(p *metapb.State) {
 	for _, x := range s.snapshots.all() {
-		p.Snapshots = append(p.Snapshots, &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Node), Size: x.Size,
-			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First)})
+		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Node), Size: x.Size,
+			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First)}
+		snap.Lost, snap.LostMs = x.Loss.encode()
+		if x.Family != s.disks.get(x.Disk).Family {
+			snap.Family = uint32(x.Family)
+		}
+		p.Snapshots = append(p.Snapshots, snap)
 	}
 	for _, x := range s.schedules.all() {
 		p.Schedules = append(p.Schedules, x.Command())
 	}
+	for _, x := range s.replications.all() {
+		p.Replications = append(p.Replications, x.encode())
+	}
 	for _, h := range s.holds {
-		m := &metapb.Hold{Cut: h.Cut[:]}
+		m := &metapb.Hold{Cut: h.Cut[:], Reads: h.Reads}
 		for _, id := range h.Disks {
 			m.Disks = append(m.Disks, id[:])
 		}
@@ -485,7 +544,15 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		if d == nil {
 			return fmt.Errorf("meta: snapshot %q is of no disk", x.Name)
 		}
-		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Disk: disk, Name: x.Name, Family: d.Family, BlockSize: d.BlockSize, Node: placement.Node(x.Node), Size: x.Size,
+		family := cmp.Or(placement.Family(x.Family), d.Family)
+		if s.families.get(family) == nil {
+			return fmt.Errorf("meta: snapshot %q is of no family", x.Name)
+		}
+		loss, err := lossOf(x.Lost, x.LostMs)
+		if err != nil {
+			return err
+		}
+		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Node: placement.Node(x.Node), Size: x.Size,
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Node(x.First)})
 	}
 	for _, m := range p.Schedules {
@@ -495,19 +562,19 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		}
 		s.schedules.set(x.Name, x)
 	}
+	for _, m := range p.Replications {
+		x, err := replicationOf(m)
+		if err != nil {
+			return err
+		}
+		s.replications.set(x.Disks[0], x)
+	}
 	for _, m := range p.Holds {
 		h, err := holdOf(m)
 		if err != nil {
 			return err
 		}
-		for _, id := range h.Disks {
-			if old := s.disks.get(id); old != nil {
-				d := *old
-				d.Held = true
-				s.disks.set(id, &d)
-			}
-		}
-		s.holds = append(s.holds, h)
+		s.setHold(h)
 	}
 	return nil
 }

@@ -14,6 +14,8 @@
 //	  lease.go        the server's side of a lease (R5); leader.go: the leader's side (R6)
 //	  controller.go   excludes members and chooses the heads of links; voters.go: chooses the voters
 //	  moves.go        plans which copies should lie elsewhere, and takes the next step
+//	  shards.go       where the shards of links with parity lie; moveshards.go: how they move
+//	  scrub.go        when links are scrubbed, and what was found
 //
 // The state file is what raft calls a snapshot. It has nothing to do with snapshots of
 // disks.

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // What is drawn is the same from one run to the next, unless -rapid.seed says
@@ -27,6 +28,8 @@ func (d drawn) id() []byte { return append(make([]byte, 15), byte(d.n(0, 5, "id"
 func (d drawn) disk() string { return fmt.Sprintf("d%d", d.n(0, 3, "disk")) }
 
 func (d drawn) target() string { return fmt.Sprintf("iqn.2026-11.petal:t%d", d.n(0, 2, "target")) }
+
+func (d drawn) acl() []string { return [][]string{nil, {"iqn.2026-11.host:a"}}[d.n(0, 1, "acl")] }
 
 func (d drawn) hash() []byte { return append(make([]byte, 31), byte(d.n(0, 2, "hash"))) }
 
@@ -48,6 +51,9 @@ func (d drawn) command(s *State) *metapb.Command {
 			c = d.linkCommand(s)
 		}
 	}
+	if d.n(0, 4, "upkeep") == 0 {
+		c = d.upkeepCommand(s)
+	}
 	c.UnixMs = int64(d.n(0, 5000, "unix"))
 	return c
 }
@@ -56,15 +62,18 @@ func (d drawn) snapshot() string { return fmt.Sprintf("s%d", d.n(0, 2, "snapshot
 
 func (d drawn) diskCommand(s *State) *metapb.Command {
 	lun := uint32(d.n(0, 3, "lun"))
-	switch d.n(0, 16, "kind") {
+	switch d.n(0, 17, "kind") {
 	case 0, 1, 2:
 		c := &metapb.CreateDisk{Id: d.id(), Name: d.disk(), Size: uint64(d.n(0, 9, "size")) * 512, BlockSize: 512, Lun: lun, AutoLun: d.bool("auto"),
-			Scheme: []string{"", "stripe", "mirror", "mirror3", "raid9"}[d.n(0, 4, "scheme")]}
+			Scheme: []string{"", "stripe", "mirror", "mirror3", "raid9", "parity:2+1", "parity:2+2"}[d.n(0, 6, "scheme")]}
 		if d.bool("export") {
-			c.Target = d.target()
+			c.Target, c.Acl = d.target(), d.acl()
 		}
 		if d.bool("clone") {
 			c.FromDisk, c.FromSnapshot = d.disk(), d.snapshot()
+		}
+		if c.Copy = d.n(0, 2, "copy") == 0; c.Copy {
+			c.FromDisk, c.Replaces = d.disk(), d.bool("replaces")
 		}
 		return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: c}}
 	case 3:
@@ -72,13 +81,19 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 	case 4:
 		return &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: d.disk(), InUse: d.bool("in use"), Snapshots: d.bool("snapshots")}}}
 	case 11, 12:
-		return &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.id(), Disks: [][]byte{d.id(), d.id()}[:d.n(0, 2, "disks")]}}}
+		return &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.id(), Disks: [][]byte{d.id(), d.id()}[:d.n(0, 2, "disks")], Reads: d.bool("reads")}}}
 	case 13, 14, 15:
-		c := &metapb.Cut{Cut: d.id()}
+		c := &metapb.Cut{Cut: d.id(), HoldOn: d.n(0, 3, "on") == 0}
 		for _, id := range s.disks.all() {
 			x := &metapb.CutDisk{Disk: id.ID[:], Snapshot: []string{"", d.snapshot()}[d.n(0, 1, "named")]}
 			if d.n(0, 3, "back") == 0 {
 				x.BackTo = d.snapshot()
+			}
+			x.Replica = metapb.ReplicaRule(max(0, d.n(-6, 3, "replica")))
+			for _, to := range s.Disks() {
+				if id.Held && s.CheckBecome(id, to) == nil && d.bool("become") {
+					x.Become = to.ID[:]
+				}
 			}
 			c.Disks = append(c.Disks, x)
 		}
@@ -92,24 +107,48 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 		}
 		if d.bool("fold") {
 			for _, f := range s.Families() {
-				if x := s.Fold(f); x != nil {
+				for _, x := range s.Folds(f) {
 					return &metapb.Command{Kind: &metapb.Command_FoldNode{FoldNode: &metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}}}
 				}
 			}
 		}
+		if d.bool("replicate") {
+			return d.replicateCommand()
+		}
 		return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: d.disk(), Name: d.snapshot()}}}
+	case 17:
+		c := &metapb.StepCopy{Disk: d.id(), Begin: d.bool("begin"), Whole: d.bool("whole"), Pass: uint32(d.n(0, 3, "pass")), At: uint64(d.n(0, 9, "at")) * 512}
+		if all := s.Copies(); len(all) > 0 {
+			c.Disk, c.Run = all[0].ID[:], all[0].Copy.Run-uint64(d.n(0, 9, "old")/9)
+		}
+		return &metapb.Command{Kind: &metapb.Command_StepCopy{StepCopy: c}}
 	case 5:
 		return &metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: d.target()}}}
 	case 6:
 		return &metapb.Command{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: d.target()}}}
 	case 7:
-		return &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: d.target(), Disk: d.disk(), Number: lun, Auto: d.bool("auto")}}}
+		return &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: d.target(), Disk: d.disk(), Number: lun, Auto: d.bool("auto"), Make: d.bool("make"), Acl: d.acl()}}}
 	case 8:
 		return &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: d.target(), Number: lun, InUse: d.bool("in use")}}}
 	case 9:
 		return &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")}}}
 	}
 	return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Server: uint32(d.n(0, 5, "server")), Node: uint32(max(0, d.n(-3, 5, "node")))}}}
+}
+
+func (d drawn) replicateCommand() *metapb.Command {
+	switch d.n(0, 4, "replication") {
+	case 0:
+		return &metapb.Command{Kind: &metapb.Command_RemoveReplication{RemoveReplication: &metapb.RemoveReplication{Disk: d.id()}}}
+	case 1:
+		return &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: &metapb.NoteReplicated{Disk: d.id(), SealedToken: []byte{1},
+			Now: &metapb.Replicated{Sent: d.id(), SentMs: 5, Sending: d.id(), Failed: []string{"", "why"}[d.n(0, 1, "failed")]}}}}
+	}
+	c := &metapb.Replication{To: []string{"there"}, SealedToken: []byte{1}, EveryS: uint64(d.n(0, 1, "every") * 60), Keep: uint32(d.n(0, 3, "keep"))}
+	for i := range d.n(1, 3, "disks") {
+		c.Disks, c.Names = append(c.Disks, d.id()), append(c.Names, fmt.Sprint("r", i))
+	}
+	return &metapb.Command{Kind: &metapb.Command_SetReplication{SetReplication: c}}
 }
 
 func (d drawn) serverCommand() *metapb.Command {
@@ -183,4 +222,21 @@ func (d drawn) linkCommand(s *State) *metapb.Command {
 	}
 	return &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.id(), Vver: uint64(d.n(0, 2, "vver")), Over: []uint32{1, 2, 3, 4, 5}[:d.n(0, 5, "over")],
 		Answers: []*metapb.BarrierAnswer{{Gmap: gmap, Position: position, Ver: ver, Member: member}}}}}
+}
+
+// upkeepCommand draws a command about shards or scrubs.
+func (d drawn) upkeepCommand(s *State) *metapb.Command {
+	gmap, position, _ := d.link(s)
+	id, bits := linkID(gmap, position), func(label string) uint32 { return uint32(d.n(0, 8, label)) }
+	switch kind := d.n(0, 5, "kind"); {
+	case s.Shards(id) != nil && kind < 3:
+		return placeTo(s, id, kind, placement.Server(d.n(0, 5, "server")), 0)
+	case s.Shards(id) != nil:
+		return checked(s, id, bits("lacks"), bits("whole"), bits("moved"))
+	case kind < 2:
+		return &metapb.Command{Kind: &metapb.Command_Freeze{Freeze: &metapb.Freeze{Family: bits("family")}}}
+	case kind < 4:
+		return setScrub(&metapb.SetScrub{Now: d.bool("now"), EveryS: proto.Uint32(30 * bits("every"))})
+	}
+	return scrubbed(&metapb.Scrubbed{Gmap: gmap, Position: position, Asked: uint64(bits("asked")), Lost: uint64(bits("lost")), Findings: []*metapb.ScrubFinding{{Family: bits("family")}}})
 }

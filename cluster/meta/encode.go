@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,22 +15,24 @@ import (
 func (s *State) encode() *metapb.State {
 	p := &metapb.State{ClusterId: s.clusterID[:], NextFamily: uint32(s.nextFamily), Discovery: s.discovery.encode()}
 	s.encodeCluster(p)
+	s.encodeShards(p)
+	s.encodeScrubs(p)
 	for _, f := range s.Families() {
-		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextNode), Dropped: f.Dropped, Freed: numbers(f.Freed)}
+		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextNode), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
 		for _, n := range f.Nodes {
-			fam.Nodes = append(fam.Nodes, &metapb.EpochNode{Id: uint32(n.ID), Parent: uint32(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: numbers(n.Freed), Folded: n.Folded})
+			fam.Nodes = append(fam.Nodes, &metapb.EpochNode{Id: uint32(n.ID), Parent: uint32(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: numbers(n.Freed)})
 		}
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
 			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Node: uint32(d.Node), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, CreatedUnix: d.Created.Unix(),
-			FirstNode: firstNodeOf(d)}
-		d.encodeLoss(disk)
+			FirstNode: firstNodeOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds())}
+		disk.Lost, disk.LostMs = d.Loss.encode()
 		p.Disks = append(p.Disks, disk)
 	}
 	for _, t := range s.Targets() {
-		tgt := &metapb.Target{Name: t.Name, Acl: t.ACL, Chap: t.CHAP.encode()}
+		tgt := &metapb.Target{Name: t.Name, Acl: t.ACL, Chap: t.CHAP.encode(), WithDisk: t.WithDisk}
 		for _, l := range t.LUNs {
 			tgt.Luns = append(tgt.Luns, &metapb.Lun{Number: uint32(l.Number), Disk: l.Disk[:]})
 		}
@@ -68,13 +71,16 @@ func decode(p *metapb.State) (*State, error) {
 	if err := s.decodeCluster(p); err != nil {
 		return nil, err
 	}
+	if err := errors.Join(s.decodeShards(p), s.decodeScrubs(p)); err != nil {
+		return nil, err
+	}
 	for _, f := range p.Families {
-		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextNode: placement.Node(f.NextNode), Dropped: f.Dropped, Freed: servers(f.Freed)}
+		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextNode: placement.Node(f.NextNode), Dropped: f.Dropped, Freed: servers(f.Freed), Frozen: unixMs(f.FrozenMs)}
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
 		for _, n := range f.Nodes {
-			fam.Nodes = append(fam.Nodes, EpochNode{ID: placement.Node(n.Id), Parent: placement.Node(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: servers(n.Freed), Folded: n.Folded})
+			fam.Nodes = append(fam.Nodes, EpochNode{ID: placement.Node(n.Id), Parent: placement.Node(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: servers(n.Freed)})
 		}
 		s.setFamily(fam)
 	}
@@ -91,11 +97,14 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			return err
 		}
 		disk := &Disk{ID: id, Name: d.Name, Size: d.Size, BlockSize: int(d.BlockSize), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-			Family: placement.Family(d.Family), Node: placement.Node(d.Node), FirstNode: max(1, placement.Node(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, Created: time.Unix(d.CreatedUnix, 0).UTC()}
+			Family: placement.Family(d.Family), Node: placement.Node(d.Node), FirstNode: max(1, placement.Node(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica}
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}
-		if err := disk.decodeLoss(d); err != nil {
+		if disk.Loss, err = lossOf(d.Lost, d.LostMs); err != nil {
+			return err
+		}
+		if err := s.decodeCopy(disk, d.Copy); err != nil {
 			return err
 		}
 		s.disks.set(id, disk)
@@ -113,7 +122,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 
 func (s *State) decodeTargets(p *metapb.State) error {
 	for _, t := range p.Targets {
-		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap)}
+		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap), WithDisk: t.WithDisk}
 		for _, l := range t.Luns {
 			id, err := idOf(l.Disk, "disk id")
 			if err != nil {

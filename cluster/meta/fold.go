@@ -9,69 +9,74 @@ import (
 	"petal/placement"
 )
 
-// Fold is an epoch node at which there is neither a disk nor a snapshot, and its only child,
-// which takes no more writes. What the child has is written into the node, and then the child is
-// dropped. So to delete a snapshot costs what was written between it and the next one, however
-// much is older.
+// Fold is an epoch node at which there is neither a disk nor a snapshot. Nobody reads it but through
+// its children, and it never gets new ones from outside. So a block of it that is there again on the
+// way from each disk and snapshot is covered: it takes space for nobody.
+//
+// An only child that takes no more writes is written into the node, and then dropped. So to delete a
+// snapshot costs what was written between it and the next one, however much is older.
 //
 //	into -> from -> others         into -> others
 //	     unnamed   s2                   s2
+//
+// Other children stay: those to which a disk writes, those by which operations name a disk, and more
+// than one. Then the blocks that are covered are erased from the node, again and again.
 type Fold struct {
 	Family     placement.Family
-	Into, From placement.Node
+	Into, From placement.Node // From is the youngest child
+	Stays      bool           // all children stay
 }
 
-// Fold returns the first fold that is to be done in a family, or nil.
-func (s *State) Fold(f *Family) *Fold {
+// Folds returns what is to be done in a family: the first fold whose child goes, or else all whose
+// children stay.
+func (s *State) Folds(f *Family) (stay []Fold) {
 	if f == nil || f.Dropped {
 		return nil
 	}
-	for i := range f.Nodes {
-		x := &f.Nodes[i]
-		if c := f.onlyChild(x); c != nil && c.Frozen && !s.isFirst(f.ID, c.ID) {
-			return &Fold{f.ID, x.ID, c.ID}
-		}
-	}
-	return nil
-}
-
-// CutToFold returns a disk of a family that has to go on at a new node before a fold can be
-// done, or nil. That is so when the last snapshot before it was deleted. Afterwards what the disk
-// writes stays above that node until the next snapshot is deleted.
-func (s *State) CutToFold(f *Family) *Disk {
-	if s.Fold(f) != nil {
-		return nil // first what can be done
-	}
-	for i := range f.Nodes {
-		x := &f.Nodes[i]
-		c := f.onlyChild(x)
-		if c == nil || c.Frozen || x.Folded || s.isFirst(f.ID, c.ID) {
+	for _, x := range f.Nodes {
+		if !x.Unnamed || x.Dropped {
 			continue
 		}
-		for _, d := range s.Disks() {
-			if d.Family == f.ID && d.Node == c.ID && !d.Held {
-				return d
+		n, youngest := 0, EpochNode{}
+		for _, c := range f.Nodes {
+			if c.Parent == x.ID && !c.Dropped {
+				n, youngest = n+1, c
 			}
+		}
+		switch {
+		case n == 1 && youngest.Frozen && !s.isFirst(f.ID, youngest.ID):
+			return []Fold{{f.ID, x.ID, youngest.ID, false}}
+		case n > 0:
+			stay = append(stay, Fold{f.ID, x.ID, youngest.ID, true})
+		}
+	}
+	return stay
+}
+
+// Over returns the nodes through which a fold's node is read, youngest first: those at which there is
+// a disk or a snapshot, and those in between.
+func (f *Family) Over(node placement.Node) (all []EpochNode) {
+	for _, x := range f.Nodes { // parents come first
+		if !x.Dropped && (x.Parent == node || slices.ContainsFunc(all, func(o EpochNode) bool { return o.ID == x.Parent && o.Unnamed })) {
+			all = append(all, x)
+		}
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// SoleReader returns the disk through which alone a fold's node is read, or nil.
+func (s *State) SoleReader(x Fold) *Disk {
+	over := s.Family(x.Family).Over(x.Into)
+	if slices.ContainsFunc(over[1:], func(n EpochNode) bool { return !n.Unnamed }) {
+		return nil
+	}
+	for _, d := range s.Disks() {
+		if d.Family == x.Family && d.Node == over[0].ID {
+			return d
 		}
 	}
 	return nil
-}
-
-// onlyChild returns the child of a node that nothing else needs, or nil.
-func (f *Family) onlyChild(x *EpochNode) (only *EpochNode) {
-	if !x.Unnamed || x.Dropped {
-		return nil
-	}
-	for i := range f.Nodes {
-		switch c := &f.Nodes[i]; {
-		case c.Parent != x.ID || c.Dropped:
-		case only != nil:
-			return nil
-		default:
-			only = c
-		}
-	}
-	return only
 }
 
 // isFirst reports whether a node is the first one of a disk, by which operations name the disk.
@@ -79,18 +84,23 @@ func (s *State) isFirst(f placement.Family, node placement.Node) bool {
 	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return d.Family == f && d.FirstNode == node })
 }
 
-// foldedNode is set in the first node of what AsDisk of a fold returns.
-const foldedNode placement.Node = 1 << 30
+// These are set in the first node of what AsDisk of a fold returns, by which its operations name it.
+const (
+	foldedNode  placement.Node = 1 << 30
+	coveredNode placement.Node = 1 << 29 // if the children stay
+)
 
 // AsDisk returns a fold as a disk: it reads what the child does, and what is written to it goes to
-// the node. Its version rises when the node of a child is another one, so that no write goes
-// to the node before. Of nil it returns nil.
-func (x *Fold) AsDisk() *Disk {
-	if x == nil {
-		return nil
-	}
+// the node. Its version rises when the node of a child is another one, so that no write goes to the
+// node before. While the children stay it is another disk than later, when the last of them is written
+// into the node: what was covered until then must not be erased any more.
+func (x Fold) AsDisk() *Disk {
 	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Node: x.From, FirstNode: x.From | foldedNode, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
+	if x.Stays {
+		d.FirstNode = x.From | coveredNode
+		copy(d.ID[:], "hide")
+	}
 	binary.BigEndian.PutUint32(d.ID[4:], uint32(x.Family))
 	binary.BigEndian.PutUint32(d.ID[8:], uint32(x.Into))
 	binary.BigEndian.PutUint32(d.ID[12:], uint32(x.From))
@@ -100,8 +110,8 @@ func (x *Fold) AsDisk() *Disk {
 // foldNode ends a fold: every member in sync has in the node what the child has.
 func (n *State) foldNode(c *metapb.FoldNode) error {
 	f := n.families.get(placement.Family(c.Family))
-	x := n.Fold(f)
-	if x == nil || uint32(x.Into) != c.Into || uint32(x.From) != c.From {
+	x := Fold{placement.Family(c.Family), placement.Node(c.Into), placement.Node(c.From), false}
+	if !slices.Contains(n.Folds(f), x) {
 		return refuse(ErrStale, "fold", "the nodes are not as they were", "")
 	}
 	f = f.clone()
@@ -119,7 +129,6 @@ func (n *State) foldNode(c *metapb.FoldNode) error {
 		}
 	}
 	into.Unnamed, from.Unnamed = from.Unnamed, true
-	into.Folded = true
 	n.setFamily(n.pruned(f))
 	return nil
 }

@@ -188,7 +188,8 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	}
 	s.conf = Conf{Voters: []placement.Server{1}}
 	s.term, s.index = 1, 1
-	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s); err != nil {
+	g.wal.format = g.formatWith(s, nil)
+	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
 		return g.fail(fmt.Errorf("meta: snapshot: %w", err))
 	}
 	if err := g.restart(s); err != nil {

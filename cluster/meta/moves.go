@@ -19,6 +19,7 @@ type want struct {
 	link   placement.LinkID
 	bricks []placement.Brick
 	head   placement.Brick
+	places []placement.Brick // of its shards, if it has parity
 }
 
 // Homes returns the servers on which data should lie at a time: those that hold data,
@@ -29,6 +30,7 @@ func (s *State) Homes(now time.Time) []*Server { return s.homes(now.UnixMilli())
 type Move struct {
 	Link     placement.LinkID
 	To, From placement.Brick // From loses its copy then; zero: one is missing
+	Shards   bool            // it is no copy of the link, but one place of its shards
 }
 
 // Moves returns the copies that the controller works towards, by link. It costs about a
@@ -37,6 +39,7 @@ func (s *State) Moves(now time.Time) []Move { return s.moves(now.UnixMilli()) }
 
 func (s *State) moves(now int64) (out []Move) {
 	for _, w := range s.plan(s.rooms(now)) {
+		out = append(out, s.shardMoves(&w, now)...)
 		l := s.LinkInfo(w.link)
 		if l.Coming == 0 && s.needs(&l, now) == forBalance && !s.Rebalances() && !s.rebalancing {
 			continue
@@ -115,17 +118,19 @@ func (s *State) plan(rooms []placement.Room) []want {
 			w.head = s.LinkBricks(w.link)[0]
 		}
 	}
+	s.planShards(rooms, wants)
 	return wants
 }
 
 // planned is the last plan of a leader, and what it was computed from.
 type planned struct {
-	links *node[placement.LinkID, *Link]
-	gmaps [2]uint32 // the next one's number, and how many there are
-	even  bool
-	rooms []placement.Room
-	wants []want
-	again time.Duration // when it may be made again only because links have changed
+	links  *node[placement.LinkID, *Link]
+	shards *node[placement.LinkID, *Shards]
+	gmaps  [2]uint32 // the next one's number, and how many there are
+	even   bool
+	rooms  []placement.Room
+	wants  []want
+	again  time.Duration // when it may be made again only because links have changed
 }
 
 // wants is State.plan, made again only when something has changed that counts for it. In a
@@ -135,8 +140,9 @@ func (g *Group) wants() []want {
 	s, p := g.view, &g.leader.planned
 	rooms, gmaps := s.rooms(g.unixMs()), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
 	began := g.now()
-	if p.wants == nil || p.links != s.links.root && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
-		*p = planned{links: s.links.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, wants: s.plan(rooms)}
+	stepped := p.links != s.links.root || p.shards != s.shards.root
+	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
+		*p = planned{links: s.links.root, shards: s.shards.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, wants: s.plan(rooms)}
 		now := g.now()
 		p.again = now + 10*(now-began)
 	}
@@ -179,17 +185,18 @@ func (v *situation) move() *metapb.Command {
 	}
 	coming, calm := v.copiesUnderWay()
 	there := true
-	var adds []add
+	var adds, cancels []add
 	var drops []*metapb.DropMember
 	for _, w := range v.wants() {
 		l := s.LinkInfo(w.link)
-		there = there && l.Coming == 0 && l.Slots.Len() == len(w.bricks) && !slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !l.liesOn(b) })
+		begin, cancel, placed := v.nextPlaces(&l, w.places)
+		adds, cancels = append(adds, begin...), append(cancels, cancel...)
+		there = there && placed && l.Coming == 0 && l.Slots.Len() == len(w.bricks) && !slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !l.liesOn(b) })
 		if b := v.removable(&l, w.bricks); b.Server != 0 {
 			drops = append(drops, &metapb.DropMember{Gmap: l.ID.GMap, Position: l.ID.Position, Ver: l.Ver, Server: uint32(b.Server), Brick: &b.Number})
 			continue
 		}
-		a, ok := v.nextMember(&l, w.bricks)
-		if ok && v.live(a.to.Server) && (s.drains(&l) || a.why > forBalance && v.settled || a.why == forBalance && calm) {
+		if a, ok := v.nextMember(&l, w.bricks); ok {
 			adds = append(adds, a)
 		}
 	}
@@ -197,9 +204,15 @@ func (v *situation) move() *metapb.Command {
 		drops[0].More = drops[1:]
 		return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: drops[0]}}
 	}
+	if len(cancels) > 0 {
+		return s.moveShardsCommand(cancels)
+	}
+	adds = slices.DeleteFunc(adds, func(a add) bool {
+		due := a.drained || a.why > forBalance && v.settled || a.why == forBalance && calm
+		return !due || !v.live(a.to.Server)
+	})
 	if now := v.choose(adds, coming); len(now) > 0 {
-		now[0].More = now[1:]
-		return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: now[0]}}
+		return s.addCommand(now)
 	}
 	if s.rebalancing && there {
 		return &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Done: true}}}
@@ -207,10 +220,25 @@ func (v *situation) move() *metapb.Command {
 	return nil
 }
 
-// choose returns the members that are to be added now, given the copies that are under
-// way.
-func (v *situation) choose(adds []add, coming map[placement.Server][]placement.LinkID) (now []*metapb.AddMember) {
-	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.whole, b.whole)) })
+// addCommand returns the command for those of some adds that are of the same kind as the first.
+// The others are chosen again in the next step.
+func (s *State) addCommand(adds []add) *metapb.Command {
+	shards := adds[0].shards
+	adds = slices.DeleteFunc(adds, func(a add) bool { return a.shards != shards })
+	if shards {
+		return s.moveShardsCommand(adds)
+	}
+	var all []*metapb.AddMember
+	for _, a := range adds {
+		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Server: uint32(a.to.Server), Brick: &a.to.Number})
+	}
+	all[0].More = all[1:]
+	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: all[0]}}
+}
+
+// choose returns what is to be added now, the most urgent first, given what is under way.
+func (v *situation) choose(adds []add, coming map[placement.Server][]placement.LinkID) (now []add) {
+	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
 	sizes := map[placement.Server]uint64{}
 	for _, a := range adds {
 		into := coming[a.to.Server]
@@ -225,7 +253,7 @@ func (v *situation) choose(adds []add, coming map[placement.Server][]placement.L
 			continue
 		}
 		coming[a.to.Server] = append(into, a.link)
-		now = append(now, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: a.ver, Server: uint32(a.to.Server), Brick: &a.to.Number})
+		now = append(now, a)
 	}
 	return now
 }
@@ -239,7 +267,7 @@ func (v *situation) size(link placement.LinkID, sizes map[placement.Server]uint6
 			continue
 		}
 		if _, known := sizes[id]; !known {
-			sizes[id] = v.held(id) / uint64(len(v.state.LinksOf(id)))
+			sizes[id] = v.held(id) / uint64(len(v.state.LinksOf(id))+len(v.state.PlacesOf(id)))
 		}
 		bytes = max(bytes, sizes[id])
 	}
@@ -247,8 +275,8 @@ func (v *situation) size(link placement.LinkID, sizes map[placement.Server]uint6
 }
 
 // copiesUnderWay returns the links that servers are getting, and whether data may move
-// for balance alone: no copies are missing, and no server has just joined, unless the
-// operator asked for it.
+// for balance alone: no copies or shards are missing, and no server has just joined, unless
+// the operator asked for it.
 func (v *situation) copiesUnderWay() (coming map[placement.Server][]placement.LinkID, calm bool) {
 	coming, calm = map[placement.Server][]placement.LinkID{}, v.state.Rebalances() || v.state.rebalancing
 	for _, l := range v.state.links.all() {
@@ -259,6 +287,7 @@ func (v *situation) copiesUnderWay() (coming map[placement.Server][]placement.Li
 		}
 		calm = calm && l.Degraded.IsZero()
 	}
+	calm = v.shardsUnderWay(coming) && calm
 	young := func(srv *Server) bool {
 		age := v.unixMs - toMs(srv.Joined) // negative: the calendar was put right since
 		return age >= 0 && age < v.state.scaled(settleTime).Milliseconds()
@@ -266,13 +295,15 @@ func (v *situation) copiesUnderWay() (coming map[placement.Server][]placement.Li
 	return coming, calm && (v.state.rebalancing || !slices.ContainsFunc(v.state.DataServers(), young))
 }
 
-// add is a member that a link should get.
+// add is a member that a link should get, or a brick that is to get one of its shard places.
 type add struct {
-	link  placement.LinkID
-	ver   uint64
-	to    placement.Brick
-	why   need
-	whole int // members that have everything
+	link    placement.LinkID
+	to      placement.Brick
+	why     need
+	drained bool // what it replaces is to be emptied
+	margin  int  // how many more copies or places the link could lose
+	shards  bool
+	place   int // of the shards
 }
 
 // removable returns the brick of a member that can go, or the zero Brick. A member can
@@ -329,7 +360,7 @@ func (v *situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 	if at < 0 || !v.copied(l) || l.Coming != 0 || l.Slots.Len() > v.state.copies(l.ID) {
 		return a, false
 	}
-	return add{link: l.ID, ver: l.Ver, to: wanted[at], why: v.state.needs(l, v.unixMs), whole: l.whole().Len()}, true
+	return add{link: l.ID, to: wanted[at], why: v.state.needs(l, v.unixMs), drained: v.state.drains(l), margin: l.whole().Len() - 1}, true
 }
 
 // needs returns why a link has to change its members.

@@ -35,6 +35,7 @@ func (w *movers) apply(c *metapb.Command) {
 		w.t.Fatalf("%v: %v", c, err)
 	}
 	checkLinks(w.t, w.s, n)
+	checkShards(w.t, w.s, n, c)
 	for _, id := range n.Links() {
 		was, is := w.s.LinkInfo(id), n.LinkInfo(id)
 		for b := range w.has[id] {
@@ -119,7 +120,7 @@ func (w *movers) serve() bool {
 			}
 		}
 	}
-	return false
+	return w.serveShards()
 }
 
 // lead has the controller take its next step; false if there is none.
@@ -153,7 +154,7 @@ func TestDataFollows(t *testing.T) {
 			w.apply(join(fmt.Sprintf("n%d", i), nil))
 			w.apply(start(i))
 		}
-		for i, scheme := range []string{"mirror", "mirror3", "stripe"} {
+		for i, scheme := range []string{[]string{"mirror", "parity:2+1"}[d.n(0, 1, "parity")], "mirror3", "stripe"} {
 			c := diskOf(fmt.Sprint("d", i), byte(i+1), scheme)
 			c.GetCreateDisk().Links = uint32([]int{0, 8, 16}[d.n(0, 2, "links")])
 			w.apply(c)
@@ -197,6 +198,7 @@ func TestDataFollows(t *testing.T) {
 		w.ms += goneAfter.Milliseconds() // who is still down is gone
 		w.settle()
 		w.ended()
+		w.shardsEnded()
 	})
 }
 
@@ -250,12 +252,6 @@ func TestMoveOrder(t *testing.T) {
 	c.GetCreateDisk().Links = 8
 	base := clusterOf(t, 4).with(t, c)
 	ms := 2 * goneAfter.Milliseconds()
-	drain := func(name string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: name}}}
-	}
-	down := func(id uint32, since int64) *metapb.Command {
-		return &metapb.Command{UnixMs: since, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{id}}}}
-	}
 	fifth := []*metapb.Command{join("n5", nil), start(5)}
 	young := []*metapb.Command{join("n5", nil), start(5)}
 	young[0].UnixMs = ms - 1000
@@ -271,10 +267,10 @@ func TestMoveOrder(t *testing.T) {
 		{"others may follow it", young, all, "nothing"},
 		{"nothing moves for balance", append(fifth, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}}), all, "nothing"},
 		{"one may have died", fifth, []placement.Server{1, 2, 3, 5}, "nothing"},
-		{"a server is drained", []*metapb.Command{drain("n2")}, all, "add"},
-		{"a server is briefly down", []*metapb.Command{down(2, ms-1)}, []placement.Server{1, 3, 4}, "nothing"},
-		{"a server is gone", []*metapb.Command{down(2, 1)}, []placement.Server{1, 3, 4}, "add"},
-		{"there is no other", []*metapb.Command{down(2, 1), down(3, 1), down(4, 1)}, []placement.Server{1}, "nothing"},
+		{"a server is drained", []*metapb.Command{drainOf("n2")}, all, "add"},
+		{"a server is briefly down", []*metapb.Command{downSince(ms-1, 2)}, []placement.Server{1, 3, 4}, "nothing"},
+		{"a server is gone", []*metapb.Command{downSince(1, 2)}, []placement.Server{1, 3, 4}, "add"},
+		{"there is no other", []*metapb.Command{downSince(1, 2), downSince(1, 3), downSince(1, 4)}, []placement.Server{1}, "nothing"},
 	} {
 		s := base.with(t, x.cmds...)
 		v := situationOf(t, s, x.live, nil)
@@ -289,7 +285,7 @@ func TestMoveOrder(t *testing.T) {
 	}
 
 	// When all were off for long, who is back last is not gone for good.
-	off := base.with(t, down(2, 1))
+	off := base.with(t, downSince(1, 2))
 	v := situationOf(t, off, []placement.Server{1, 3, 4}, nil)
 	v.unixMs, v.wants, v.settled = ms, func() []want { return off.plan(off.rooms(ms)) }, false
 	if got := words(v.move()); got != "nothing" {
@@ -297,7 +293,7 @@ func TestMoveOrder(t *testing.T) {
 	}
 
 	// What is drained waits for what has lost a copy.
-	s := base.with(t, drain("n4"), down(2, 1))
+	s := base.with(t, drainOf("n4"), downSince(1, 2))
 	v = situationOf(t, s, []placement.Server{1, 3, 4}, nil)
 	v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 	v.held = func(placement.Server) uint64 { return 1 << 40 }

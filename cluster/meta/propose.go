@@ -92,7 +92,7 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	if _, err := proto.Marshal(cmd); err != nil {
 		return refuse(ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
-	return nil
+	return g.view.enabled(cmd) // a leader of an older release would not see what is new in it
 }
 
 // maxCommand is the greatest size of a command: it fits a message and a log record.

@@ -97,7 +97,8 @@ func (v *Survivor) Recover(r Recovery) (*State, error) {
 		return nil, g.failed
 	}
 	s := g.view.survive(g.cfg.Self, r)
-	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s); err != nil {
+	g.wal.format = g.formatWith(s, nil)
+	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
 		return nil, g.fail(fmt.Errorf("meta: snapshot: %w", err))
 	}
 	if err := g.restart(s); err != nil {
@@ -151,6 +152,9 @@ func (s *State) survive(self placement.Server, r Recovery) *State {
 		}
 		l.Ver = max(l.Ver, r.Versions[id]) + leapVersion
 		n.newVersion(&l)
+		if x := n.shards.get(id); x != nil {
+			n.shards.set(id, &Shards{Ver: x.Ver + leapVersion, Places: x.Places})
+		}
 	}
 	for _, v := range n.Servers() {
 		srv := *v
@@ -172,15 +176,17 @@ func (s *State) survive(self placement.Server, r Recovery) *State {
 // names them.
 func (n *State) loseServers(stays func(placement.Server) bool) string {
 	var names []string
+	var sealed []placement.LinkID
 	for _, v := range n.Servers() {
 		if stays(v.ID) {
 			continue
 		}
 		delete(n.servers, v.ID)
 		delete(n.sessions, v.ID)
-		names = append(names, v.Name)
+		names, sealed = append(names, v.Name), unionOf(sealed, n.vacatePlaces(v.ID))
 		n.event("member", v.ID, "node %s is lost for good, and no longer a member", v.Name)
 	}
+	n.loseSealed(sealed)
 	if len(names) == 0 {
 		return "no node is given up"
 	}

@@ -44,6 +44,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	}
 	_, had := n.schedules.find(x.Name)
 	switch {
+	case x.Name == ReplicationSchedule:
+		return refuse(ErrInvalid, scheduleThing(x.Name), "the snapshots for `petal replicate` are called so", "choose another name")
 	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:
@@ -53,13 +55,19 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	case !had && n.schedules.len() >= MaxSchedules:
 		return refuse(ErrInUse, "schedules", fmt.Sprintf("there are %d", n.schedules.len()), "remove some: `petal snapshot schedule list`")
 	}
+	var names []string
 	for _, id := range x.Disks {
-		if n.disks.get(id) == nil {
+		d := n.disks.get(id)
+		if d == nil {
 			return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
 		}
+		if d.Replica {
+			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and gets its snapshots from the other cluster", "make the schedule there, or here after `petal replicate takeover`")
+		}
+		names = append(names, d.Name)
 	}
 	n.schedules.set(x.Name, x)
-	n.event("snapshot", 0, "schedule %s makes a snapshot of %d disks every %v", x.Name, len(x.Disks), x.Every)
+	n.event("snapshot", 0, "schedule %s makes snapshots of %s", x.Name, someOf(names))
 	return nil
 }
 

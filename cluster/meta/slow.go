@@ -140,5 +140,6 @@ func (g *Group) redundant(id placement.Server) bool {
 			return false
 		}
 	}
-	return true
+	others := func(srv placement.Server) bool { return srv != id && g.live(srv) }
+	return !slices.ContainsFunc(g.view.PlacesOf(id), func(l placement.LinkID) bool { return g.view.margin(l, others) < 0 })
 }

@@ -29,7 +29,10 @@ type State struct {
 	nextEvent   uint64
 	servers     map[placement.Server]*Server
 	gmaps       map[uint32]*placement.GMap
-	links       table[placement.LinkID, *Link, byLink] // those that are not as they began
+	links       table[placement.LinkID, *Link, byLink]   // those that are not as they began
+	shards      table[placement.LinkID, *Shards, byLink] // of all links with parity
+	scrubs      table[placement.LinkID, *LinkScrub, byLink]
+	scrub       Scrub // zero: defaultScrub
 	conf        Conf
 	sessions    map[placement.Server]session
 	tokens      map[string]Token // by hash
@@ -56,7 +59,9 @@ type State struct {
 	remembered   []remembered // oldest first, at most MaxRemembered; replaced, not modified
 	snapshots    table[snapshotKey, *Snapshot, bySnapshot]
 	schedules    table[string, *Schedule, byText]
-	holds        []Hold // oldest first; replaced, not modified
+	replications table[ID, *Replication, byID] // by their first disks
+	holds        []Hold                        // oldest first; replaced, not modified
+	diskCopies   table[ID, ID, byID]           // by the disk that is copied, the one that is made of it; follows from disks
 }
 
 // The orders of the tables.
@@ -84,6 +89,7 @@ type Family struct {
 	Nodes    []EpochNode
 	Dropped  bool               // no disk uses it; its space is being freed
 	Freed    []placement.Server // of a dropped one: who has nothing of it left, ascending
+	Frozen   time.Time          // when somebody last asked that all of it be sealed; it only rises
 }
 
 // EpochNode is where one version of a family's data is written.
@@ -93,7 +99,6 @@ type EpochNode struct {
 	Unnamed    bool               // neither a disk nor a snapshot is at it
 	Dropped    bool               // nobody reads it; its space is being freed
 	Freed      []placement.Server // of a dropped one: who has nothing of it left, ascending
-	Folded     bool               // a child was folded into it since a snapshot was deleted last
 }
 
 // Lineage returns the nodes that a read at node sees, newest first: node and
@@ -121,14 +126,17 @@ type Disk struct {
 	ReadOnly  bool
 	Family    placement.Family
 	Node      placement.Node // where new writes go
-	FirstNode placement.Node // its first one, by which operations name the disk: it never changes
+	FirstNode placement.Node // its first one of the family: operations name the disk by both
 	Held      bool           // new writes wait for a cut: see Hold
+	ReadsHeld bool           // and so do reads
 	VVer      uint64         // bumped by whatever ops in flight must notice
 	Revoked   uint64         // the VVer at which rights were last taken away (reservations, reset): an op older than that is not resent
 	Resets    uint64         // how often the logical unit was reset
 	Created   time.Time
-	Lost      placement.Positions // links that have lost acknowledged writes for good: see recordLoss
-	LostSince time.Time           // zero: none has
+	Replica   bool          // of a disk of another cluster: only its next snapshot changes it, and no target has it
+	Slowed    time.Duration // how long each write waits, since the disk is written faster than it is copied
+	Copy      *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
+	Loss
 }
 
 // LUN maps a number of a target to a disk.
@@ -155,6 +163,8 @@ type Target struct {
 	LUNs []LUN    // by number
 	ACL  []string // initiator names that may log in; empty: all
 	CHAP CHAP
+
+	WithDisk bool // it was made with a disk and its ACL, and goes with its last disk
 }
 
 // Reservation is the versioned value behind a unit's reservations.
@@ -202,6 +212,15 @@ func (s *State) DiskByID(id ID) *Disk { return s.disks.get(id) }
 
 // Family returns a family, or nil.
 func (s *State) Family(id placement.Family) *Family { return s.families.get(id) }
+
+// FamilyGone reports whether a family is dropped, or its number was given out and it is no
+// longer there. A family of which this state has not heard yet is not gone.
+func (s *State) FamilyGone(id placement.Family) bool {
+	if f := s.families.get(id); f != nil {
+		return f.Dropped
+	}
+	return id != 0 && id < s.nextFamily
+}
 
 // Families returns all families by id, the dropped ones too.
 func (s *State) Families() []*Family {

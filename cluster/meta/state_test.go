@@ -34,6 +34,17 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 		if err := CheckSize(d.Size, d.BlockSize); err != nil {
 			t.Fatal(err)
 		}
+		if d.Replica && len(s.Exports(d.ID)) > 0 {
+			t.Fatalf("replica %q is exported", d.Name)
+		}
+		if d.Copy != nil && (s.DiskByID(d.Copy.Of) == nil || s.CopyOf(d.Copy.Of) != d) {
+			t.Fatalf("disk %q is a copy of nothing that is known to be copied", d.Name)
+		}
+	}
+	for _, d := range s.Copies() {
+		if d == nil || d.Copy == nil {
+			t.Fatalf("%+v is no copy", d)
+		}
 	}
 	checkSnapshots(t, s)
 	dropped := slices.DeleteFunc(s.Families(), func(f *Family) bool {
@@ -118,11 +129,12 @@ func checkSnapshots(t *rapid.T, s *State) {
 			t.Fatalf("disk %q, first at node %d, reads nodes %v", d.Name, d.FirstNode, line)
 		}
 		held := slices.ContainsFunc(s.Holds(), func(h Hold) bool { return slices.Contains(h.Disks, d.ID) })
-		if d.Held != held {
+		if d.Held != held || d.ReadsHeld && !held {
 			t.Fatalf("disk %q is held: %v, and in a hold: %v", d.Name, d.Held, held)
 		}
 		for _, snap := range s.Snapshots(d.ID) {
-			name(d.Family, snap.Node, d.Name+"@"+snap.Name)
+			name(snap.Family, snap.Node, d.Name+"@"+snap.Name)
+			f := s.Family(snap.Family)
 			if x := f.Nodes[f.at(snap.Node)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
 				t.Fatalf("snapshot %s@%s is at %+v", d.Name, snap.Name, x)
 			}

@@ -17,7 +17,7 @@ import (
 // The state file holds raft's snapshot of the state, little-endian:
 //
 //	 0  8  magic "PETALSNP"
-//	 8  4  format version
+//	 8  4  format version: the number of the lowest release that may open the directory
 //	12  4  CRC32C of all that follows
 //	16  8  length of the message
 //	24     Snapshot message (metapb)
@@ -28,6 +28,7 @@ import (
 // next snapshot overwrites); after 3, either name is complete; after 4, the log may hold
 // entries that the snapshot has: they are skipped by their index. Of a leader's snapshot
 // the log may lack entries, or have others: the next start goes on after the snapshot.
+// Only the version changes in place (mark.go).
 const (
 	stateFileMagic  = "PETALSNP"
 	stateFileFormat = 2 // the first that was released
@@ -46,14 +47,14 @@ var (
 )
 
 // writeStateFile replaces the state file. The state is durable on return.
-func writeStateFile(fsys vfs.FS, dir string, s *State) error {
+func writeStateFile(fsys vfs.FS, dir string, s *State, format uint32) error {
 	msg, err := s.marshal()
 	if err != nil {
 		return err
 	}
 	buf := make([]byte, stateFileHeader, stateFileHeader+len(msg))
 	copy(buf, stateFileMagic)
-	binary.LittleEndian.PutUint32(buf[8:], stateFileFormat)
+	binary.LittleEndian.PutUint32(buf[8:], format)
 	binary.LittleEndian.PutUint64(buf[16:], uint64(len(msg)))
 	buf = append(buf, msg...)
 	binary.LittleEndian.PutUint32(buf[12:], crc32.Checksum(buf[16:], castagnoli))
@@ -108,8 +109,9 @@ func replaceStateFile(fsys vfs.FS, dir string, data []byte) error {
 	return fsys.SyncDir(dir)
 }
 
-// readStateFile returns the stored state, or the zero State if there is none.
-func readStateFile(fsys vfs.FS, dir string) (_ *State, err error) {
+// readStateFile returns the stored state and the file's format, or the zero State and 0 if
+// there is none.
+func readStateFile(fsys vfs.FS, dir string) (_ *State, format uint32, err error) {
 	name := path.Join(dir, stateFileName)
 	defer func() {
 		if err != nil {
@@ -118,24 +120,25 @@ func readStateFile(fsys vfs.FS, dir string) (_ *State, err error) {
 	}()
 	f, err := fsys.Open(name, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return (&State{}).clone(), nil
+		return (&State{}).clone(), 0, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	defer f.Close()
 	size, err := f.Size()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if size < stateFileHeader || size > maxStateBytes {
-		return nil, fmt.Errorf("%w: snapshot of %d bytes", ErrRotten, size)
+		return nil, 0, fmt.Errorf("%w: snapshot of %d bytes", ErrRotten, size)
 	}
 	buf := make([]byte, size)
 	if _, err := f.ReadAt(buf, 0); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	return parseStateFile(buf)
+	s, err := parseStateFile(buf)
+	return s, binary.LittleEndian.Uint32(buf[8:]), err
 }
 
 func parseStateFile(buf []byte) (*State, error) {
@@ -143,8 +146,8 @@ func parseStateFile(buf []byte) (*State, error) {
 		return nil, fmt.Errorf("%w: not a snapshot", ErrRotten)
 	}
 	switch v := binary.LittleEndian.Uint32(buf[8:]); {
-	case v > stateFileFormat:
-		return nil, fmt.Errorf("%w: snapshot format %d, this one knows %d", ErrNewer, v, stateFileFormat)
+	case v > Release:
+		return nil, fmt.Errorf("%w: snapshot format %d, this one knows %d", ErrNewer, v, Release)
 	case v < stateFileFormat:
 		return nil, fmt.Errorf("%w: snapshot format %d, which no release has written", ErrRotten, v)
 	}

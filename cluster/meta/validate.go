@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -59,7 +60,7 @@ func CheckISCSIName(name string) error {
 
 // CheckSize says whether a disk may have that size, in bytes.
 func CheckSize(size uint64, blockSize int) error {
-	thing := fmt.Sprintf("size %d", size)
+	thing := "size " + exactSize(size)
 	switch {
 	case blockSize != 512 && blockSize != 4096:
 		return refuse(ErrInvalid, fmt.Sprintf("block size %d", blockSize), "", "use 512 or 4096")
@@ -67,11 +68,22 @@ func CheckSize(size uint64, blockSize int) error {
 		return refuse(ErrInvalid, thing, "a disk needs at least one block", `give a size like "10GiB"`)
 	case size%uint64(blockSize) != 0:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("not a multiple of the block size, %d bytes", blockSize),
-			fmt.Sprintf("the next greater one is %d", nextMultiple(size, uint64(blockSize))))
+			fmt.Sprintf("the next greater one is %d bytes", nextMultiple(size, uint64(blockSize))))
 	case size > MaxDiskSize:
 		return refuse(ErrInvalid, thing, "beyond the greatest disk", fmt.Sprintf("the greatest is %d bytes (2^64 less one chunk)", uint64(MaxDiskSize)))
 	}
 	return nil
+}
+
+// exactSize is a size as people write it, in the greatest unit that needs no rounding: "2.5GiB".
+func exactSize(bytes uint64) string {
+	for i, unit := range []string{"EiB", "PiB", "TiB", "GiB", "MiB", "KiB"} {
+		one := uint64(1) << (60 - 10*i)
+		if bytes >= one && bytes%(one/4) == 0 {
+			return strconv.FormatFloat(float64(bytes)/float64(one), 'f', -1, 64) + unit
+		}
+	}
+	return fmt.Sprintf("%d bytes", bytes)
 }
 
 func nextMultiple(n, of uint64) uint64 {

@@ -36,6 +36,8 @@ type wal struct {
 	held      []*raftpb.Message
 	writing   bool   // the state file is being written
 	fileIndex uint64 // index of the state file
+	format    uint32 // of the state file, or of the one that is being written
+	upgrades  upgrades
 	vouched   vouched
 }
 
@@ -94,11 +96,11 @@ func (g *Group) load() (err error) {
 	if err != nil {
 		return err
 	}
-	s, err := readStateFile(c.FS, c.Dir)
+	s, format, err := readStateFile(c.FS, c.Dir)
 	if err != nil {
 		return err
 	}
-	return g.replay(s, rec)
+	return g.replay(s, format, rec)
 }
 
 // openLog opens the journal, or makes it in a directory where nothing was ever
@@ -127,7 +129,7 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 
 // replay builds raft from the snapshot and the log. A process that finds them
 // has a session of its own, durable before it proposes anything.
-func (g *Group) replay(s *State, rec *journal.Recovery) error {
+func (g *Group) replay(s *State, format uint32, rec *journal.Recovery) error {
 	r := replayed{stored: s, hard: &metapb.Hard{}}
 	err := g.log.Replay(0, func(e journal.Entry) error {
 		var m metapb.Record
@@ -142,7 +144,8 @@ func (g *Group) replay(s *State, rec *journal.Recovery) error {
 	if err := r.fit(); err != nil {
 		return err
 	}
-	g.wal = wal{hard: r.hard, session: r.session + 1, records: r.records, fileIndex: s.index}
+	g.wal = wal{hard: r.hard, session: r.session + 1, records: r.records, fileIndex: s.index, format: format, upgrades: upgrades{}}
+	g.wal.upgrades.logged(s, r.entries)
 	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Session: g.wal.session}); err != nil {
 		return fmt.Errorf("meta: log: %w", err)
 	}

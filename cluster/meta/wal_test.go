@@ -289,7 +289,7 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 		s := g.State().clone()
 		g.Close()
 		s.term, s.index = s.term+10, uint64(int(last)+ahead)
-		if err := writeStateFile(disk, "meta", s); err != nil {
+		if err := writeStateFile(disk, "meta", s, Release); err != nil {
 			t.Fatal(err)
 		}
 		for start := range 3 {
@@ -314,7 +314,7 @@ func TestTrimKeepsSession(t *testing.T) {
 	for g.Step() { // it applies its log
 	}
 	s := g.State()
-	if err := writeStateFile(disk, "meta", s); err != nil {
+	if err := writeStateFile(disk, "meta", s, Release); err != nil {
 		t.Fatal(err)
 	}
 	g.enter(func() {
@@ -429,7 +429,7 @@ func TestLargestReservation(t *testing.T) {
 func FuzzStateFile(f *testing.F) {
 	disk := vfs.NewMemory(64 << 20)
 	disk.MkdirAll("meta")
-	if err := writeStateFile(disk, "meta", fuzzState(f)); err != nil {
+	if err := writeStateFile(disk, "meta", fuzzState(f), Release); err != nil {
 		f.Fatal(err)
 	}
 	file, _ := disk.Open("meta/snapshot", 0)

@@ -14,18 +14,53 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// persist takes a MsgStorageAppend. They are made durable in order; those after
-// one with a snapshot wait until its file is written.
+// persist takes a MsgStorageAppend. They are made durable in order; those that need
+// another state file first, and all after them, wait until it is written.
 func (g *Group) persist(m *raftpb.Message) {
-	if g.wal.writing && m.GetSnapshot() != nil || len(g.wal.held) > 0 {
+	if len(g.wal.held) > 0 {
 		g.wal.held = append(g.wal.held, m)
 		return
 	}
-	if m.GetSnapshot() != nil {
+	format := g.formatWith(g.storedState(), m.GetEntries())
+	switch {
+	case m.GetSnapshot() == nil && format == g.wal.format:
+		g.write(&walWrite{m: m}, nil)
+	case g.wal.writing:
+		g.wal.held = append(g.wal.held, m)
+	case m.GetSnapshot() != nil:
 		g.install(m)
-		return
+	default:
+		g.wal.held = append(g.wal.held, m)
+		g.wal.format = format
+		g.writeFile(func() error { return markStateFile(g.cfg.FS, g.cfg.Dir, format) }, g.persistHeld)
 	}
-	g.write(&walWrite{m: m}, nil)
+}
+
+// persistHeld goes on with what has waited for the state file.
+func (g *Group) persistHeld() {
+	held := g.wal.held
+	g.wal.held = nil
+	for _, m := range held {
+		g.persist(m)
+	}
+}
+
+// writeFile has f write the state file outside the lock, and then calls done under it.
+func (g *Group) writeFile(f func() error, done func()) {
+	g.wal.writing = true
+	g.background(f, func() {
+		g.wal.writing = false
+		done()
+	})
+}
+
+// replaceFile has the state file hold s.
+func (g *Group) replaceFile(s *State, done func()) {
+	format := g.wal.format
+	g.writeFile(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {
+		g.wal.fileIndex = s.index
+		done()
+	})
 }
 
 // install writes the file of a snapshot that came from the leader, and then its
@@ -36,18 +71,13 @@ func (g *Group) install(m *raftpb.Message) {
 		g.fail(err)
 		return
 	}
-	g.wal.writing = true
 	g.wal.held = append(g.wal.held, m)
-	g.background(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s) }, func() {
-		g.wal.writing = false
-		g.wal.fileIndex = s.index
+	g.wal.format = g.formatWith(s, m.GetEntries())
+	g.replaceFile(s, func() {
 		g.wal.records = nil
-		held := g.wal.held[1:]
-		g.wal.held = nil
+		g.wal.held = g.wal.held[1:]
 		g.write(&walWrite{m: m, state: s, trim: s.index}, &metapb.Mark{Term: s.term, Index: s.index, Reset_: true})
-		for _, next := range held {
-			g.persist(next)
-		}
+		g.persistHeld()
 	})
 }
 
@@ -212,16 +242,9 @@ func (g *Group) compact() {
 	if g.cfg.survivor || used < capacity/2 || g.wal.writing || len(g.wal.held) > 0 || s.index <= g.wal.fileIndex {
 		return
 	}
-	g.wal.writing = true
-	g.background(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s) }, func() {
-		g.wal.writing = false
-		g.wal.fileIndex = s.index
+	g.replaceFile(s, func() {
 		g.write(&walWrite{m: &raftpb.Message{}, trim: s.index}, &metapb.Mark{Term: s.term, Index: s.index})
-		held := g.wal.held
-		g.wal.held = nil
-		for _, m := range held {
-			g.persist(m)
-		}
+		g.persistHeld()
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -35,7 +36,9 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 		for _, id := range st.LinksOf(self) {
 			info := st.LinkInfo(id)
 			for on := info.On(self); on != 0; on = on.Without(on.First()) {
-				v.links = append(v.links, linkOf(&info, on.First()))
+				l := linkOf(&info, on.First())
+				l.parity = st.Shards(id) != nil
+				v.links = append(v.links, l)
 			}
 		}
 	}
@@ -67,7 +70,7 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 		}
 		if f := st.Family(now.Family); f != nil && st.GMap(f.GMap) != nil {
 			p := change(now.Family)
-			d := &diskView{vver: now.VVer, held: now.Held, gmap: st.GMap(f.GMap), family: p.families[f.ID]}
+			d := &diskView{vver: now.VVer, held: now.Held, readsHeld: now.ReadsHeld, gmap: st.GMap(f.GMap), family: p.families[f.ID]}
 			d.descend(f, now.Node, now.FirstNode)
 			p.disks[diskKey{now.Family, now.FirstNode}] = d
 			v.newDisks = append(v.newDisks, d)
@@ -75,14 +78,24 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 		}
 		return nil
 	}
-	st.DisksSince(before, func(then, now *meta.Disk) { disk(then, now) })
-	// A snapshot that another disk has taken over has the same key: the old one goes first.
+	// What another disk has taken over, a snapshot or all data, has the same key: the old ones go first.
+	st.DisksSince(before, func(then, _ *meta.Disk) { disk(then, nil) })
 	st.SnapshotsSince(before, func(then, _ *meta.Snapshot) { disk(then.AsDisk(), nil) })
+	st.DisksSince(before, func(_, now *meta.Disk) { disk(nil, now) })
 	st.SnapshotsSince(before, func(_, now *meta.Snapshot) { disk(nil, now.AsDisk()) })
 	st.FamiliesSince(before, func(then, now *meta.Family) {
-		x := st.Fold(now)
-		if d := disk(before.Fold(then).AsDisk(), x.AsDisk()); d != nil {
-			d.into = x.Into
+		for _, x := range before.Folds(then) {
+			disk(x.AsDisk(), nil)
+		}
+		for _, x := range st.Folds(now) {
+			if d := disk(nil, x.AsDisk()); d != nil {
+				d.into = x.Into
+				if x.Stays {
+					for _, o := range now.Over(x.Into) {
+						d.over = append(d.over, brick.Over{Node: o.ID, Parent: o.Parent, Read: !o.Unnamed})
+					}
+				}
+			}
 		}
 	})
 	return v

@@ -280,12 +280,13 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver uint64, left placement.Me
 	current := ver == l.ver && l.m.State() == link.Open && !l.closed
 	switch {
 	case current && f.status == wire.OK:
-		there := f.data | f.zeros
+		there := f.data | f.zeros | f.seals.Mask
 		if m.Mask&^f.bad != 0 {
 			p.backoff = 0
 		}
 		p.fill(m, brick.Write, f.data, f)
 		p.fill(m, brick.Zero, f.zeros, f)
+		p.fill(m, brick.Seal, f.seals.Mask, f)
 		p.fill(m, brick.Absent, m.Mask&^there&^f.bad, f)
 		m.Mask = f.bad
 		switch {
@@ -315,8 +316,10 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	l := p.l
 	r := &brick.Record{Kind: kind, Key: m.Key, Mask: mask, Link: l.id, Bucket: m.Bucket}
 	if kind == brick.Write {
-		r.Buf = l.s.contiguous(f.refs, 0, blocks(mask)*placement.BlockSize)
+		r.Buf = f.refs.Join(l.s.c.Pool, 0, blocks(mask)*placement.BlockSize)
 		r.Sum = f.sum
+	} else if kind == brick.Seal {
+		r.Seals = new(f.seals)
 	}
 	p.begin()
 	r.Done = func(_ *brick.Record, err error) {
@@ -343,38 +346,3 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 		}
 	}
 }
-
-// repair copies blocks that can't be read here from another member and puts them back
-// (docs/storage.md, Checksums). It never changes the content of a block: the brick takes only data
-// with the checksum that it knows.
-func (l *linkMember) repair(key placement.Key, bad placement.Mask) {
-	l.lock()
-	defer l.unlockAndRun()
-	sources := l.sources()
-	if sources == 0 || l.closed || l.m.State() != link.Open || l.repairs >= repairsMax {
-		return
-	}
-	l.repairs++
-	l.sendFetch(&fetch{l: l, to: sources.First(), key: key, mask: bad, raw: true, done: func(f *fetch) {
-		if f.status != wire.OK || f.data == 0 {
-			l.runLocked(func() { l.repairs-- })
-			return
-		}
-		r := &brick.Record{Kind: brick.Write, Key: key, Mask: f.data, Link: l.id, Bucket: placement.BucketOf(key.Family, key.Chunk), Sum: f.sum}
-		r.Buf = l.s.contiguous(f.refs, 0, blocks(f.data)*placement.BlockSize)
-		r.Done = func(_ *brick.Record, err error) {
-			r.Buf.Release()
-			if err == nil {
-				l.s.repaired.Add(uint64(blocks(f.data)))
-			}
-			l.runLocked(func() { l.repairs-- })
-		}
-		if err := l.store.AppendRepair(r); err != nil {
-			r.Buf.Release()
-			l.runLocked(func() { l.repairs-- })
-		}
-	}})
-}
-
-// repairsMax bounds how many chunks of a link are repaired at a time.
-const repairsMax = 16

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/placement"
 )
@@ -119,7 +120,6 @@ func (s *Server) startBarrier(q *barrierRequest) {
 
 // barrierAnswered takes the answer of a member. With the last one the server answers.
 func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
-	now := s.now()
 	s.mu.Lock()
 	if a != nil {
 		q.answers = append(q.answers, *a)
@@ -128,8 +128,8 @@ func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	last := q.left == 0 && !q.dead.Load()
 	if last {
 		q.dead.Store(true)
+		s.forgetBarriers(s.now())
 	}
-	s.forgetBarriers(now)
 	s.mu.Unlock()
 	if last {
 		q.done(s.view.Load().answered(q.answers))
@@ -170,7 +170,7 @@ func (s *Server) retryBarriers() {
 
 // waitsFor reports whether the barrier has to wait for a task in flight.
 func (b *barrier) waitsFor(t *task) bool {
-	return t.vver < b.q.vver && t.rec.Key.Family == b.q.key.family && slices.Contains(b.q.nodes, t.rec.Key.Node)
+	return t.vver < b.q.vver && t.rec.Kind != brick.Seal && t.rec.Key.Family == b.q.key.family && slices.Contains(b.q.nodes, t.rec.Key.Node)
 }
 
 // recountBarriers counts the operations that each barrier waits for.

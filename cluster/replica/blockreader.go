@@ -1,28 +1,31 @@
 package replica
 
 import (
-	"errors"
 	"time"
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/link"
+	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
 )
 
 // blockReader reads whole blocks of a task's chunk: for a Read, or the rest of the blocks that a
 // small write changes in part. If blocks are missing here or can't be read, the head gets them from
-// another member in sync, and any other member sends the reader to the head.
+// another member in sync, and any other member sends the reader to the head. Sealed blocks any member
+// reads from their shards.
 //
 //	MayRead -> brick -> StillMayRead -> then
 //	   ^         |            |
-//	   |         '-- lacking: fetch from others, one after another
+//	   |         '-- lacking: fetch from others, one after another; then shards
 //	   '----------------------' no: the link has changed during the read
 type blockReader struct {
-	t    *task
-	rd   brick.ReadOp
-	then func(*task)
+	t        *task
+	rd       brick.ReadOp
+	then     func(*task)
+	onShards func(*shard.Blocks, bool) // takeShards
+	spare    cache.Refs                // memory for merge
 
 	gate       *readGate         // open when the read began; nil: the machine was asked
 	ver        uint64            // under which MayRead said yes
@@ -30,18 +33,19 @@ type blockReader struct {
 	lacking    placement.Mask    // still to be fetched from other members
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
-	fetched    [placement.BlocksPerChunk]block
+	fetched    shard.Blocks      // from other members, and from shards
+	failed     *placement.Seals  // whose shards could not be read the last time
 }
 
 func (x *blockReader) init(t *task) {
-	x.t = t
+	x.t, x.onShards = t, x.takeShards
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
 }
 
 func (x *blockReader) reset() {
 	x.rd.Bufs.Release()
 	x.dropFetched()
-	x.rd.Lineage, x.rd.Err, x.then, x.gate = nil, nil, nil, nil
+	x.rd.Lineage, x.rd.Err, x.then, x.gate, x.failed = nil, nil, nil, nil, nil
 }
 
 // start reads count blocks from first on. It calls then with the blocks in rd.Bufs, unless the task
@@ -135,18 +139,18 @@ func (x *blockReader) read() {
 		x.finish()
 		return
 	}
-	lack := x.rd.Missing
-	var medium *brick.MediumError
-	if errors.As(err, &medium) {
-		lack |= medium.Blocks
-	} else if !errors.Is(err, brick.ErrBlocksMissing) {
+	bad, err := x.rd.Bad()
+	if err != nil {
 		t.reply(t.s.statusOf(err))
 		return
 	}
-	x.lacking = lack & x.mask()
-	if medium != nil {
+	if x.lacking = (x.rd.Missing | bad) & x.mask(); x.lacking == 0 {
+		x.readShards()
+		return
+	}
+	if bad != 0 {
 		for _, node := range t.d.lineage { // it counts for the one that has the blocks
-			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: node, Chunk: t.op.Key.Chunk}, medium.Blocks)
+			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: node, Chunk: t.op.Key.Chunk}, bad, func() {})
 		}
 	}
 	if !x.head || t.op.Local {
@@ -160,19 +164,14 @@ func (x *blockReader) read() {
 // fetch asks the next member for the blocks that are still lacking.
 func (x *blockReader) fetch() {
 	t := x.t
-	if x.lacking == 0 {
-		x.merge()
-		x.finish()
-		return
-	}
-	if x.toAsk == 0 {
-		x.endIncomplete()
+	if x.lacking == 0 || x.toAsk == 0 {
+		x.readShards()
 		return
 	}
 	m := x.toAsk.First()
 	x.toAsk = x.toAsk.Without(m)
 	t.l.fetch(m, t.op.Key, x.lacking, false, func(f *fetch) {
-		x.lacking &^= f.takeBlocks(&x.fetched)
+		x.lacking &^= f.takeBlocks(&x.fetched, &x.rd.Seals)
 		x.unanswered = x.unanswered || f.status != wire.OK
 		if f.status != wire.NotReady {
 			x.fetch()
@@ -189,6 +188,48 @@ func (x *blockReader) fetch() {
 			t.reply(st)
 		}
 	})
+}
+
+// readShards gets the blocks that are sealed, and ends the read.
+func (x *blockReader) readShards() {
+	if t := x.t; x.rd.Seals.Mask != 0 {
+		t.s.c.Shards.Read(t.l.id, t.op.Key, &x.rd.Seals, x.onShards)
+		return
+	}
+	x.complete(0)
+}
+
+// takeShards goes on with what the shards have given. A stripe may have been deleted since its seal was
+// looked up: its blocks were written or sealed again, or their epoch node was dropped. The head does that,
+// so only the head calls a block lost, and only if it finds the same seal again.
+func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
+	t := x.t
+	x.fetched.Take(got, got.Have)
+	switch lost := x.rd.Seals.Mask &^ got.Have; {
+	case lost == 0:
+		x.complete(0)
+	case !sure || t.d != t.s.view.Load().disk(t.op.Key):
+		t.reply(wire.NotReady)
+	case !x.head:
+		t.reply(wire.Redirect)
+	case x.failed == nil || *x.failed != x.rd.Seals || !x.stillValid(t.s.now()):
+		x.failed = new(x.rd.Seals)
+		x.dropFetched()
+		x.rd.Bufs.Release()
+		x.restart()
+	default:
+		x.complete(lost)
+	}
+}
+
+// complete ends a read for which all have been asked. lost are sealed blocks with too few shards.
+func (x *blockReader) complete(lost placement.Mask) {
+	if x.lacking |= lost; x.lacking != 0 {
+		x.endIncomplete()
+		return
+	}
+	x.merge()
+	x.finish()
 }
 
 // endIncomplete ends a read when some blocks can't be had. They are bad only if every member that
@@ -210,13 +251,12 @@ func (x *blockReader) endIncomplete() {
 
 // merge puts the fetched blocks in the place of those that were lacking.
 func (x *blockReader) merge() {
-	old := x.rd.Bufs
-	var bufs cache.Refs
+	old, bufs := x.rd.Bufs, x.spare
 	i := x.rd.First
 	for _, r := range old {
 		for off := 0; off < r.Len; off += placement.BlockSize {
-			if b := &x.fetched[i]; b.buf != nil {
-				bufs.Add(b.buf, b.off, placement.BlockSize)
+			if x.fetched.Have>>i&1 != 0 {
+				x.fetched.AppendTo(&bufs, 1<<i)
 			} else {
 				bufs.Add(r.Buf, r.Off+off, placement.BlockSize)
 			}
@@ -224,17 +264,12 @@ func (x *blockReader) merge() {
 		}
 	}
 	old.Release()
-	x.rd.Bufs = bufs
+	x.rd.Bufs, x.spare = bufs, old
 	x.dropFetched()
 }
 
 func (x *blockReader) dropFetched() {
-	for i := range x.fetched {
-		if x.fetched[i].buf != nil {
-			x.fetched[i].buf.Release()
-			x.fetched[i] = block{}
-		}
-	}
+	x.fetched.Release()
 	x.lacking, x.toAsk, x.unanswered = 0, 0, false
 }
 

@@ -14,12 +14,11 @@ import (
 // Only the head of an open link can decide that: it has committed every record that may have taken
 // effect anywhere (R10). done is called once, without locks, before Cancel returns or later.
 func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.Status, head placement.Server)) {
-	d := s.view.Load().disk(key)
-	if d == nil {
+	l, known := s.memberOf(key)
+	if !known {
 		done(wire.NotReady, 0)
 		return
 	}
-	l := d.member(placement.BucketOf(key.Family, key.Chunk))
 	if l == nil {
 		done(wire.Redirect, 0)
 		return
@@ -34,6 +33,20 @@ func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.
 		}
 		done(st, head)
 	}
+}
+
+// memberOf returns this server's member of a chunk's link, nil if it has none. It goes by the
+// family, since the disk may be in another one by now. known is false if the family is not there.
+func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := s.view.Load()
+	f := v.part(key.Family).families[key.Family]
+	if f == nil || v.gmaps[f.gmap] == nil {
+		return nil, false
+	}
+	g := v.gmaps[f.gmap]
+	return s.routesOf(g)[g.Table[placement.BucketOf(key.Family, key.Chunk)]].Load(), true
 }
 
 // cancel decides, or has done called later. The mutex is held, so that the op

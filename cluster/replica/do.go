@@ -94,8 +94,12 @@ func (s *Server) answer(op *Op, st wire.Status) {
 // state than this server, the task waits for that state (R1).
 func (s *Server) route(t *task) {
 	op := t.op
-	t.d = s.view.Load().disk(op.Key)
+	v := s.view.Load()
+	t.d = v.disk(op.Key)
 	switch {
+	case t.d == nil && v.left(op.Key):
+		t.reply(wire.OldVVer)
+		return
 	case t.d == nil || t.d.vver < op.VVer || t.d.family.behind():
 		s.awaitState(t)
 		return
@@ -103,7 +107,7 @@ func (s *Server) route(t *task) {
 		op.VVerHere = t.d.vver
 		t.reply(wire.OldVVer)
 		return
-	case t.d.held && op.Kind != Read:
+	case t.d.readsHeld || t.d.held && op.Kind != Read:
 		s.awaitState(t)
 		return
 	}

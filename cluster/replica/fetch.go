@@ -1,23 +1,15 @@
 package replica
 
 import (
-	"errors"
 	"time"
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/link"
-	"petal/cluster/slab"
+	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
 )
-
-// block is a block in a buffer. If buf is nil, there is none.
-type block struct {
-	buf *slab.Buf // a reference
-	off int
-	sum uint32
-}
 
 // fetch asks another member for blocks.
 type fetch struct {
@@ -30,11 +22,12 @@ type fetch struct {
 	until time.Duration
 	done  func(*fetch)
 
-	// The answer. Blocks that are in none of data, zeros and bad have never been written.
+	// The answer. Blocks that are in none of data, zeros, seals and bad have never been written.
 	status wire.Status
 	data   placement.Mask
 	zeros  placement.Mask
 	bad    placement.Mask
+	seals  placement.Seals
 	sum    [placement.BlocksPerChunk]uint32
 	refs   cache.Refs // of data, in order: whole blocks
 }
@@ -117,36 +110,18 @@ func (l *linkMember) expireFetches(now time.Duration) {
 	}
 }
 
-// takeBlocks adds the blocks of the answer to got, with a reference each, and returns which there
-// are. Zeros come from the pool; a block that has never been written reads as zeros, too.
-func (f *fetch) takeBlocks(got *[placement.BlocksPerChunk]block) placement.Mask {
+// takeBlocks adds the blocks of the answer to got, or to seals, and returns which there are. Zeros come
+// from the pool; a block that has never been written reads as zeros, too.
+func (f *fetch) takeBlocks(got *shard.Blocks, seals *placement.Seals) placement.Mask {
 	if f.status != wire.OK {
 		return 0
 	}
-	for m := f.mask &^ f.bad; m != 0; m &= m - 1 {
-		i := firstBlock(m)
-		if f.data>>i&1 == 0 {
-			got[i] = block{buf: f.l.s.c.Pool.Zero()}
-			continue
-		}
-		b := f.block(i)
-		b.buf.Retain()
-		got[i] = b
+	got.Add(f.data, f.refs, f.sum[:])
+	got.AddZeros(f.mask&^(f.bad|f.data|f.seals.Mask), f.l.s.c.Pool)
+	for i := range f.seals.Mask.All() {
+		seals.Set(i, f.seals.Seal[i], f.seals.Sum[i])
 	}
 	return f.mask &^ f.bad
-}
-
-// block returns block i of data.
-func (f *fetch) block(i int) block {
-	k := rank(f.data, i)
-	off := k * placement.BlockSize
-	for _, r := range f.refs {
-		if off < r.Len {
-			return block{r.Buf, r.Off + off, f.sum[k]}
-		}
-		off -= r.Len
-	}
-	return block{}
 }
 
 // receiveFetched takes the answer to a request.
@@ -161,6 +136,10 @@ func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 			continue
 		}
 		f.data, f.zeros, f.bad, f.sum = m.Mask, m.Zeros, m.Bad, m.Sum
+		if m.Seals != nil {
+			f.seals = *m.Seals
+			f.seals.Mask &= f.mask
+		}
 		for _, r := range m.Data {
 			f.refs = append(f.refs, cache.Ref{Buf: r.Buf.Retain(), Off: r.Off, Len: r.Len})
 		}
@@ -239,15 +218,17 @@ func (x *fetchReply) read() {
 	}
 	want := x.m.Mask
 	x.m.Mask = 0
-	var medium *brick.MediumError
-	lack := x.rd.Missing
-	if errors.As(x.rd.Err, &medium) {
-		lack |= medium.Blocks
-	} else if x.rd.Err != nil && !errors.Is(x.rd.Err, brick.ErrBlocksMissing) {
+	lack, err := x.rd.Bad()
+	if err != nil {
 		x.fail(wire.Failed)
 		return
 	}
+	lack |= x.rd.Missing
 	x.m.Bad = lack & want
+	if x.rd.Seals.Mask &= want; x.rd.Seals.Mask != 0 {
+		x.m.Seals = &x.rd.Seals
+		want &^= x.rd.Seals.Mask
+	}
 	i := x.rd.First
 	for _, r := range x.rd.Bufs {
 		for off := 0; off < r.Len; off += placement.BlockSize {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -14,10 +15,10 @@ func TestFetchedWithoutData(t *testing.T) {
 	w.opened()
 	l := w.nodes[0].s.member(placement.LinkID{GMap: 1, Position: 0})
 	key := placement.Key{Family: testFamily, Node: testNode, Chunk: w.chunkOf(0, 0)}
-	var got [placement.BlocksPerChunk]block
+	var got shard.Blocks
 	ended := false
 	l.lock()
-	f := &fetch{l: l, to: 1 - l.self, key: key, mask: 1, done: func(f *fetch) { ended, _ = true, f.takeBlocks(&got) }}
+	f := &fetch{l: l, to: 1 - l.self, key: key, mask: 1, done: func(f *fetch) { ended, _ = true, f.takeBlocks(&got, new(placement.Seals)) }}
 	l.sendFetch(f)
 	l.unlockAndRun()
 	w.nodes[0].s.Receive(w.nodes[1].id, 1, &wire.Message{Kind: wire.Fetched, Flags: wire.FlagZero, Link: l.id, Ver: l.ver, Key: key, Index: f.tag, Mask: 1})
@@ -25,9 +26,5 @@ func TestFetchedWithoutData(t *testing.T) {
 		t.Fatal("blocks that did not come were taken")
 	}
 	w.until("the true answer", time.Second, func() bool { return ended })
-	for i := range got {
-		if got[i].buf != nil {
-			got[i].buf.Release()
-		}
-	}
+	got.Release()
 }

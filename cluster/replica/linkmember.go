@@ -52,7 +52,9 @@ type linkMember struct {
 	afterUnlock    []func() // unlockAndRun calls them without the mutex
 	barriers       []*barrier
 	fetches        []*fetch
-	tag            uint64 // of the last fetch
+	watches        []*Watch
+	changes        map[placement.Family]Changes // of a parity link
+	tag            uint64                       // of the last fetch
 	backfill       backfill
 	repairs        int           // under way
 	tail           []link.Record // to be discarded after the present step
@@ -370,6 +372,9 @@ func (l *linkMember) propose(e *link.Effect) {
 // addTask enters a task in the table of those in flight.
 func (l *linkMember) addTask(t *task) uint64 {
 	l.used++
+	for _, w := range l.watches {
+		w.add(t.rec)
+	}
 	if n := len(l.free); n > 0 {
 		ref := l.free[n-1]
 		l.free = l.free[:n-1]
@@ -396,6 +401,9 @@ func (l *linkMember) commit(r link.Record) {
 		l.store.Commit(t.rec)
 	}
 	l.store.history.add(t.rec, l.now)
+	if l.agreed.parity {
+		l.countChange(t.rec)
+	}
 	l.finished.push(t)
 	l.leaveBarriers(t)
 	l.retryDue = true

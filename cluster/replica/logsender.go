@@ -28,7 +28,8 @@ type rangeRecord struct {
 	key      placement.Key
 	mask     placement.Mask
 	excluded placement.Members
-	zero     bool
+	zero     bool // it has no data
+	seals    *placement.Seals
 	task     *task // of a record in doubt, whose data are the task's; nil: committed
 	sum      [placement.BlocksPerChunk]uint32
 	refs     cache.Refs
@@ -53,7 +54,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 			t.users.Add(1) // until drop
 			x.recs = append(x.recs, rangeRecord{
 				stamp: s, op: t.rec.Op, key: t.rec.Key, mask: t.rec.Mask, excluded: t.rec.Excluded | e.Members,
-				zero: t.rec.Kind == brick.Zero, task: t, sum: t.rec.Sum,
+				zero: t.rec.Kind != brick.Write, seals: t.rec.Seals, task: t, sum: t.rec.Sum,
 			})
 		}
 	}
@@ -115,7 +116,7 @@ func (x *logSender) read() {
 	}
 	if x.rd.Err != nil {
 		x.rd.Bufs.Release()
-		x.sendSyncPoint() // the data can't be read here; the member will ask another one for them
+		x.sendSyncPoint() // the blocks can't be read here, or are sealed; the member will fetch them
 		return
 	}
 	if r.task != nil {
@@ -156,7 +157,7 @@ func (x *logSender) send() {
 			msg := link.Msg{
 				Kind: link.MsgRecover, Ver: x.e.Ver, Bucket: x.e.Bucket, Stamp: r.stamp, Prev: prev, Excluded: r.excluded,
 			}
-			p := &payload{key: r.key, mask: r.mask, sum: &r.sum, refs: r.refs}
+			p := &payload{key: r.key, mask: r.mask, sum: &r.sum, refs: r.refs, seals: r.seals}
 			if r.zero {
 				p.refs = nil
 			}

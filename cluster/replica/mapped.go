@@ -13,8 +13,9 @@ import (
 // key, or miss some. It lists only chunks of the given links, which are positions in the disk's
 // gmap. The list is in ascending order and has at most most chunks; more says that there may be
 // others. With since, a node of the disk's lineage, it lists the chunks that have been written to
-// or zeroed after that node, and these blocks. This server has to be the head of all these links, otherwise the status is NotReady.
-// Mapped reads the map before it returns, so it may wait for the disk.
+// or zeroed after that node, and these blocks. Of a fold whose children stay it lists the blocks of the
+// node that are covered, and without since those that should move into the youngest child. This server has to be the head of all these links, otherwise the status is
+// NotReady. Mapped reads the map before it returns, so it may wait for the disk.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Node, last placement.Chunk, most int, done func(list []MappedChunk, more bool, st wire.Status)) {
 	d := s.view.Load().disk(key)
 	ver, bricks := s.leads(d, links)
@@ -44,13 +45,37 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 
 // mapped lists the chunks of those of links that lie on the brick.
 func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, nodes []placement.Node, last placement.Chunk, most int) (list []MappedChunk, more bool, err error) {
+	ours := func(c placement.Chunk) bool {
+		b := placement.BucketOf(key.Family, c)
+		l := d.member(b)
+		return l != nil && l.store == st && links.Has(d.gmap.Position(b))
+	}
+	if len(d.over) > 0 {
+		key.Node = d.into
+		err = st.Covered(key, d.over, last, len(nodes) == len(d.lineage), func(c placement.Chunk, m placement.Mask) bool {
+			if !ours(c) {
+				return true
+			}
+			if more = len(list) == most; !more {
+				list = append(list, MappedChunk{c, m})
+			}
+			return !more
+		})
+		return list, more, err
+	}
+	if len(nodes) == 0 { // nothing comes after the node itself
+		return nil, false, nil
+	}
 	zeros := len(nodes) < len(d.lineage)
-	for c, err := range st.Mapped(key.Family, key.Chunk, last, zeros) {
+	var only []placement.Node
+	if zeros {
+		only = nodes
+	}
+	for c, err := range st.Mapped(key.Family, key.Chunk, last, only) {
 		if err != nil {
 			return nil, false, err
 		}
-		b := placement.BucketOf(key.Family, c)
-		if l := d.member(b); l == nil || l.store != st || !links.Has(d.gmap.Position(b)) {
+		if !ours(c) {
 			continue
 		}
 		if len(list) == most {
@@ -84,7 +109,7 @@ func (d *diskView) since(node placement.Node) ([]placement.Node, bool) {
 // is their head, open and with a lease. Versions only rise, so as long as the sum is the same, so
 // is each version. The sum is 0 if this server does not lead them all.
 func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bricks []*store) {
-	if d == nil {
+	if d == nil || d.readsHeld {
 		return 0, nil
 	}
 	now := s.now()

@@ -37,8 +37,9 @@ func TestMappedOfManyLinks(t *testing.T) {
 		t.Fatalf("%d bricks, %d chunks", len(n.s.bricks()), len(all))
 	}
 	key := placement.Key{Family: testFamily, Node: testNode}
+	since := placement.Node(0)
 	ask := func(links placement.Positions, most int) (found []placement.Chunk, more bool, status wire.Status) {
-		n.s.Mapped(&links, key, 0, maxChunk, most, func(list []MappedChunk, m bool, st wire.Status) {
+		n.s.Mapped(&links, key, since, maxChunk, most, func(list []MappedChunk, m bool, st wire.Status) {
 			for _, c := range list {
 				if found = append(found, c.Chunk); c.Mask != placement.Full {
 					t.Errorf("of chunk %d blocks %#x", c.Chunk, c.Mask)
@@ -63,6 +64,10 @@ func TestMappedOfManyLinks(t *testing.T) {
 	}
 	if _, _, st := ask(placement.Positions{}, 100); st == wire.OK {
 		t.Error("it answers for no link")
+	}
+	since = testNode
+	if found, more, st := ask(led, 100); st != wire.OK || len(found) > 0 || more {
+		t.Errorf("since the node itself: %v %t %v", found, more, st)
 	}
 
 	m := &wire.Message{Kind: wire.Mapped, Op: placement.OpID{Coordinator: 2, Number: 1 << 40}, Key: key, Index: 1 << 40, Link: g.LinkOf(placement.BucketOf(testFamily, one[0]))}

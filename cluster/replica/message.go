@@ -47,7 +47,7 @@ var wireKinds = [...]wire.Kind{
 func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
-		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf})
+		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals})
 		return
 	}
 	if e.Msg.Kind == link.MsgRejoin && !l.rejoinProbe.allows(&e.Msg) {
@@ -101,11 +101,12 @@ func (l *linkMember) message(msg *link.Msg) *wire.Message {
 
 // payload is what a record writes.
 type payload struct {
-	key  placement.Key
-	mask placement.Mask
-	sum  *[placement.BlocksPerChunk]uint32
-	buf  *slab.Buf // nil: zeros
-	refs cache.Refs
+	key   placement.Key
+	mask  placement.Mask
+	sum   *[placement.BlocksPerChunk]uint32
+	buf   *slab.Buf // nil: zeros, or seals
+	seals *placement.Seals
+	refs  cache.Refs
 }
 
 // sendRecord sends a Replicate or Recover with its data.
@@ -114,7 +115,7 @@ func (l *linkMember) sendRecord(to placement.Member, msg *link.Msg, op placement
 	if msg.Kind == link.MsgRecover {
 		m.Flags |= wire.FlagRecovery
 	}
-	m.Op, m.Key, m.Mask = op, p.key, p.mask
+	m.Op, m.Key, m.Mask, m.Seals = op, p.key, p.mask, p.seals
 	switch {
 	case p.buf != nil:
 		m.Sum = *p.sum

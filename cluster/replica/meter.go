@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/link"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
@@ -172,9 +173,8 @@ func (l *linkMember) sendSpace() {
 // hasSpace reports whether all the blocks of a write have space already, so that the write needs
 // none here or on the other members, whose copies are alike. It may have to read the map.
 func (t *task) hasSpace() bool {
-	op := t.op
-	mapped, err := t.l.store.Provisioned(op.Key.Family, []placement.Node{t.d.target()}, op.Key.Chunk, false)
-	return err == nil && op.mask()&^mapped == 0
+	var has brick.Sums
+	return t.l.store.Sums(t.rec.Key, &has) == nil && t.rec.Mask&^(has.Valid|has.Missing) == 0
 }
 
 // peerLowOnSpace reports whether another member in sync is nearly out of space. This server's brick

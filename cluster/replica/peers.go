@@ -223,8 +223,10 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 	r.Kind, r.Key, r.Mask, r.Bucket, r.Op, r.Sum = brick.Zero, m.Key, m.Mask, m.Bucket, m.Op, m.Sum
 	r.Link, r.Ver, r.Seq, r.Excluded, r.Lazy = l.id, m.Stamp.Ver, m.Stamp.Seq, m.Excluded, false
 	if m.Flags&wire.FlagZero == 0 {
-		t.buf = s.contiguous(m.Data, 0, m.DataLength())
+		t.buf = m.Data.Join(s.c.Pool, 0, m.DataLength())
 		r.Kind, r.Buf = brick.Write, t.buf
+	} else if m.Seals != nil {
+		r.Kind, r.Seals = brick.Seal, m.Seals
 	}
 	s.view.Load().see(r.Key)
 	t.users.Store(2)

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"petal/cluster/cache"
-	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -49,10 +48,10 @@ func (s *Server) request(from placement.Server, m *wire.Message) {
 		r.Kind = Zero
 	case wire.Write:
 		r.Kind = Write
-		r.Buf = s.contiguous(m.Data, int(m.From%placement.BlockSize), r.count()*placement.BlockSize)
+		r.Buf = m.Data.Join(s.c.Pool, int(m.From%placement.BlockSize), r.count()*placement.BlockSize)
 	case wire.CompareAndWrite:
 		r.Kind = CompareAndWrite
-		r.Buf = s.contiguous(m.Data, 0, m.DataLength())
+		r.Buf = m.Data.Join(s.c.Pool, 0, m.DataLength())
 	}
 	if (m.Kind == wire.Write || m.Kind == wire.CompareAndWrite) && !m.Verify() {
 		s.damaged.Add(1)
@@ -68,20 +67,6 @@ func (s *Server) request(from placement.Server, m *wire.Message) {
 		return
 	}
 	s.Do(&r.Op)
-}
-
-// contiguous returns n bytes in one piece that hold the data from off on. It is a reference to what
-// was received, if the data lie that way already.
-func (s *Server) contiguous(data cache.Refs, off, n int) *slab.Buf {
-	if len(data) == 1 && data[0].Off == off && data[0].Buf.Len() == n {
-		return data[0].Buf.Retain()
-	}
-	buf := s.c.Pool.Get(n)
-	mem := buf.Bytes()[off:]
-	for _, r := range data {
-		mem = mem[copy(mem, r.Bytes()):]
-	}
-	return buf
 }
 
 // answer sends the outcome back and returns the request to the pool.

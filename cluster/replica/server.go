@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
+	"petal/cluster/shard"
 	"petal/cluster/slab"
 	"petal/cluster/times"
 	"petal/cluster/wire"
@@ -23,7 +24,8 @@ type Store interface {
 	Conflict(placement.Family, []placement.Node, placement.Chunk, placement.Mask) bool
 	Prefetch(placement.Family, []placement.Node, placement.Chunk)
 	Provisioned(f placement.Family, lineage []placement.Node, c placement.Chunk, zeros bool) (placement.Mask, error)
-	Mapped(f placement.Family, from, last placement.Chunk, zeros bool) iter.Seq2[placement.Chunk, error]
+	Mapped(f placement.Family, from, last placement.Chunk, nodes []placement.Node) iter.Seq2[placement.Chunk, error]
+	Covered(from placement.Key, over []brick.Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error
 	Flush(func(error))
 	Touch(func(error))
 	Space() (used, avail, total uint64)
@@ -59,6 +61,11 @@ type Transport interface {
 	Send(to placement.Server, m *wire.Message) bool
 }
 
+// Shards reads sealed blocks. *shard.Service implements it and documents the method.
+type Shards interface {
+	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *shard.Blocks, sure bool))
+}
+
 // Config has the parameters of a Server. Self, Incarnation, Store, Pool, Clock, Times and Propose
 // are required; Transport too, unless all links have one member.
 type Config struct {
@@ -71,6 +78,7 @@ type Config struct {
 	Clock       times.Clock
 	Times       times.Times
 	Transport   Transport
+	Shards      Shards // required if there are parity disks
 	// Propose asks for a change of the agreed state (package meta). The server repeats the call until
 	// Apply brings the change, so an attempt may fail without a report. Propose must not block or call
 	// back.

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"petal/cluster/link"
 	"petal/cluster/wire"
@@ -51,6 +52,10 @@ func (s *Server) Load() (l wire.Load) {
 // the process.
 func (s *Server) Damaged() uint64  { return s.damaged.Load() }
 func (s *Server) Repaired() uint64 { return s.repaired.Load() }
+
+// Throttle counts n bytes that are about to be copied in the background, and returns 0, or after
+// what time to ask again. Config.FillRate bounds them together with missing blocks.
+func (s *Server) Throttle(n int) time.Duration { return s.fill.take(s.now(), n) }
 
 // SetFillRate changes Config.FillRate.
 func (s *Server) SetFillRate(bytesPerSecond int64) { s.fill.set(bytesPerSecond) }

@@ -74,7 +74,7 @@ func (t *task) recycle() {
 		t.buf.Release()
 	}
 	t.s, t.l, t.d, t.op, t.buf, t.ownRec.Buf, t.rec = nil, nil, nil, nil, nil, nil, &t.ownRec
-	t.next, t.retry, t.cancels = nil, nil, nil
+	t.next, t.retry, t.cancels, t.ownRec.Seals = nil, nil, nil, nil
 	t.result, t.arrived, t.parkedSince, t.ref, t.vver, t.held, t.ackedEarly, t.mapped = wire.OK, 0, 0, 0, 0, false, false, false
 	t.reader.reset()
 	tasks.Put(t)

@@ -123,9 +123,15 @@ func (s *Server) hostActive(now time.Duration) {
 	}
 }
 
+// HostsAtWork reports whether a host has read or written here a moment ago.
+func (s *Server) HostsAtWork() bool {
+	last := s.lastHostIO.Load()
+	return last != 0 && s.now()-time.Duration(last) < hostsFor
+}
+
 // copyLimit returns how many chunks may be copied at a time, to this server or from it.
 func (s *Server) copyLimit() int {
-	if last := s.lastHostIO.Load(); last != 0 && s.now()-time.Duration(last) < hostsFor {
+	if s.HostsAtWork() {
 		return copiesBusy
 	}
 	return copiesIdle

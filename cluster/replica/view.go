@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -87,14 +88,16 @@ type diskKey struct {
 
 // diskView is a virtual disk in use.
 type diskView struct {
-	vver    uint64
-	held    bool             // new writes wait for a cut
-	lineage []placement.Node // where it is now, and the ancestors, newest first
-	own     int              // how many of them only this disk has written to
-	into    placement.Node   // where its writes go, if it is a fold (meta.Fold); else 0
-	family  *familyView
-	gmap    *placement.GMap
-	routes  routeTable
+	vver      uint64
+	held      bool             // new writes wait for a cut
+	readsHeld bool             // and so do reads
+	lineage   []placement.Node // where it is now, and the ancestors, newest first
+	own       int              // how many of them only this disk has written to
+	into      placement.Node   // where its writes go, if it is a fold (meta.Fold); else 0
+	over      []brick.Over     // of a fold whose children stay: the nodes through which the node is read
+	family    *familyView
+	gmap      *placement.GMap
+	routes    routeTable
 }
 
 // target returns the node that the disk's writes go to.
@@ -112,6 +115,7 @@ type linkView struct {
 	brick   uint32 // of this server's, on which it lies
 	config  placement.Config
 	filling placement.Members
+	parity  bool // it has shard places
 	fenced  bool // this server is to stop serving (docs/protocol.md, Exclusion)
 }
 
@@ -189,6 +193,12 @@ func (v *view) see(k placement.Key) {
 // disk returns the virtual disk that has a family's node as its first one, or nil.
 func (v *view) disk(k placement.Key) *diskView {
 	return v.part(k.Family).disks[diskKey{k.Family, k.Node}]
+}
+
+// left reports whether the disk is no more, or goes on in another family.
+func (v *view) left(k placement.Key) bool {
+	f := v.part(k.Family).families[k.Family]
+	return f != nil && k.Node < f.next && v.disk(k) == nil
 }
 
 // member returns the link member for a bucket of the disk's gmap, nil if this server has none.

@@ -73,16 +73,18 @@ func (s *Sim) resize(rng *rand.Rand) {
 	s.command(m, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: diskName, Size: &size, AllowShrink: true}}})
 }
 
+// otherName is the name of the disk that comes and goes.
+const otherName = "other"
+
 // churn makes another disk, or deletes it.
 func (s *Sim) churn(rng *rand.Rand) {
 	m := s.reachAny(rng)
 	if m == nil {
 		return
 	}
-	const name = "other"
 	s.report.Counts.Churns++
-	if m.proc.state().Disk(name) != nil {
-		s.command(m, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: name}}})
+	if m.proc.state().Disk(otherName) != nil {
+		s.command(m, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: otherName}}})
 		return
 	}
 	id := [16]byte{2}
@@ -90,7 +92,7 @@ func (s *Sim) churn(rng *rand.Rand) {
 		id[4+i] = byte(rng.Uint32())
 	}
 	s.command(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
-		Id: id[:], Name: name, Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize, Scheme: s.scheme.String(), Links: s.links(),
+		Id: id[:], Name: otherName, Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize, Scheme: s.scheme.String(), Links: s.links(),
 	}}})
 }
 

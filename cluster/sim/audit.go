@@ -94,6 +94,9 @@ func (s *Sim) whole() bool {
 		if l := st.LinkInfo(id); l.Slots.Len() != st.GMap(id.GMap).Copies || l.Fenced != 0 || l.Coming != 0 {
 			return false
 		}
+		if x := st.Shards(id); x != nil && slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.Lacks || p.To.Server != 0 || !st.Serves(p.At) }) {
+			return false
+		}
 	}
 	for _, m := range s.members() {
 		if m.brick.dead || !m.servesAll() { // which nobody may have noticed yet
@@ -126,6 +129,9 @@ func (s *Sim) status() string {
 			l := st.LinkInfo(id)
 			fmt.Fprintf(&b, "agreed: link %v of %v ver %d in sync %b head %d filling %b fenced %b leaving %b coming %b blank %b\n",
 				id, l.Servers, l.Ver, l.InSync, l.Head, l.Filling, l.Fenced, l.Leaving, l.Coming, l.Blank)
+			if x := st.Shards(id); x != nil {
+				fmt.Fprintf(&b, "agreed: link %v has the places %v\n", id, *x)
+			}
 		}
 		for _, m := range st.Moves(s.machines[0].clock.realtime()) {
 			fmt.Fprintf(&b, "wanted: %+v\n", m)
@@ -175,6 +181,10 @@ func (s *Sim) audit() {
 		}
 	}
 	s.compareNodes(bricks, st.Family(disk.Family))
+	s.compareCovered(bricks, disk)
+	if s.scheme.Seals() || s.upkeep.mends() {
+		s.auditShards(st, bricks)
+	}
 	for _, node := range st.Family(disk.Family).Nodes {
 		for c := range placement.Chunk(diskChunks) {
 			if s.compare(st, g, bricks, placement.Key{Family: disk.Family, Node: node.ID, Chunk: c}); s.failed() {
@@ -195,6 +205,23 @@ func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
 		}
 		if err != nil {
 			s.failf("the nodes at %v: %v", b, err)
+		}
+	}
+}
+
+// compareCovered has no block take space twice when all snapshots are deleted.
+func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
+	if d.Node == 1 || s.cfg.Faults&Snapshots == 0 {
+		return
+	}
+	for _, b := range bricks {
+		for c := range placement.Chunk(diskChunks) {
+			older, err := copyOf(b.Brick, placement.Key{Family: d.Family, Node: 1, Chunk: c})
+			now, err2 := copyOf(b.Brick, placement.Key{Family: d.Family, Node: d.Node, Chunk: c})
+			if m := (older.Valid | older.Seals.Mask) & (now.Valid | now.Seals.Mask | now.Zero); m != 0 || errors.Join(err, err2) != nil {
+				s.failf("%v has blocks %#x of chunk %d twice: %v", b, m, c, errors.Join(err, err2))
+				return
+			}
 		}
 	}
 }
@@ -245,7 +272,7 @@ func (s *Sim) checkBlank(m *machine, b *store, st *meta.State) {
 	for _, id := range st.LinksOn(m.id, number) {
 		l := st.LinkInfo(id)
 		self, _ := st.MemberOn(id, placement.Brick{Server: m.id, Number: number})
-		if id.GMap != s.gmap().ID { // of a disk that may be younger than this
+		if id.GMap != s.firstGMap { // of a disk that may be younger than this
 			continue
 		}
 		if l.InSync.Has(self) && l.InSync.Len() > 1 || !l.InSync.Has(self) && !l.Blank.Has(self) {

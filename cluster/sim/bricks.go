@@ -150,7 +150,7 @@ func (n *nemesis) brickFault() {
 	case 5:
 		st := m.proc.state()
 		number, _ := b.number(m, st) // if it has no data, the empty directory in its place is as good, and stays
-		if m.kill("for a brick to be missing"); number != 0 && len(st.LinksOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
+		if m.kill("for a brick to be missing"); number != 0 && len(st.PartsOn(m.id, number)) > 0 && !slices.ContainsFunc(m.bricks(), func(b *store) bool { return b.blank }) {
 			b.away = newStore(m, b.path, rng)
 		}
 		m.start()
@@ -181,7 +181,7 @@ func (n *membership) drainBrick(m *machine, b *store) {
 	on := !srv.Brick(number).Draining
 	others := slices.ContainsFunc(srv.AllBricks(), func(o meta.Brick) bool { return o.Number != number && !o.Draining })
 	switch {
-	case !on && number != 0 && len(st.LinksOn(m.id, number)) == 0:
+	case !on && number != 0 && len(st.PartsOn(m.id, number)) == 0:
 		b.removed = true
 		s.command(via, &metapb.Command{Kind: &metapb.Command_RemoveBrick{RemoveBrick: &metapb.RemoveBrick{Node: srv.Name, Brick: number}}})
 	case !on || others:

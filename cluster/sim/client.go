@@ -281,6 +281,9 @@ func (w *workload) choose(g *placement.GMap) {
 		w.link = &l
 	}
 	most := []int{1, 3, 8, 40}[w.rng.IntN(4)]
+	if w.s.scheme.Seals() {
+		most = max(most, 5) // a chunk without neighbours is not sealed
+	}
 	for c := first; c < diskChunks && len(w.hot) < most; c++ {
 		if w.link == nil || linkOf(c) == *w.link {
 			w.hot = append(w.hot, c)
@@ -319,6 +322,9 @@ func (w *workload) draw(c *client) *command {
 	chunk := w.hot[r.IntN(len(w.hot))]
 	op.off = chunk*placement.ChunkSize + uint64(w.blocks[r.IntN(len(w.blocks))])*placement.BlockSize
 	x := r.IntN(100)
+	if w.s.scheme.Seals() && w.drawSealed(r, op) {
+		return op
+	}
 	among := func(share int) bool { x -= share; return x < 0 }
 	switch {
 	case among(w.write):
@@ -338,6 +344,28 @@ func (w *workload) draw(c *client) *command {
 		op.n = w.span(c, op, 3)
 	}
 	return op
+}
+
+// drawSealed may make the command one that parity needs, and reports whether it has. Chunks are written
+// less and less often from the first to the last, so that some stay sealed for long. Whole stripes are
+// unmapped and written.
+func (w *workload) drawSealed(r *rand.Rand, op *command) bool {
+	chunk := op.off / placement.ChunkSize
+	at := slices.Index(w.hot, chunk)
+	if r.IntN(1<<(10*at/len(w.hot))) != 0 {
+		op.n = placement.BlockSize
+		return true
+	}
+	if r.IntN(50) != 0 {
+		return false
+	}
+	op.kind, op.off = []kind{opWrite, opZero}[r.IntN(2)], chunk*placement.ChunkSize
+	for n := range uint64(1 + r.IntN(4)) {
+		if slices.Contains(w.hot, chunk+n) {
+			op.n += placement.ChunkSize
+		}
+	}
+	return true
 }
 
 // span draws a length, and sometimes moves the beginning inside its block.

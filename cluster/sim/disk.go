@@ -37,6 +37,8 @@ type disk struct {
 	// ops counts down to a crash in the middle of an operation; 0: none.
 	crashIn int
 	onCrash func()
+	// onChange, if set, is called before each operation that counts for that.
+	onChange func()
 }
 
 // verdict is what a disk does to a read or write.
@@ -84,6 +86,9 @@ func (l *lives) check(kind vfs.Kind, name string) error {
 func (l *lives) change(kind vfs.Kind, name string) error {
 	if err := l.check(kind, name); err != nil {
 		return err
+	}
+	if l.d.onChange != nil {
+		l.d.onChange()
 	}
 	if l.d.crashIn > 0 {
 		if l.d.crashIn--; l.d.crashIn == 0 {

@@ -11,7 +11,9 @@
 //	             |
 //	          history -> per-block linearizability, every operation ended; the links lie where
 //	                     the planner wants them, all copies are equal, and nobody else has any;
-//	                     bricks of disks that don't rot hold what was written (brick.Check)
+//	                     bricks of disks that don't rot hold what was written (brick.Check);
+//	                     each named shard is right and in its place, there is no other, and all
+//	                     that is worth it is sealed
 //
 // One loop takes the next event, by time and then by the order in which it was
 // made, and runs it to its end. Nothing else runs, so a seed always gives the
@@ -36,6 +38,7 @@
 //	one brick of several is slow, full, stands
 //	still, fails, is missing, comes, is drained,
 //	goes                                         bricks.go   Bricks, LoseBrick
+//	any of these while shards are put; scrubs    parity.go   Scrubs
 //
 // Never more than the scheme must survive: what destroys data does so at one
 // victim, whose neighbours on the ring nothing happens to; nor to anybody else, where

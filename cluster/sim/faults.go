@@ -42,14 +42,15 @@ const (
 	Bricks                        // machines have several bricks; each by itself is slow, full, stands still, fails, is missing at a start, comes new
 	LoseBrick                     // one of the victim's further bricks is taken away, or an empty one takes its place
 	Snapshots                     // not a fault: snapshots of the disk are made
+	Scrubs                        // nor this: everything is scrubbed, again and again
 
 	// Benign faults harm no durable byte: any number of them, anywhere, at any
 	// time must not lose anything.
-	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk | LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks | Snapshots
+	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk | LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks | Snapshots | Scrubs
 )
 
 var faultNames = [...]string{
-	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots",
+	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs",
 }
 
 func (f Faults) String() string {
@@ -80,6 +81,7 @@ type nemesis struct {
 	victim placement.Server
 	spared map[placement.Server]bool // holds other copies of what the victim holds
 	focus  *placement.LinkID         // faults prefer its members; nil: nobody
+	next   *machine                  // the next fault prefers it to those
 	latent map[sector]bool           // blocks of the victim's brick that can't be read
 	decay  *rand.Rand                // of RotJournal
 	looks  *rand.Rand                // which bricks are checked before a start
@@ -95,8 +97,10 @@ func newNemesis(s *Sim, faults Faults) *nemesis {
 		}
 	}
 	n.pace = s.scaled([]time.Duration{400 * time.Millisecond, 1500 * time.Millisecond, 5 * time.Second}[n.rng.IntN(3)])
-	if faults&^(Reset|SlowEdge|SlowDisk|LossyRaft|ClockJump|Revoke|Resize|Rot|Snapshots) == 0 {
+	if faults&^(Reset|SlowEdge|SlowDisk|LossyRaft|ClockJump|Revoke|Resize|Rot|Snapshots|Scrubs) == 0 {
 		n.pace /= 10 // nothing that it takes long to come back from
+	} else if s.scheme.Seals() {
+		n.pace *= 2 // nothing is sealed while a machine is away, and sealing brings faults of its own
 	}
 	return n
 }
@@ -161,9 +165,15 @@ func (n *nemesis) target() *machine {
 		m := n.s.machines[n.rng.IntN(len(n.s.machines))]
 		if n.focus != nil && n.rng.IntN(4) > 0 {
 			members := n.s.guests.newest.LinkServers(*n.focus)
+			if len(members) == 0 { // the disk has switched to another gmap
+				continue
+			}
 			if id := members[n.rng.IntN(len(members))]; id != 0 {
 				m = n.s.machine(id)
 			}
+		}
+		if n.next != nil {
+			m, n.next = n.next, nil
 		}
 		if !n.spared[m.id] && !m.gone && (m.id == n.victim || n.victim == 0 || !n.moves()) {
 			return m
@@ -182,7 +192,7 @@ func (n *nemesis) one() {
 		return
 	}
 	k := n.kinds[n.rng.IntN(len(n.kinds))]
-	if k&(harmful|Revoke|Lost|Snapshots) != 0 {
+	if k&(harmful|Revoke|Lost|Snapshots|Scrubs) != 0 {
 		return // of their own accord
 	}
 	c := &n.s.report.Counts

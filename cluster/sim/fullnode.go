@@ -45,6 +45,7 @@ func (s *Sim) options(m *machine) cluster.Options {
 	name := fmt.Sprintf("m%d", m.id)
 	o := cluster.Options{
 		Name: name, ClusterName: "sim", CacheBytes: 256 << 10, MemoryBytes: poolBytes, Advertise: name, Times: s.times, Log: s.logger(m),
+		ColdAfter: s.cfg.ColdAfter,
 	}
 	for _, b := range m.bricks() {
 		o.Bricks = append(o.Bricks, cluster.BrickOptions{Path: b.path, AcceptLoss: b.blank, Journal: s.cfg.JournalBytes, Segment: s.cfg.JournalBytes / 8, Capacity: s.cfg.BrickBytes / 2})

@@ -167,6 +167,7 @@ func (m *machine) end(why string, least, most time.Duration) {
 		m.ends = nil
 	}
 	if m.proc != nil {
+		m.s.upkeep.count(m.stats())
 		proc := m.proc
 		m.proc = nil
 		// Not at once: we may be deep inside it.

@@ -87,10 +87,10 @@ func (n *membership) join() {
 }
 
 // remove asks some member to take a machine out, or first to drain it while it holds
-// copies of a disk.
+// copies or shards of a disk.
 func (n *membership) remove(m *machine) {
 	if via := n.s.reachAny(n.s.faults.rng); via != nil {
-		if len(via.proc.state().LinksOf(m.id)) > 0 {
+		if len(via.proc.state().PartsOf(m.id)) > 0 {
 			n.drain(via, m, true)
 			return
 		}
@@ -114,6 +114,7 @@ func (n *membership) look() {
 	}
 	n.newest = st
 	n.count(st)
+	s.upkeep.look(st)
 	for _, m := range s.machines {
 		if len(m.more) > 0 {
 			n.unplug(m, st)

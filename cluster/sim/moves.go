@@ -43,7 +43,7 @@ func (n *membership) drain(via, m *machine, on bool) {
 			staying++
 		}
 	}
-	if srv == nil || srv.Leaving || srv.Draining == on || on && staying < s.scheme.Copies() {
+	if srv == nil || srv.Leaving || srv.Draining == on || on && staying < s.scheme.Width() {
 		return
 	}
 	s.report.Counts.Drains++

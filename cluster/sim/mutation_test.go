@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -46,14 +47,16 @@ var mutations = []mutation{
 	brokenRule("head-wins", "R10", "FaultHeadWins"),
 	brokenRule("no-exchange", "R10", "FaultNoExchange"),
 	{"no-dedupe", "R12", "cluster/replica/history.go", "	_, done = h.opIndex[id]\n", "	done = false\n"},
-	{"missing-reads-as-zeros", "R9", "cluster/brick/read.go", "	op.Missing = at.ofKind(placeMissing) & all\n", "	_ = all\n"},
-	{"no-checksum-on-read", "D.5", "cluster/brick/read.go", "if e != nil || crc32.Checksum(data, castagnoli) != p.sum {", "if e != nil || crc32.Checksum(data, castagnoli) != p.sum && e != nil {"},
+	{"missing-reads-as-zeros", "R9", "cluster/brick/find.go", "	op.Missing = at.ofKind(placeMissing) & all\n", "	_ = all\n"},
+	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum {", "if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum && e != nil {"},
 	{"exclusion-before-the-lease-ends", "R6", "cluster/meta/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
-	{"barrier-without-members", "B", "cluster/barrier.go", "range s.Outstanding(b.disk, b.answers) {", "range []placement.LinkID(nil) {"},
+	{"barrier-without-members", "B", "cluster/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
-	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.held && op.Kind != Read:\n", "	case false:\n"},
+	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case false:\n"},
+	{"copied-while-read", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case t.d.held && op.Kind != Read:\n"},
 	{"reads-while-behind-a-cut", "Cuts", "cluster/replica/view.go", "return f.seen.Load() >= uint32(f.next) }", "return false }"},
-	{"folded-before-it-is-written", "Cuts", "cluster/folds.go", "len(x.todo) == 0 && next <= x.at {", "true {"},
+	{"folded-before-it-is-written", "Cuts", "cluster/folds.go", "len(x.todo) == 0 && next <= x.at; {", "true; {"},
+	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
 	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "	if err != nil {\n		return err\n	}\n	return syncAll(b.destager.dirty)", "	return syncAll(b.destager.dirty)"},
@@ -62,6 +65,28 @@ var mutations = []mutation{
 	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || srv.Kind == Witness:\n", "	case true:\n"},
 	{"moved-data-stays", "F", "cluster/replica/discard.go", "v.version(id) > marks[id].Ver {", "v.version(id) < marks[id].Ver {"},
 	{"forgotten-with-the-journal", "R12", "cluster/brick/doneops.go", "	if len(d.list) == 0 {\n		if !d.saved", "	if true {\n		if !d.saved"},
+	{"seal-ignores-the-watch", "Parity", "cluster/replica/head.go", "seals.Mask &^= w.written[key]; ", ""},
+	{"watch-ignores-what-is-in-flight", "Parity", "cluster/replica/head.go", "			w.add(t.rec)\n", ""},
+	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {", "^shard.Holders(0) }); err == errClosed {"},
+	{"put-answered-before-durable", "Parity", "cluster/shard/store.go", "	if !began {\n		r.reply(", "	if began {\n		r.end(nil)\n	} else {\n		r.reply("},
+	{"seal-number-reused", "Parity", "cluster/keeper/seal.go", "placement.MaxSealCount) + 1", "placement.MaxSealCount+1) % 8"},
+	{"collected-while-named", "Parity", "cluster/keeper/tally.go", "g.seals()...)", "g[:1].seals()...)"},
+	{"former-heads-shards-stay", "Parity", "cluster/keeper/tally.go", "<= t.head.Ver", "== t.head.Ver"},
+	{"collected-while-filling", "Parity", "cluster/keeper/tally.go", "t.head.MissesForGood()", "true"},
+	{"moved-while-filling", "Parity", "cluster/keeper/tally.go", "false, ^shard.Holders(0),", "false, t.waits,"},
+	{"moved-without-shards", "Parity", "cluster/keeper/tally.go", "	t.fail(failed, err)\n", "	_ = failed\n"},
+	{"moved-shards-stay", "Parity", "cluster/upkeep.go", " || s.ShardsChanged(old)", ""},
+	{"lost-while-a-place-is-away", "Parity", "cluster/shard/gather.go", "x.Sure = x.asked == x.answered", "x.Sure = true"},
+	{"scrub-ignores-writes", "Scrub", "cluster/keeper/scrub.go", ":= x.watched(f, look)\n	if err == nil &&", ":= look()\n	if false &&"},
+	{"scrub-leaves-parity-out", "Scrub", "cluster/keeper/scrubshards.go", "			if c.Bad != 0 {", "			if c.Bad != 0 && i < x.K {"},
+}
+
+// foundBy names the tests for the bugs that need more at once than fresh seeds bring about.
+var foundBy = map[string]string{
+	"collected-while-filling":    "TestHeadMissesSeals",
+	"moved-while-filling":        "TestHeadMissesSeals",
+	"moved-without-shards":       "TestMoveWaitsForPuts",
+	"lost-while-a-place-is-away": "TestTooManyPlacesAway",
 }
 
 // TestMutationsApply: each deliberate bug is still one place of the code.
@@ -101,13 +126,16 @@ func TestMutations(t *testing.T) {
 			if *mutationBin != "" {
 				return
 			}
-			began := time.Now()
-			cmd := exec.Command(bin, "-test.run=TestFreshSeeds", "-test.timeout=0", "-simtime="+mutationTime.String())
+			began, test := time.Now(), cmp.Or(foundBy[m.name], "TestFreshSeeds")
+			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
+			if m.rule == "Parity" || m.rule == "Scrub" {
+				cmd.Args = append(cmd.Args, "-parity")
+			}
 			out, err := cmd.CombinedOutput()
 			switch seed := strings.Index(string(out), "seed"); {
 			case err == nil:
 				t.Errorf("%s was not found in %v:\n%s", m.rule, *mutationTime, out)
-			case seed < 0 || !strings.Contains(string(out), "--- FAIL: TestFreshSeeds"):
+			case seed < 0 || !strings.Contains(string(out), "--- FAIL: "+test):
 				t.Errorf("%s: %v\n%s", m.rule, err, out)
 			default:
 				used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()

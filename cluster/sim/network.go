@@ -27,6 +27,8 @@ type network struct {
 	ends  []*endpoint                   // living processes', by server
 	conns map[[2]placement.Server]*conn // of each pair, lower server first
 
+	see func(to *machine, m *wire.Message) // if set, it is shown each message that arrives
+
 	scale float64 // of time-outs
 	stats struct{ sent, delivered, lost, downs uint64 }
 }
@@ -361,6 +363,9 @@ func (n *network) deliver(from, to *endpoint, frame []byte, sent time.Duration, 
 	n.e.mixDigest(uint64(m.Kind) | uint64(to.self)<<8 | uint64(size)<<32)
 	if n.e.tracing() {
 		n.e.tracef("%d < %d %v", to.self, from.self, messageText(&m))
+	}
+	if n.see != nil {
+		n.see(to.m, &m)
 	}
 	to.handler.Receive(from.self, incarnation, &m)
 	m.Data.Release()

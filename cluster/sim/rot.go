@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"strings"
 	"syscall"
@@ -24,6 +25,9 @@ func (n *nemesis) rots(m *machine) bool {
 // block that can't be read is so until it is written again.
 func (n *nemesis) rot() {
 	chance, rare := []float64{0.003, 0.02, 0.1}[n.rng.IntN(3)], []float64{0, 0.001, 0.01}[n.decay.IntN(3)]
+	if n.s.scheme.Seals() {
+		chance *= 4 // shards take few requests
+	}
 	n.latent = map[sector]bool{}
 	m := n.s.machine(n.victim)
 	m.brick.trouble = func(op vfs.Op) (v verdict) {
@@ -160,6 +164,26 @@ func (n *nemesis) damage(m *machine, name string) {
 	if err != nil {
 		n.s.failf("machine %d: %s can't rot: %v", m.id, name, err)
 	}
+}
+
+// flipBits flips a bit in each block in use at the beginning of a machine's data files, and returns how many.
+func (s *Sim) flipBits(m *machine) (flipped int) {
+	disk, unused := m.brick.mem, make([]byte, vfs.BlockSize)
+	for _, name := range disk.Files() {
+		info, err := disk.Stat(name)
+		for off := int64(0); err == nil && strings.HasPrefix(name, "data/") && off < min(info.Size(), 8<<20); off += vfs.BlockSize {
+			err = disk.Damage(name, off, func(p []byte) {
+				if !bytes.Equal(p, unused) {
+					p[17] ^= 4
+					flipped++
+				}
+			}, vfs.BlockSize)
+		}
+		if err != nil {
+			s.failf("machine %d: %s can't rot: %v", m.id, name, err)
+		}
+	}
+	return flipped
 }
 
 // replaceBrick does what the operator does with a brick whose journal has rotted so

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -24,8 +25,14 @@ const (
 )
 
 // Run makes a run.
-func Run(cfg Config) (r *Report) {
+func Run(cfg Config) *Report {
 	s := newSim(cfg)
+	return s.run(s.form, s.work1, s.quiet, s.heal, s.readAll, s.readSnapshots, s.deleteSnapshots, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.audit, s.judge)
+}
+
+// run goes through phases until one fails.
+func (s *Sim) run(phases ...func()) (r *Report) {
+	cfg := s.cfg
 	defer func() {
 		if p := recover(); p != nil { // nothing that happens may make a node panic
 			s.failf("panic: %v\n%s", p, debug.Stack())
@@ -36,7 +43,7 @@ func Run(cfg Config) (r *Report) {
 		s.close()
 	}()
 	s.tracef("seed %d: %d machines, %v, times %v, faults %v", cfg.Seed, len(s.machines), s.scheme, s.cfg.Scale, s.cfg.Faults)
-	for _, phase := range []func(){s.form, s.work1, s.quiet, s.heal, s.readAll, s.readSnapshots, s.deleteSnapshots, s.audit, s.judge} {
+	for _, phase := range phases {
 		if phase(); s.failed() {
 			break
 		}
@@ -71,38 +78,9 @@ func newSim(cfg Config) *Sim {
 	if s.cfg.Scheme != 0 {
 		s.scheme = s.cfg.Scheme
 	}
-	some := Faults(0)
-	for i := range firstKinds {
-		if rng.IntN(2) == 0 {
-			some |= Faults(1) << i
-		}
-	}
-	if s.cfg.Faults == 0 {
-		s.cfg.Faults = some & Benign
-		switch rng.IntN(6) {
-		case 0: // one kind alone
-			s.cfg.Faults = Faults(1) << rng.IntN(firstBenign)
-		case 1: // a storm
-			s.cfg.Faults = Reset | some&(SlowEdge|SlowDisk|LossyRaft)
-		}
-		switch rng.IntN(6) {
-		case 0, 1:
-			s.cfg.Faults |= Rot
-		case 2:
-			s.cfg.Faults |= DeadDisk
-		case 3:
-			s.cfg.Faults |= Rot | DeadDisk
-		}
-		s.moreFaults(cfg.Machines == 0)
-		s.movingFaults()
-		s.brickFaults()
-		if s.cfg.Seed >= snapshotsFrom && s.e.rng("snapshots").IntN(2) == 0 {
-			s.cfg.Faults |= Snapshots
-		}
-		if s.cfg.Bare {
-			s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots
-		}
-	}
+	s.chooseFaults(rng, cfg.Machines == 0)
+	s.upkeep = newUpkeep(s)
+	s.upkeep.choose(cfg)
 	if s.cfg.Faults&Lost != 0 && cfg.Faulty == 0 {
 		s.cfg.Faulty = s.scaled(replaceAfter + 2*lostMore)
 	}
@@ -116,6 +94,7 @@ func newSim(cfg Config) *Sim {
 		s.clusterID[i] = byte(rng.Uint32())
 	}
 	s.net = newNetwork(s.e, s.cfg.Scale)
+	s.net.see = s.upkeep.see
 	for i := range s.cfg.Machines {
 		s.machines = append(s.machines, newMachine(s, placement.Server(i+1)))
 	}
@@ -126,6 +105,43 @@ func newSim(cfg Config) *Sim {
 	}
 	s.guests = &membership{s: s}
 	return s
+}
+
+// chooseFaults draws the kinds of faults, unless they are given.
+func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
+	some := Faults(0)
+	for i := range firstKinds {
+		if rng.IntN(2) == 0 {
+			some |= Faults(1) << i
+		}
+	}
+	if s.cfg.Faults != 0 {
+		return
+	}
+	s.cfg.Faults = some & Benign
+	switch rng.IntN(6) {
+	case 0: // one kind alone
+		s.cfg.Faults = Faults(1) << rng.IntN(firstBenign)
+	case 1: // a storm
+		s.cfg.Faults = Reset | some&(SlowEdge|SlowDisk|LossyRaft)
+	}
+	switch rng.IntN(6) {
+	case 0, 1:
+		s.cfg.Faults |= Rot
+	case 2:
+		s.cfg.Faults |= DeadDisk
+	case 3:
+		s.cfg.Faults |= Rot | DeadDisk
+	}
+	s.moreFaults(machinesToo)
+	s.movingFaults()
+	s.brickFaults()
+	if s.cfg.Seed >= snapshotsFrom && s.e.rng("snapshots").IntN(2) == 0 {
+		s.cfg.Faults |= Snapshots
+	}
+	if s.cfg.Bare {
+		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots
+	}
 }
 
 // The kinds of faults that there were first. Those that came later are drawn from
@@ -199,6 +215,9 @@ func (s *Sim) links() uint32 {
 	if s.cfg.Links != 0 {
 		return s.cfg.Links
 	}
+	if s.scheme.Seals() { // the first release had no parity
+		return []uint32{16, 16, 16, 32}[s.e.rng("links").IntN(4)]
+	}
 	return []uint32{0, 0, 0, 16, 16, 16, 32, 128}[s.e.rng("links").IntN(8)]
 }
 
@@ -241,7 +260,9 @@ func (s *Sim) form() {
 	}}})
 	if !s.until(formWithin, s.allServe) {
 		s.failf("the links do not open within %v:\n%s", formWithin, s.status())
+		return
 	}
+	s.firstGMap = s.gmap().ID
 }
 
 func (s *Sim) propose(m *machine, cmd *metapb.Command) {
@@ -260,6 +281,9 @@ func (s *Sim) propose(m *machine, cmd *metapb.Command) {
 // work1 lets clients work while faults happen.
 func (s *Sim) work1() {
 	s.work.choose(s.gmap())
+	if s.scheme.Seals() {
+		s.upkeep.fill()
+	}
 	s.faults.choose(s.work.link)
 	for i := range s.cfg.Clients {
 		c := &client{s: s, id: i, rng: s.e.rng(fmt.Sprint("client ", i)), node: s.machines[i%len(s.machines)].id}
@@ -274,6 +298,9 @@ func (s *Sim) work1() {
 	}
 	if s.cfg.Faults&Snapshots != 0 {
 		s.snapshotsAlways(s.e.rng("snapshot times"), end)
+	}
+	if s.cfg.Faults&Scrubs != 0 {
+		s.upkeep.scrubAlways()
 	}
 	s.until(s.cfg.Faulty, func() bool { return false })
 }
@@ -327,6 +354,25 @@ func (s *Sim) readAll() {
 				return
 			}
 		}
+	}
+}
+
+// insist returns a function that reports whether a command is done, and else has a host send it.
+func (s *Sim) insist(k kind, off uint64, n int) func() bool {
+	c := &client{s: s, rng: s.work.rng, stop: true}
+	return func() bool {
+		if c.op == nil && c.ended == 0 {
+			c.op = &command{kind: k, off: off, n: n, first: s.e.now}
+			c.try()
+		}
+		return c.ended > 0
+	}
+}
+
+// carryOut has a host send a command until it is done.
+func (s *Sim) carryOut(k kind, off uint64, n int) {
+	if !s.until(endWithin, s.insist(k, off, n)) && !s.failed() {
+		s.failf("a %v at %d does not end\n%s", k, off, s.status())
 	}
 }
 

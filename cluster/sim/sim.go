@@ -20,9 +20,12 @@ type Config struct {
 	Trace    io.Writer     // every event as a line; nil: none
 
 	Scheme placement.Scheme // 0: by the seed
+	Parity bool             // the seed chooses among the schemes with parity only
 	Links  uint32           // of a disk; 0: by the seed
 	Bare   bool             // nodes without package cluster: see coreNode
 	Scale  float64          // of all intervals against the default ones; 0: by the seed
+
+	ColdAfter time.Duration // from one internal cut to the next; 0: by the seed
 
 	BrickBytes, JournalBytes int64 // of a brick's disk and journal; 0: small ones
 }
@@ -39,6 +42,7 @@ type Report struct {
 	Mark     uint64 // of all events: equal runs have equal marks
 	Worst    time.Duration
 	Counts   Counts
+	Space    Space // of runs with parity or scrubs
 }
 
 // Counts is how often what happened.
@@ -47,6 +51,9 @@ type Counts struct {
 	Refusals, MapErrors, Barriers, Resizes, Churns                   int
 	Joins, Leaves, JournalRots, Replaced, Checks                     int
 	Drains, Balances, Losses, Moves, Bricks, LostBricks, Snapshots   int
+	Switches                                                         int
+	Sealed, Resealed, Rebuilt, Collected, Scrubbed                   int // chunks
+	Mended, DegradedReads                                            int
 	Sent, Delivered, Lost                                            uint64
 }
 
@@ -70,9 +77,12 @@ type Sim struct {
 	history  *history
 	faults   *nemesis
 	guests   *membership
+	upkeep   *upkeep
 	report   Report
 
 	snapshots []*snapshot
+	copier    *copier // the last one
+	firstGMap uint32  // of the disk, when it was made
 
 	scheme    placement.Scheme
 	times     times.Times
@@ -185,6 +195,14 @@ func (c *Counts) add(o *Counts) {
 	c.Bricks += o.Bricks
 	c.LostBricks += o.LostBricks
 	c.Snapshots += o.Snapshots
+	c.Switches += o.Switches
+	c.Sealed += o.Sealed
+	c.Resealed += o.Resealed
+	c.Rebuilt += o.Rebuilt
+	c.Collected += o.Collected
+	c.Scrubbed += o.Scrubbed
+	c.Mended += o.Mended
+	c.DegradedReads += o.DegradedReads
 	c.Sent += o.Sent
 	c.Delivered += o.Delivered
 	c.Lost += o.Lost

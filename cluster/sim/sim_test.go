@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"flag"
+	"io"
 	"os"
 	"runtime"
 	"slices"
@@ -20,6 +21,7 @@ var (
 	traceFlag  = flag.String("trace", "", "file for the trace of -seed; - is the standard output")
 	timeFlag   = flag.Duration("simtime", 0, "real time to spend on fresh seeds; 0: three runs of known ones")
 	schemeFlag = flag.String("scheme", "", "scheme of the disk with -seed; default: by the seed")
+	parityFlag = flag.Bool("parity", false, "every disk has parity")
 	faultFlag  = flag.String("faults", "", "names of the faults, with commas; default: by the seed")
 	workerFlag = flag.Int("simworkers", 2, "how many fresh seeds to run at a time")
 	firstFlag  = flag.Uint64("first", 0, "first of the fresh seeds; 0: by the calendar")
@@ -30,7 +32,7 @@ func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		return // nobody asked
 	}
-	cfg := Config{Seed: *seedFlag, Faults: chosen(t)}
+	cfg := Config{Seed: *seedFlag, Faults: chosen(t), Parity: *parityFlag}
 	if *schemeFlag != "" {
 		scheme, err := placement.ParseScheme(*schemeFlag)
 		if err != nil {
@@ -38,19 +40,24 @@ func TestSeed(t *testing.T) {
 		}
 		cfg.Scheme = scheme
 	}
+	cfg.Trace = traceOf(t)
+	tellRun(t, Run(cfg))
+}
+
+// traceOf returns where -trace says that the trace goes.
+func traceOf(t *testing.T) io.Writer {
 	switch *traceFlag {
 	case "":
+		return nil
 	case "-":
-		cfg.Trace = os.Stdout
-	default:
-		f, err := os.Create(*traceFlag)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer f.Close()
-		cfg.Trace = f
+		return os.Stdout
 	}
-	tellRun(t, Run(cfg))
+	f, err := os.Create(*traceFlag)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return f
 }
 
 func chosen(t *testing.T) (f Faults) {
@@ -91,7 +98,7 @@ func TestFreshSeeds(t *testing.T) {
 				seed := first + uint64(runs)
 				runs++
 				mu.Unlock()
-				r := Run(Config{Seed: seed, Faults: kinds})
+				r := Run(Config{Seed: seed, Faults: kinds, Parity: *parityFlag})
 				mu.Lock()
 				if len(r.Failures) > 0 {
 					tellRun(t, r)
@@ -147,7 +154,7 @@ func TestPastFailures(t *testing.T) {
 // TestSameSeedSameTrace: a seed gives the same run, byte for byte, and looking
 // at it changes nothing.
 func TestSameSeedSameTrace(t *testing.T) {
-	for seed := uint64(1); seed <= 3; seed++ {
+	for _, seed := range []uint64{1, 2, 3, 8300036} { // the last has parity, rot and scrubs
 		var a, b bytes.Buffer
 		ra, rb := Run(Config{Seed: seed, Trace: &a}), Run(Config{Seed: seed, Trace: &b})
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {
@@ -178,7 +185,7 @@ func TestLaterFaults(t *testing.T) {
 		{Members | Churn, func(c *Counts) []int { return []int{c.Joins, c.Leaves, c.Churns} }},
 		{RotJournal | Kill, func(c *Counts) []int { return []int{c.Kills, c.JournalRots} }},
 		{Drain | Balance | Kill, func(c *Counts) []int { return []int{c.Drains, c.Balances, c.Moves} }},
-		{Snapshots | Kill | LossyRaft, func(c *Counts) []int { return []int{c.Snapshots, c.Kills} }},
+		{Snapshots | Kill | LossyRaft, func(c *Counts) []int { return []int{c.Snapshots, c.Switches, c.Kills} }},
 		{Bricks | LoseBrick | Kill, func(c *Counts) []int { return []int{c.Bricks, c.LostBricks, c.Drains, c.Moves} }},
 	} {
 		t.Run(x.faults.String(), func(t *testing.T) {
@@ -202,22 +209,7 @@ func TestCheckFindsBits(t *testing.T) {
 	if s.failed() {
 		t.Fatal(s.report.Failures)
 	}
-	disk := s.machine(s.state().LinkServers(s.linkOf(s.work.hot[0] * placement.BlocksPerChunk))[1]).brick.mem
-	flipped := 0
-	for _, name := range disk.Files() {
-		info, err := disk.Stat(name)
-		for off := int64(0); err == nil && strings.HasPrefix(name, "data/") && off < min(info.Size(), 8<<20); off += placement.BlockSize {
-			err = disk.Damage(name, off, func(p []byte) {
-				if !bytes.Equal(p, make([]byte, len(p))) {
-					p[17] ^= 4
-					flipped++
-				}
-			}, placement.BlockSize)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	flipped := s.flipBits(s.machine(s.state().LinkServers(s.linkOf(s.work.hot[0] * placement.BlocksPerChunk))[1]))
 	s.audit()
 	if !s.failed() || !strings.Contains(s.report.Failures[0], "is not as it was written: data") {
 		t.Fatalf("%d bits flipped, and the audit says %q", flipped, s.report.Failures)

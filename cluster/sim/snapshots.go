@@ -33,30 +33,38 @@ const snapshotsFrom = 8_000_000
 // snapshotsAlways takes snapshots of the disk again and again, each through any machine. Some are
 // deleted, and others get clones, which are written to and deleted.
 func (s *Sim) snapshotsAlways(rng *rand.Rand, until time.Duration) {
-	if s.e.now >= until || s.failed() || len(s.snapshots) == snapshotsMost {
+	if s.e.now >= until || s.failed() || len(s.snapshots) >= snapshotsMost {
 		return
 	}
 	if m := s.reachAny(rng); m != nil {
-		switch x := rng.IntN(8); {
+		switch x := rng.IntN(10); {
 		case x == 0 && len(s.snapshots) > 0:
 			name := s.snapshots[rng.IntN(len(s.snapshots))].name
 			s.command(m, &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: diskName, Name: name}}})
 		case x < 4 && len(s.snapshots) > 0:
 			s.useClone(m, rng)
+		case x < 7:
+			s.switchDisk(m, rng)
 		default:
-			s.snapshot(m)
+			s.snapshot(m, func(*snapshot, error) {})
 		}
 	}
 	s.e.after(between(rng, 0, s.scaled(4*time.Second)), nil, nil, func() { s.snapshotsAlways(rng, until) })
 }
 
-func (s *Sim) snapshot(m *machine) {
+// newSnapshot returns one that is about to be made.
+func (s *Sim) newSnapshot() *snapshot {
+	snap := &snapshot{name: fmt.Sprint("s", len(s.snapshots)), call: s.history.now(), ret: forever}
+	s.snapshots = append(s.snapshots, snap)
+	return snap
+}
+
+func (s *Sim) snapshot(m *machine, done func(*snapshot, error)) {
 	w, ok := m.proc.(*fullNode)
 	if !ok {
 		return
 	}
-	snap := &snapshot{name: fmt.Sprint("s", len(s.snapshots)), call: s.history.now(), ret: forever}
-	s.snapshots = append(s.snapshots, snap)
+	snap := s.newSnapshot()
 	s.tracef("snapshot %s: through %d", snap.name, m.id)
 	w.node.CutAsync([]cluster.CutDisk{{Disk: diskName, Snapshot: snap.name}}, nil, func(_ *meta.State, err error) {
 		if w.life.over {
@@ -67,6 +75,7 @@ func (s *Sim) snapshot(m *machine) {
 			snap.ret = s.history.now()
 			s.report.Counts.Snapshots++
 		}
+		done(snap, err)
 	})
 	m.kick()
 }
@@ -112,7 +121,7 @@ func (s *Sim) deleteSnapshots() {
 		return st.Family(st.Disk(diskName).Family)
 	}
 	for _, d := range m.proc.state().Disks() {
-		if d.Family == family().ID && d.Name != diskName {
+		if d.Name != diskName && d.Name != otherName {
 			s.propose(m, deleteDisk(d.Name))
 		}
 	}
@@ -124,13 +133,15 @@ func (s *Sim) deleteSnapshots() {
 	}
 	// What is left is the first node and the one to which the disk writes.
 	if !s.until(endWithin, func() bool {
-		return len(family().Nodes) <= 2 && !slices.ContainsFunc(family().Nodes, func(n meta.EpochNode) bool { return n.Dropped })
+		return len(family().Nodes) <= 2 && !slices.ContainsFunc(family().Nodes, func(n meta.EpochNode) bool { return n.Dropped }) &&
+			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
 	}) {
 		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Nodes)
 		return
 	}
 	if s.cfg.Faults&Snapshots != 0 {
-		s.readAll() // what was written is where it was
+		s.until(s.scaled(40*time.Second), func() bool { return false }) // what is covered is erased
+		s.readAll()                                                     // what was written is where it was
 	}
 }
 
@@ -170,7 +181,7 @@ func (s *Sim) readSnapshots() {
 		for b, c := range seen {
 			s.history.add(b, &attempt{kind: opRead, client: len(s.clients), mask: 0xff, seen: c, outcome: done, call: snap.call, ret: snap.ret})
 		}
-		if before != nil && before.Node < x.Node { // else it was asked for later, and made sooner
+		if before != nil && before.Family == x.Family && before.Node < x.Node { // else it was asked for later, and made sooner
 			s.compareSnapshots(m, before, x, then, seen)
 		}
 		before, then = x, seen

@@ -43,6 +43,7 @@ type chunkOp struct {
 	inDoubt    bool // an earlier attempt may have taken effect
 	wasInDoubt bool // inDoubt as it was before the last attempt
 	cancelling bool
+	anew       bool          // it is cancelled where it was sent, to be sent to where the disk is now
 	orphan     bool          // its command has ended before it: see lapse.go
 	cancelErr  error         // the command's error if the cancellation succeeds
 	due        time.Duration // waiting: when to try again
@@ -89,7 +90,6 @@ func (v *Volume) newChunkOp(owner opOwner, kind replica.OpKind, s span) *chunkOp
 	}
 	p.v, p.owner, p.span = v, owner, s
 	p.Kind, p.From, p.To = kind, uint32(s.from), uint32(s.to)
-	p.Key = placement.Key{Family: v.family, Node: v.node, Chunk: s.chunk}
 	return p
 }
 
@@ -103,7 +103,7 @@ func (p *chunkOp) free() {
 	p.Result = replica.Result{Bufs: bufs}
 	p.Buf, p.v, p.owner, p.next, p.prev = nil, nil, nil, nil, nil
 	p.Again, p.Lazy, p.Local, p.Age = false, false, false, 0
-	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.orphan, p.atReplica, p.place, p.cancelErr = false, false, false, false, false, false, unlisted, nil
+	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.anew, p.orphan, p.atReplica, p.place, p.cancelErr = false, false, false, false, false, false, false, unlisted, nil
 	p.hedge, p.second, p.wide = nil, false, false
 	p.server, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
@@ -142,7 +142,7 @@ func (p *chunkOp) startUnlocked(st *volumeState, lazy bool) {
 // under way, so ticks go on.)
 func (p *chunkOp) prepare(st *volumeState, lazy bool) {
 	p.began = p.v.c.tick.Load()
-	p.VVer, p.Lazy = st.vver, lazy
+	p.VVer, p.Key, p.Lazy = st.vver, st.key(p.span.chunk), lazy
 	p.ID = p.v.c.opID()
 }
 
@@ -167,7 +167,26 @@ func (p *chunkOp) refresh(st *volumeState) error {
 		return syscall.EINVAL
 	}
 	p.VVer = st.vver
+	switch key := st.key(p.span.chunk); {
+	case key == p.Key:
+	case p.inDoubt: // what it has done there is in the copy, and it must not be done twice
+		p.cancelling, p.anew, p.hint = true, true, 0
+	default:
+		p.Key, p.hint = key, 0
+	}
 	return nil
+}
+
+// route returns the link to which the op belongs, by the family in which it was sent: the disk may
+// have gone on in another one. If that family is no more, the route leads nowhere.
+func (p *chunkOp) route() *route {
+	if st := p.v.state.Load(); p.Key.Family == st.family {
+		return st.linkOf(p.span.chunk)
+	}
+	if r := p.v.c.volumes.routesOf(p.Key.Family); r != nil {
+		return r.linkOf(p.Key.Family, p.span.chunk)
+	}
+	return noRoute
 }
 
 // pastEnd reports whether the op is to trim what lies beyond the disk's end.

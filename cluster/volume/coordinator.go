@@ -28,7 +28,7 @@ type Brick interface {
 	Failed(placement.LinkID) error
 	// Missing returns why that disk could not be opened, nil if it was or is on its way.
 	Missing(placement.LinkID) error
-	Usage(placement.Family) int64
+	Usage(placement.Family, placement.Node) int64 // of the whole family, if the node is 0
 	Space() (used, avail, total uint64)
 }
 
@@ -130,7 +130,8 @@ func (l *opList) remove(p *chunkOp) {
 func New(self placement.Server, pool *slab.Pool, clock times.Clock, t times.Times, net Sender) *Coordinator {
 	c := &Coordinator{self: self, pool: pool, clock: clock, times: t, net: net}
 	c.messages.New = func() any { return new(wire.Message) }
-	c.volumes.state, c.volumes.open = &meta.State{}, map[meta.ID]*Volume{}
+	c.volumes.open = map[meta.ID]*Volume{}
+	c.volumes.now.Store(&agreed{State: &meta.State{}})
 	c.tick.Store(1)
 	for i := range c.shards {
 		c.shards[i].by = map[uint64]*chunkOp{}
@@ -194,7 +195,7 @@ func (c *Coordinator) send(p *chunkOp) {
 		c.wait(p)
 		return
 	}
-	r := st.routes.linkOf(p.v.family, p.span.chunk)
+	r := p.route()
 	to := r.head()
 	switch {
 	case p.hint != 0:
@@ -501,7 +502,7 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 // diskFailed returns why this node's brick has failed, if that has the only copy of the
 // op's chunk: then no retry can help.
 func (c *Coordinator) diskFailed(p *chunkOp) error {
-	h, r := c.localNode.Load(), p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk)
+	h, r := c.localNode.Load(), p.route()
 	if p.server != c.self || h == nil || !r.singleCopy() {
 		return nil
 	}
@@ -511,7 +512,7 @@ func (c *Coordinator) diskFailed(p *chunkOp) error {
 // missing reports whether the op's chunk lies only on a disk of this node that could not be
 // opened.
 func (c *Coordinator) missing(p *chunkOp) bool {
-	h, r := c.localNode.Load(), p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk)
+	h, r := c.localNode.Load(), p.route()
 	return p.server == c.self && h != nil && r.singleCopy() && h.Missing(r.link) != nil
 }
 

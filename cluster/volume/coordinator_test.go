@@ -147,7 +147,7 @@ func status(s wire.Status) func(*wire.Message) *wire.Message {
 func (b *bench) chunkAt(head placement.Server) uint64 {
 	r := b.v.state.Load().routes
 	for c := placement.Chunk(0); ; c++ {
-		if r.linkOf(b.v.family, c).head() == head {
+		if r.linkOf(3, c).head() == head {
 			return uint64(c) * placement.ChunkSize
 		}
 	}
@@ -360,6 +360,7 @@ func TestOldVVer(t *testing.T) {
 		{"grown", func(d *meta.Disk) { d.Size *= 2 }, nil},
 		{"cut off", func(d *meta.Disk) { d.Size = 4096 }, syscall.EINVAL},
 		{"read-only", func(d *meta.Disk) { d.ReadOnly = true }, syscall.EROFS},
+		{"yielded", func(d *meta.Disk) { d.Replica = true }, syscall.EROFS}, // its next snapshot would undo the write
 		{"revoked", func(d *meta.Disk) { d.Revoked = 6 }, ErrBusy},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -524,7 +525,7 @@ func TestLongZeroFollowsHeads(t *testing.T) {
 			}
 			var list []replica.MappedChunk
 			for c := m.Key.Chunk; c <= placement.Chunk(m.Index) && len(list) < 3; c++ {
-				if b.v.state.Load().routes.linkOf(3, c).link == m.Link && c%5 == 0 {
+				if b.v.state.Load().linkOf(c).link == m.Link && c%5 == 0 {
 					list = append(list, replica.MappedChunk{Chunk: c, Mask: 1})
 				}
 			}

@@ -330,7 +330,7 @@ func (f *fakeMember) Flush(done func(error)) {
 	f.deliver(func() { done(f.Failed(placement.LinkID{})) })
 }
 
-func (f *fakeMember) Usage(placement.Family) int64 {
+func (f *fakeMember) Usage(placement.Family, placement.Node) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return int64(len(f.blocks)) * placement.BlockSize
@@ -399,7 +399,7 @@ func volumeOver(m interface {
 // change changes what update may change.
 func change(v *Volume, f func(d *meta.Disk)) {
 	st := v.state.Load()
-	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack, Family: v.family, FirstNode: v.node, VVer: st.vver, Revoked: st.revoked}
+	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack, Family: st.family, FirstNode: st.node, VVer: st.vver, Revoked: st.revoked}
 	f(d)
 	v.update(d, st.routes)
 }

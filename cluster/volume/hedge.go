@@ -72,7 +72,7 @@ func (c *Coordinator) hedgeLate() {
 		c.counts.hedges.Add(1)
 		to := p.hint
 		p.ID.Incarnation, p.hint = c.incarnation.Load(), 0
-		r := p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk)
+		r := p.route()
 		p.Ver = r.Ver
 		if to == c.self {
 			c.sendLocal(p, r)
@@ -89,7 +89,7 @@ func (c *Coordinator) hedgeLate() {
 // secondOp returns the second op of a read, nil if it is not late or gets none. The
 // shard of p is locked.
 func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
-	r := p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk)
+	r := p.route()
 	if p.sent == 0 || p.hedge != nil || p.cancelling || r.InSync.Len() < 2 {
 		return nil
 	}

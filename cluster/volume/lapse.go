@@ -141,7 +141,7 @@ func (c *Coordinator) abort(p *chunkOp) {
 
 // orphanize makes the op an orphan. It is not freed before tellOrphaned.
 func (p *chunkOp) orphanize() {
-	p.orphan, p.cancelling, p.cancelErr, p.hint = true, true, errLapsed, 0
+	p.orphan, p.cancelling, p.anew, p.cancelErr, p.hint = true, true, false, errLapsed, 0
 	p.v.c.orphans.add(p)
 }
 

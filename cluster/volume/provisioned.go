@@ -2,6 +2,7 @@ package volume
 
 import (
 	"cmp"
+	"errors"
 	"math/bits"
 	"slices"
 	"sync"
@@ -67,7 +68,7 @@ type mapQuery struct {
 	mapped bool // what the last one has found
 
 	mu     sync.Mutex
-	routes *routes
+	at     home
 	left   int             // answers to come, plus one while begin runs
 	end    placement.Chunk // the answers cover all chunks before this one
 	status wire.Status     // of the first that failed
@@ -89,17 +90,22 @@ func (l *mapQuery) last() placement.Chunk {
 
 // begin asks the heads.
 func (l *mapQuery) begin() {
-	l.routes = l.v.state.Load().routes
-	heads, last, most := l.routes.heads(), l.last(), querySteps[l.step]
+	now := l.v.state.Load().home
+	if l.after != 0 && l.at.family != 0 && l.at.family != now.family {
+		l.list(nil, 0, errMoved)
+		return
+	}
+	l.at = now
+	heads, last, most := l.at.routes.heads(), l.last(), querySteps[l.step]
 	if l.list != nil {
 		most = 0
 	} else if l.step == 0 {
-		heads, last = l.routes.adjacent(l.v.family, l.first(), last)
+		heads, last = l.at.routes.adjacent(l.at.family, l.first(), last)
 	} else if !l.mapped {
 		most = queryHole
 	}
 	l.left, l.end, l.found, l.status = len(heads)+1, last+1, l.found[:0], wire.OK
-	key := placement.Key{Family: l.v.family, Node: l.v.node, Chunk: l.first()}
+	key := l.at.key(l.first())
 	for i := range heads {
 		l.v.c.listMapped(&heads[i], key, l.after, last, most, func(found []replica.MappedChunk, more bool, status wire.Status) {
 			l.mu.Lock()
@@ -133,12 +139,12 @@ func (l *mapQuery) add(found []replica.MappedChunk, more bool, status wire.Statu
 func (l *mapQuery) answered() {
 	l.mu.Lock()
 	l.left--
-	left, now := l.left, l.v.state.Load().routes
+	left, now := l.left, l.v.state.Load().home
 	l.mu.Unlock()
 	c := l.v.c
 	switch {
 	case left > 0:
-	case l.status == wire.OK && now.equal(l.routes):
+	case l.status == wire.OK && now.equal(&l.at):
 		slices.SortFunc(l.found, func(a, b replica.MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 		if l.list != nil {
 			l.list(slices.DeleteFunc(l.found, func(c replica.MappedChunk) bool { return c.Chunk >= l.end }), l.end, nil)
@@ -151,7 +157,7 @@ func (l *mapQuery) answered() {
 			return
 		}
 		l.done(mapped, run, nil)
-	case l.status == wire.Failed && l.routes.sole == c.self || c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
+	case l.status == wire.Failed && l.at.routes.sole == c.self || c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
 		if err := (&unreachableError{statusError(l.status)}); l.list != nil {
 			l.list(nil, 0, err)
 		} else {
@@ -208,6 +214,9 @@ func same(mask placement.Mask, first int, mapped bool) int {
 func distance(off uint64, c placement.Chunk, block int) uint64 {
 	return uint64(c)*placement.ChunkSize + uint64(block)*placement.BlockSize - off
 }
+
+// errMoved ends a look for what has changed since a snapshot, which the disk does not read any more.
+var errMoved = errors.New("the disk went on as its copy meanwhile, which does not know what has changed since the snapshot")
 
 // Changed returns chunks that hold data, in order, and the blocks that do, from chunk from on. With
 // since, an epoch node that the disk reads, it returns instead what was written or zeroed after that

@@ -75,8 +75,8 @@ func (v *Volume) prefetch(st *volumeState, off uint64, n int) {
 		return
 	}
 	for c := from; c < to; c++ {
-		if r := st.routes.linkOf(v.family, c); r.inSyncAt(v.c.self) {
-			h.Prefetch(placement.Key{Family: v.family, Node: v.node, Chunk: c})
+		if st.linkOf(c).inSyncAt(v.c.self) {
+			h.Prefetch(st.key(c))
 		}
 	}
 }

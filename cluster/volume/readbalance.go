@@ -206,6 +206,7 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.Server {
 	probe := n%probeEvery == 0
 	now := time.Duration(0)
 	best, least := placement.Server(0), int64(0)
+	holder := r.holder(p.span.chunk)
 	for i, id := range r.servers {
 		s := t.of(id)
 		if !r.InSync.Has(placement.Member(i)) || s == nil || id == p.avoid || id != c.self && !s.up.Load() {
@@ -214,6 +215,9 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.Server {
 		e := s.estimate()
 		if id != c.self {
 			e += int64(remoteCost)
+			if h := t.of(holder); holder != 0 && holder != id && h != nil { // most of a parity disk is sealed, and it would ask that one in turn
+				e += h.estimate() + int64(remoteCost)
+			}
 		}
 		if until := s.avoidUntil.Load(); until != 0 {
 			if now == 0 {

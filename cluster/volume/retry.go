@@ -66,7 +66,7 @@ func (c *Coordinator) expire(p *chunkOp) bool {
 // initiator asks this node again, unless other nodes reach the data and only this one
 // does not: then it is errIsolated.
 func (c *Coordinator) expiryError(p *chunkOp) error {
-	r := p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk)
+	r := p.route()
 	could := []placement.Server{r.head()}
 	if !p.writes() {
 		could = could[:0]
@@ -112,7 +112,7 @@ func (c *Coordinator) abandon(p *chunkOp, err error) {
 func (c *Coordinator) sendCancel(p *chunkOp, to placement.Server) {
 	c.counts.cancels.Add(1)
 	p.server, p.atReplica = to, false
-	id, link, key := p.ID, p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk).link, p.Key
+	id, link, key := p.ID, p.route().link, p.Key
 	m := c.localReplica()
 	if to == c.self && m == nil || to != c.self && c.net == nil {
 		c.wait(p)
@@ -146,8 +146,18 @@ func (c *Coordinator) cancelEnd(from placement.Server, id placement.OpID, status
 	}
 }
 
-// canceled ends an op that has had no effect and never will.
-func (c *Coordinator) canceled(p *chunkOp) { p.end(p.cancelErr) }
+// canceled ends an op that has had no effect and never will, or sends it to where the disk is now.
+func (c *Coordinator) canceled(p *chunkOp) {
+	if !p.anew {
+		p.end(p.cancelErr)
+		return
+	}
+	p.cancelling, p.anew, p.inDoubt, p.Again, p.hint = false, false, false, false, 0
+	p.ID, p.Key = c.opID(), p.v.state.Load().key(p.span.chunk)
+	if !c.expire(p) {
+		c.send(p)
+	}
+}
 
 // arm sets the timer to due, unless it is set to an earlier time. mu is held.
 func (c *Coordinator) arm(due time.Duration) {
@@ -258,7 +268,7 @@ type cancelRequest struct {
 }
 
 func (p *chunkOp) cancelRequest() cancelRequest {
-	return cancelRequest{p.ID, p.server, p.v.state.Load().routes.linkOf(p.v.family, p.span.chunk).link, p.Key, p.atReplica}
+	return cancelRequest{p.ID, p.server, p.route().link, p.Key, p.atReplica}
 }
 
 // cancelAt has a server cancel an op. Whichever answer comes first counts: that to the

@@ -21,10 +21,19 @@ type route struct {
 	placement.Config
 	servers []placement.Server // by member; 0: nobody has that slot
 	copies  int                // how many servers are members
+	data    []meta.ShardPlace  // of the data shards, if the link has parity
 }
 
 // head is the server that orders the link's writes.
 func (r *route) head() placement.Server { return r.servers[r.Head] }
+
+// holder returns the server that has a chunk if that is sealed, or 0.
+func (r *route) holder(c placement.Chunk) placement.Server {
+	if len(r.data) == 0 {
+		return 0
+	}
+	return r.data[c%placement.Chunk(len(r.data))].At.Server
+}
 
 // singleCopy reports whether only one server has the link, in sync or not, be it on one of
 // its bricks or, while it moves between them, on two.
@@ -35,12 +44,35 @@ func (r *routes) linkOf(f placement.Family, c placement.Chunk) *route {
 	return &r.links[r.gmap.Table[placement.BucketOf(f, c)]]
 }
 
+// noRoute leads nowhere.
+var noRoute = &route{servers: make([]placement.Server, 1)}
+
+// home is where a disk's data is. It changes when the disk goes on as its copy.
+type home struct {
+	family placement.Family
+	node   placement.Node // the disk's first one, by which operations name it
+	routes *routes
+}
+
+func (h *home) key(c placement.Chunk) placement.Key {
+	return placement.Key{Family: h.family, Node: h.node, Chunk: c}
+}
+
+func (h *home) linkOf(c placement.Chunk) *route { return h.routes.linkOf(h.family, c) }
+
+func (h *home) equal(o *home) bool {
+	return h.family == o.family && h.node == o.node && h.routes.equal(o.routes)
+}
+
 // newRoutes returns the routes of a gmap under a state.
 func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	links := make([]route, g.NumLinks)
 	for p := range links {
 		id := placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		links[p] = route{link: id, Config: s.Link(id), servers: s.LinkServers(id)}
+		if k, _ := g.Scheme.Shards(); k > 0 {
+			links[p].data = s.Shards(id).Places[:k]
+		}
 	}
 	return routesOf(g, links)
 }
@@ -98,7 +130,7 @@ func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLi
 // equal reports whether two routes are the same in every link.
 func (r *routes) equal(o *routes) bool {
 	return slices.EqualFunc(r.links, o.links, func(a, b route) bool {
-		return a.link == b.link && a.Config == b.Config && slices.Equal(a.servers, b.servers)
+		return a.link == b.link && a.Config == b.Config && slices.Equal(a.servers, b.servers) && slices.Equal(a.data, b.data)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"petal/cluster/blocklock"
 	"petal/cluster/meta"
@@ -40,8 +41,6 @@ import (
 type Volume struct {
 	c         *Coordinator
 	id        meta.ID
-	family    placement.Family
-	node      placement.Node // the disk's first one, by which operations name it
 	blockSize int
 	snapshot  *meta.Disk // what it is of, if that is a snapshot
 
@@ -57,17 +56,18 @@ type Volume struct {
 // volumeState is what may change while the disk is in use. A command goes by the state
 // at its beginning, but for the routes.
 type volumeState struct {
+	home
 	size      uint64 // bytes
 	readOnly  bool
 	writeBack bool
 	vver      uint64
-	revoked   uint64 // the vver that last took rights away from somebody
-	routes    *routes
+	revoked   uint64        // the vver that last took rights away from somebody
+	slowed    time.Duration // how long each write waits
 }
 
 // newVolume returns the volume of disk d.
 func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
-	v := &Volume{c: c, id: d.ID, family: d.Family, node: d.FirstNode, blockSize: d.BlockSize}
+	v := &Volume{c: c, id: d.ID, blockSize: d.BlockSize}
 	v.commands.init()
 	v.update(d, r)
 	return v
@@ -78,7 +78,7 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 // state, if the servers still take them.
 func (v *Volume) update(d *meta.Disk, r *routes) {
 	old := v.state.Swap(&volumeState{
-		size: d.Size, readOnly: d.ReadOnly, writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, routes: r,
+		home: home{d.Family, d.FirstNode, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica, writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
 	})
 	if old != nil && old.writeBack && !d.WriteBack {
 		v.c.flush(func(error) {}) // a failure shows at the next Flush

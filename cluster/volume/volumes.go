@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petal/cluster/meta"
 	"petal/placement"
@@ -15,10 +16,24 @@ import (
 // volumes are those in use, and where the chunks of all disks are.
 type volumes struct {
 	mu     sync.Mutex
-	state  *meta.State // that all here was brought up to
+	now    atomic.Pointer[agreed] // that all here was brought up to; changed under mu
 	open   map[meta.ID]*Volume
-	routes map[uint32]*routes // by gmap
 	closed bool
+}
+
+// agreed is an agreed state with the routes that follow from it.
+type agreed struct {
+	*meta.State
+	routes map[uint32]*routes // by gmap
+}
+
+// routesOf returns the routes of a family, nil if it is no more.
+func (vs *volumes) routesOf(id placement.Family) *routes {
+	now := vs.now.Load()
+	if f := now.Family(id); f != nil {
+		return now.routes[f.GMap]
+	}
+	return nil
 }
 
 // Volume returns the volume of a disk, which lives as long as the disk does. s is
@@ -33,8 +48,8 @@ func (c *Coordinator) Volume(s *meta.State, id meta.ID) (*Volume, error) {
 	if v := vs.open[id]; v != nil {
 		return v, nil
 	}
-	if s.Index() < vs.state.Index() {
-		s = vs.state
+	if now := vs.now.Load(); s.Index() < now.Index() {
+		s = now.State
 	}
 	d := s.DiskByID(id)
 	if d == nil {
@@ -56,7 +71,7 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 	if v := vs.open[d.ID]; v != nil {
 		return v, nil
 	}
-	if now := vs.state.Snapshot(x.Disk, x.Name); s.Index() < vs.state.Index() && (now == nil || now.AsDisk().ID != d.ID) {
+	if now := vs.now.Load().Snapshot(x.Disk, x.Name); s.Index() < vs.now.Load().Index() && (now == nil || now.AsDisk().ID != d.ID) {
 		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("snapshot %q", x.Name)}
 	}
 	v := vs.openDisk(c, s, d)
@@ -65,8 +80,8 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 }
 
 // Fold returns the volume by which a fold is done: it reads the child and writes into the node. It
-// lives until something else is to be folded. s is the state that the fold was found in.
-func (c *Coordinator) Fold(s *meta.State, x *meta.Fold) (*Volume, error) {
+// lives as long as the fold is to be done. s is the state that the fold was found in.
+func (c *Coordinator) Fold(s *meta.State, x meta.Fold) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -76,7 +91,7 @@ func (c *Coordinator) Fold(s *meta.State, x *meta.Fold) (*Volume, error) {
 		return nil, ErrClosed
 	case v != nil:
 		return v, nil
-	case s.Index() < vs.state.Index():
+	case s.Index() < vs.now.Load().Index():
 		return nil, ErrClosed // it may be done
 	}
 	v := vs.openDisk(c, s, d)
@@ -87,7 +102,7 @@ func (c *Coordinator) Fold(s *meta.State, x *meta.Fold) (*Volume, error) {
 // openDisk makes the volume of a disk. mu is held.
 func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume {
 	gmap := s.Family(d.Family).GMap
-	r := vs.routes[gmap]
+	r := vs.now.Load().routes[gmap]
 	if r == nil { // s is newer than what Apply has been told
 		r = newRoutes(s, s.GMap(gmap))
 	}
@@ -107,16 +122,15 @@ func (c *Coordinator) Apply(s *meta.State) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	old := vs.state
-	vs.state = s
+	old := vs.now.Load().State
 	moved := vs.reroute(s)
 	update := func(d *meta.Disk) {
 		if v := vs.open[d.ID]; v != nil {
-			v.update(d, vs.routes[s.Family(d.Family).GMap])
+			v.update(d, vs.routesOf(d.Family))
 		}
 	}
 	change := func(then, now *meta.Disk) {
-		if now != nil {
+		if now != nil && (then == nil || !then.Copy.TakenOver(now.Copy)) {
 			update(now)
 		} else if v := vs.open[then.ID]; v != nil {
 			v.shut()
@@ -126,9 +140,11 @@ func (c *Coordinator) Apply(s *meta.State) {
 	s.DisksSince(old, change)
 	s.SnapshotsSince(old, func(then, now *meta.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
 	s.FamiliesSince(old, func(then, now *meta.Family) {
-		was, is := old.Fold(then).AsDisk(), s.Fold(now).AsDisk()
-		if was != nil && (is == nil || is.ID != was.ID) {
-			change(was, nil)
+		is := s.Folds(now)
+		for _, was := range old.Folds(then) {
+			if !slices.Contains(is, was) {
+				change(was.AsDisk(), nil)
+			}
 		}
 	})
 	if moved {
@@ -138,20 +154,20 @@ func (c *Coordinator) Apply(s *meta.State) {
 	}
 }
 
-// reroute brings the routes up to a state, and reports whether one has changed that
+// reroute takes a new state and brings the routes up to it, and reports whether one has changed that
 // volumes may have.
 func (vs *volumes) reroute(s *meta.State) (moved bool) {
-	kept := map[uint32]*routes{}
+	before, kept := vs.now.Load().routes, map[uint32]*routes{}
 	for _, g := range s.GMaps() {
 		r := newRoutes(s, g)
-		if old := vs.routes[g.ID]; old != nil && old.equal(r) {
+		if old := before[g.ID]; old != nil && old.equal(r) {
 			r = old
 		} else if old != nil {
 			moved = true
 		}
 		kept[g.ID] = r
 	}
-	vs.routes = kept
+	vs.now.Store(&agreed{s, kept})
 	return moved
 }
 

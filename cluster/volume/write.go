@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"petal/cluster/replica"
 	"petal/placement"
@@ -95,10 +96,27 @@ func (v *Volume) Write(loan any, fua bool, done func(error)) {
 		done(err)
 		return
 	}
+	if st.slowed > 0 {
+		op.done = v.later(st.slowed, done)
+	}
 	for _, p := range op.ops {
 		p.checksum()
 	}
 	op.start(st, st.writeBack && !fua)
+}
+
+// later has a write's answer wait. So its host sends fewer, and their order is what it was.
+func (v *Volume) later(wait time.Duration, done func(error)) func(error) {
+	return func(err error) {
+		if !v.commands.begin() {
+			done(err)
+			return
+		}
+		v.c.clock.AfterFunc(wait, func() {
+			done(err)
+			v.commands.end()
+		})
+	}
 }
 
 // endLoan takes the loan back. It panics if that has happened before.

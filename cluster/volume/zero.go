@@ -93,9 +93,9 @@ type longZero struct {
 	err      error
 
 	first, last placement.Chunk // whole chunks
-	routes      *routes         // as this pass knows them
+	at          home            // as this pass knows it
 	heads       []headLinks     // that are yet to list what they have
-	at          placement.Chunk // where its next answer begins
+	from        placement.Chunk // where its next answer begins
 }
 
 // zeroLong zeroes [off, off+n).
@@ -134,10 +134,10 @@ func (z *longZero) add(s span) {
 
 // begin starts a pass over all heads.
 func (z *longZero) begin() {
-	z.routes = z.v.state.Load().routes
-	z.heads, z.at = nil, z.first
+	z.at = z.v.state.Load().home
+	z.heads, z.from = nil, z.first
 	if z.first <= z.last { // else there are only edges
-		z.heads = z.routes.heads()
+		z.heads = z.at.routes.heads()
 	}
 }
 
@@ -187,7 +187,7 @@ func (z *longZero) next() func() {
 		return nil
 	}
 	z.asking = true
-	h, key := &z.heads[0], placement.Key{Family: z.v.family, Node: z.v.node, Chunk: z.at}
+	h, key := &z.heads[0], z.at.key(z.from)
 	return func() { z.v.c.listMapped(h, key, 0, z.last, 0, z.found) }
 }
 
@@ -200,16 +200,16 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 	}
 	z.asking = false
 	for _, c := range chunks {
-		if c.Chunk >= z.at && c.Chunk <= z.last {
+		if c.Chunk >= z.from && c.Chunk <= z.last {
 			z.queue = append(z.queue, span{c.Chunk, 0, placement.ChunkSize})
 		}
 	}
 	if n := len(chunks); more && n > 0 && chunks[n-1].Chunk < z.last {
-		z.at = chunks[n-1].Chunk + 1
+		z.from = chunks[n-1].Chunk + 1
 	} else {
-		z.heads, z.at = z.heads[1:], z.first
+		z.heads, z.from = z.heads[1:], z.first
 	}
-	if now := z.v.state.Load().routes; len(z.heads) == 0 && !now.equal(z.routes) {
+	if len(z.heads) == 0 && !z.v.state.Load().home.equal(&z.at) {
 		z.begin()
 	}
 	z.mu.Unlock()
@@ -220,7 +220,7 @@ func (z *longZero) found(chunks []replica.MappedChunk, more bool, status wire.St
 // released.
 func (z *longZero) retry(status wire.Status) {
 	c := z.v.c
-	alone := z.routes.sole == c.self
+	alone := z.at.routes.sole == c.self
 	if c.clock.Now()-z.since >= c.times.Command*ageMax/ageTicks || status == wire.Failed && alone || c.lapsed.Load() {
 		z.asking, z.err = false, &unreachableError{statusError(status)}
 		z.mu.Unlock()
@@ -230,7 +230,7 @@ func (z *longZero) retry(status wire.Status) {
 	z.mu.Unlock()
 	c.clock.AfterFunc(retryMax, func() {
 		z.mu.Lock()
-		if !z.v.state.Load().routes.equal(z.routes) {
+		if !z.v.state.Load().home.equal(&z.at) {
 			z.begin()
 		}
 		z.asking = false

@@ -14,7 +14,7 @@ import (
 const (
 	HeaderSize = 64
 	// MaxDetail is the greatest detail, of all kinds.
-	MaxDetail = 256
+	MaxDetail = 384
 	// MaxData is the greatest data: one chunk.
 	MaxData = placement.ChunkSize
 	// MaxPayload is the greatest payload.
@@ -116,6 +116,9 @@ func (m *Message) check(r *row) error {
 	if m.Excluded >= 1<<placement.MaxSlots {
 		return corrupt("%v excludes members %#x", m.Kind, m.Excluded)
 	}
+	if m.Seals != nil && !m.sealsFit() {
+		return corrupt("%v with seals of blocks %#x", m.Kind, m.Seals.Mask)
+	}
 	if r.fields&fieldSpan == 0 {
 		if r.form == formBlocks && m.Mask == 0 && m.Kind == Replicate {
 			return corrupt("%v of no block", m.Kind)
@@ -126,6 +129,14 @@ func (m *Message) check(r *row) error {
 		return nil
 	}
 	return m.checkSpan(r)
+}
+
+// sealsFit reports whether the seals agree with what else the message says of their blocks.
+func (m *Message) sealsFit() bool {
+	if m.Kind == Replicate {
+		return m.Seals.Mask == m.Mask && m.Flags&FlagZero != 0
+	}
+	return m.Kind == Fetched && m.Seals.Mask&(m.Mask|m.Zeros|m.Bad) == 0
 }
 
 func (m *Message) checkSpan(r *row) error {
@@ -154,7 +165,6 @@ func (m *Message) Append(b []byte) []byte {
 	if r.fields&fieldSums != 0 {
 		sums = m.Pieces(nil)
 	}
-	detail := r.detailSize() + 4*sums
 	payload := len(m.Body)
 	if r.form != formBody {
 		payload = m.DataLength()
@@ -169,9 +179,10 @@ func (m *Message) Append(b []byte) []byte {
 	b = le.AppendUint64(b, m.VVer)
 	b = le.AppendUint64(b, uint64(m.Key.Chunk))
 	b = le.AppendUint32(b, uint32(payload))
-	b = le.AppendUint64(b, uint64(detail)|uint64(m.Sent/time.Microsecond)<<16) // both fields
+	b = le.AppendUint64(b, uint64(m.Sent/time.Microsecond)<<16) // and room for the length of the detail
 	b = le.AppendUint32(b, 0)
 	b = m.appendDetail(b, r, sums)
+	le.PutUint16(b[at+atDetail:], uint16(len(b)-at-HeaderSize))
 	le.PutUint32(b[at+atCRC:], headSum(b[at:at+HeaderSize], b[at+HeaderSize:]))
 	return append(b, m.Body...)
 }
@@ -219,8 +230,14 @@ func (m *Message) appendDetail(b []byte, r *row, sums int) []byte {
 	if f&fieldAt != 0 {
 		b = le.AppendUint64(b, uint64(m.At/time.Microsecond))
 	}
+	if f&fieldBrick != 0 {
+		b = le.AppendUint64(b, uint64(m.Brick))
+	}
 	for _, s := range m.Sum[:sums] {
 		b = le.AppendUint32(b, s)
+	}
+	if m.Seals != nil {
+		b = m.Seals.Append(b)
 	}
 	return b
 }

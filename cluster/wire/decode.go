@@ -90,6 +90,9 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 	if d.next(fieldAt) {
 		m.At = time.Duration(d.u64()&timeMask) * time.Microsecond
 	}
+	if d.next(fieldBrick) {
+		m.Brick = uint32(d.u64())
+	}
 	if err := m.check(r); err != nil {
 		return err
 	}
@@ -102,6 +105,12 @@ func (m *Message) lengths(sums []byte, r *row, payload int) error {
 	n := 0
 	if r.fields&fieldSums != 0 {
 		n = m.Pieces(nil)
+	}
+	if len(sums) > 4*n && r.fields&fieldSeals != 0 {
+		if m.Seals = new(placement.Seals); !m.Seals.Parse(sums[4*n:]) || !m.sealsFit() {
+			return corrupt("%v with seals that make no sense", m.Kind)
+		}
+		sums = sums[:4*n]
 	}
 	if len(sums) != 4*n {
 		return corrupt("%v with %d bytes of checksums, not %d", m.Kind, len(sums), 4*n)

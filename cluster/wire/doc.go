@@ -42,7 +42,9 @@
 //	head       8  server u32, 0 u32
 //	index      8
 //	at         8  microseconds
+//	brick      8  number u32, 0 u32
 //	sums     4*n  CRC32C of each piece of data: see Message.Pieces
+//	seals         the rest, mostly nothing: see placement.Seals
 //
 // Bytes 0 to 3 and 48 to 63 keep their meaning in every version: they suffice to
 // check the CRC, and only then is the version believed, so that a damaged version

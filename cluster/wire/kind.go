@@ -79,6 +79,13 @@ const (
 	Fetch   Kind = 48 // asks for the blocks of Mask; Index names the question
 	Fetched Kind = 49 // data of Mask; Zeros read as zeros; Bad can't be had
 
+	// Calls to a brick, for shards and scrubs (package shard). Op names the call, Ver is the link's, and
+	// VVer that of its shard places. Only to servers of release 3 or later.
+	Call     Kind = 50 // asks for what Code says; body: Mark list
+	Put      Kind = 51 // blocks of a shard, number Index of its run; FlagMore: the run goes on
+	Got      Kind = 52 // what there is of chunk number Index of a Call that reads; Bad is there and can't be read
+	CallDone Kind = 53 // ends a Call or a run of Put; body: by the Code
+
 	// Agreement. This package does not interpret these bodies.
 	Raft        Kind = 64 // from one of package meta's groups to another
 	Barrier     Kind = 65 // asks that nothing older than VVer takes effect any more; Index names the question
@@ -105,10 +112,12 @@ const (
 	fieldHead
 	fieldIndex
 	fieldAt
+	fieldBrick
 	fieldSums
+	fieldSeals
 )
 
-var fieldSizes = [...]int{8, 8, 8, 8, 16, 16, 16, 8, 8, 8, 0}
+var fieldSizes = [...]int{8, 8, 8, 8, 16, 16, 16, 8, 8, 8, 8, 0, 0}
 
 // form says what a kind's payload is and how long.
 type form uint8
@@ -161,7 +170,7 @@ var kinds = [256]row{
 	Flush:           {"flush", ClassRequest, formNone, fieldKey | fieldLink | fieldIndex, 0},
 	FlushReply:      {"flush-reply", ClassRequest, formNone, fieldKey | fieldLink | fieldIndex, 0},
 
-	Replicate:   {"replicate", ClassReplicate, formBlocks, fieldKey | fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldSums, 0},
+	Replicate:   {"replicate", ClassReplicate, formBlocks, fieldKey | fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldSums | fieldSeals, 0},
 	Ack:         {"ack", ClassReplicate, formNone, fieldLink | fieldMasks | fieldStamp | fieldCommitted | fieldLoad, 0},
 	Summary:     {"summary", ClassReplicate, formBody, linkFields, MaxList},
 	Want:        {"want", ClassReplicate, formBody, linkFields, MaxList},
@@ -171,7 +180,12 @@ var kinds = [256]row{
 	LinkControl: {"link-control", ClassReplicate, formBody, linkFields, MaxList},
 
 	Fetch:   {"fetch", ClassBackground, formNone, fieldKey | fieldLink | fieldMasks | fieldIndex, 0},
-	Fetched: {"fetched", ClassBackground, formBlocks, fieldKey | fieldLink | fieldMasks | fieldLoad | fieldIndex | fieldSums, 0},
+	Fetched: {"fetched", ClassBackground, formBlocks, fieldKey | fieldLink | fieldMasks | fieldLoad | fieldIndex | fieldSums | fieldSeals, 0},
+
+	Call:     {"call", ClassBackground, formBody, fieldKey | fieldLink | fieldBrick, MaxList},
+	Put:      {"put", ClassBackground, formBlocks, fieldKey | fieldLink | fieldMasks | fieldIndex | fieldBrick | fieldSums, 0},
+	Got:      {"got", ClassBackground, formBlocks, fieldMasks | fieldIndex | fieldSums, 0},
+	CallDone: {"call-done", ClassBackground, formBody, 0, MaxList},
 
 	Raft:        {"raft", ClassRaft, formBody, 0, MaxBody},
 	Barrier:     {"barrier", ClassRaft, formBody, fieldKey | fieldIndex, MaxList},
@@ -196,7 +210,7 @@ func (k Kind) Known() bool { return kinds[k].name != "" }
 // Class returns which connection messages of kind k travel on.
 func (k Kind) Class() Class { return kinds[k].class }
 
-// detailSize is the length of the detail without sums.
+// detailSize is the length of the detail without sums and seals.
 func (r *row) detailSize() int {
 	n := wordSize
 	for i, size := range fieldSizes {

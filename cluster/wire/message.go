@@ -44,6 +44,9 @@ type Message struct {
 	Mask   placement.Mask // the blocks that the message is about, or whose data are in Data
 	Zeros  placement.Mask // Reply, Fetched: blocks that read as zeros
 	Bad    placement.Mask // Reply, Fetched: blocks that can't be had
+	// Seals are the blocks of a Replicate or Fetched that are read from shards; nil: none. Nobody changes them.
+	Seals *placement.Seals
+	Brick uint32 // of the receiver, by its number
 
 	Stamp     placement.Stamp
 	Committed placement.Stamp

@@ -57,6 +57,9 @@ func filled(k Kind, pool *slab.Pool) *Message {
 	if f&fieldAt != 0 {
 		m.At = 19 * time.Millisecond
 	}
+	if f&fieldBrick != 0 {
+		m.Brick = 20
+	}
 	if r.form == formBody {
 		m.Body = []byte("the body of a " + k.String())
 	}
@@ -65,6 +68,28 @@ func filled(k Kind, pool *slab.Pool) *Message {
 		m.SetSums()
 	}
 	return m
+}
+
+// allMessages returns a filled message of each kind, and those that have seals: one for each block, which
+// takes the most room.
+func allMessages(pool *slab.Pool) (all []*Message) {
+	for _, k := range allKinds() {
+		all = append(all, filled(k, pool))
+	}
+	record, answer := filled(Replicate, pool), filled(Fetched, pool)
+	join(record)
+	clear(record.Sum[:])
+	record.Flags, record.Mask, record.Seals = FlagZero, placement.Full, sealsOf(placement.Full)
+	answer.Seals = sealsOf(^(answer.Mask | answer.Zeros | answer.Bad))
+	return append(all, record, answer)
+}
+
+func sealsOf(m placement.Mask) *placement.Seals {
+	s := new(placement.Seals)
+	for i := range m.All() {
+		s.Set(i, placement.NewSeal(21, uint32(i), 3), uint32(22+i))
+	}
+	return s
 }
 
 // dataOf returns n bytes in up to three buffers, cut where no piece is.
@@ -113,8 +138,8 @@ func join(m *Message) []byte {
 
 func TestRoundTrip(t *testing.T) {
 	pool := newPool(t)
-	for _, k := range allKinds() {
-		m := filled(k, pool)
+	for _, m := range allMessages(pool) {
+		k := m.Kind
 		frame, err := m.AppendFrame([]byte("before"))
 		if err != nil {
 			t.Errorf("%v: %v", k, err)
@@ -147,8 +172,8 @@ func TestRoundTrip(t *testing.T) {
 // else; no memory is taken for it.
 func TestEveryTruncatedPrefix(t *testing.T) {
 	pool := newPool(t)
-	for _, k := range allKinds() {
-		m := filled(k, pool)
+	for _, m := range allMessages(pool) {
+		k := m.Kind
 		frame, _ := m.AppendFrame(nil)
 		join(m)
 		for n := range len(frame) {
@@ -167,8 +192,8 @@ func TestEveryTruncatedPrefix(t *testing.T) {
 // damage to data is found by Verify.
 func TestEveryFlippedBit(t *testing.T) {
 	pool := newPool(t)
-	for _, k := range allKinds() {
-		m := filled(k, pool)
+	for _, m := range allMessages(pool) {
+		k := m.Kind
 		frame, _ := m.AppendFrame(nil)
 		data := len(join(m))
 		for bit := range 8 * len(frame) {
@@ -260,8 +285,7 @@ func plausible(t testing.TB, m *Message) {
 
 func FuzzDecode(f *testing.F) {
 	pool := slab.New(16 << 20)
-	for _, k := range allKinds() {
-		m := filled(k, pool)
+	for _, m := range allMessages(pool) {
 		frame, _ := m.AppendFrame(nil)
 		join(m)
 		f.Add(frame)

@@ -163,6 +163,9 @@ func TestCheckRefuses(t *testing.T) {
 		{"excluded", Replicate, func(m *Message) { m.Excluded = 16 }},
 		{"no block", Replicate, func(m *Message) { m.Mask, m.Flags = 0, FlagZero }},
 		{"data and none", Fetched, func(m *Message) { m.Mask, m.Flags = 1, FlagZero }},
+		{"seals and data", Replicate, func(m *Message) { m.Seals = sealsOf(m.Mask) }},
+		{"seals of bad blocks", Fetched, func(m *Message) { m.Seals = sealsOf(m.Bad) }},
+		{"seals of a kind without", Put, func(m *Message) { m.Seals = sealsOf(1 << 15) }},
 		{"empty span", Read, func(m *Message) { m.To = m.From }},
 		{"span to the left", Read, func(m *Message) { m.From, m.To = m.To, m.From }},
 		{"span beyond", Read, func(m *Message) { m.To = placement.ChunkSize + 512 }},
@@ -225,7 +228,7 @@ func TestPieces(t *testing.T) {
 // TestVerify finds one wrong byte in any piece, wherever buffers are cut.
 func TestVerify(t *testing.T) {
 	pool := newPool(t)
-	for _, k := range []Kind{Write, CompareAndWrite, Reply, Replicate, Fetched} {
+	for _, k := range []Kind{Write, CompareAndWrite, Reply, Replicate, Fetched, Put, Got} {
 		m := filled(k, pool)
 		if !m.Verify() {
 			t.Fatalf("%v: sums do not fit", k)
@@ -336,7 +339,7 @@ func TestRoomGoesBackOnce(t *testing.T) {
 // TestNoAllocations on the kinds that each block and each command needs.
 func TestNoAllocations(t *testing.T) {
 	pool := newPool(t)
-	for _, k := range []Kind{Write, Read, Reply, Replicate, Ack, Ping} {
+	for _, k := range []Kind{Write, Read, Reply, Replicate, Ack, Ping, Call, Got} {
 		m := filled(k, pool)
 		b := make([]byte, 0, 1<<10)
 		var got Message

@@ -9,12 +9,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Request is one write of WriteMany, which writes the parts one after another at Off. A request
-// without parts is a Sync.
+// Request is one write of WriteMany, which writes the parts one after another at Off, or one read of
+// ReadMany, which fills them. A request of WriteMany without parts is a Sync.
 type Request struct {
 	File File
 	Vec  [][]byte
 	Off  int64
+	read bool
+}
+
+// ReadMany carries out all requests, as ReadVec does, in the way of WriteMany. After an error it is
+// not known which parts have been filled.
+func ReadMany(rs []Request) error {
+	for i := range rs {
+		rs[i].read = true
+	}
+	return transferMany(rs)
 }
 
 // WriteMany carries out all requests. Each is as durable as with WriteVec. The requests should not
@@ -26,57 +36,70 @@ type Request struct {
 // place then costs 5 us of CPU, instead of 20 us for a goroutine in pwritev(2). Other files of the
 // operating system are written by a few goroutines. All other files, such as those of Memory, are
 // written one after another, in order.
-func WriteMany(rs []Request) error {
+func WriteMany(rs []Request) error { return transferMany(rs) }
+
+func transferMany(rs []Request) error {
 	direct := true
 	for i := range rs {
 		f, ok := rs[i].File.(*osFile)
 		if !ok {
-			return writeInOrder(rs)
+			return transferInOrder(rs)
 		}
 		direct = direct && f.direct
 	}
 	if len(rs) == 1 {
-		return writeInOrder(rs)
+		return transferInOrder(rs)
 	}
 	if direct {
 		if a := takeContext(); a != nil {
 			defer a.giveBack()
-			return a.write(rs)
+			return a.transfer(rs)
 		}
 	}
-	return writeParallel(rs)
+	return transferParallel(rs)
 }
 
-func writeInOrder(rs []Request) error {
+func transferInOrder(rs []Request) error {
 	for i := range rs {
-		if err := rs[i].write(); err != nil {
+		if err := rs[i].transfer(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *Request) write() error {
-	if r.Vec == nil {
-		return r.File.Sync()
+func (r *Request) transfer() (err error) {
+	switch {
+	case r.read:
+		_, err = r.File.ReadVec(r.Vec, r.Off)
+	case r.Vec == nil:
+		err = r.File.Sync()
+	default:
+		_, err = r.File.WriteVec(r.Vec, r.Off)
 	}
-	_, err := r.File.WriteVec(r.Vec, r.Off)
 	return err
 }
 
-// manyWriters is how many goroutines write where there is no AIO.
-const manyWriters = 8
+func (r *Request) name() string {
+	if r.read {
+		return "read"
+	}
+	return "write"
+}
 
-func writeParallel(rs []Request) error {
+// manyWorkers is how many goroutines do the work where there is no AIO.
+const manyWorkers = 8
+
+func transferParallel(rs []Request) error {
 	var (
 		next atomic.Int64
-		errs [manyWriters]error
+		errs [manyWorkers]error
 		wg   sync.WaitGroup
 	)
-	for w := range min(manyWriters, len(rs)) {
+	for w := range min(manyWorkers, len(rs)) {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(len(rs)) && errs[w] == nil; i = next.Add(1) - 1 {
-				errs[w] = rs[i].write()
+				errs[w] = rs[i].transfer()
 			}
 		})
 	}
@@ -125,6 +148,7 @@ type iocb struct {
 
 const (
 	opFdsync  = 3 // IOCB_CMD_FDSYNC
+	opPreadv  = 7 // IOCB_CMD_PREADV
 	opPwritev = 8 // IOCB_CMD_PWRITEV
 )
 
@@ -172,9 +196,9 @@ func (a *aio) giveBack() {
 	a.next, contexts.first = contexts.first, a
 }
 
-// write carries out the requests. What the kernel does not take, or does only in part, is written
-// by WriteVec. What has failed is not repeated.
-func (a *aio) write(rs []Request) (err error) {
+// transfer carries out the requests. What the kernel does not take, or does only in part, is done by
+// WriteVec or ReadVec. What has failed is not repeated.
+func (a *aio) transfer(rs []Request) (err error) {
 	for len(rs) > 0 || len(a.free) < manyDepth {
 		n := 0
 		for err == nil && n < len(a.free) && n < len(rs) {
@@ -189,7 +213,7 @@ func (a *aio) write(rs []Request) (err error) {
 		case err != nil:
 			rs = nil
 		case taken == 0 && n > 0 && len(a.free) == manyDepth:
-			err, rs = rs[0].write(), rs[1:]
+			err, rs = rs[0].transfer(), rs[1:]
 			continue
 		}
 		if flying := manyDepth - len(a.free); flying > 0 {
@@ -221,7 +245,10 @@ func (s *slot) set(r *Request) {
 	if len(s.iov) > 0 {
 		s.cb.buf = uint64(uintptr(unsafe.Pointer(&s.iov[0])))
 	}
-	if r.Vec == nil {
+	switch {
+	case r.read:
+		s.cb.opcode = opPreadv
+	case r.Vec == nil:
 		s.cb = iocb{data: s.cb.data, opcode: opFdsync, fd: s.cb.fd}
 	}
 }
@@ -258,9 +285,9 @@ func (a *aio) reap(n int) (err error) {
 		switch {
 		case err != nil || ev.res == s.n:
 		case ev.res < 0:
-			err = s.r.File.(*osFile).fail("write", unix.Errno(-ev.res))
+			err = s.r.File.(*osFile).fail(s.r.name(), unix.Errno(-ev.res))
 		default:
-			err = s.r.write()
+			err = s.r.transfer()
 		}
 		s.r = nil
 		clear(s.iov)

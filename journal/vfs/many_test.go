@@ -3,6 +3,7 @@ package vfs
 import (
 	"bytes"
 	"errors"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"testing"
@@ -61,8 +62,8 @@ func withoutAIO(f func()) {
 	contexts.Unlock()
 }
 
-// TestWriteMany: with each method of writing, every part is written to its place.
-func TestWriteMany(t *testing.T) {
+// TestMany: with each method, every part is written to its place, and read from there.
+func TestMany(t *testing.T) {
 	memory := create(t, NewMemory(64<<20), "f", Direct)
 	buffered := create(t, newOS(t, NewBuffered), "f", Direct)
 	direct := create(t, newOS(t, NewOS), "f", Direct)
@@ -80,6 +81,22 @@ func TestWriteMany(t *testing.T) {
 			}
 			if !bytes.Equal(got, want) {
 				t.Errorf("%s: %d requests did not all get where they belong", name, n)
+			}
+			for i := range rs {
+				for k, part := range rs[i].Vec {
+					rs[i].Vec[k] = AlignedBuffer(len(part))
+				}
+			}
+			if err := ReadMany(rs); err != nil {
+				t.Errorf("%s, reading by %d requests: %v", name, n, err)
+			}
+			for _, r := range rs {
+				if got := bytes.Join(r.Vec, nil); !bytes.Equal(got, want[r.Off:][:len(got)]) {
+					t.Errorf("%s: what %d requests have read is not what is at %d", name, n, r.Off)
+				}
+			}
+			if rs = append(rs, Request{File: f, Vec: [][]byte{AlignedBuffer(BlockSize)}, Off: int64(len(want))}); !errors.Is(ReadMany(rs), io.EOF) {
+				t.Errorf("%s: %d requests and one behind the end: no io.EOF", name, n)
 			}
 		}
 		check("memory", memory)

@@ -352,6 +352,19 @@ func TestLogout(t *testing.T) {
 	})
 }
 
+// TestLogoutHungUp checks that a host which closes the connection first, as hosts do, has logged out all
+// the same.
+func TestLogoutHungUp(t *testing.T) {
+	inBubble(t, nil, func(r *rig) {
+		r.send(r.request(iscsi.OpLogoutReq), nil)
+		synctest.Wait()
+		r.conn.Close()
+		if err := <-r.result; err != nil {
+			t.Errorf("ended with %v", err)
+		}
+	})
+}
+
 // TestLogoutRefused checks that a logout for recovery, or of another connection, is refused.
 func TestLogoutRefused(t *testing.T) {
 	inBubble(t, nil, func(r *rig) {

@@ -377,7 +377,7 @@ func (s *Session) finish(err error) {
 	if s.nexus != nil {
 		s.nexus.Detach(s.lost)
 	}
-	if errors.Is(s.err, errLoggedOut) {
+	if !s.lost { // the host may have closed the connection before this side did
 		s.err = nil
 	}
 	s.endOnce.Do(func() { close(s.ended) })

@@ -71,6 +71,108 @@ func (ServerKind) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{0}
 }
 
+type ScrubFindingKind int32
+
+const (
+	ScrubFindingKind_LOST     ScrubFindingKind = 0 // there is no good copy, or there are too few shards
+	ScrubFindingKind_DIFFERS  ScrubFindingKind = 1 // the copies are each sound and not equal; nothing was changed
+	ScrubFindingKind_UNMENDED ScrubFindingKind = 2 // it is bad on these servers and good elsewhere, and could not be mended
+)
+
+// Enum value maps for ScrubFindingKind.
+var (
+	ScrubFindingKind_name = map[int32]string{
+		0: "LOST",
+		1: "DIFFERS",
+		2: "UNMENDED",
+	}
+	ScrubFindingKind_value = map[string]int32{
+		"LOST":     0,
+		"DIFFERS":  1,
+		"UNMENDED": 2,
+	}
+)
+
+func (x ScrubFindingKind) Enum() *ScrubFindingKind {
+	p := new(ScrubFindingKind)
+	*p = x
+	return p
+}
+
+func (x ScrubFindingKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ScrubFindingKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[1].Descriptor()
+}
+
+func (ScrubFindingKind) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[1]
+}
+
+func (x ScrubFindingKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ScrubFindingKind.Descriptor instead.
+func (ScrubFindingKind) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{1}
+}
+
+// ReplicaRule says for which disk a cut is meant, and whether that is a replica afterwards.
+type ReplicaRule int32
+
+const (
+	ReplicaRule_NO_REPLICA ReplicaRule = 0 // for one that is none, if it goes back
+	ReplicaRule_NEXT       ReplicaRule = 1 // a replica, which goes on to its next snapshot
+	ReplicaRule_TAKE_OVER  ReplicaRule = 2 // a replica, which is none any more
+	ReplicaRule_YIELD      ReplicaRule = 3 // none, which becomes one; no target has it any more
+)
+
+// Enum value maps for ReplicaRule.
+var (
+	ReplicaRule_name = map[int32]string{
+		0: "NO_REPLICA",
+		1: "NEXT",
+		2: "TAKE_OVER",
+		3: "YIELD",
+	}
+	ReplicaRule_value = map[string]int32{
+		"NO_REPLICA": 0,
+		"NEXT":       1,
+		"TAKE_OVER":  2,
+		"YIELD":      3,
+	}
+)
+
+func (x ReplicaRule) Enum() *ReplicaRule {
+	p := new(ReplicaRule)
+	*p = x
+	return p
+}
+
+func (x ReplicaRule) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReplicaRule) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_meta_metapb_meta_proto_enumTypes[2].Descriptor()
+}
+
+func (ReplicaRule) Type() protoreflect.EnumType {
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[2]
+}
+
+func (x ReplicaRule) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReplicaRule.Descriptor instead.
+func (ReplicaRule) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{2}
+}
+
 // LunRule says what becomes of a number of a target that another disk has had.
 type LunRule int32
 
@@ -105,11 +207,11 @@ func (x LunRule) String() string {
 }
 
 func (LunRule) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_meta_metapb_meta_proto_enumTypes[1].Descriptor()
+	return file_cluster_meta_metapb_meta_proto_enumTypes[3].Descriptor()
 }
 
 func (LunRule) Type() protoreflect.EnumType {
-	return &file_cluster_meta_metapb_meta_proto_enumTypes[1]
+	return &file_cluster_meta_metapb_meta_proto_enumTypes[3]
 }
 
 func (x LunRule) Number() protoreflect.EnumNumber {
@@ -118,7 +220,7 @@ func (x LunRule) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LunRule.Descriptor instead.
 func (LunRule) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{3}
 }
 
 // Record is one record of the log: what raft wants durable together.
@@ -558,6 +660,10 @@ type State struct {
 	Snapshots     []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                        // by disk and name
 	Holds         []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                // oldest first
 	Schedules     []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                        // by name
+	Replications  []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                  // by their first disks
+	Shards        []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                              // of all links with parity
+	Scrub         *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                // absent: the defaults
+	Scrubbed      []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                          // by link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +918,34 @@ func (x *State) GetHolds() []*Hold {
 func (x *State) GetSchedules() []*Schedule {
 	if x != nil {
 		return x.Schedules
+	}
+	return nil
+}
+
+func (x *State) GetReplications() []*Replication {
+	if x != nil {
+		return x.Replications
+	}
+	return nil
+}
+
+func (x *State) GetShards() []*Shards {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *State) GetScrub() *Scrub {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
+}
+
+func (x *State) GetScrubbed() []*Scrubbed {
+	if x != nil {
+		return x.Scrubbed
 	}
 	return nil
 }
@@ -1721,6 +1855,257 @@ func (x *LinkMember) GetBrick() uint32 {
 	return 0
 }
 
+// Shards says where the shards of a link's stripes lie.
+type Shards struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"`
+	Places        []*ShardPlace          `protobuf:"bytes,4,rep,name=places,proto3" json:"places,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Shards) Reset() {
+	*x = Shards{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Shards) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Shards) ProtoMessage() {}
+
+func (x *Shards) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Shards.ProtoReflect.Descriptor instead.
+func (*Shards) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Shards) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *Shards) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Shards) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
+func (x *Shards) GetPlaces() []*ShardPlace {
+	if x != nil {
+		return x.Places
+	}
+	return nil
+}
+
+type ShardPlace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            *LinkMember            `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`        // holds them
+	To            *LinkMember            `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`        // is getting them
+	Lacks         bool                   `protobuf:"varint,3,opt,name=lacks,proto3" json:"lacks,omitempty"` // at is known to lack some
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardPlace) Reset() {
+	*x = ShardPlace{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardPlace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardPlace) ProtoMessage() {}
+
+func (x *ShardPlace) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardPlace.ProtoReflect.Descriptor instead.
+func (*ShardPlace) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ShardPlace) GetAt() *LinkMember {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *ShardPlace) GetTo() *LinkMember {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *ShardPlace) GetLacks() bool {
+	if x != nil {
+		return x.Lacks
+	}
+	return false
+}
+
+// Scrub says when and how fast all that is stored is read and checked.
+type Scrub struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EveryS        uint32                 `protobuf:"varint,1,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"` // 0: only when asked
+	Rate          int64                  `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`                   // bytes a second for the heads on one brick
+	Window        *ScrubWindow           `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
+	Asked         uint64                 `protobuf:"varint,4,opt,name=asked,proto3" json:"asked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Scrub) Reset() {
+	*x = Scrub{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Scrub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Scrub) ProtoMessage() {}
+
+func (x *Scrub) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
+func (*Scrub) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Scrub) GetEveryS() uint32 {
+	if x != nil {
+		return x.EveryS
+	}
+	return 0
+}
+
+func (x *Scrub) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Scrub) GetWindow() *ScrubWindow {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+func (x *Scrub) GetAsked() uint64 {
+	if x != nil {
+		return x.Asked
+	}
+	return 0
+}
+
+// ScrubWindow is a part of each day, from midnight UTC. Equal ends mean the whole day.
+type ScrubWindow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromS         uint32                 `protobuf:"varint,1,opt,name=from_s,json=fromS,proto3" json:"from_s,omitempty"`
+	UntilS        uint32                 `protobuf:"varint,2,opt,name=until_s,json=untilS,proto3" json:"until_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrubWindow) Reset() {
+	*x = ScrubWindow{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrubWindow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrubWindow) ProtoMessage() {}
+
+func (x *ScrubWindow) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrubWindow.ProtoReflect.Descriptor instead.
+func (*ScrubWindow) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ScrubWindow) GetFromS() uint32 {
+	if x != nil {
+		return x.FromS
+	}
+	return 0
+}
+
+func (x *ScrubWindow) GetUntilS() uint32 {
+	if x != nil {
+		return x.UntilS
+	}
+	return 0
+}
+
 // Token lets servers join. The secret itself is nowhere in the state.
 type Token struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1735,7 +2120,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +2132,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +2145,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Token) GetHash() []byte {
@@ -1814,7 +2199,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1826,7 +2211,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1839,7 +2224,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Access) GetName() string {
@@ -1898,7 +2283,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +2295,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +2308,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -1964,7 +2349,7 @@ func (x *Event) GetText() string {
 type GMap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Scheme        string                 `protobuf:"bytes,2,opt,name=scheme,proto3" json:"scheme,omitempty"` // stripe, mirror, mirror3
+	Scheme        string                 `protobuf:"bytes,2,opt,name=scheme,proto3" json:"scheme,omitempty"` // stripe, mirror, mirror3, parity:K+M
 	Copies        uint32                 `protobuf:"varint,3,opt,name=copies,proto3" json:"copies,omitempty"`
 	Ring          []uint32               `protobuf:"varint,4,rep,packed,name=ring,proto3" json:"ring,omitempty"`
 	Table         []byte                 `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`  // 4096 little-endian u16, or empty: all buckets at ring position 0
@@ -1975,7 +2360,7 @@ type GMap struct {
 
 func (x *GMap) Reset() {
 	*x = GMap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2372,7 @@ func (x *GMap) String() string {
 func (*GMap) ProtoMessage() {}
 
 func (x *GMap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2385,7 @@ func (x *GMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMap.ProtoReflect.Descriptor instead.
 func (*GMap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GMap) GetId() uint32 {
@@ -2052,15 +2437,16 @@ type Family struct {
 	Gmap          uint32                 `protobuf:"varint,2,opt,name=gmap,proto3" json:"gmap,omitempty"`
 	NextNode      uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`
 	Nodes         []*EpochNode           `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Dropped       bool                   `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`    // no disk uses it; its space is being freed
-	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"` // servers that have freed theirs
+	Dropped       bool                   `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // no disk uses it; its space is being freed
+	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"`                  // servers that have freed theirs
+	FrozenMs      int64                  `protobuf:"varint,150,opt,name=frozen_ms,json=frozenMs,proto3" json:"frozen_ms,omitempty"` // of the last Freeze
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Family) Reset() {
 	*x = Family{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2458,7 @@ func (x *Family) String() string {
 func (*Family) ProtoMessage() {}
 
 func (x *Family) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2471,7 @@ func (x *Family) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Family.ProtoReflect.Descriptor instead.
 func (*Family) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Family) GetId() uint32 {
@@ -2130,6 +2516,13 @@ func (x *Family) GetFreed() []uint32 {
 	return nil
 }
 
+func (x *Family) GetFrozenMs() int64 {
+	if x != nil {
+		return x.FrozenMs
+	}
+	return 0
+}
+
 type EpochNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2138,14 +2531,13 @@ type EpochNode struct {
 	Unnamed       bool                   `protobuf:"varint,120,opt,name=unnamed,proto3" json:"unnamed,omitempty"`    // neither a disk nor a snapshot is at it
 	Dropped       bool                   `protobuf:"varint,121,opt,name=dropped,proto3" json:"dropped,omitempty"`    // nobody reads it any more; its space is being freed
 	Freed         []uint32               `protobuf:"varint,122,rep,packed,name=freed,proto3" json:"freed,omitempty"` // servers that have freed theirs
-	Folded        bool                   `protobuf:"varint,123,opt,name=folded,proto3" json:"folded,omitempty"`      // a child was folded into it since a snapshot was deleted last
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EpochNode) Reset() {
 	*x = EpochNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2549,7 @@ func (x *EpochNode) String() string {
 func (*EpochNode) ProtoMessage() {}
 
 func (x *EpochNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2562,7 @@ func (x *EpochNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochNode.ProtoReflect.Descriptor instead.
 func (*EpochNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EpochNode) GetId() uint32 {
@@ -2215,13 +2607,6 @@ func (x *EpochNode) GetFreed() []uint32 {
 	return nil
 }
 
-func (x *EpochNode) GetFolded() bool {
-	if x != nil {
-		return x.Folded
-	}
-	return false
-}
-
 // DiskSnapshot is a disk as it was at one moment.
 type DiskSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2230,16 +2615,19 @@ type DiskSnapshot struct {
 	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	Size          uint64                 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
 	CreatedMs     int64                  `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	Labels        []string               `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"` // "key=value", sorted
-	Cut           []byte                 `protobuf:"bytes,7,opt,name=cut,proto3" json:"cut,omitempty"`       // the same for all that were made at one moment
-	First         uint32                 `protobuf:"varint,8,opt,name=first,proto3" json:"first,omitempty"`  // the node at which it was made; 0: it is there still
+	Labels        []string               `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"`  // "key=value", sorted
+	Cut           []byte                 `protobuf:"bytes,7,opt,name=cut,proto3" json:"cut,omitempty"`        // the same for all that were made at one moment
+	First         uint32                 `protobuf:"varint,8,opt,name=first,proto3" json:"first,omitempty"`   // the node at which it was made; 0: it is there still
+	Family        uint32                 `protobuf:"varint,9,opt,name=family,proto3" json:"family,omitempty"` // 0: the disk's
+	Lost          []byte                 `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`     // as of a Disk
+	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiskSnapshot) Reset() {
 	*x = DiskSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2639,7 @@ func (x *DiskSnapshot) String() string {
 func (*DiskSnapshot) ProtoMessage() {}
 
 func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2652,7 @@ func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSnapshot.ProtoReflect.Descriptor instead.
 func (*DiskSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DiskSnapshot) GetDisk() []byte {
@@ -2323,6 +2711,27 @@ func (x *DiskSnapshot) GetFirst() uint32 {
 	return 0
 }
 
+func (x *DiskSnapshot) GetFamily() uint32 {
+	if x != nil {
+		return x.Family
+	}
+	return 0
+}
+
+func (x *DiskSnapshot) GetLost() []byte {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *DiskSnapshot) GetLostMs() int64 {
+	if x != nil {
+		return x.LostMs
+	}
+	return 0
+}
+
 // Schedule has snapshots made by themselves, and deletes those that it does not keep.
 type Schedule struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2342,7 +2751,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2763,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2776,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Schedule) GetName() string {
@@ -2426,18 +2835,213 @@ func (x *Schedule) GetLast() uint32 {
 	return 0
 }
 
+// Replication has another cluster kept up to date with some disks.
+type Replication struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disks         [][]byte               `protobuf:"bytes,1,rep,name=disks,proto3" json:"disks,omitempty"`                                // each is sent as it was at the same moment
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`                                // what they are called there
+	To            []string               `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`                                      // addresses of nodes there
+	SealedToken   []byte                 `protobuf:"bytes,4,opt,name=sealed_token,json=sealedToken,proto3" json:"sealed_token,omitempty"` // for it; the additional data is "replicate"
+	EveryS        uint64                 `protobuf:"varint,5,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`               // snapshots are made for it so often; 0: it takes those that there are
+	Keep          uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                 // snapshots of each disk there
+	Now           *Replicated            `protobuf:"bytes,7,opt,name=now,proto3" json:"now,omitempty"`
+	Scheme        string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"` // of replicas that are still to be made; empty: the default there
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replication) Reset() {
+	*x = Replication{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replication) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replication) ProtoMessage() {}
+
+func (x *Replication) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replication.ProtoReflect.Descriptor instead.
+func (*Replication) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Replication) GetDisks() [][]byte {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *Replication) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *Replication) GetTo() []string {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *Replication) GetSealedToken() []byte {
+	if x != nil {
+		return x.SealedToken
+	}
+	return nil
+}
+
+func (x *Replication) GetEveryS() uint64 {
+	if x != nil {
+		return x.EveryS
+	}
+	return 0
+}
+
+func (x *Replication) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+func (x *Replication) GetNow() *Replicated {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *Replication) GetScheme() string {
+	if x != nil {
+		return x.Scheme
+	}
+	return ""
+}
+
+// Replicated is how far a replication is.
+type Replicated struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sent          []byte                 `protobuf:"bytes,1,opt,name=sent,proto3" json:"sent,omitempty"`                          // the latest cut that is there; empty: none
+	SentMs        int64                  `protobuf:"varint,2,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`       // since when
+	Sending       []byte                 `protobuf:"bytes,3,opt,name=sending,proto3" json:"sending,omitempty"`                    // the cut on its way; empty: none
+	Failed        string                 `protobuf:"bytes,4,opt,name=failed,proto3" json:"failed,omitempty"`                      // why the last attempt was in vain; empty: it was not
+	FailedMs      int64                  `protobuf:"varint,5,opt,name=failed_ms,json=failedMs,proto3" json:"failed_ms,omitempty"` // since when all were
+	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                 // how many these are
+	Advice        string                 `protobuf:"bytes,7,opt,name=advice,proto3" json:"advice,omitempty"`                      // what to do about the last one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replicated) Reset() {
+	*x = Replicated{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replicated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replicated) ProtoMessage() {}
+
+func (x *Replicated) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
+func (*Replicated) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Replicated) GetSent() []byte {
+	if x != nil {
+		return x.Sent
+	}
+	return nil
+}
+
+func (x *Replicated) GetSentMs() int64 {
+	if x != nil {
+		return x.SentMs
+	}
+	return 0
+}
+
+func (x *Replicated) GetSending() []byte {
+	if x != nil {
+		return x.Sending
+	}
+	return nil
+}
+
+func (x *Replicated) GetFailed() string {
+	if x != nil {
+		return x.Failed
+	}
+	return ""
+}
+
+func (x *Replicated) GetFailedMs() int64 {
+	if x != nil {
+		return x.FailedMs
+	}
+	return 0
+}
+
+func (x *Replicated) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *Replicated) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
 // Hold has new writes to some disks wait, while the moment of a cut is made certain.
 type Hold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cut           []byte                 `protobuf:"bytes,1,opt,name=cut,proto3" json:"cut,omitempty"`
 	Disks         [][]byte               `protobuf:"bytes,2,rep,name=disks,proto3" json:"disks,omitempty"`
+	Reads         bool                   `protobuf:"varint,3,opt,name=reads,proto3" json:"reads,omitempty"` // they wait, too: a disk is to go on with other data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +3053,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +3066,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -2477,6 +3081,13 @@ func (x *Hold) GetDisks() [][]byte {
 		return x.Disks
 	}
 	return nil
+}
+
+func (x *Hold) GetReads() bool {
+	if x != nil {
+		return x.Reads
+	}
+	return false
 }
 
 type Disk struct {
@@ -2496,13 +3107,16 @@ type Disk struct {
 	FirstNode     uint32                 `protobuf:"varint,120,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"` // by which operations name the disk; 0: 1
 	Lost          []byte                 `protobuf:"bytes,130,opt,name=lost,proto3" json:"lost,omitempty"`                             // links that have lost acknowledged writes for good: bit p % 8 of byte p / 8 is position p
 	LostMs        int64                  `protobuf:"varint,131,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`          // unix: since when; 0: none has
+	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`                      // of a disk of another cluster, whose snapshots it gets: nothing else changes it
+	Copy          *DiskCopy              `protobuf:"bytes,132,opt,name=copy,proto3" json:"copy,omitempty"`                             // what it is being made of; absent: it is whole
+	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`    // how long each write waits, since the disk is written faster than it is copied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +3128,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +3141,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Disk) GetId() []byte {
@@ -2635,6 +3249,128 @@ func (x *Disk) GetLostMs() int64 {
 	return 0
 }
 
+func (x *Disk) GetReplica() bool {
+	if x != nil {
+		return x.Replica
+	}
+	return false
+}
+
+func (x *Disk) GetCopy() *DiskCopy {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *Disk) GetSlowedUs() uint64 {
+	if x != nil {
+		return x.SlowedUs
+	}
+	return 0
+}
+
+// DiskCopy says how far a disk is that is being made of another one.
+type DiskCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Of            []byte                 `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`                              // the other one
+	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                  // of that; empty: as it is
+	Replaces      bool                   `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`                 // the other one is to go on with the data of this one
+	ReadOnly      bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // when it is whole
+	Run           uint64                 `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`                           // how often a server has begun to work on it: only the last one goes on
+	Pass          uint32                 `protobuf:"varint,6,opt,name=pass,proto3" json:"pass,omitempty"`
+	At            uint64                 `protobuf:"varint,7,opt,name=at,proto3" json:"at,omitempty"`      // bytes of the disk that this pass is through with
+	Waits         string                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"` // why it does not go on; empty: it does
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskCopy) Reset() {
+	*x = DiskCopy{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskCopy) ProtoMessage() {}
+
+func (x *DiskCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
+func (*DiskCopy) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *DiskCopy) GetOf() []byte {
+	if x != nil {
+		return x.Of
+	}
+	return nil
+}
+
+func (x *DiskCopy) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *DiskCopy) GetReplaces() bool {
+	if x != nil {
+		return x.Replaces
+	}
+	return false
+}
+
+func (x *DiskCopy) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *DiskCopy) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *DiskCopy) GetPass() uint32 {
+	if x != nil {
+		return x.Pass
+	}
+	return 0
+}
+
+func (x *DiskCopy) GetAt() uint64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *DiskCopy) GetWaits() string {
+	if x != nil {
+		return x.Waits
+	}
+	return ""
+}
+
 type Lun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -2645,7 +3381,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +3393,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +3406,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -2701,7 +3437,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +3449,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +3462,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Chap) GetUser() string {
@@ -2763,13 +3499,14 @@ type Target struct {
 	Luns          []*Lun                 `protobuf:"bytes,2,rep,name=luns,proto3" json:"luns,omitempty"`
 	Acl           []string               `protobuf:"bytes,3,rep,name=acl,proto3" json:"acl,omitempty"`
 	Chap          *Chap                  `protobuf:"bytes,4,opt,name=chap,proto3" json:"chap,omitempty"`
+	WithDisk      bool                   `protobuf:"varint,5,opt,name=with_disk,json=withDisk,proto3" json:"with_disk,omitempty"` // it was made with a disk and its access list, and goes with its last disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +3518,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +3531,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Target) GetName() string {
@@ -2825,6 +3562,13 @@ func (x *Target) GetChap() *Chap {
 	return nil
 }
 
+func (x *Target) GetWithDisk() bool {
+	if x != nil {
+		return x.WithDisk
+	}
+	return false
+}
+
 type Reservation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
@@ -2836,7 +3580,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2848,7 +3592,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2861,7 +3605,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -2898,7 +3642,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3654,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3667,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Retired) GetTarget() string {
@@ -3000,6 +3744,15 @@ type Command struct {
 	//	*Command_FoldNode
 	//	*Command_SetSchedule
 	//	*Command_RemoveSchedule
+	//	*Command_SetReplication
+	//	*Command_RemoveReplication
+	//	*Command_NoteReplicated
+	//	*Command_StepCopy
+	//	*Command_MoveShards
+	//	*Command_ShardsChecked
+	//	*Command_Freeze
+	//	*Command_SetScrub
+	//	*Command_Scrubbed
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs        int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // when it was proposed: the only time there is in apply
 	unknownFields protoimpl.UnknownFields
@@ -3008,7 +3761,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3773,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3786,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -3484,6 +4237,87 @@ func (x *Command) GetRemoveSchedule() *RemoveSchedule {
 	return nil
 }
 
+func (x *Command) GetSetReplication() *Replication {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetReplication); ok {
+			return x.SetReplication
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRemoveReplication() *RemoveReplication {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RemoveReplication); ok {
+			return x.RemoveReplication
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteReplicated() *NoteReplicated {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_NoteReplicated); ok {
+			return x.NoteReplicated
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetStepCopy() *StepCopy {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_StepCopy); ok {
+			return x.StepCopy
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetMoveShards() *MoveShards {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_MoveShards); ok {
+			return x.MoveShards
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetShardsChecked() *ShardsChecked {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ShardsChecked); ok {
+			return x.ShardsChecked
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetFreeze() *Freeze {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Freeze); ok {
+			return x.Freeze
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetScrub() *SetScrub {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetScrub); ok {
+			return x.SetScrub
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetScrubbed() *Scrubbed {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Scrubbed); ok {
+			return x.Scrubbed
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -3691,6 +4525,42 @@ type Command_RemoveSchedule struct {
 	RemoveSchedule *RemoveSchedule `protobuf:"bytes,131,opt,name=remove_schedule,json=removeSchedule,proto3,oneof"`
 }
 
+type Command_SetReplication struct {
+	SetReplication *Replication `protobuf:"bytes,140,opt,name=set_replication,json=setReplication,proto3,oneof"`
+}
+
+type Command_RemoveReplication struct {
+	RemoveReplication *RemoveReplication `protobuf:"bytes,141,opt,name=remove_replication,json=removeReplication,proto3,oneof"`
+}
+
+type Command_NoteReplicated struct {
+	NoteReplicated *NoteReplicated `protobuf:"bytes,142,opt,name=note_replicated,json=noteReplicated,proto3,oneof"`
+}
+
+type Command_StepCopy struct {
+	StepCopy *StepCopy `protobuf:"bytes,132,opt,name=step_copy,json=stepCopy,proto3,oneof"`
+}
+
+type Command_MoveShards struct {
+	MoveShards *MoveShards `protobuf:"bytes,150,opt,name=move_shards,json=moveShards,proto3,oneof"`
+}
+
+type Command_ShardsChecked struct {
+	ShardsChecked *ShardsChecked `protobuf:"bytes,151,opt,name=shards_checked,json=shardsChecked,proto3,oneof"`
+}
+
+type Command_Freeze struct {
+	Freeze *Freeze `protobuf:"bytes,152,opt,name=freeze,proto3,oneof"`
+}
+
+type Command_SetScrub struct {
+	SetScrub *SetScrub `protobuf:"bytes,153,opt,name=set_scrub,json=setScrub,proto3,oneof"`
+}
+
+type Command_Scrubbed struct {
+	Scrubbed *Scrubbed `protobuf:"bytes,154,opt,name=scrubbed,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -3789,6 +4659,24 @@ func (*Command_SetSchedule) isCommand_Kind() {}
 
 func (*Command_RemoveSchedule) isCommand_Kind() {}
 
+func (*Command_SetReplication) isCommand_Kind() {}
+
+func (*Command_RemoveReplication) isCommand_Kind() {}
+
+func (*Command_NoteReplicated) isCommand_Kind() {}
+
+func (*Command_StepCopy) isCommand_Kind() {}
+
+func (*Command_MoveShards) isCommand_Kind() {}
+
+func (*Command_ShardsChecked) isCommand_Kind() {}
+
+func (*Command_Freeze) isCommand_Kind() {}
+
+func (*Command_SetScrub) isCommand_Kind() {}
+
+func (*Command_Scrubbed) isCommand_Kind() {}
+
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -3806,7 +4694,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3818,7 +4706,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3831,7 +4719,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -3916,7 +4804,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3928,7 +4816,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3941,7 +4829,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -4025,7 +4913,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4925,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4938,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -4092,7 +4980,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4104,7 +4992,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4117,7 +5005,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -4193,7 +5081,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +5093,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +5106,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Leave) GetName() string {
@@ -4240,7 +5128,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4252,7 +5140,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4265,7 +5153,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -4306,7 +5194,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4318,7 +5206,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4331,7 +5219,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -4395,7 +5283,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4407,7 +5295,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4420,7 +5308,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -4455,7 +5343,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +5355,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +5368,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -4513,7 +5401,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +5413,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +5426,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -4596,7 +5484,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +5496,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +5509,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -4659,7 +5547,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4671,7 +5559,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4684,7 +5572,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -4745,7 +5633,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4757,7 +5645,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4770,7 +5658,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -4836,7 +5724,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4848,7 +5736,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +5749,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -4913,7 +5801,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4925,7 +5813,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4938,7 +5826,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -4991,7 +5879,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5891,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5904,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -5078,7 +5966,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5090,7 +5978,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5103,7 +5991,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -5164,7 +6052,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5176,7 +6064,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5189,7 +6077,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -5234,6 +6122,507 @@ func (x *DropMember) GetMore() []*DropMember {
 	return nil
 }
 
+// MoveShards says which bricks are to get the shards of a link's places.
+type MoveShards struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"` // that its Shards have now, else the command is refused
+	To            []*LinkMember          `protobuf:"bytes,4,rep,name=to,proto3" json:"to,omitempty"`    // by place; without a server: it stays where it is
+	More          []*MoveShards          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveShards) Reset() {
+	*x = MoveShards{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveShards) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveShards) ProtoMessage() {}
+
+func (x *MoveShards) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
+func (*MoveShards) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *MoveShards) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *MoveShards) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *MoveShards) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
+func (x *MoveShards) GetTo() []*LinkMember {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *MoveShards) GetMore() []*MoveShards {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
+// ShardsChecked says what a head has found at the places of its link. Bit i is place i.
+type ShardsChecked struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	LinkVer       uint64                 `protobuf:"varint,3,opt,name=link_ver,json=linkVer,proto3" json:"link_ver,omitempty"` // both versions are current, else the command is refused
+	Ver           uint64                 `protobuf:"varint,4,opt,name=ver,proto3" json:"ver,omitempty"`
+	Lacks         uint32                 `protobuf:"varint,5,opt,name=lacks,proto3" json:"lacks,omitempty"`
+	Whole         uint32                 `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
+	Moved         uint32                 `protobuf:"varint,7,opt,name=moved,proto3" json:"moved,omitempty"` // the brick that was getting the shards has all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardsChecked) Reset() {
+	*x = ShardsChecked{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardsChecked) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardsChecked) ProtoMessage() {}
+
+func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
+func (*ShardsChecked) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *ShardsChecked) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetLinkVer() uint64 {
+	if x != nil {
+		return x.LinkVer
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetVer() uint64 {
+	if x != nil {
+		return x.Ver
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetLacks() uint32 {
+	if x != nil {
+		return x.Lacks
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetWhole() uint32 {
+	if x != nil {
+		return x.Whole
+	}
+	return 0
+}
+
+func (x *ShardsChecked) GetMoved() uint32 {
+	if x != nil {
+		return x.Moved
+	}
+	return 0
+}
+
+// Freeze has all that a family holds now sealed.
+type Freeze struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Freeze) Reset() {
+	*x = Freeze{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Freeze) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Freeze) ProtoMessage() {}
+
+func (x *Freeze) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
+func (*Freeze) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *Freeze) GetFamily() uint32 {
+	if x != nil {
+		return x.Family
+	}
+	return 0
+}
+
+// SetScrub changes the settings that it has.
+type SetScrub struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	EveryS        *uint32                `protobuf:"varint,1,opt,name=every_s,json=everyS,proto3,oneof" json:"every_s,omitempty"`
+	Rate          *int64                 `protobuf:"varint,2,opt,name=rate,proto3,oneof" json:"rate,omitempty"`
+	Window        *ScrubWindow           `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`
+	Now           bool                   `protobuf:"varint,4,opt,name=now,proto3" json:"now,omitempty"` // all links are due
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetScrub) Reset() {
+	*x = SetScrub{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetScrub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetScrub) ProtoMessage() {}
+
+func (x *SetScrub) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
+func (*SetScrub) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *SetScrub) GetEveryS() uint32 {
+	if x != nil && x.EveryS != nil {
+		return *x.EveryS
+	}
+	return 0
+}
+
+func (x *SetScrub) GetRate() int64 {
+	if x != nil && x.Rate != nil {
+		return *x.Rate
+	}
+	return 0
+}
+
+func (x *SetScrub) GetWindow() *ScrubWindow {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+func (x *SetScrub) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
+}
+
+// Scrubbed is the result of a link's scrub. It replaces the last one.
+type Scrubbed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
+	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Asked         uint64                 `protobuf:"varint,3,opt,name=asked,proto3" json:"asked,omitempty"` // of Scrub, when it began
+	BeganMs       int64                  `protobuf:"varint,4,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Mended        uint64                 `protobuf:"varint,6,opt,name=mended,proto3" json:"mended,omitempty"` // blocks, like the next three
+	Lost          uint64                 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`
+	Differing     uint64                 `protobuf:"varint,8,opt,name=differing,proto3" json:"differing,omitempty"`
+	Unmended      uint64                 `protobuf:"varint,9,opt,name=unmended,proto3" json:"unmended,omitempty"`
+	Partial       bool                   `protobuf:"varint,10,opt,name=partial,proto3" json:"partial,omitempty"`                // a copy or a place was away
+	Findings      []*ScrubFinding        `protobuf:"bytes,11,rep,name=findings,proto3" json:"findings,omitempty"`               // the first 16
+	EndedMs       int64                  `protobuf:"varint,12,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"` // only in the state: the time of the command
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Scrubbed) Reset() {
+	*x = Scrubbed{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Scrubbed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Scrubbed) ProtoMessage() {}
+
+func (x *Scrubbed) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
+func (*Scrubbed) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *Scrubbed) GetGmap() uint32 {
+	if x != nil {
+		return x.Gmap
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetAsked() uint64 {
+	if x != nil {
+		return x.Asked
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetBeganMs() int64 {
+	if x != nil {
+		return x.BeganMs
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetMended() uint64 {
+	if x != nil {
+		return x.Mended
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetDiffering() uint64 {
+	if x != nil {
+		return x.Differing
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetUnmended() uint64 {
+	if x != nil {
+		return x.Unmended
+	}
+	return 0
+}
+
+func (x *Scrubbed) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *Scrubbed) GetFindings() []*ScrubFinding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *Scrubbed) GetEndedMs() int64 {
+	if x != nil {
+		return x.EndedMs
+	}
+	return 0
+}
+
+type ScrubFinding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          ScrubFindingKind       `protobuf:"varint,1,opt,name=kind,proto3,enum=petal.meta.ScrubFindingKind" json:"kind,omitempty"`
+	Family        uint32                 `protobuf:"varint,2,opt,name=family,proto3" json:"family,omitempty"`
+	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Chunk         uint64                 `protobuf:"varint,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Mask          uint32                 `protobuf:"varint,5,opt,name=mask,proto3" json:"mask,omitempty"`
+	Servers       []uint32               `protobuf:"varint,6,rep,packed,name=servers,proto3" json:"servers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrubFinding) Reset() {
+	*x = ScrubFinding{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrubFinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrubFinding) ProtoMessage() {}
+
+func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
+func (*ScrubFinding) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *ScrubFinding) GetKind() ScrubFindingKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ScrubFindingKind_LOST
+}
+
+func (x *ScrubFinding) GetFamily() uint32 {
+	if x != nil {
+		return x.Family
+	}
+	return 0
+}
+
+func (x *ScrubFinding) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *ScrubFinding) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ScrubFinding) GetMask() uint32 {
+	if x != nil {
+		return x.Mask
+	}
+	return 0
+}
+
+func (x *ScrubFinding) GetServers() []uint32 {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
 // Drain has all data of a server move to others, and gives it none.
 type Drain struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5245,7 +6634,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5257,7 +6646,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5270,7 +6659,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Drain) GetName() string {
@@ -5298,7 +6687,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5310,7 +6699,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5323,7 +6712,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Maintain) GetName() string {
@@ -5352,7 +6741,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +6753,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5377,7 +6766,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -5417,7 +6806,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5429,7 +6818,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5442,7 +6831,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -5497,7 +6886,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5509,7 +6898,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5522,7 +6911,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -5545,7 +6934,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5557,7 +6946,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5570,7 +6959,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -5613,7 +7002,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +7014,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +7027,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -5680,7 +7069,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +7081,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +7094,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -5738,7 +7127,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +7139,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +7152,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -5782,7 +7171,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5794,7 +7183,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5807,7 +7196,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -5830,7 +7219,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5842,7 +7231,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5855,7 +7244,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -5907,7 +7296,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +7308,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +7321,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -5990,7 +7379,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6002,7 +7391,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6015,7 +7404,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -6061,7 +7450,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +7462,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +7475,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -6137,13 +7526,14 @@ type Note struct {
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Server        uint32                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"`
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	Lost          []*SeenLink            `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"` // links that have lost acknowledged writes for good
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6155,7 +7545,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6168,7 +7558,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Note) GetKind() string {
@@ -6192,6 +7582,13 @@ func (x *Note) GetText() string {
 	return ""
 }
 
+func (x *Note) GetLost() []*SeenLink {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 type CreateDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -6201,21 +7598,25 @@ type CreateDisk struct {
 	WriteBack     bool                   `protobuf:"varint,5,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	CreatedUnix   int64                  `protobuf:"varint,7,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
-	Scheme        string                 `protobuf:"bytes,11,opt,name=scheme,proto3" json:"scheme,omitempty"` // stripe, mirror, mirror3; empty: the best that the servers allow
+	Scheme        string                 `protobuf:"bytes,11,opt,name=scheme,proto3" json:"scheme,omitempty"` // stripe, mirror, mirror3, parity:K+M; empty: the best that the servers allow
 	Target        string                 `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"`  // made when missing; empty: the disk is not exported
+	Acl           []string               `protobuf:"bytes,14,rep,name=acl,proto3" json:"acl,omitempty"`       // see MapLun
 	Lun           uint32                 `protobuf:"varint,9,opt,name=lun,proto3" json:"lun,omitempty"`
 	AutoLun       bool                   `protobuf:"varint,10,opt,name=auto_lun,json=autoLun,proto3" json:"auto_lun,omitempty"` // the lowest that may be given
 	LunRule       LunRule                `protobuf:"varint,12,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
 	Links         uint32                 `protobuf:"varint,13,opt,name=links,proto3" json:"links,omitempty"`                       // of a new placement, if one is needed: placement.LinksFor; 0: one for each server
 	FromDisk      string                 `protobuf:"bytes,120,opt,name=from_disk,json=fromDisk,proto3" json:"from_disk,omitempty"` // the disk is a clone of this one's snapshot, whose size and blocks it has
 	FromSnapshot  string                 `protobuf:"bytes,121,opt,name=from_snapshot,json=fromSnapshot,proto3" json:"from_snapshot,omitempty"`
+	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`
+	Copy          bool                   `protobuf:"varint,122,opt,name=copy,proto3" json:"copy,omitempty"`         // it is no clone: it gets data of its own, in the background; from_snapshot may be empty, and scheme count
+	Replaces      bool                   `protobuf:"varint,123,opt,name=replaces,proto3" json:"replaces,omitempty"` // from_disk is to go on with them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +7628,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +7641,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -6306,6 +7707,13 @@ func (x *CreateDisk) GetTarget() string {
 	return ""
 }
 
+func (x *CreateDisk) GetAcl() []string {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
 func (x *CreateDisk) GetLun() uint32 {
 	if x != nil {
 		return x.Lun
@@ -6348,6 +7756,128 @@ func (x *CreateDisk) GetFromSnapshot() string {
 	return ""
 }
 
+func (x *CreateDisk) GetReplica() bool {
+	if x != nil {
+		return x.Replica
+	}
+	return false
+}
+
+func (x *CreateDisk) GetCopy() bool {
+	if x != nil {
+		return x.Copy
+	}
+	return false
+}
+
+func (x *CreateDisk) GetReplaces() bool {
+	if x != nil {
+		return x.Replaces
+	}
+	return false
+}
+
+// StepCopy takes a disk on that is being made of another one.
+type StepCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Run           uint64                 `protobuf:"varint,2,opt,name=run,proto3" json:"run,omitempty"`     // it has now, else the command is refused
+	Begin         bool                   `protobuf:"varint,3,opt,name=begin,proto3" json:"begin,omitempty"` // a server begins to work on it
+	Pass          uint32                 `protobuf:"varint,4,opt,name=pass,proto3" json:"pass,omitempty"`
+	At            uint64                 `protobuf:"varint,5,opt,name=at,proto3" json:"at,omitempty"`
+	Waits         string                 `protobuf:"bytes,6,opt,name=waits,proto3" json:"waits,omitempty"`
+	Whole         bool                   `protobuf:"varint,7,opt,name=whole,proto3" json:"whole,omitempty"`                       // all is there: it is a disk like any other
+	SlowedUs      uint64                 `protobuf:"varint,8,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"` // of the disk that is copied
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepCopy) Reset() {
+	*x = StepCopy{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepCopy) ProtoMessage() {}
+
+func (x *StepCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
+func (*StepCopy) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *StepCopy) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *StepCopy) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *StepCopy) GetBegin() bool {
+	if x != nil {
+		return x.Begin
+	}
+	return false
+}
+
+func (x *StepCopy) GetPass() uint32 {
+	if x != nil {
+		return x.Pass
+	}
+	return 0
+}
+
+func (x *StepCopy) GetAt() uint64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *StepCopy) GetWaits() string {
+	if x != nil {
+		return x.Waits
+	}
+	return ""
+}
+
+func (x *StepCopy) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+func (x *StepCopy) GetSlowedUs() uint64 {
+	if x != nil {
+		return x.SlowedUs
+	}
+	return 0
+}
+
 // ReleaseHold lets the writes of held disks go on as they were.
 type ReleaseHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6358,7 +7888,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6370,7 +7900,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6383,7 +7913,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -6402,13 +7932,14 @@ type Cut struct {
 	Disks         []*CutDisk             `protobuf:"bytes,2,rep,name=disks,proto3" json:"disks,omitempty"`       // all that the hold has
 	Versions      []*GMapVersions        `protobuf:"bytes,3,rep,name=versions,proto3" json:"versions,omitempty"` // of the links of these disks
 	Labels        []string               `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`
+	HoldOn        bool                   `protobuf:"varint,5,opt,name=hold_on,json=holdOn,proto3" json:"hold_on,omitempty"` // the hold lasts until the next cut
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +7951,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +7964,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -6464,19 +7995,30 @@ func (x *Cut) GetLabels() []string {
 	return nil
 }
 
+func (x *Cut) GetHoldOn() bool {
+	if x != nil {
+		return x.HoldOn
+	}
+	return false
+}
+
 type CutDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	Snapshot      string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // the name of what is cut off; empty: it gets none
 	BackTo        string                 `protobuf:"bytes,3,opt,name=back_to,json=backTo,proto3" json:"back_to,omitempty"`          // the snapshot as which the disk goes on; empty: as it is
 	TakenFrom     []byte                 `protobuf:"bytes,4,opt,name=taken_from,json=takenFrom,proto3" json:"taken_from,omitempty"` // the clone, or other disk of the family, whose snapshot that is until then; empty: this one's
+	Become        []byte                 `protobuf:"bytes,5,opt,name=become,proto3" json:"become,omitempty"`                        // another disk, which is no more: this one goes on with its data; empty: with its own
+	Replica       ReplicaRule            `protobuf:"varint,140,opt,name=replica,proto3,enum=petal.meta.ReplicaRule" json:"replica,omitempty"`
+	OfCut         []byte                 `protobuf:"bytes,141,opt,name=of_cut,json=ofCut,proto3" json:"of_cut,omitempty"`              // the snapshot came from elsewhere, and was made in this cut; empty: in the present one
+	CreatedMs     int64                  `protobuf:"varint,142,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"` // and then
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6488,7 +8030,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6501,7 +8043,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -6532,6 +8074,34 @@ func (x *CutDisk) GetTakenFrom() []byte {
 	return nil
 }
 
+func (x *CutDisk) GetBecome() []byte {
+	if x != nil {
+		return x.Become
+	}
+	return nil
+}
+
+func (x *CutDisk) GetReplica() ReplicaRule {
+	if x != nil {
+		return x.Replica
+	}
+	return ReplicaRule_NO_REPLICA
+}
+
+func (x *CutDisk) GetOfCut() []byte {
+	if x != nil {
+		return x.OfCut
+	}
+	return nil
+}
+
+func (x *CutDisk) GetCreatedMs() int64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
 type GMapVersions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
@@ -6542,7 +8112,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +8124,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +8137,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -6593,7 +8163,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +8175,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +8188,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -6626,6 +8196,111 @@ func (x *RemoveSchedule) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+type RemoveReplication struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // any of its disks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveReplication) Reset() {
+	*x = RemoveReplication{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveReplication) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveReplication) ProtoMessage() {}
+
+func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
+func (*RemoveReplication) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *RemoveReplication) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+// NoteReplicated says how far a replication is.
+type NoteReplicated struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // its first one
+	Now           *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
+	SealedToken   []byte                 `protobuf:"bytes,3,opt,name=sealed_token,json=sealedToken,proto3" json:"sealed_token,omitempty"` // it has still: each time that it is set it gets another
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteReplicated) Reset() {
+	*x = NoteReplicated{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteReplicated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteReplicated) ProtoMessage() {}
+
+func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
+func (*NoteReplicated) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *NoteReplicated) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *NoteReplicated) GetNow() *Replicated {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *NoteReplicated) GetSealedToken() []byte {
+	if x != nil {
+		return x.SealedToken
+	}
+	return nil
 }
 
 // FoldNode says that everything of an epoch node was written into its parent, which nothing
@@ -6641,7 +8316,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6653,7 +8328,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6666,7 +8341,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -6700,7 +8375,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6712,7 +8387,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6725,7 +8400,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -6758,7 +8433,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6770,7 +8445,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6783,7 +8458,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -6853,7 +8528,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6865,7 +8540,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6878,7 +8553,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -6913,7 +8588,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +8600,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +8613,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -6971,7 +8646,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6983,7 +8658,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6996,7 +8671,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -7016,7 +8691,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +8703,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +8716,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -7065,13 +8740,15 @@ type MapLun struct {
 	Number        uint32                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	Auto          bool                   `protobuf:"varint,4,opt,name=auto,proto3" json:"auto,omitempty"`
 	LunRule       LunRule                `protobuf:"varint,5,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
+	Make          bool                   `protobuf:"varint,6,opt,name=make,proto3" json:"make,omitempty"` // the target, if it is missing
+	Acl           []string               `protobuf:"bytes,7,rep,name=acl,proto3" json:"acl,omitempty"`    // of the target, which is new then; empty: all may log in
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +8760,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +8773,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -7134,6 +8811,20 @@ func (x *MapLun) GetLunRule() LunRule {
 	return LunRule_NEVER_AGAIN
 }
 
+func (x *MapLun) GetMake() bool {
+	if x != nil {
+		return x.Make
+	}
+	return false
+}
+
+func (x *MapLun) GetAcl() []string {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
 type UnmapLun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
@@ -7145,7 +8836,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7157,7 +8848,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7170,7 +8861,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -7205,7 +8896,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7217,7 +8908,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7230,7 +8921,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -7265,7 +8956,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7277,7 +8968,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7290,7 +8981,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -7319,7 +9010,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7331,7 +9022,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +9035,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -7398,7 +9089,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7410,7 +9101,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7423,7 +9114,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -7612,7 +9303,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7624,7 +9315,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7637,7 +9328,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -7661,7 +9352,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7673,7 +9364,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7686,7 +9377,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -7739,7 +9430,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7751,7 +9442,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7764,7 +9455,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -7819,7 +9510,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +9522,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +9535,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -7869,7 +9560,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +9572,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +9585,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -7954,7 +9645,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7966,7 +9657,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7979,7 +9670,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -8034,7 +9725,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8046,7 +9737,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8059,7 +9750,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -8091,7 +9782,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8103,7 +9794,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8116,7 +9807,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -8171,7 +9862,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +9874,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8196,7 +9887,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -8217,7 +9908,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8229,7 +9920,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8242,7 +9933,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -8293,8 +9984,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xbc\n" +
-	"\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x84\f\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -8334,7 +10024,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06access\x18n \x03(\v2\x12.petal.meta.AccessR\x06access\x126\n" +
 	"\tsnapshots\x18x \x03(\v2\x18.petal.meta.DiskSnapshotR\tsnapshots\x12&\n" +
 	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x123\n" +
-	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\"N\n" +
+	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12<\n" +
+	"\freplications\x18\x8c\x01 \x03(\v2\x17.petal.meta.ReplicationR\freplications\x12+\n" +
+	"\x06shards\x18\x96\x01 \x03(\v2\x12.petal.meta.ShardsR\x06shards\x12(\n" +
+	"\x05scrub\x18\x97\x01 \x01(\v2\x11.petal.meta.ScrubR\x05scrub\x121\n" +
+	"\bscrubbed\x18\x98\x01 \x03(\v2\x14.petal.meta.ScrubbedR\bscrubbed\"N\n" +
 	"\tRecovered\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +
@@ -8421,7 +10115,25 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"LinkMember\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\rR\x06server\x12\x14\n" +
-	"\x05brick\x18\x02 \x01(\rR\x05brick\"\x8f\x01\n" +
+	"\x05brick\x18\x02 \x01(\rR\x05brick\"z\n" +
+	"\x06Shards\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12.\n" +
+	"\x06places\x18\x04 \x03(\v2\x16.petal.meta.ShardPlaceR\x06places\"r\n" +
+	"\n" +
+	"ShardPlace\x12&\n" +
+	"\x02at\x18\x01 \x01(\v2\x16.petal.meta.LinkMemberR\x02at\x12&\n" +
+	"\x02to\x18\x02 \x01(\v2\x16.petal.meta.LinkMemberR\x02to\x12\x14\n" +
+	"\x05lacks\x18\x03 \x01(\bR\x05lacks\"{\n" +
+	"\x05Scrub\x12\x17\n" +
+	"\aevery_s\x18\x01 \x01(\rR\x06everyS\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\x03R\x04rate\x12/\n" +
+	"\x06window\x18\x03 \x01(\v2\x17.petal.meta.ScrubWindowR\x06window\x12\x14\n" +
+	"\x05asked\x18\x04 \x01(\x04R\x05asked\"=\n" +
+	"\vScrubWindow\x12\x15\n" +
+	"\x06from_s\x18\x01 \x01(\rR\x05fromS\x12\x17\n" +
+	"\auntil_s\x18\x02 \x01(\rR\x06untilS\"\x8f\x01\n" +
 	"\x05Token\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1d\n" +
 	"\n" +
@@ -8451,22 +10163,22 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06copies\x18\x03 \x01(\rR\x06copies\x12\x12\n" +
 	"\x04ring\x18\x04 \x03(\rR\x04ring\x12\x14\n" +
 	"\x05table\x18\x05 \x01(\fR\x05table\x12\x14\n" +
-	"\x05links\x18\x06 \x01(\rR\x05links\"\xa6\x01\n" +
+	"\x05links\x18\x06 \x01(\rR\x05links\"\xc4\x01\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1b\n" +
 	"\tnext_node\x18\x03 \x01(\rR\bnextNode\x12+\n" +
 	"\x05nodes\x18\x04 \x03(\v2\x15.petal.meta.EpochNodeR\x05nodes\x12\x18\n" +
 	"\adropped\x18\x05 \x01(\bR\adropped\x12\x14\n" +
-	"\x05freed\x18\x06 \x03(\rR\x05freed\"\xad\x01\n" +
+	"\x05freed\x18\x06 \x03(\rR\x05freed\x12\x1c\n" +
+	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\x95\x01\n" +
 	"\tEpochNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
 	"\x06frozen\x18\x03 \x01(\bR\x06frozen\x12\x18\n" +
 	"\aunnamed\x18x \x01(\bR\aunnamed\x12\x18\n" +
 	"\adropped\x18y \x01(\bR\adropped\x12\x14\n" +
-	"\x05freed\x18z \x03(\rR\x05freed\x12\x16\n" +
-	"\x06folded\x18{ \x01(\bR\x06folded\"\xbd\x01\n" +
+	"\x05freed\x18z \x03(\rR\x05freed\"\x82\x02\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8476,7 +10188,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x16\n" +
 	"\x06labels\x18\x06 \x03(\tR\x06labels\x12\x10\n" +
 	"\x03cut\x18\a \x01(\fR\x03cut\x12\x14\n" +
-	"\x05first\x18\b \x01(\rR\x05first\"\xc1\x01\n" +
+	"\x05first\x18\b \x01(\rR\x05first\x12\x16\n" +
+	"\x06family\x18\t \x01(\rR\x06family\x12\x12\n" +
+	"\x04lost\x18\n" +
+	" \x01(\fR\x04lost\x12\x17\n" +
+	"\alost_ms\x18\v \x01(\x03R\x06lostMs\"\xc1\x01\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -8485,10 +10201,29 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05daily\x18\x05 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x06 \x01(\rR\x06weekly\x12\x18\n" +
 	"\amonthly\x18\a \x01(\rR\amonthly\x12\x12\n" +
-	"\x04last\x18\b \x01(\rR\x04last\".\n" +
+	"\x04last\x18\b \x01(\rR\x04last\"\xdb\x01\n" +
+	"\vReplication\x12\x14\n" +
+	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
+	"\x02to\x18\x03 \x03(\tR\x02to\x12!\n" +
+	"\fsealed_token\x18\x04 \x01(\fR\vsealedToken\x12\x17\n" +
+	"\aevery_s\x18\x05 \x01(\x04R\x06everyS\x12\x12\n" +
+	"\x04keep\x18\x06 \x01(\rR\x04keep\x12(\n" +
+	"\x03now\x18\a \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12\x16\n" +
+	"\x06scheme\x18\b \x01(\tR\x06scheme\"\xbc\x01\n" +
+	"\n" +
+	"Replicated\x12\x12\n" +
+	"\x04sent\x18\x01 \x01(\fR\x04sent\x12\x17\n" +
+	"\asent_ms\x18\x02 \x01(\x03R\x06sentMs\x12\x18\n" +
+	"\asending\x18\x03 \x01(\fR\asending\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\tR\x06failed\x12\x1b\n" +
+	"\tfailed_ms\x18\x05 \x01(\x03R\bfailedMs\x12\x1a\n" +
+	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
+	"\x06advice\x18\a \x01(\tR\x06advice\"D\n" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
-	"\x05disks\x18\x02 \x03(\fR\x05disks\"\xfc\x02\n" +
+	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xe0\x03\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8508,7 +10243,19 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"first_node\x18x \x01(\rR\tfirstNode\x12\x13\n" +
 	"\x04lost\x18\x82\x01 \x01(\fR\x04lost\x12\x18\n" +
-	"\alost_ms\x18\x83\x01 \x01(\x03R\x06lostMs\"1\n" +
+	"\alost_ms\x18\x83\x01 \x01(\x03R\x06lostMs\x12\x19\n" +
+	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12)\n" +
+	"\x04copy\x18\x84\x01 \x01(\v2\x14.petal.meta.DiskCopyR\x04copy\x12\x1c\n" +
+	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\"\xbb\x01\n" +
+	"\bDiskCopy\x12\x0e\n" +
+	"\x02of\x18\x01 \x01(\fR\x02of\x12\x1a\n" +
+	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1a\n" +
+	"\breplaces\x18\x03 \x01(\bR\breplaces\x12\x1b\n" +
+	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x10\n" +
+	"\x03run\x18\x05 \x01(\x04R\x03run\x12\x12\n" +
+	"\x04pass\x18\x06 \x01(\rR\x04pass\x12\x0e\n" +
+	"\x02at\x18\a \x01(\x04R\x02at\x12\x14\n" +
+	"\x05waits\x18\b \x01(\tR\x05waits\"1\n" +
 	"\x03Lun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\fR\x04disk\"\x92\x01\n" +
@@ -8517,12 +10264,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\rsealed_secret\x18\x02 \x01(\fR\fsealedSecret\x12\x1f\n" +
 	"\vmutual_user\x18\x03 \x01(\tR\n" +
 	"mutualUser\x120\n" +
-	"\x14sealed_mutual_secret\x18\x04 \x01(\fR\x12sealedMutualSecret\"y\n" +
+	"\x14sealed_mutual_secret\x18\x04 \x01(\fR\x12sealedMutualSecret\"\x96\x01\n" +
 	"\x06Target\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\x04luns\x18\x02 \x03(\v2\x0f.petal.meta.LunR\x04luns\x12\x10\n" +
 	"\x03acl\x18\x03 \x03(\tR\x03acl\x12$\n" +
-	"\x04chap\x18\x04 \x01(\v2\x10.petal.meta.ChapR\x04chap\"Q\n" +
+	"\x04chap\x18\x04 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12\x1b\n" +
+	"\twith_disk\x18\x05 \x01(\bR\bwithDisk\"Q\n" +
 	"\vReservation\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -8530,7 +10278,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xbc\x15\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xeb\x19\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -8590,7 +10338,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0fdelete_snapshot\x18{ \x01(\v2\x1a.petal.meta.DeleteSnapshotH\x00R\x0edeleteSnapshot\x123\n" +
 	"\tfold_node\x18| \x01(\v2\x14.petal.meta.FoldNodeH\x00R\bfoldNode\x12:\n" +
 	"\fset_schedule\x18\x82\x01 \x01(\v2\x14.petal.meta.ScheduleH\x00R\vsetSchedule\x12F\n" +
-	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12\x17\n" +
+	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12C\n" +
+	"\x0fset_replication\x18\x8c\x01 \x01(\v2\x17.petal.meta.ReplicationH\x00R\x0esetReplication\x12O\n" +
+	"\x12remove_replication\x18\x8d\x01 \x01(\v2\x1d.petal.meta.RemoveReplicationH\x00R\x11removeReplication\x12F\n" +
+	"\x0fnote_replicated\x18\x8e\x01 \x01(\v2\x1a.petal.meta.NoteReplicatedH\x00R\x0enoteReplicated\x124\n" +
+	"\tstep_copy\x18\x84\x01 \x01(\v2\x14.petal.meta.StepCopyH\x00R\bstepCopy\x12:\n" +
+	"\vmove_shards\x18\x96\x01 \x01(\v2\x16.petal.meta.MoveShardsH\x00R\n" +
+	"moveShards\x12C\n" +
+	"\x0eshards_checked\x18\x97\x01 \x01(\v2\x19.petal.meta.ShardsCheckedH\x00R\rshardsChecked\x12-\n" +
+	"\x06freeze\x18\x98\x01 \x01(\v2\x12.petal.meta.FreezeH\x00R\x06freeze\x124\n" +
+	"\tset_scrub\x18\x99\x01 \x01(\v2\x14.petal.meta.SetScrubH\x00R\bsetScrub\x123\n" +
+	"\bscrubbed\x18\x9a\x01 \x01(\v2\x14.petal.meta.ScrubbedH\x00R\bscrubbed\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMsB\x06\n" +
 	"\x04kind\"\x93\x02\n" +
 	"\x04Init\x12\x1d\n" +
@@ -8720,7 +10478,53 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06server\x18\x04 \x01(\rR\x06server\x12\x19\n" +
 	"\x05brick\x18\x05 \x01(\rH\x00R\x05brick\x88\x01\x01\x12*\n" +
 	"\x04more\x18F \x03(\v2\x16.petal.meta.DropMemberR\x04moreB\b\n" +
-	"\x06_brick\"-\n" +
+	"\x06_brick\"\xa2\x01\n" +
+	"\n" +
+	"MoveShards\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12&\n" +
+	"\x02to\x18\x04 \x03(\v2\x16.petal.meta.LinkMemberR\x02to\x12*\n" +
+	"\x04more\x18F \x03(\v2\x16.petal.meta.MoveShardsR\x04more\"\xae\x01\n" +
+	"\rShardsChecked\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x19\n" +
+	"\blink_ver\x18\x03 \x01(\x04R\alinkVer\x12\x10\n" +
+	"\x03ver\x18\x04 \x01(\x04R\x03ver\x12\x14\n" +
+	"\x05lacks\x18\x05 \x01(\rR\x05lacks\x12\x14\n" +
+	"\x05whole\x18\x06 \x01(\rR\x05whole\x12\x14\n" +
+	"\x05moved\x18\a \x01(\rR\x05moved\" \n" +
+	"\x06Freeze\x12\x16\n" +
+	"\x06family\x18\x01 \x01(\rR\x06family\"\x99\x01\n" +
+	"\bSetScrub\x12\x1c\n" +
+	"\aevery_s\x18\x01 \x01(\rH\x00R\x06everyS\x88\x01\x01\x12\x17\n" +
+	"\x04rate\x18\x02 \x01(\x03H\x01R\x04rate\x88\x01\x01\x12/\n" +
+	"\x06window\x18\x03 \x01(\v2\x17.petal.meta.ScrubWindowR\x06window\x12\x10\n" +
+	"\x03now\x18\x04 \x01(\bR\x03nowB\n" +
+	"\n" +
+	"\b_every_sB\a\n" +
+	"\x05_rate\"\xd2\x02\n" +
+	"\bScrubbed\x12\x12\n" +
+	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\rR\bposition\x12\x14\n" +
+	"\x05asked\x18\x03 \x01(\x04R\x05asked\x12\x19\n" +
+	"\bbegan_ms\x18\x04 \x01(\x03R\abeganMs\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06mended\x18\x06 \x01(\x04R\x06mended\x12\x12\n" +
+	"\x04lost\x18\a \x01(\x04R\x04lost\x12\x1c\n" +
+	"\tdiffering\x18\b \x01(\x04R\tdiffering\x12\x1a\n" +
+	"\bunmended\x18\t \x01(\x04R\bunmended\x12\x18\n" +
+	"\apartial\x18\n" +
+	" \x01(\bR\apartial\x124\n" +
+	"\bfindings\x18\v \x03(\v2\x18.petal.meta.ScrubFindingR\bfindings\x12\x19\n" +
+	"\bended_ms\x18\f \x01(\x03R\aendedMs\"\xb0\x01\n" +
+	"\fScrubFinding\x120\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1c.petal.meta.ScrubFindingKindR\x04kind\x12\x16\n" +
+	"\x06family\x18\x02 \x01(\rR\x06family\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\rR\x04node\x12\x14\n" +
+	"\x05chunk\x18\x04 \x01(\x04R\x05chunk\x12\x12\n" +
+	"\x04mask\x18\x05 \x01(\rR\x04mask\x12\x18\n" +
+	"\aservers\x18\x06 \x03(\rR\aservers\"-\n" +
 	"\x05Drain\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"0\n" +
@@ -8789,11 +10593,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\ffull_percent\x18\x03 \x01(\rR\vfullPercent\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
-	"\x04path\x18[ \x01(\tR\x04path\"F\n" +
+	"\x04path\x18[ \x01(\tR\x04path\"p\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\rR\x06server\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"\xa7\x03\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
+	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\"\x84\x04\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -8807,31 +10612,56 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\fcreated_unix\x18\a \x01(\x03R\vcreatedUnix\x12\x16\n" +
 	"\x06scheme\x18\v \x01(\tR\x06scheme\x12\x16\n" +
 	"\x06target\x18\b \x01(\tR\x06target\x12\x10\n" +
+	"\x03acl\x18\x0e \x03(\tR\x03acl\x12\x10\n" +
 	"\x03lun\x18\t \x01(\rR\x03lun\x12\x19\n" +
 	"\bauto_lun\x18\n" +
 	" \x01(\bR\aautoLun\x12.\n" +
 	"\blun_rule\x18\f \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\x12\x14\n" +
 	"\x05links\x18\r \x01(\rR\x05links\x12\x1b\n" +
 	"\tfrom_disk\x18x \x01(\tR\bfromDisk\x12#\n" +
-	"\rfrom_snapshot\x18y \x01(\tR\ffromSnapshot\"\x1f\n" +
+	"\rfrom_snapshot\x18y \x01(\tR\ffromSnapshot\x12\x19\n" +
+	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12\x12\n" +
+	"\x04copy\x18z \x01(\bR\x04copy\x12\x1a\n" +
+	"\breplaces\x18{ \x01(\bR\breplaces\"\xb3\x01\n" +
+	"\bStepCopy\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x10\n" +
+	"\x03run\x18\x02 \x01(\x04R\x03run\x12\x14\n" +
+	"\x05begin\x18\x03 \x01(\bR\x05begin\x12\x12\n" +
+	"\x04pass\x18\x04 \x01(\rR\x04pass\x12\x0e\n" +
+	"\x02at\x18\x05 \x01(\x04R\x02at\x12\x14\n" +
+	"\x05waits\x18\x06 \x01(\tR\x05waits\x12\x14\n" +
+	"\x05whole\x18\a \x01(\bR\x05whole\x12\x1b\n" +
+	"\tslowed_us\x18\b \x01(\x04R\bslowedUs\"\x1f\n" +
 	"\vReleaseHold\x12\x10\n" +
-	"\x03cut\x18\x01 \x01(\fR\x03cut\"\x90\x01\n" +
+	"\x03cut\x18\x01 \x01(\fR\x03cut\"\xa9\x01\n" +
 	"\x03Cut\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12)\n" +
 	"\x05disks\x18\x02 \x03(\v2\x13.petal.meta.CutDiskR\x05disks\x124\n" +
 	"\bversions\x18\x03 \x03(\v2\x18.petal.meta.GMapVersionsR\bversions\x12\x16\n" +
-	"\x06labels\x18\x04 \x03(\tR\x06labels\"q\n" +
+	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x17\n" +
+	"\ahold_on\x18\x05 \x01(\bR\x06holdOn\"\xf5\x01\n" +
 	"\aCutDisk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
 	"\aback_to\x18\x03 \x01(\tR\x06backTo\x12\x1d\n" +
 	"\n" +
-	"taken_from\x18\x04 \x01(\fR\ttakenFrom\"4\n" +
+	"taken_from\x18\x04 \x01(\fR\ttakenFrom\x12\x16\n" +
+	"\x06become\x18\x05 \x01(\fR\x06become\x122\n" +
+	"\areplica\x18\x8c\x01 \x01(\x0e2\x17.petal.meta.ReplicaRuleR\areplica\x12\x16\n" +
+	"\x06of_cut\x18\x8d\x01 \x01(\fR\x05ofCut\x12\x1e\n" +
+	"\n" +
+	"created_ms\x18\x8e\x01 \x01(\x03R\tcreatedMs\"4\n" +
 	"\fGMapVersions\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x10\n" +
 	"\x03sum\x18\x02 \x01(\x04R\x03sum\"$\n" +
 	"\x0eRemoveSchedule\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"J\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"'\n" +
+	"\x11RemoveReplication\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"q\n" +
+	"\x0eNoteReplicated\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12(\n" +
+	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12!\n" +
+	"\fsealed_token\x18\x03 \x01(\fR\vsealedToken\"J\n" +
 	"\bFoldNode\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
 	"\x04into\x18\x02 \x01(\rR\x04into\x12\x12\n" +
@@ -8870,13 +10700,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\":\n" +
 	"\fDeleteTarget\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06forget\x18\x02 \x01(\bR\x06forget\"\x90\x01\n" +
+	"\x06forget\x18\x02 \x01(\bR\x06forget\"\xb6\x01\n" +
 	"\x06MapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\rR\x06number\x12\x12\n" +
 	"\x04auto\x18\x04 \x01(\bR\x04auto\x12.\n" +
-	"\blun_rule\x18\x05 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\"Q\n" +
+	"\blun_rule\x18\x05 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\x12\x12\n" +
+	"\x04make\x18\x06 \x01(\bR\x04make\x12\x10\n" +
+	"\x03acl\x18\a \x03(\tR\x03acl\"Q\n" +
 	"\bUnmapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x15\n" +
@@ -8956,7 +10788,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"ServerKind\x12\b\n" +
 	"\x04DATA\x10\x00\x12\v\n" +
-	"\aWITNESS\x10\x01*/\n" +
+	"\aWITNESS\x10\x01*7\n" +
+	"\x10ScrubFindingKind\x12\b\n" +
+	"\x04LOST\x10\x00\x12\v\n" +
+	"\aDIFFERS\x10\x01\x12\f\n" +
+	"\bUNMENDED\x10\x02*A\n" +
+	"\vReplicaRule\x12\x0e\n" +
+	"\n" +
+	"NO_REPLICA\x10\x00\x12\b\n" +
+	"\x04NEXT\x10\x01\x12\r\n" +
+	"\tTAKE_OVER\x10\x02\x12\t\n" +
+	"\x05YIELD\x10\x03*/\n" +
 	"\aLunRule\x12\x0f\n" +
 	"\vNEVER_AGAIN\x10\x00\x12\t\n" +
 	"\x05AVOID\x10\x01\x12\b\n" +
@@ -8974,224 +10816,269 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_cluster_meta_metapb_meta_proto_rawDescData
 }
 
-var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
-	(ServerKind)(0),         // 0: petal.meta.ServerKind
-	(LunRule)(0),            // 1: petal.meta.LunRule
-	(*Record)(nil),          // 2: petal.meta.Record
-	(*Hard)(nil),            // 3: petal.meta.Hard
-	(*LogEntry)(nil),        // 4: petal.meta.LogEntry
-	(*Mark)(nil),            // 5: petal.meta.Mark
-	(*Proposal)(nil),        // 6: petal.meta.Proposal
-	(*Snapshot)(nil),        // 7: petal.meta.Snapshot
-	(*State)(nil),           // 8: petal.meta.State
-	(*Recovered)(nil),       // 9: petal.meta.Recovered
-	(*Former)(nil),          // 10: petal.meta.Former
-	(*Trust)(nil),           // 11: petal.meta.Trust
-	(*ServerKey)(nil),       // 12: petal.meta.ServerKey
-	(*Conf)(nil),            // 13: petal.meta.Conf
-	(*Session)(nil),         // 14: petal.meta.Session
-	(*Server)(nil),          // 15: petal.meta.Server
-	(*Brick)(nil),           // 16: petal.meta.Brick
-	(*Link)(nil),            // 17: petal.meta.Link
-	(*LinkMember)(nil),      // 18: petal.meta.LinkMember
-	(*Token)(nil),           // 19: petal.meta.Token
-	(*Access)(nil),          // 20: petal.meta.Access
-	(*Event)(nil),           // 21: petal.meta.Event
-	(*GMap)(nil),            // 22: petal.meta.GMap
-	(*Family)(nil),          // 23: petal.meta.Family
-	(*EpochNode)(nil),       // 24: petal.meta.EpochNode
-	(*DiskSnapshot)(nil),    // 25: petal.meta.DiskSnapshot
-	(*Schedule)(nil),        // 26: petal.meta.Schedule
-	(*Hold)(nil),            // 27: petal.meta.Hold
-	(*Disk)(nil),            // 28: petal.meta.Disk
-	(*Lun)(nil),             // 29: petal.meta.Lun
-	(*Chap)(nil),            // 30: petal.meta.Chap
-	(*Target)(nil),          // 31: petal.meta.Target
-	(*Reservation)(nil),     // 32: petal.meta.Reservation
-	(*Retired)(nil),         // 33: petal.meta.Retired
-	(*Command)(nil),         // 34: petal.meta.Command
-	(*Init)(nil),            // 35: petal.meta.Init
-	(*Start)(nil),           // 36: petal.meta.Start
-	(*SeenLink)(nil),        // 37: petal.meta.SeenLink
-	(*Join)(nil),            // 38: petal.meta.Join
-	(*Leave)(nil),           // 39: petal.meta.Leave
-	(*Confirm)(nil),         // 40: petal.meta.Confirm
-	(*OpenBrick)(nil),       // 41: petal.meta.OpenBrick
-	(*DrainBrick)(nil),      // 42: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),     // 43: petal.meta.RemoveBrick
-	(*Reopen)(nil),          // 44: petal.meta.Reopen
-	(*Reconfigure)(nil),     // 45: petal.meta.Reconfigure
-	(*LinkChange)(nil),      // 46: petal.meta.LinkChange
-	(*Fence)(nil),           // 47: petal.meta.Fence
-	(*FenceConfirm)(nil),    // 48: petal.meta.FenceConfirm
-	(*Rejoined)(nil),        // 49: petal.meta.Rejoined
-	(*Filled)(nil),          // 50: petal.meta.Filled
-	(*AddMember)(nil),       // 51: petal.meta.AddMember
-	(*DropMember)(nil),      // 52: petal.meta.DropMember
-	(*Drain)(nil),           // 53: petal.meta.Drain
-	(*Maintain)(nil),        // 54: petal.meta.Maintain
-	(*Rebalance)(nil),       // 55: petal.meta.Rebalance
-	(*ForceLink)(nil),       // 56: petal.meta.ForceLink
-	(*BumpVVer)(nil),        // 57: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil), // 58: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),   // 59: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),     // 60: petal.meta.CreateToken
-	(*DeleteToken)(nil),     // 61: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),    // 62: petal.meta.RemoveAccess
-	(*SetCA)(nil),           // 63: petal.meta.SetCA
-	(*UpdateServer)(nil),    // 64: petal.meta.UpdateServer
-	(*BrickFailed)(nil),     // 65: petal.meta.BrickFailed
-	(*BrickSpace)(nil),      // 66: petal.meta.BrickSpace
-	(*Note)(nil),            // 67: petal.meta.Note
-	(*CreateDisk)(nil),      // 68: petal.meta.CreateDisk
-	(*ReleaseHold)(nil),     // 69: petal.meta.ReleaseHold
-	(*Cut)(nil),             // 70: petal.meta.Cut
-	(*CutDisk)(nil),         // 71: petal.meta.CutDisk
-	(*GMapVersions)(nil),    // 72: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),  // 73: petal.meta.RemoveSchedule
-	(*FoldNode)(nil),        // 74: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),  // 75: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),      // 76: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),      // 77: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),     // 78: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),    // 79: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),    // 80: petal.meta.DeleteTarget
-	(*MapLun)(nil),          // 81: petal.meta.MapLun
-	(*UnmapLun)(nil),        // 82: petal.meta.UnmapLun
-	(*SetAcl)(nil),          // 83: petal.meta.SetAcl
-	(*SetChap)(nil),         // 84: petal.meta.SetChap
-	(*SwapReservation)(nil), // 85: petal.meta.SwapReservation
-	(*Message)(nil),         // 86: petal.meta.Message
-	(*Forgot)(nil),          // 87: petal.meta.Forgot
-	(*Renew)(nil),           // 88: petal.meta.Renew
-	(*Grant)(nil),           // 89: petal.meta.Grant
-	(*Propose)(nil),         // 90: petal.meta.Propose
-	(*Refused)(nil),         // 91: petal.meta.Refused
-	(*Piece)(nil),           // 92: petal.meta.Piece
-	(*PieceAck)(nil),        // 93: petal.meta.PieceAck
-	(*Complaint)(nil),       // 94: petal.meta.Complaint
-	(*Release)(nil),         // 95: petal.meta.Release
-	(*Death)(nil),           // 96: petal.meta.Death
+	(ServerKind)(0),           // 0: petal.meta.ServerKind
+	(ScrubFindingKind)(0),     // 1: petal.meta.ScrubFindingKind
+	(ReplicaRule)(0),          // 2: petal.meta.ReplicaRule
+	(LunRule)(0),              // 3: petal.meta.LunRule
+	(*Record)(nil),            // 4: petal.meta.Record
+	(*Hard)(nil),              // 5: petal.meta.Hard
+	(*LogEntry)(nil),          // 6: petal.meta.LogEntry
+	(*Mark)(nil),              // 7: petal.meta.Mark
+	(*Proposal)(nil),          // 8: petal.meta.Proposal
+	(*Snapshot)(nil),          // 9: petal.meta.Snapshot
+	(*State)(nil),             // 10: petal.meta.State
+	(*Recovered)(nil),         // 11: petal.meta.Recovered
+	(*Former)(nil),            // 12: petal.meta.Former
+	(*Trust)(nil),             // 13: petal.meta.Trust
+	(*ServerKey)(nil),         // 14: petal.meta.ServerKey
+	(*Conf)(nil),              // 15: petal.meta.Conf
+	(*Session)(nil),           // 16: petal.meta.Session
+	(*Server)(nil),            // 17: petal.meta.Server
+	(*Brick)(nil),             // 18: petal.meta.Brick
+	(*Link)(nil),              // 19: petal.meta.Link
+	(*LinkMember)(nil),        // 20: petal.meta.LinkMember
+	(*Shards)(nil),            // 21: petal.meta.Shards
+	(*ShardPlace)(nil),        // 22: petal.meta.ShardPlace
+	(*Scrub)(nil),             // 23: petal.meta.Scrub
+	(*ScrubWindow)(nil),       // 24: petal.meta.ScrubWindow
+	(*Token)(nil),             // 25: petal.meta.Token
+	(*Access)(nil),            // 26: petal.meta.Access
+	(*Event)(nil),             // 27: petal.meta.Event
+	(*GMap)(nil),              // 28: petal.meta.GMap
+	(*Family)(nil),            // 29: petal.meta.Family
+	(*EpochNode)(nil),         // 30: petal.meta.EpochNode
+	(*DiskSnapshot)(nil),      // 31: petal.meta.DiskSnapshot
+	(*Schedule)(nil),          // 32: petal.meta.Schedule
+	(*Replication)(nil),       // 33: petal.meta.Replication
+	(*Replicated)(nil),        // 34: petal.meta.Replicated
+	(*Hold)(nil),              // 35: petal.meta.Hold
+	(*Disk)(nil),              // 36: petal.meta.Disk
+	(*DiskCopy)(nil),          // 37: petal.meta.DiskCopy
+	(*Lun)(nil),               // 38: petal.meta.Lun
+	(*Chap)(nil),              // 39: petal.meta.Chap
+	(*Target)(nil),            // 40: petal.meta.Target
+	(*Reservation)(nil),       // 41: petal.meta.Reservation
+	(*Retired)(nil),           // 42: petal.meta.Retired
+	(*Command)(nil),           // 43: petal.meta.Command
+	(*Init)(nil),              // 44: petal.meta.Init
+	(*Start)(nil),             // 45: petal.meta.Start
+	(*SeenLink)(nil),          // 46: petal.meta.SeenLink
+	(*Join)(nil),              // 47: petal.meta.Join
+	(*Leave)(nil),             // 48: petal.meta.Leave
+	(*Confirm)(nil),           // 49: petal.meta.Confirm
+	(*OpenBrick)(nil),         // 50: petal.meta.OpenBrick
+	(*DrainBrick)(nil),        // 51: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),       // 52: petal.meta.RemoveBrick
+	(*Reopen)(nil),            // 53: petal.meta.Reopen
+	(*Reconfigure)(nil),       // 54: petal.meta.Reconfigure
+	(*LinkChange)(nil),        // 55: petal.meta.LinkChange
+	(*Fence)(nil),             // 56: petal.meta.Fence
+	(*FenceConfirm)(nil),      // 57: petal.meta.FenceConfirm
+	(*Rejoined)(nil),          // 58: petal.meta.Rejoined
+	(*Filled)(nil),            // 59: petal.meta.Filled
+	(*AddMember)(nil),         // 60: petal.meta.AddMember
+	(*DropMember)(nil),        // 61: petal.meta.DropMember
+	(*MoveShards)(nil),        // 62: petal.meta.MoveShards
+	(*ShardsChecked)(nil),     // 63: petal.meta.ShardsChecked
+	(*Freeze)(nil),            // 64: petal.meta.Freeze
+	(*SetScrub)(nil),          // 65: petal.meta.SetScrub
+	(*Scrubbed)(nil),          // 66: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),      // 67: petal.meta.ScrubFinding
+	(*Drain)(nil),             // 68: petal.meta.Drain
+	(*Maintain)(nil),          // 69: petal.meta.Maintain
+	(*Rebalance)(nil),         // 70: petal.meta.Rebalance
+	(*ForceLink)(nil),         // 71: petal.meta.ForceLink
+	(*BumpVVer)(nil),          // 72: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),   // 73: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),     // 74: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),       // 75: petal.meta.CreateToken
+	(*DeleteToken)(nil),       // 76: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),      // 77: petal.meta.RemoveAccess
+	(*SetCA)(nil),             // 78: petal.meta.SetCA
+	(*UpdateServer)(nil),      // 79: petal.meta.UpdateServer
+	(*BrickFailed)(nil),       // 80: petal.meta.BrickFailed
+	(*BrickSpace)(nil),        // 81: petal.meta.BrickSpace
+	(*Note)(nil),              // 82: petal.meta.Note
+	(*CreateDisk)(nil),        // 83: petal.meta.CreateDisk
+	(*StepCopy)(nil),          // 84: petal.meta.StepCopy
+	(*ReleaseHold)(nil),       // 85: petal.meta.ReleaseHold
+	(*Cut)(nil),               // 86: petal.meta.Cut
+	(*CutDisk)(nil),           // 87: petal.meta.CutDisk
+	(*GMapVersions)(nil),      // 88: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),    // 89: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil), // 90: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),    // 91: petal.meta.NoteReplicated
+	(*FoldNode)(nil),          // 92: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),    // 93: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),        // 94: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),        // 95: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),       // 96: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),      // 97: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),      // 98: petal.meta.DeleteTarget
+	(*MapLun)(nil),            // 99: petal.meta.MapLun
+	(*UnmapLun)(nil),          // 100: petal.meta.UnmapLun
+	(*SetAcl)(nil),            // 101: petal.meta.SetAcl
+	(*SetChap)(nil),           // 102: petal.meta.SetChap
+	(*SwapReservation)(nil),   // 103: petal.meta.SwapReservation
+	(*Message)(nil),           // 104: petal.meta.Message
+	(*Forgot)(nil),            // 105: petal.meta.Forgot
+	(*Renew)(nil),             // 106: petal.meta.Renew
+	(*Grant)(nil),             // 107: petal.meta.Grant
+	(*Propose)(nil),           // 108: petal.meta.Propose
+	(*Refused)(nil),           // 109: petal.meta.Refused
+	(*Piece)(nil),             // 110: petal.meta.Piece
+	(*PieceAck)(nil),          // 111: petal.meta.PieceAck
+	(*Complaint)(nil),         // 112: petal.meta.Complaint
+	(*Release)(nil),           // 113: petal.meta.Release
+	(*Death)(nil),             // 114: petal.meta.Death
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
-	3,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
-	4,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
-	5,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	34,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
-	8,   // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	15,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
-	22,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	23,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	28,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	31,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	30,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	32,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	33,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	17,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	13,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	14,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	19,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	21,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	11,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	9,   // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	10,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	33,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	20,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	25,  // 23: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	27,  // 24: petal.meta.State.holds:type_name -> petal.meta.Hold
-	26,  // 25: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	12,  // 26: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
-	0,   // 27: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
-	16,  // 28: petal.meta.Server.further:type_name -> petal.meta.Brick
-	18,  // 29: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	24,  // 30: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	29,  // 31: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	30,  // 32: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	35,  // 33: petal.meta.Command.init:type_name -> petal.meta.Init
-	36,  // 34: petal.meta.Command.start:type_name -> petal.meta.Start
-	68,  // 35: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	76,  // 36: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	77,  // 37: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	78,  // 38: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	79,  // 39: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	80,  // 40: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	81,  // 41: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	82,  // 42: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	83,  // 43: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	84,  // 44: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	85,  // 45: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	38,  // 46: petal.meta.Command.join:type_name -> petal.meta.Join
-	39,  // 47: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	40,  // 48: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	44,  // 49: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	45,  // 50: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	47,  // 51: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	48,  // 52: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	49,  // 53: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	50,  // 54: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	56,  // 55: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	57,  // 56: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	58,  // 57: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	60,  // 58: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	61,  // 59: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	63,  // 60: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	64,  // 61: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	67,  // 62: petal.meta.Command.note:type_name -> petal.meta.Note
-	65,  // 63: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	66,  // 64: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	51,  // 65: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	52,  // 66: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	53,  // 67: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	55,  // 68: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	54,  // 69: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	41,  // 70: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	42,  // 71: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	43,  // 72: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	20,  // 73: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	62,  // 74: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	27,  // 75: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	69,  // 76: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	70,  // 77: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	75,  // 78: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	74,  // 79: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	26,  // 80: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	73,  // 81: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	0,   // 82: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	37,  // 83: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 84: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	37,  // 85: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	44,  // 86: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	46,  // 87: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	47,  // 88: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	48,  // 89: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	49,  // 90: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	50,  // 91: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	51,  // 92: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	52,  // 93: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	59,  // 94: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	12,  // 95: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	1,   // 96: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	71,  // 97: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	72,  // 98: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	1,   // 99: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	30,  // 100: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	88,  // 101: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	89,  // 102: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	90,  // 103: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	91,  // 104: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	92,  // 105: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	93,  // 106: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	94,  // 107: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	95,  // 108: petal.meta.Message.release:type_name -> petal.meta.Release
-	96,  // 109: petal.meta.Message.death:type_name -> petal.meta.Death
-	87,  // 110: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
+	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
+	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
+	43,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
+	17,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
+	28,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	29,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	36,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	40,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	39,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	41,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	42,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	19,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	15,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	16,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	25,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	27,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	13,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	11,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	12,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	42,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	26,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	31,  // 23: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	35,  // 24: petal.meta.State.holds:type_name -> petal.meta.Hold
+	32,  // 25: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	33,  // 26: petal.meta.State.replications:type_name -> petal.meta.Replication
+	21,  // 27: petal.meta.State.shards:type_name -> petal.meta.Shards
+	23,  // 28: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	66,  // 29: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	14,  // 30: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
+	0,   // 31: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
+	18,  // 32: petal.meta.Server.further:type_name -> petal.meta.Brick
+	20,  // 33: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	22,  // 34: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	20,  // 35: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	20,  // 36: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	24,  // 37: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	30,  // 38: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
+	34,  // 39: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	37,  // 40: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	38,  // 41: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	39,  // 42: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	44,  // 43: petal.meta.Command.init:type_name -> petal.meta.Init
+	45,  // 44: petal.meta.Command.start:type_name -> petal.meta.Start
+	83,  // 45: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	94,  // 46: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	95,  // 47: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	96,  // 48: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	97,  // 49: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	98,  // 50: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	99,  // 51: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	100, // 52: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	101, // 53: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	102, // 54: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	103, // 55: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	47,  // 56: petal.meta.Command.join:type_name -> petal.meta.Join
+	48,  // 57: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	49,  // 58: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	53,  // 59: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	54,  // 60: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	56,  // 61: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	57,  // 62: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	58,  // 63: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	59,  // 64: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	71,  // 65: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	72,  // 66: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	73,  // 67: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	75,  // 68: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	76,  // 69: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	78,  // 70: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	79,  // 71: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	82,  // 72: petal.meta.Command.note:type_name -> petal.meta.Note
+	80,  // 73: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	81,  // 74: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	60,  // 75: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	61,  // 76: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	68,  // 77: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	70,  // 78: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	69,  // 79: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	50,  // 80: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	51,  // 81: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	52,  // 82: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	26,  // 83: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	77,  // 84: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	35,  // 85: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	85,  // 86: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	86,  // 87: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	93,  // 88: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	92,  // 89: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	32,  // 90: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	89,  // 91: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	33,  // 92: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	90,  // 93: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	91,  // 94: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	84,  // 95: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	62,  // 96: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	63,  // 97: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	64,  // 98: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	65,  // 99: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	66,  // 100: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	0,   // 101: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	46,  // 102: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 103: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	46,  // 104: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	53,  // 105: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	55,  // 106: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	56,  // 107: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	57,  // 108: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	58,  // 109: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	59,  // 110: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	60,  // 111: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	61,  // 112: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	20,  // 113: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	62,  // 114: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	24,  // 115: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	67,  // 116: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 117: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	74,  // 118: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	14,  // 119: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	46,  // 120: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 121: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	87,  // 122: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	88,  // 123: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 124: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	34,  // 125: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	3,   // 126: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	39,  // 127: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	106, // 128: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	107, // 129: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	108, // 130: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	109, // 131: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	110, // 132: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	111, // 133: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	112, // 134: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	113, // 135: petal.meta.Message.release:type_name -> petal.meta.Release
+	114, // 136: petal.meta.Message.death:type_name -> petal.meta.Death
+	105, // 137: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	138, // [138:138] is the sub-list for method output_type
+	138, // [138:138] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -9199,7 +11086,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[32].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[39].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -9249,12 +11136,22 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_FoldNode)(nil),
 		(*Command_SetSchedule)(nil),
 		(*Command_RemoveSchedule)(nil),
+		(*Command_SetReplication)(nil),
+		(*Command_RemoveReplication)(nil),
+		(*Command_NoteReplicated)(nil),
+		(*Command_StepCopy)(nil),
+		(*Command_MoveShards)(nil),
+		(*Command_ShardsChecked)(nil),
+		(*Command_Freeze)(nil),
+		(*Command_SetScrub)(nil),
+		(*Command_Scrubbed)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[49].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[50].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[84].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[57].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[75].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[90].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -9272,8 +11169,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   95,
+			NumEnums:      4,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

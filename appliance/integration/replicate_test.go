@@ -1,0 +1,138 @@
+package integration
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+)
+
+// TestReplicate: a disk under load and another one are replicated to a second cluster, snapshot by
+// snapshot. The node that sends them is killed, and another goes on. The second cluster takes over,
+// with what the latest snapshots of one moment had, and keeps that when the first one is back and
+// sends again. Then the first one yields, and gets what has changed.
+func TestReplicate(t *testing.T) {
+	ctx, dir := context.Background(), t.TempDir()
+	first := startDemo(t, dir, "--nodes", "3", "--size", "64MiB")
+	second := startNode(t, "")
+	toSecond, toFirst := fmt.Sprintf("127.0.0.1:%d", freePort(t)), fmt.Sprintf("127.0.0.1:%d", freePort(t))
+	second.edit(t, "", "listen = \""+toSecond+"\"\n") // goes on in [admin], the last table
+	if err := second.client().Reload(ctx); err != nil {
+		t.Fatal(err)
+	}
+	there, here := filepath.Join(dir, "n2", "admin.sock"), filepath.Join(second.dir, "admin.sock")
+	well := func(socket string, args ...string) string {
+		t.Helper()
+		return must(t, runLimit, binary, append(args, "--admin", socket)...)
+	}
+	refused := func(why string, args ...string) {
+		t.Helper()
+		if o := run(t, runLimit, binary, append(args, "--admin", here)...); o.status == 0 || !strings.Contains(o.stderr, why) {
+			t.Errorf("petal %v: status %d, want it to say %q\n%s%s", args, o.status, why, o.stdout, o.stderr)
+		}
+	}
+	// access makes a file with a token of a cluster.
+	access := func(socket string) string {
+		t.Helper()
+		file := filepath.Join(t.TempDir(), "token")
+		if err := os.WriteFile(file, []byte(well(socket, "access", "create", "replication", "--role", "operator")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	// sum is of what a snapshot has.
+	sum := func(socket, disk, snapshot string) [32]byte {
+		t.Helper()
+		var all bytes.Buffer
+		if err := api.NewClient(socket).Send(ctx, disk, api.Contents{Snapshot: snapshot}, &all); err != nil {
+			t.Fatal(err)
+		}
+		return sha256.Sum256(contentsOf(t, all.Bytes()))
+	}
+	arrives := func(snapshot string) {
+		t.Helper()
+		eventually(t, healLimit, snapshot+" is there", func() bool {
+			list, err := api.NewClient(there).Replications(ctx)
+			return err == nil && list[0].Snapshot == snapshot
+		})
+	}
+
+	well(there, "disk", "create", "log", "--size", "1MiB")
+	load := startLoad(t, first.urlAt(3), "--size", "32MiB")
+	well(there, "replicate", "set", "demo,log", "--to", "https://"+toSecond, "--to-token-file", access(here), "--as", "copy,log", "--keep", "2")
+	for i := range 3 {
+		name := fmt.Sprint("s", i)
+		well(there, "snapshot", "create", "demo,log", "--name", name)
+		if i == 1 {
+			first.play("kill", 1) // it is the one that sends
+		}
+		arrives(name)
+	}
+	load.finish()
+	want := sum(there, "demo", "s1")
+	if strings.Contains(first.logOf(2), "petal-access") {
+		t.Error("the log holds a token")
+	}
+
+	refused("it is a replica", "disk", "resize", "copy", "1GiB")
+	refused("it is a replica", "snapshot", "rollback", "copy@s1", "--yes")
+	well(here, "target", "create", "iqn.2026-11.petal:none")
+	refused("it is a replica", "target", "map", "iqn.2026-11.petal:none", "copy")
+	if list, err := second.client().Snapshots(ctx, "copy"); err != nil || len(list) != 2 {
+		t.Errorf("%+v, %v: want the 2 latest snapshots", list, err)
+	}
+	first.stop()
+	well(here, "snapshot", "delete", "log@s2") // as if the first cluster had been lost before it was sent
+	well(here, "replicate", "takeover", "copy,log")
+	well(here, "snapshot", "create", "copy", "--name", "taken")
+	if sum(here, "copy", "taken") != want {
+		t.Error("the disk that was taken over is not as the first one was in s1")
+	}
+	disk := openDisk(t, second.portals[0], "iqn.2026-11.petal:copy")
+	if err := disk.Write(ctx, 0, blockOf("new")); err != nil {
+		t.Fatal(err)
+	}
+
+	startDemo(t, dir, "--nodes", "3")
+	well(there, "snapshot", "create", "demo,log", "--name", "s3")
+	eventually(t, healLimit, "it is said that s3 is refused", func() bool {
+		return strings.Contains(well(there, "replicate", "list"), `disk "copy": in use: it is no replica, or was taken over`)
+	})
+	if block := make([]byte, 4096); disk.Read(ctx, 0, block) != nil || !bytes.Equal(block, blockOf("new")) {
+		t.Error("what was written after the takeover is gone")
+	}
+
+	config := filepath.Join(dir, "n2", "petal.toml")
+	text, err := os.ReadFile(config)
+	if err == nil {
+		err = os.WriteFile(config, bytes.Replace(text, []byte("[admin]\n"), []byte("[admin]\nlisten = \""+toFirst+"\"\n"), 1), 0o600)
+	}
+	if err == nil {
+		err = api.NewClient(there).Reload(ctx)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	token := access(there)
+	well(there, "replicate", "yield", "demo")
+	well(here, "replicate", "set", "copy", "--to", toFirst, "--to-token-file", token, "--as", "demo")
+	well(here, "replicate", "now", "copy")
+	list, err := second.client().Replications(ctx)
+	if err != nil || len(list) != 1 {
+		t.Fatal(list, err)
+	}
+	if now := list[0].Snapshot; sum(here, "copy", now) != sum(there, "demo", now) {
+		t.Error("the first cluster does not have what the second one has")
+	}
+	well(here, "replicate", "set", "log", "--to", toFirst, "--to-token-file", token, "--as", "cold", "--scheme", "parity")
+	well(here, "replicate", "now", "log")
+	if d, err := api.NewClient(there).Disk(ctx, "cold"); err != nil || d.Scheme != "parity:2+1" {
+		t.Errorf("a new replica with parity on three nodes has the scheme %q: %v", d.Scheme, err)
+	}
+}

@@ -1,0 +1,310 @@
+package appliance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+var _ api.ReplicationService = (*appliance)(nil)
+
+func (a *appliance) Replications(context.Context) ([]api.Replication, error) {
+	return describeReplications(a.node.State(), time.Now()), nil
+}
+
+func describeReplications(s *meta.State, now time.Time) []api.Replication {
+	out := []api.Replication{}
+	for _, x := range s.Replications() {
+		out = append(out, describeReplication(s, x, now))
+	}
+	return out
+}
+
+func describeReplication(s *meta.State, x *meta.Replication, now time.Time) api.Replication {
+	out := api.Replication{Disks: diskNames(s, x.Disks), Names: x.Names, To: x.To, Every: uint64(x.Every / time.Second), Keep: x.Keep, Scheme: x.Scheme, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
+	if sent := cutOf(s, x.Disks[0], x.Sent); sent != nil {
+		out.Snapshot, out.Made, out.Sent, out.Lag = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
+	}
+	if next := cutOf(s, x.Disks[0], x.Sending); next != nil {
+		out.Sending = next.Name
+	}
+	if !x.Since.IsZero() {
+		out.Failing = &x.Since
+	}
+	return out
+}
+
+func diskNames(s *meta.State, ids []meta.ID) (out []string) {
+	for _, id := range ids {
+		out = append(out, s.DiskByID(id).Name)
+	}
+	return out
+}
+
+// cutOf returns the snapshot of a disk that was made in a cut, or nil.
+func cutOf(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
+	all := s.Snapshots(disk)
+	if at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return x.Cut == cut }); at >= 0 {
+		return all[at]
+	}
+	return nil
+}
+
+// latestCut returns the snapshots of disks, in their order, that were made at one moment, the
+// latest at which all have one; nil: there is none. What a disk was before it went back to an
+// earlier snapshot does not count.
+func latestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
+	var cut []*meta.Snapshot
+	for _, first := range pastOf(s, disks[0]) {
+		if first.ForCopy() {
+			continue
+		}
+		cut = append(cut[:0], first)
+		for _, id := range disks[1:] {
+			past := pastOf(s, id)
+			if at := slices.IndexFunc(past, func(x *meta.Snapshot) bool { return x.Cut == first.Cut }); at >= 0 {
+				cut = append(cut, past[at])
+			}
+		}
+		if len(cut) == len(disks) {
+			return cut
+		}
+	}
+	return nil
+}
+
+// pastOf returns the snapshots from which a disk has become what it is, the latest first.
+func pastOf(s *meta.State, disk meta.ID) []*meta.Snapshot {
+	if d := s.DiskByID(disk); d != nil {
+		return before(s, disk, d.Family, d.Node)
+	}
+	return nil // it was deleted meanwhile
+}
+
+// before returns the snapshots of a disk from which an epoch node was made, the latest first.
+func before(s *meta.State, disk meta.ID, family placement.Family, node placement.Node) []*meta.Snapshot {
+	line := s.Family(family).Lineage(node)
+	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Node) })
+	slices.Reverse(all)
+	return all
+}
+
+// replicationProblems are those that an operator should look at.
+func replicationProblems(s *meta.State) (out []string) {
+	for _, x := range s.Replications() {
+		if x.Failed != "" {
+			out = append(out, fmt.Sprintf("%s not replicated to %s since %s: %s; %s", haveNot(diskNames(s, x.Disks)), x.To[0], x.Since.Local().Format(time.DateTime), x.Failed, x.Advice))
+		}
+	}
+	return out
+}
+
+func haveNot(disks []string) string {
+	if len(disks) == 1 {
+		return "disk " + disks[0] + " is"
+	}
+	return "disks " + listed(disks) + " are"
+}
+
+// disksNamed returns disks by their names, each once.
+func (a *appliance) disksNamed(names []string) (out []*meta.Disk, err error) {
+	for _, name := range names {
+		d := a.node.State().Disk(name)
+		if d == nil {
+			return nil, notFound("disk", name, "petal disk list")
+		}
+		if !slices.Contains(out, d) {
+			out = append(out, d)
+		}
+	}
+	return out, nil
+}
+
+func (a *appliance) SetReplication(ctx context.Context, n api.NewReplication) (api.Replication, error) {
+	disks, err := a.disksNamed(n.Disks)
+	if err != nil {
+		return api.Replication{}, err
+	}
+	if old := a.node.State().Replication(disks[0].ID); n.Token == "" && old != nil {
+		if n.Token, err = a.node.ReplicationToken(old); err != nil {
+			return api.Replication{}, refusal(err)
+		}
+	}
+	if n.Token == "" {
+		return api.Replication{}, &api.Error{Kind: api.Invalid, Message: "no access token of the other cluster", Advice: "`petal access create replication --role operator` makes one there; name its file with --to-token-file"}
+	}
+	if _, err := api.ParseAccessToken(n.Token); err != nil {
+		return api.Replication{}, err
+	}
+	x := meta.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
+	for _, to := range n.To {
+		x.To = append(x.To, api.WithPort(strings.TrimSuffix(strings.TrimPrefix(to, "https://"), "/"), api.DefaultPort))
+	}
+	for _, d := range disks {
+		x.Disks = append(x.Disks, d.ID)
+	}
+	if len(x.Names) == 0 {
+		x.Names = diskNames(a.node.State(), x.Disks)
+	}
+	if err := a.changed(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
+		return api.Replication{}, err
+	}
+	a.log.Info("replication set", "disks", n.Disks, "to", x.To)
+	state := a.node.State()
+	if now := state.Replication(x.Disks[0]); now != nil {
+		if err := a.tryReplication(ctx, now); err != nil {
+			api.Warn(ctx, fmt.Sprintf("set, but nothing can be sent at present: %v; %s", err, meta.HintOf(err)))
+		}
+		return describeReplication(state, now, time.Now()), nil
+	}
+	return api.Replication{}, noReplication(n.Disks[0]) // it was removed meanwhile
+}
+
+// tryReplication finds out whether the other cluster would take anything.
+func (a *appliance) tryReplication(ctx context.Context, x *meta.Replication) error {
+	there, err := a.otherCluster(ctx, x)
+	if err != nil {
+		return err
+	}
+	for _, name := range x.Names {
+		if _, err := replicaThere(ctx, there, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func noReplication(disk string) error {
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` shows those that are"}
+}
+
+// replicationOf returns the replication that has a disk of that name.
+func (a *appliance) replicationOf(disk string) (*meta.Replication, error) {
+	found, err := a.disksNamed([]string{disk})
+	if err != nil {
+		return nil, err
+	}
+	if x := a.node.State().Replication(found[0].ID); x != nil {
+		return x, nil
+	}
+	return nil, noReplication(disk)
+}
+
+func (a *appliance) DeleteReplication(ctx context.Context, disk string) error {
+	x, err := a.replicationOf(disk)
+	if err != nil {
+		return err
+	}
+	if err := a.changed(ctx, a.node.RemoveReplication(ctx, x.Disks[0])); err != nil {
+		return err
+	}
+	a.log.Info("replication deleted", "disk", disk)
+	return nil
+}
+
+// ReplicateNow makes a snapshot as a schedule does. The node that replicates finds it there.
+func (a *appliance) ReplicateNow(ctx context.Context, disk string) (api.Snapshot, error) {
+	x, err := a.replicationOf(disk)
+	if err != nil {
+		return api.Snapshot{}, err
+	}
+	state := a.node.State()
+	names := diskNames(state, x.Disks)
+	name := snapshotNow(state, meta.ReplicationSchedule+"-", names, time.Now())
+	var cut []cluster.CutDisk
+	for _, d := range names {
+		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
+	}
+	if _, err := a.cutDisks(ctx, cut, []string{meta.ScheduleLabel + meta.ReplicationSchedule}); err != nil {
+		return api.Snapshot{}, err
+	}
+	return a.Snapshot(ctx, disk, name)
+}
+
+// TakeOver makes ordinary disks of replicas, in one step, and then exports them.
+func (a *appliance) TakeOver(ctx context.Context, t api.Takeover) (out api.Switched, err error) {
+	disks, err := a.disksNamed(t.Disks)
+	if err != nil {
+		return out, err
+	}
+	var ids []meta.ID
+	for _, d := range disks {
+		if !d.Replica {
+			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is no replica: hosts may use it already", d.Name), Advice: "`petal target map` exports it"}
+		}
+		ids = append(ids, d.ID)
+	}
+	latest := latestCut(a.node.State(), ids)
+	if latest == nil {
+		return out, &api.Error{Kind: api.Invalid, Message: "these disks have no snapshots that were made at the same moment: " + strings.Join(t.Disks, ", "), Advice: "`petal snapshot list` shows what they have; disks that do not belong together are taken over one by one"}
+	}
+	var cut []cluster.CutDisk
+	for i, d := range disks {
+		cut = append(cut, cluster.CutDisk{Disk: d.Name, BackTo: latest[i].Name, Replica: cluster.TakeOver})
+	}
+	if _, err := a.cutDisks(ctx, cut, nil); err != nil {
+		return out, err
+	}
+	a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
+	for _, d := range disks { // they are taken over, whatever fails now
+		err = cmp.Or(err, a.dropParts(ctx, d.Name, ""))
+		if !t.NoExport {
+			err = cmp.Or(err, a.exportDisk(ctx, d.Name, "", nil, t.Initiators))
+		}
+	}
+	if err != nil {
+		return out, err
+	}
+	return a.switched(ctx, disks, latest[0].Name)
+}
+
+// Yield makes replicas of disks, in one step.
+func (a *appliance) Yield(ctx context.Context, y api.Yield) (out api.Switched, err error) {
+	disks, err := a.disksNamed(y.Disks)
+	if err != nil {
+		return out, err
+	}
+	name := snapshotNow(a.node.State(), "yielded-", y.Disks, time.Now())
+	var cut []cluster.CutDisk
+	for _, d := range disks {
+		if d.Replica {
+			return out, refusal(meta.RefuseReplica(d))
+		}
+		if !y.Force {
+			if _, err := a.checkDiskUnused(ctx, d); err != nil {
+				return out, err
+			}
+		}
+		cut = append(cut, cluster.CutDisk{Disk: d.Name, Snapshot: name, Replica: cluster.Yield})
+	}
+	if _, err := a.cutDisks(ctx, cut, nil); err != nil {
+		return out, err
+	}
+	a.log.Info("disks have yielded", "disks", y.Disks, "snapshot", name)
+	for _, d := range disks {
+		if err := a.dropDefaultTarget(ctx, d.Name); err != nil {
+			return out, err
+		}
+	}
+	return a.switched(ctx, disks, name)
+}
+
+func (a *appliance) switched(ctx context.Context, disks []*meta.Disk, snapshot string) (api.Switched, error) {
+	out := api.Switched{Snapshot: snapshot}
+	for _, d := range disks {
+		now, err := a.Disk(ctx, d.Name)
+		if err != nil {
+			return out, err
+		}
+		out.Disks = append(out.Disks, now)
+	}
+	return out, nil
+}

@@ -1,0 +1,209 @@
+package brick
+
+import (
+	"bytes"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"petal/placement"
+)
+
+// unname deletes the snapshot at a node: from now on it is read only through others.
+func (g *rig) unname(n placement.Node) {
+	if g.tree.unnamed == nil {
+		g.tree.unnamed, g.tree.covered = map[placement.Node]bool{}, map[placement.Key]placement.Mask{}
+	}
+	g.tree.unnamed[n] = true
+}
+
+// parent returns the node that one is built upon, or 0.
+func (g *rig) parent(n placement.Node) placement.Node {
+	if l := g.lineage(n); len(l) > 1 {
+		return l[1]
+	}
+	return 0
+}
+
+// over returns the nodes through which one is read.
+func (g *rig) over(node placement.Node) (all []Over) {
+	for _, n := range g.live() {
+		up := g.parent(n)
+		if up == node || slices.ContainsFunc(all, func(o Over) bool { return o.Node == up && !o.Read }) {
+			all = append(all, Over{n, up, !g.tree.unnamed[n]})
+		}
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// eraseCovered does what a cluster does again and again: it zeroes what nobody reads any more.
+func (g *rig) eraseCovered() error {
+	for _, n := range g.live() {
+		over := g.over(n)
+		if !g.tree.unnamed[n] || !slices.ContainsFunc(over, func(o Over) bool { return o.Read }) {
+			continue // it can be dropped
+		}
+		var found []*modelRecord
+		err := g.b.Covered(placement.Key{Family: 1, Node: n}, over, maxChunk, false, func(c placement.Chunk, m placement.Mask) bool {
+			k := placement.Key{Family: 1, Node: n, Chunk: c}
+			found = append(found, &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, c), Kind: Zero}, mask: m})
+			g.tree.covered[k] |= m
+			return true
+		})
+		if err != nil {
+			return err
+		}
+		for _, r := range found {
+			if err := g.append(r); err != nil {
+				return err
+			}
+		}
+	}
+	return g.checkCovered()
+}
+
+// checkCovered checks that nobody comes to blocks that were erased.
+func (g *rig) checkCovered() error {
+	for _, reader := range g.live() {
+		if g.tree.unnamed[reader] {
+			continue
+		}
+		lineage := g.lineage(reader)
+		for k, m := range g.tree.covered {
+			younger := lineage[:max(0, slices.Index(lineage, k.Node))]
+			if len(younger) == 0 {
+				continue
+			}
+			for _, n := range younger {
+				s := g.model.chunk(placement.Key{Family: 1, Node: n, Chunk: k.Chunk}).committed()
+				for i := range s {
+					if s[i] != absent {
+						m &^= 1 << i
+					}
+				}
+			}
+			if m != 0 {
+				return fmt.Errorf("node %d reads blocks %#x of %+v, which were erased", reader, m, k)
+			}
+		}
+	}
+	return nil
+}
+
+// auditCovered deletes all snapshots and writes everything anew. Then the disk takes as much space as
+// one that never had any.
+func (g *rig) auditCovered() error {
+	const chunks = 6
+	for _, n := range g.live() {
+		if n != g.node {
+			g.unname(n)
+		}
+	}
+	for again := true; again; {
+		again = false
+		for _, n := range g.leaves() {
+			if n != g.node {
+				again = true
+				g.beginDrop(n)
+			}
+		}
+	}
+	if err := g.endDrops(); err != nil {
+		return err
+	}
+	for c := range placement.Chunk(chunks) {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: g.node, Chunk: c}, Bucket: placement.BucketOf(1, c)}, mask: placement.Full}); err != nil {
+			return err
+		}
+	}
+	for range 2 {
+		if err := g.destageAll(); err != nil {
+			return err
+		}
+		if err := g.eraseCovered(); err != nil {
+			return err
+		}
+	}
+	if err := g.audit(); err != nil {
+		return err
+	}
+	if used := g.b.Usage(1, 0); used != chunks*placement.ChunkSize {
+		return fmt.Errorf("%d chunks take %d bytes after all snapshots were deleted", chunks, used)
+	}
+	return nil
+}
+
+// TestCoveredWhileRead: a block is written, and what it covers is erased, after a read has looked at
+// the younger node and before it looks at the older one. The read finds one of the two writes.
+func TestCoveredWhileRead(t *testing.T) {
+	var meanwhile atomic.Pointer[func()]
+	g := newRig(1, func(o *Options) {
+		o.MapFS = errorfs.Wrap(o.MapFS, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if f := meanwhile.Load(); f != nil && op.Kind == errorfs.OpFileReadAt && bytes.Contains(debug.Stack(), []byte("findOnce(")) {
+				meanwhile.Store(nil) // pebble reads in the background, too, and has no part in this
+				(*f)()
+			}
+			return nil
+		}))
+	})
+	if err := g.start(); err != nil {
+		t.Fatal(err)
+	}
+	add := func(n placement.Node, first, count int, kind Kind) *modelRecord {
+		t.Helper()
+		r := &modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: n}, Kind: kind}, mask: placement.Span(first, count)}
+		if err := g.append(r); err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	add(1, 0, 16, Write)
+	g.node = 2
+	add(2, 0, 1, Write)
+	if err := g.destageAll(); err != nil {
+		t.Fatal(err)
+	}
+	add(1, 1, 1, Write) // both nodes have records that are not in the map
+	add(2, 2, 1, Write)
+	for g.b.Step() {
+	}
+	before, err := g.read(2, 0, 5, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	over := []*modelRecord{add(2, 5, 1, Write), add(1, 5, 1, Zero)}
+	for _, r := range over { // it is committed below
+		r.r.Done = func(*Record, error) {}
+	}
+	for g.b.Step() {
+	}
+	g.o.Cache.DropFamily(1)
+	if err := g.b.pmap.close(); err != nil {
+		t.Fatal(err)
+	}
+	if g.b.pmap, err = g.openMap(); err != nil { // it has nothing in memory
+		t.Fatal(err)
+	}
+	commit := func() {
+		for _, r := range over {
+			g.b.Commit(r.r)
+		}
+	}
+	meanwhile.Store(&commit)
+	now, err := g.read(2, 0, 5, 1)
+	if err != nil || meanwhile.Load() != nil {
+		t.Fatal("nothing happened during the read", err)
+	}
+	if later := over[0].set[5]; now[0] != before[0] && now[0] != later {
+		t.Errorf("the block held write %d, then %d, and a read finds %d", before[0], later, now[0])
+	}
+	g.open = nil
+	if err := g.b.Close(); err != nil {
+		t.Fatal(err)
+	}
+}

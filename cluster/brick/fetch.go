@@ -1,0 +1,154 @@
+package brick
+
+import (
+	"hash/crc32"
+	"math/bits"
+	"sync"
+
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// target is the memory into which the blocks of a chunk are read. Each part begins with its block
+// and may go on with those that follow in memory.
+type target [placement.BlocksPerChunk][]byte
+
+// set has n blocks from i on read into buf, one after another.
+func (t *target) set(i, n int, buf []byte) {
+	for k := range n {
+		t[i+k] = buf[k*placement.BlockSize:]
+	}
+}
+
+func (t *target) block(i int) []byte { return t[i][:placement.BlockSize] }
+
+// adjacent reports whether block i+1 follows block i in memory.
+func (t *target) adjacent(i int) bool {
+	return i+1 < len(t) && len(t[i]) > placement.BlockSize && len(t[i+1]) > 0 && &t[i][placement.BlockSize] == &t[i+1][0]
+}
+
+// fetch reads blocks that are in extents or segments, and returns which of them are not what was
+// written. Blocks that lie side by side take one request. A chunk of slots, or one that was written
+// in part since a snapshot, takes several: these are under way at the same time.
+func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placement.Mask, cause error) {
+	done := b.readTogether(at, want, to)
+	for want != 0 {
+		run := at.firstRun(want, to)
+		want &^= run
+		var err error
+		if run&^done != 0 {
+			err = b.readRun(at, run, to)
+		}
+		for m := run; m != 0; m &= m - 1 {
+			i := bits.TrailingZeros16(uint16(m))
+			e := err
+			if err != nil && run != 1<<i { // read one at a time to find the bad ones
+				e = b.readRun(at, 1<<i, to)
+			}
+			if e != nil {
+				cause = e
+			}
+			if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum {
+				bad |= 1 << i
+			}
+		}
+	}
+	return bad, cause
+}
+
+// firstRun returns the first blocks of m that one request can read.
+func (at *places) firstRun(m placement.Mask, to *target) placement.Mask {
+	i := bits.TrailingZeros16(uint16(m))
+	n := 1
+	for m>>(i+n)&1 != 0 && at[i+n].follows(&at[i+n-1]) && to.adjacent(i+n-1) {
+		n++
+	}
+	return placement.Span(i, n)
+}
+
+// readRun reads a run and does not verify what it reads.
+func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
+	i := bits.TrailingZeros16(uint16(run))
+	p, dst := &at[i], to[i][:blocks(run)*placement.BlockSize]
+	b.stats.reads.Add(1)
+	if p.kind == placeJournal {
+		return b.journal.ReadBlocks(p.pos, p.rank, dst)
+	}
+	if b.alloc.file(p.slot.extent()) == nil {
+		return rotten("map", "names extent %d, which is nowhere", p.slot.extent())
+	}
+	return b.readExtents(p.slot, dst)
+}
+
+// readExtents reads from a slot on, within one file.
+func (b *Brick) readExtents(at slot, dst []byte) error {
+	f, err := b.awaitFile(int(at.extent()/extentsPerFile), vfs.Direct)
+	if err != nil {
+		return err
+	}
+	defer b.alloc.open.put(f)
+	_, err = f.ReadAt(dst, int64(at.offset()%fileBytes))
+	return err
+}
+
+// gather is the memory of readTogether.
+type gather struct {
+	requests [placement.BlocksPerChunk]vfs.Request
+	parts    [placement.BlocksPerChunk][1][]byte
+	files    [placement.BlocksPerChunk]*openFile
+}
+
+var gathers = sync.Pool{New: func() any { return new(gather) }}
+
+// readTogether reads the runs that are in extents, if there are several, and returns the blocks that
+// it has read. What fails is left to readRun, which also waits for files.
+func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done placement.Mask) {
+	if at.firstRun(want, to) == want {
+		return 0
+	}
+	g := gathers.Get().(*gather)
+	n := 0
+	defer func() {
+		for _, f := range g.files[:n] {
+			b.alloc.open.put(f)
+		}
+		clear(g.files[:n])
+		clear(g.requests[:n])
+		clear(g.parts[:n])
+		gathers.Put(g)
+	}()
+	for want != 0 {
+		run := at.firstRun(want, to)
+		want &^= run
+		i := bits.TrailingZeros16(uint16(run))
+		p := &at[i]
+		if p.kind != placeDisk || b.alloc.file(p.slot.extent()) == nil {
+			continue
+		}
+		f, err := b.alloc.open.get(int(p.slot.extent()/extentsPerFile), vfs.Direct)
+		if err != nil {
+			continue
+		}
+		done |= run
+		g.files[n] = f
+		g.parts[n][0] = to[i][:blocks(run)*placement.BlockSize]
+		g.requests[n] = vfs.Request{File: f.File, Vec: g.parts[n][:], Off: int64(p.slot.offset() % fileBytes)}
+		n++
+	}
+	if n < 2 || vfs.ReadMany(g.requests[:n]) != nil {
+		return 0
+	}
+	b.stats.reads.Add(uint64(n))
+	return done
+}
+
+// follows reports whether the block lies directly after another one.
+func (p *place) follows(q *place) bool {
+	if p.kind != q.kind {
+		return false
+	}
+	if p.kind == placeJournal {
+		return p.pos == q.pos && p.rank == q.rank+1
+	}
+	return p.slot == q.slot+1 && p.slot.extent() == q.slot.extent()
+}

@@ -1,0 +1,204 @@
+package brick
+
+import (
+	"math/bits"
+
+	"petal/placement"
+)
+
+// find fills in where the blocks of op are. At each node of the lineage it looks first at the
+// pending records and then at the map. Nodes without pending records share one look into the map.
+//
+// The two look-ups at a node must show the same moment. Otherwise, if a record were committed and
+// destaged in between, some of its blocks could be seen and others not. The destager increments the
+// shard's count of destages before it changes the map. So if that count is unchanged, nothing was
+// missed.
+//
+// Each node is looked at a moment after the younger one. In between a block may be written at the
+// younger one and then be erased from the older one, where it is covered from then on. So a block of
+// an older node that reads as zeros counts only if it did so the time before.
+func (b *Brick) find(op *ReadOp, at *places) error {
+	if err := b.findOnce(op, at); err != nil || len(op.Lineage) == 1 {
+		return err
+	}
+	for before := placement.Mask(0); ; {
+		zeros := at.ofKind(placeZero) & placement.Span(op.First, op.Count) &^ at.atNode(op.Lineage[0])
+		if zeros&^before == 0 {
+			return nil
+		}
+		before = zeros
+		at.release()
+		if err := b.findOnce(op, at); err != nil {
+			return err
+		}
+	}
+}
+
+// findOnce looks once.
+func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
+	all := placement.Span(op.First, op.Count)
+	want := all
+	key := op.key()
+	*at = places{}
+	busy := 1
+	if len(op.Lineage) > 1 {
+		busy = b.pending.busy(key, op.Lineage)
+	}
+	for _, key.Node = range op.Lineage[:busy] {
+		left, err := b.findAt(key, want, at)
+		if err != nil {
+			at.release()
+			return err
+		}
+		at.found(key.Node, want&^left)
+		if want = left; want == 0 {
+			break
+		}
+	}
+	if want != 0 && busy < len(op.Lineage) {
+		if want, err = b.findInMap(key, op.Lineage[busy:], want, at); err != nil {
+			at.release()
+			return err
+		}
+	}
+	at.found(op.Lineage[len(op.Lineage)-1], want) // these read as zeros
+	op.Missing = at.ofKind(placeMissing) & all
+	at.seals(&op.Seals)
+	if op.Raw {
+		op.Zero, op.Absent = at.ofKind(placeZero)&all&^want, want
+	}
+	return nil
+}
+
+// found sets the node of some blocks.
+func (at *places) found(node placement.Node, m placement.Mask) {
+	for ; m != 0; m &= m - 1 {
+		at[bits.TrailingZeros16(uint16(m))].node = node
+	}
+}
+
+// busy returns how many nodes of a lineage have to be looked at to find all committed records of a
+// chunk that are in the index.
+func (x *pendingIndex) busy(k placement.Key, lineage []placement.Node) (n int) {
+	s := x.shard(k)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, node := range lineage {
+		k.Node = node
+		if c := s.chunks[k]; c != nil && c.newest != nil {
+			n = i + 1
+		}
+	}
+	return n
+}
+
+// findInMap looks up blocks at nodes that have no pending records, or had none a moment ago. What
+// was committed since is found whole or not at all, because each record belongs to one node. It
+// returns the blocks that are at none of the nodes.
+func (b *Brick) findInMap(k placement.Key, lineage []placement.Node, want placement.Mask, at *places) (placement.Mask, error) {
+	err := b.pmap.lookupAlong(k, lineage, func(node placement.Node, e *entry) (more bool) {
+		var none *overlay
+		left := none.fromMap(e, want, at)
+		at.found(node, want&^left)
+		want = left
+		return want != 0
+	})
+	return want, err
+}
+
+// ofKind returns the blocks that were found in a kind of place.
+func (at *places) ofKind(k placeKind) (m placement.Mask) {
+	for i := range at {
+		if at[i].kind == k {
+			m |= 1 << i
+		}
+	}
+	return m
+}
+
+// findAt looks at one node. It returns the blocks that have to be looked up at older nodes.
+func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
+	s := b.pending.shard(key)
+	for {
+		left, gone, above, moves := s.find(key, want, at)
+		if left == 0 {
+			return gone, nil
+		}
+		var e entry
+		if err := b.pmap.lookup(key, &e); err != nil {
+			return 0, err
+		}
+		s.mu.Lock()
+		stable := s.destages == moves
+		if stable {
+			gone |= above.fromMap(&e, left, at)
+		}
+		s.mu.Unlock()
+		if stable {
+			return gone, nil
+		}
+		at.forget(want)
+	}
+}
+
+// find looks into the pending records of a chunk. It returns the blocks that have to be looked up
+// in the map, the blocks that are absent at this node, and the overlay for the map's entry.
+func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, moves uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.chunks[key]
+	if c == nil {
+		return want, 0, nil, s.destages
+	}
+	for p := c.newest; p != nil && want != 0; p = p.older {
+		hit := want & p.mask
+		if !p.typ.hides() {
+			above = above.add(p, hit)
+			continue
+		}
+		for i := range at {
+			if hit>>i&1 != 0 {
+				at[i] = above.over(i, p.place(i))
+			}
+		}
+		if p.typ == typeMissing {
+			gone |= above.absent(hit)
+		}
+		want &^= hit
+	}
+	return want, gone, above, s.destages
+}
+
+// place returns where block i of a pending record is. The shard's lock is held.
+func (p *pendingRecord) place(i int) place {
+	switch p.typ {
+	case typeZero, typeFillZero, typeFillAbsent:
+		return place{kind: placeZero}
+	case typeMissing:
+		return place{kind: placeMissing}
+	case typeSeal, typeFillSeal:
+		return place{kind: placeSealed, slot: slot(p.seals.Seal[i]), sum: p.seals.Sum[i]}
+	}
+	k := rank(p.mask, i)
+	switch {
+	case p.buf != nil:
+		return place{kind: placeMemory, buf: p.buf.Retain(), rank: k, sum: p.sums()[k]}
+	case p.typ.extent():
+		return place{kind: placeDisk, slot: slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
+	}
+	return place{kind: placeJournal, pos: p.pos, rank: k, sum: p.sums()[k]}
+}
+
+func block(b []byte, i int) []byte {
+	return b[i*placement.BlockSize : (i+1)*placement.BlockSize]
+}
+
+// seals sets s to the blocks that were found sealed.
+func (at *places) seals(s *placement.Seals) {
+	s.Mask = 0
+	for i := range at {
+		if at[i].kind == placeSealed {
+			s.Set(i, placement.Seal(at[i].slot), at[i].sum)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package brick
+
+import (
+	"errors"
+	"hash/crc32"
+	"syscall"
+
+	"petal/cluster/slab"
+	"petal/journal/vfs"
+	"petal/placement"
+)
+
+// RunChunks is how many chunks background work reads or writes together: 1 MiB, at which a hard disk
+// spends about as much time on data as on seeking.
+const RunChunks = 16
+
+// ReadRun is Read of several whole chunks, each Raw. Chunks whose extents lie in a row take one request.
+// Of the ops only Family, Lineage and Chunk count. done is called once, in place of their Done.
+func (b *Brick) ReadRun(ops []ReadOp, done func()) {
+	err := b.Failed()
+	for i := range ops {
+		op := &ops[i]
+		op.b, op.Raw, op.First, op.Count, op.Err = b, true, 0, placement.BlocksPerChunk, err
+	}
+	if err != nil || len(ops) == 0 {
+		done()
+		return
+	}
+	b.reads.push(&ReadOp{several: ops, Done: func(*ReadOp) { done() }})
+}
+
+// serveRun does the work of ReadRun. What is not a sound and whole extent is left to serve.
+func (b *Brick) serveRun(ops []ReadOp) {
+	var row []*ReadOp
+	for i := range ops {
+		op := &ops[i]
+		err := b.find(op, &op.place)
+		if op.place.release(); err != nil || !op.place.wholeExtent() || b.alloc.file(op.place[0].slot.extent()) == nil {
+			op.Err = b.serve(op, nil)
+			continue
+		}
+		if x := op.place[0].slot.extent(); len(row) > 0 && (x != row[len(row)-1].place[0].slot.extent()+1 || x%extentsPerFile == 0) {
+			b.readRow(row)
+			row = row[:0]
+		}
+		row = append(row, op)
+	}
+	if len(row) > 0 {
+		b.readRow(row)
+	}
+}
+
+// wholeExtent reports whether all blocks lie in one extent, each at its own place.
+func (at *places) wholeExtent() bool {
+	for i := 1; i < len(at); i++ {
+		if !at[i].follows(&at[i-1]) {
+			return false
+		}
+	}
+	return at[0].kind == placeDisk
+}
+
+// readRow reads chunks whose extents lie in a row of one file.
+func (b *Brick) readRow(row []*ReadOp) {
+	bufs, vec := make([]*slab.Buf, len(row)), make([][]byte, len(row))
+	for i := range row {
+		bufs[i] = b.o.Pool.Get(extentSize)
+		vec[i] = bufs[i].Bytes()
+	}
+	first := row[0].place[0].slot
+	f, err := b.awaitFile(int(first.extent()/extentsPerFile), vfs.Direct)
+	if err == nil {
+		b.stats.reads.Add(1)
+		_, err = f.ReadVec(vec, int64(first.offset()%fileBytes))
+		b.alloc.open.put(f)
+	}
+	for i, op := range row {
+		sound := err == nil
+		for k := range op.place {
+			sound = sound && crc32.Checksum(block(vec[i], k), castagnoli) == op.place[k].sum
+		}
+		if sound {
+			op.Bufs.Add(bufs[i], 0, extentSize)
+		} else {
+			op.Err = b.serve(op, nil)
+		}
+		bufs[i].Release()
+	}
+}
+
+// Sums returns what a Raw read of a whole chunk has found. Blocks that could not be read count as valid.
+func (op *ReadOp) Sums() Sums { return op.place.sums(op.Absent) }
+
+// Bad returns the blocks of a read that are here and could not be read. The error is that of a read
+// which has no result at all.
+func (op *ReadOp) Bad() (placement.Mask, error) {
+	if op.Err == nil || op.Err == ErrBlocksMissing || op.Err == ErrBlocksSealed {
+		return 0, nil
+	}
+	if medium, ok := errors.AsType[*MediumError](op.Err); ok {
+		return medium.Blocks, nil
+	}
+	return 0, op.Err
+}
+
+// AppendShards takes records that write or zero blocks of shards. A shard never holds anything else than
+// it did at first, so these need no order: they have no link and no stamp, and are in force at Done(nil),
+// without Commit. Whole shards get extents in a row where the brick has such, and take one request then.
+//
+// Done is called for each record, also with the errors that Append returns, and then perhaps before
+// AppendShards does.
+func (b *Brick) AppendShards(records []*Record) {
+	var whole []*Record
+	extents := b.takeRow(records)
+	for i, r := range records {
+		p, err := (*pendingRecord)(nil), b.Failed()
+		switch {
+		case len(extents) > 0:
+			p, err = b.acceptInto(r, extents[i]), nil
+		case !r.validShard():
+			err = syscall.EINVAL
+		case err == nil:
+			p, err = b.accept(r, false)
+		}
+		if err != nil {
+			r.Done(r, err)
+			continue
+		}
+		if b.encode(r, p); p.typ.extent() {
+			whole = append(whole, r)
+		}
+		b.journal.Append(&r.Record)
+	}
+	b.writes.push(whole...)
+}
+
+func (r *Record) validShard() bool { return r.valid() && r.Key.Family.IsShards() }
+
+// takeRow takes extents in a row for records that all write whole shards, or returns nil.
+func (b *Brick) takeRow(records []*Record) []uint64 {
+	for _, r := range records {
+		if !r.validShard() || r.Kind != Write || r.Mask != placement.Full {
+			return nil
+		}
+	}
+	n := len(records)
+	if n < 2 || n > RunChunks || b.Failed() != nil || b.alloc.reserve(int64(n)) != nil {
+		return nil
+	}
+	row := b.alloc.takeRow(n)
+	if row == nil {
+		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next that needs space meets the error
+			row = b.alloc.takeRow(n)
+		}
+	}
+	b.alloc.unreserve(int64(n))
+	return row
+}
+
+// acceptInto is accept for a whole chunk whose extent has been taken.
+func (b *Brick) acceptInto(r *Record, extent uint64) *pendingRecord {
+	p := b.newPendingRecord(r, false)
+	p.typ, p.extent = typeExtent, extent
+	s := b.pending.shard(p.key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.get(p.key)
+	c.addOpen(p)
+	c.extentWrites++
+	b.pending.holdBuffer(p, r.Buf)
+	return p
+}

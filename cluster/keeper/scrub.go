@@ -1,0 +1,171 @@
+package keeper
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/cluster/shard"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// findingsMax is how many findings of a link are told one by one. All are counted.
+const findingsMax = 16
+
+// scrub is that of one link.
+type scrub struct {
+	*job
+	result *metapb.Scrubbed
+	paid   uint64 // bytes of the result that have been paused for
+}
+
+// scrubDue reports whether a link's scrub is to begin now.
+func (k *Keeper) scrubDue(id placement.LinkID) bool {
+	s, now, notes := k.c.Replica.State(), k.c.Wall(), k.notesOf(id)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.c.Clock.Now() >= notes.scrubRetry.until && (notes.scrubWanted || s.ScrubDue(id, now)) && !s.ScrubPaused(id, now)
+}
+
+// wantScrub has the link scrubbed out of turn, since damage was seen.
+func (j *job) wantScrub() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.notes.scrubWanted = true
+}
+
+// scrubAll scrubs the links of the brick that are due.
+func (w *worker) scrubAll() {
+	for _, h := range w.heads() {
+		if j := w.newJob(h); j != nil && w.scrubDue(h.Link) {
+			j.ended(&j.notes.scrubRetry, "scrubbing", j.scrub())
+		}
+	}
+}
+
+// scrub scrubs the copies and places of the link that are there, and has the result agreed on.
+func (j *job) scrub() error {
+	x := scrub{job: j, result: &metapb.Scrubbed{Gmap: j.ID.GMap, Position: j.ID.Position, Asked: j.state.Scrub().Asked, BeganMs: j.c.Wall().UnixMilli()}}
+	l := j.state.LinkInfo(j.ID)
+	x.result.Partial = j.state.ScrubLeavesOut(j.ID)
+	var copies []placement.Brick
+	for m, at := range j.state.LinkBricks(j.ID) {
+		if l.InSync.Has(placement.Member(m)) {
+			copies = append(copies, at)
+		}
+	}
+	for _, f := range j.families() {
+		err := x.copies(f.ID, copies)
+		if err == nil && j.Shards != nil {
+			err = x.shards(f.ID)
+		}
+		if err != nil && !j.c.Replica.State().FamilyGone(f.ID) {
+			return err
+		}
+	}
+	if err := j.propose(&metapb.Command{Kind: &metapb.Command_Scrubbed{Scrubbed: x.result}}); err != nil {
+		return err
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !j.notes.scrubWanted {
+		j.notes.tallied = situation{} // a shard that was put back while its stripe was deleted is found by that
+	}
+	j.notes.scrubWanted = false
+	return nil
+}
+
+// pace ends a step. It keeps the scrub's rate and hours, and gives way to hosts.
+func (x *scrub) pace() error {
+	bytes, began := x.result.Bytes-x.paid, x.began
+	x.paid = x.result.Bytes
+	x.scrubbed.Add(bytes)
+	err := x.rest(0, restUsual)
+	for ; err == nil; err = cmp.Or(err, x.current()) {
+		s := x.c.Replica.State()
+		wait := began + time.Duration(bytes)*time.Second/time.Duration(max(1, s.Scrub().Rate)) - x.now()
+		if s.ScrubPaused(x.ID, x.c.Wall()) {
+			wait = x.c.Times.Lease
+		}
+		if wait <= 0 {
+			break
+		}
+		err = x.sleep(min(wait, x.c.Times.Lease))
+	}
+	x.began = x.now()
+	return err
+}
+
+// check has each brick read its chunks.
+func (x *scrub) check(at []placement.Brick, marks func(i int) []wire.Mark) ([][]shard.Checked, error) {
+	found := make([][]shard.Checked, len(at))
+	err := x.all(len(at), func(i int, done func(wire.Status)) {
+		if len(marks(i)) == 0 {
+			done(wire.OK)
+			return
+		}
+		x.Check(at[i], marks(i), func(got []shard.Checked, st wire.Status) { found[i] = got; done(st) })
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range slices.Concat(found...) {
+		x.result.Bytes += uint64(c.Read.Len()) * placement.BlockSize
+	}
+	return found, nil
+}
+
+// findings are what one look at a run of chunks has left unmended.
+type findings []*metapb.ScrubFinding
+
+func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placement.Mask, at ...placement.Brick) {
+	if m == 0 {
+		return
+	}
+	f := &metapb.ScrubFinding{Kind: kind, Family: uint32(k.Family), Node: uint32(k.Node), Chunk: uint64(k.Chunk), Mask: uint32(m)}
+	for _, b := range at {
+		f.Servers = append(f.Servers, uint32(b.Server))
+	}
+	*all = append(*all, f)
+}
+
+// step looks at a run of chunks. What it finds counts only if it is there a lease later, too: a disk may
+// read nothing for a moment, and another server may have dropped an epoch node before this one heard of it.
+// Blocks that were written meanwhile do not count at all.
+func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
+	found, err := x.watched(f, look)
+	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
+		if err = x.sleep(x.c.Times.Lease); err == nil {
+			found, err = x.watched(f, look)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for _, one := range found {
+		switch blocks := uint64(placement.Mask(one.Mask).Len()); one.Kind {
+		case metapb.ScrubFindingKind_LOST:
+			x.result.Lost += blocks
+		case metapb.ScrubFindingKind_DIFFERS:
+			x.result.Differing += blocks
+		default:
+			x.result.Unmended += blocks
+		}
+	}
+	x.result.Findings = append(x.result.Findings, found[:min(len(found), findingsMax-len(x.result.Findings))]...)
+	return x.pace()
+}
+
+// watched returns what look finds of blocks that have stayed as they were, and are still read.
+func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
+	watch := x.head.Watch(f)
+	defer watch.Stop()
+	found, err := look()
+	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
+		k := placement.Key{Family: f, Node: placement.Node(one.Node), Chunk: placement.Chunk(one.Chunk)}
+		one.Mask &^= uint32(watch.Written(k))
+		return one.Mask == 0 || !isRead(x.c.Replica.State(), k)
+	}), cmp.Or(err, x.current())
+}

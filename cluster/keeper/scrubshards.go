@@ -1,0 +1,120 @@
+package keeper
+
+import (
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/shard"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// shards scrubs every shard of the stripes that a family names.
+func (x *scrub) shards(f placement.Family) error {
+	_, up := x.Holders()
+	holders := slices.Collect(x.All(shard.HoldersOf(up.At(), 0)))
+	return x.walk(f, func(g group) bool { return len(g.seals()) > 0 }, func(run []group) error {
+		return x.step(f, func() (left findings, err error) {
+			if err := x.lookUp(run); err != nil {
+				return nil, err
+			}
+			stripes, of := x.stripesOf(run)
+			defer release(stripes)
+			for part := range slices.Chunk(stripes, brick.RunChunks) {
+				found, err := x.mendStripes(f, holders, part)
+				if err != nil {
+					return nil, err
+				}
+				for n, s := range part {
+					x.judge(&left, run[of[n]], s, &found[n])
+				}
+				of = of[len(part):]
+			}
+			return left, nil
+		})
+	})
+}
+
+// checkedStripe is what the places have said of their shards. Bad has all blocks that they should have and
+// can't give.
+type checkedStripe [placement.MaxShards]shard.Checked
+
+// checkStripes has all shards of a run of stripes read.
+func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
+	at, marks, into := make([]placement.Brick, len(holders)), make([][]wire.Mark, len(holders)), make([][]*shard.Checked, len(holders))
+	found := make([]checkedStripe, len(run))
+	for i, h := range holders {
+		at[i] = h.Brick
+		for n, s := range run {
+			if s.Seal.Shards(x.K, x.M).Has(h.Place) {
+				marks[i], into[i] = append(marks[i], wire.Mark{Key: x.Key(f, s.Seal, h.Place), Mask: placement.Full}), append(into[i], &found[n][h.Place])
+			}
+		}
+	}
+	answers, err := x.check(at, func(i int) []wire.Mark { return marks[i] })
+	for i := range answers {
+		for n, c := range answers[i] {
+			c.Bad |= ^c.Read
+			*into[i][n] = c
+		}
+	}
+	return found, err
+}
+
+// mendStripes checks a run of stripes, and makes anew what is bad. It returns what is so afterwards.
+func (x *scrub) mendStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
+	found, err := x.checkStripes(f, holders, run)
+	if err != nil {
+		return nil, err
+	}
+	for n, s := range run {
+		s.Rows, s.Want = 0, 0
+		for i, c := range found[n] {
+			if c.Bad != 0 {
+				s.Rows, s.Want = s.Rows|c.Bad, s.Want|1<<i
+			}
+		}
+	}
+	if !slices.ContainsFunc(run, func(s *shard.Stripe) bool { return s.Want != 0 }) {
+		return found, nil
+	}
+	if err := x.gather(f, run); err != nil {
+		return nil, err
+	}
+	_, failed, _ := x.put(f, run, func(n int) shard.Holders { return shard.HoldersOf(run[n].Want, 0) }) // those stay bad
+	for n, s := range run {
+		for i := range (s.Want &^ failed.At()).All() {
+			c := &found[n][i]
+			x.result.Mended += uint64((c.Bad & c.Read & s.Shard[i].Have).Len())
+			c.Bad &^= s.Shard[i].Have
+		}
+	}
+	return found, nil
+}
+
+// judge tells what is wrong with a stripe by the blocks of the group that are read from it.
+func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedStripe) {
+	var weak placement.Mask // rows that lack a shard
+	var at []placement.Brick
+	for i, p := range x.Shards.Places {
+		if found[i].Bad != 0 {
+			weak, at = weak|found[i].Bad, append(at, p.At)
+		}
+	}
+	for _, c := range g {
+		i, named := x.shardOf(c.Key), c.Seals.Under(s.Seal)
+		var lost, differ placement.Mask
+		if s.Sure {
+			lost = named & found[i].Bad &^ s.Shard[i].Have
+		}
+		for b := range (named & found[i].Read).All() {
+			if found[i].Sum[b] != c.Seals.Sum[b] {
+				differ |= 1 << b
+			}
+		}
+		left.add(metapb.ScrubFindingKind_LOST, c.Key, lost, at...)
+		left.add(metapb.ScrubFindingKind_DIFFERS, c.Key, differ, x.here(), x.Shards.Places[i].At)
+		left.add(metapb.ScrubFindingKind_UNMENDED, c.Key, named&weak&^lost, at...)
+	}
+}

@@ -1,0 +1,219 @@
+package keeper
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/shard"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// These are the reasons why a tally is made again.
+var (
+	errAway    = errors.New("too many nodes with shards do not answer")
+	errLost    = errors.New("stripes have too few shards left")
+	errMissing = errors.New("this node still has to copy blocks of the link")
+)
+
+// tally holds the shards that the places of a link have against the seals that its head has.
+type tally struct {
+	*job
+	mends   bool          // it rebuilds what is lacking
+	lacked  shard.Holders // were found to lack shards
+	failed  shard.Holders // may lack some still
+	lost    shard.Holders // lack some that nobody can rebuild
+	waits   shard.Holders // lack some that can be rebuilt only when others answer
+	failure error         // the first reason for failed
+
+	// These are of the family in hand.
+	named []placement.Seal // ascending
+	lack  []shard.Holders  // of each
+}
+
+// tallyAll tallies all families, rebuilds what is lacking, and has it agreed on which places are whole.
+func (j *job) tallyAll() error {
+	t := tally{job: j, mends: true}
+	for _, f := range j.families() {
+		if err := t.family(f.ID); err != nil {
+			return err
+		}
+	}
+	if t.waits != 0 {
+		t.fail(t.waits, errAway)
+	}
+	if !t.acceptsLoss() {
+		t.fail(t.lost, errLost)
+	}
+	_, up := j.Holders()
+	var c metapb.ShardsChecked
+	for h := range j.All(up &^ t.failed) {
+		if p := j.Shards.Places[h.Place]; h.Brick == p.To {
+			c.Moved |= 1 << h.Place
+		} else if p.To.Server == 0 && (p.Lacks || t.lacked&h.Bit != 0) {
+			c.Whole |= 1 << h.Place
+		}
+	}
+	return cmp.Or(t.report(&c), t.failure)
+}
+
+// acceptsLoss reports whether places count as whole without the stripes that nobody can rebuild. To wait for
+// those would keep the link from ever having all its places again. But a disk that is out of reach for a
+// moment reads nothing either, so they must have been lost for some time.
+func (t *tally) acceptsLoss() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.lost == 0 {
+		t.notes.lost = 0
+		return true
+	}
+	if t.notes.lost = cmp.Or(t.notes.lost, t.now()); t.now()-t.notes.lost < 8*t.c.Times.Lease {
+		return false
+	}
+	t.notes.lost, t.notes.scrubWanted = 0, true
+	return true
+}
+
+// report has what was found agreed on, if that is anything.
+func (t *tally) report(c *metapb.ShardsChecked) error {
+	if c.Lacks|c.Whole|c.Moved == 0 {
+		return nil
+	}
+	c.Gmap, c.Position, c.LinkVer, c.Ver = t.ID.GMap, t.ID.Position, t.head.Ver, t.Shards.Ver
+	return t.propose(&metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: c}})
+}
+
+// fail notes holders with which something went wrong. The tally goes on with the others.
+func (t *tally) fail(some shard.Holders, err error) {
+	t.failed, t.failure = t.failed|some, cmp.Or(t.failure, err)
+}
+
+// family tallies one family. A seal that the head does not have is never there again: only the head makes
+// seals, this worker makes none meanwhile, and the opening has settled those of earlier heads (R10).
+func (t *tally) family(f placement.Family) error {
+	t.named = t.named[:0]
+	collects := t.situation().whole // a copy that is out of sync may become the one that counts
+	forGood := t.head.MissesForGood()
+	err := t.walk(f, func(g group) bool {
+		t.named = append(t.named, g.seals()...)
+		if !forGood && slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Missing != 0 }) { // those may be sealed
+			collects, t.waits, t.failure = false, ^shard.Holders(0), cmp.Or(t.failure, errMissing)
+		}
+		return false
+	}, nil)
+	if err != nil {
+		return err
+	}
+	slices.Sort(t.named)
+	t.lack = make([]shard.Holders, len(t.named))
+	_, up := t.Holders()
+	for h := range t.All(up &^ t.failed) {
+		if err := t.holder(f, h, collects); err != nil {
+			t.fail(h.Bit, err)
+		}
+	}
+	var news metapb.ShardsChecked
+	before := t.lacked
+	for _, lack := range t.lack {
+		t.lacked |= lack &^ t.failed
+	}
+	for i := range (t.lacked &^ before).At().All() {
+		if !t.Shards.Places[i].Lacks {
+			news.Lacks |= 1 << i
+		}
+	}
+	if err := cmp.Or(t.current(), t.report(&news)); err != nil || !t.mends {
+		return err
+	}
+	return t.rebuild(f)
+}
+
+// holder finds the shards that a holder lacks, and has it delete those that nothing names. Those of later
+// versions are another head's.
+func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error {
+	for n, seal := range t.named {
+		if seal.Shards(t.K, t.M).Has(h.Place) {
+			t.lack[n] |= h.Bit
+		}
+	}
+	for after := t.Key(f, 0, h.Place); ; {
+		marks, err := t.list(h.Brick, after)
+		if err != nil {
+			return err
+		}
+		var unnamed []wire.Mark
+		for _, m := range marks {
+			_, _, number := m.Key.Shard()
+			n, named := slices.BinarySearchFunc(t.named, number, func(s placement.Seal, number uint64) int { return cmp.Compare(s.Number(), number) })
+			if named && m.Mask == placement.Full {
+				t.lack[n] &^= h.Bit
+			} else if !named && collects && uint64(m.Key.Node) <= t.head.Ver {
+				unnamed = append(unnamed, m)
+			}
+		}
+		if len(unnamed) > 0 {
+			if err := t.one(func(done func(wire.Status)) { t.Drop(h.Brick, unnamed, done) }); err != nil {
+				return err
+			}
+			t.collected.Add(uint64(len(unnamed)) * placement.ChunkSize)
+		}
+		if len(marks) < shard.ListMax {
+			return nil
+		}
+		after = marks[len(marks)-1].Key
+	}
+}
+
+// rebuild gives holders the shards that they lack, but for those that their places leave. Stripes that were
+// sealed together have seals in a row, so their shards are read and written as runs.
+func (t *tally) rebuild(f placement.Family) error {
+	all, _ := t.Holders()
+	for at := 0; at < len(t.named); {
+		var run []*shard.Stripe
+		var to []shard.Holders
+		for ; at < len(t.named) && len(run) < brick.RunChunks; at++ {
+			if lack := t.lack[at] &^ (t.failed | shard.HoldersOf(all.To(), 0)); lack != 0 {
+				run, to = append(run, &shard.Stripe{Seal: t.named[at], Rows: placement.Full, Want: lack.At() | lack.To()}), append(to, lack)
+			}
+		}
+		if len(run) == 0 {
+			break
+		}
+		stored, err := t.rebuildRun(f, run, to)
+		if err = cmp.Or(err, t.rest(stored, restUrgent)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.Holders) (stored int, err error) {
+	defer release(run)
+	if err := t.gather(f, run); err != nil {
+		return 0, err
+	}
+	hopeless := true
+	for n, x := range run {
+		for h := range t.All(to[n]) {
+			hopeless = hopeless && x.Shard[h.Place].Have == 0 && !x.Sure
+			if x.Shard[h.Place].Have == placement.Full {
+				continue
+			}
+			if x.Sure {
+				t.lost |= h.Bit
+			} else {
+				t.waits |= h.Bit
+			}
+		}
+	}
+	if hopeless {
+		return 0, errAway
+	}
+	stored, failed, err := t.put(f, run, func(n int) shard.Holders { return to[n] })
+	t.fail(failed, err)
+	t.rebuilt.Add(uint64(stored) * placement.ChunkSize)
+	return stored, nil
+}

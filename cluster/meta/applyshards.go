@@ -1,0 +1,218 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Shards never change, so a place moves in two steps and nobody has to be fenced:
+//
+//	At a, To b   MoveShards      by the controller; the head copies or rebuilds the shards
+//	At b         ShardsChecked   by the head, when b has all; a deletes its shards
+
+// placeShards gives the links of a new placement with parity their first places. They follow
+// from the ring and not from the planner, whose results may differ between releases.
+func (n *State) placeShards(g *placement.GMap) {
+	if !g.Scheme.Seals() {
+		return
+	}
+	held := map[placement.Brick]int{}
+	for _, id := range n.LinksIn(g.ID) {
+		x := &Shards{Ver: 1}
+		for _, srv := range g.ShardServers(id.Position) {
+			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: srv, Number: n.servers[srv].brickForNextLink(held)}})
+		}
+		n.shards.set(id, x)
+	}
+}
+
+// shardsAt returns the places of a link if they still have that version.
+func (n *State) shardsAt(id placement.LinkID, ver uint64) (*Shards, error) {
+	switch x := n.shards.get(id); {
+	case x == nil:
+		return nil, refuse(ErrNotFound, "the shards of "+linkThing(id), "", "see `petal link list`")
+	case x.Ver != ver:
+		return nil, refuse(ErrStale, "the shards of "+linkThing(id), fmt.Sprintf("they have version %d, not %d", x.Ver, ver), "")
+	default:
+		return x, nil
+	}
+}
+
+// moveShards begins and cancels moves of a link's places.
+func (n *State) moveShards(c *metapb.MoveShards) error {
+	id := linkID(c.Gmap, c.Position)
+	old, err := n.shardsAt(id, c.Ver)
+	if err != nil {
+		return err
+	}
+	if len(c.To) != len(old.Places) {
+		return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("it has %d shard places, not %d", len(old.Places), len(c.To)), "")
+	}
+	x := old.next()
+	var getting []*Server
+	for i, p := range old.Places {
+		to := decodeBrick(c.To[i])
+		if x.Places[i].To = to; to == p.To || to.Server == 0 {
+			continue
+		}
+		srv := n.servers[to.Server]
+		if srv == nil || !srv.takes() || !srv.has(to.Number) || srv.reluctance(srv.Brick(to.Number)) > 1 {
+			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s takes no data", to.Number, n.NameOf(to.Server)), "")
+		}
+		getting = append(getting, srv)
+	}
+	if !x.distinct() {
+		return refuse(ErrExists, linkThing(id), "a node would have two of its shard places", "")
+	}
+	n.shards.set(id, x)
+	for _, srv := range getting {
+		n.eventOnce("link", srv.ID, fmt.Sprintf("node %s gets shards of sealed data", srv.Name))
+	}
+	return nil
+}
+
+// shardsChecked records what a head has found at the places of its link. The version stays,
+// since the head has nothing to check again. A move that was reported before is left alone.
+func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
+	l, err := n.linkAt(c.Gmap, c.Position, c.LinkVer)
+	if err != nil {
+		return err
+	}
+	old, err := n.shardsAt(l.ID, c.Ver)
+	if err != nil {
+		return err
+	}
+	if (c.Lacks|c.Whole|c.Moved)>>len(old.Places) != 0 || c.Lacks&c.Whole != 0 {
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("of its %d places, %#x lack shards, %#x are whole and %#x have moved", len(old.Places), c.Lacks, c.Whole, c.Moved), "")
+	}
+	places := slices.Clone(old.Places)
+	for i, p := range places {
+		switch bit := uint32(1) << i; {
+		case c.Moved&bit != 0 && p.To.Server != 0:
+			places[i] = ShardPlace{At: p.To}
+		case (c.Lacks|c.Whole)&bit != 0 && p.At.Server != 0:
+			places[i].Lacks = c.Lacks&bit != 0
+		}
+	}
+	if slices.Equal(places, old.Places) {
+		return nil
+	}
+	n.shards.set(l.ID, &Shards{Ver: old.Ver, Places: places})
+	for i, was := range old.Places {
+		switch who := was.At.Server; {
+		case places[i].Lacks && !was.Lacks:
+			n.eventOnce("link", who, fmt.Sprintf("node %s lacks shards of sealed data, which are rebuilt from the others", n.NameOf(who)))
+		case places[i].At != was.At && who != 0:
+			n.tellIfEmpty(who)
+		}
+	}
+	return nil
+}
+
+// recheckShards has the heads of some links check their places again.
+func (n *State) recheckShards(links []placement.LinkID) {
+	for _, id := range links {
+		n.shards.set(id, &Shards{Ver: n.shards.get(id).Ver + 1, Places: n.shards.get(id).Places})
+	}
+}
+
+// blankShards records that a brick which was replaced or set back lacks shards. If too few
+// other places are whole to rebuild them, the operator has to accept the loss.
+func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
+	var lost []placement.LinkID
+	for _, id := range n.PlacesOn(b.Server, b.Number) {
+		x := n.shards.get(id).next()
+		i := slices.IndexFunc(x.Places, func(p ShardPlace) bool { return p.At == b && !p.Lacks })
+		if i < 0 {
+			continue
+		}
+		x.Places[i].Lacks = true
+		if n.shards.set(id, x); n.spare(id) < 0 {
+			lost = append(lost, id)
+		}
+	}
+	if len(lost) > 0 && !acceptLoss {
+		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server), fmt.Sprintf("they are not the same bricks or older than before, and too few other nodes have all their shards of links %s: sealed data of %s would be lost", someOf(linkNames(lost)), n.disksText(lost)),
+			"put back the right disks, or accept the loss: `petal serve --accept-loss`")
+	}
+	n.loseSealed(lost)
+	return nil
+}
+
+// vacatePlaces takes a server that is removed out of all places. It returns the links that are
+// left with too few whole ones.
+func (n *State) vacatePlaces(server placement.Server) (lost []placement.LinkID) {
+	for _, id := range n.PlacesOf(server) {
+		x := n.shards.get(id).next()
+		p := &x.Places[slices.IndexFunc(x.Places, func(p ShardPlace) bool { return p.has(server) })]
+		if p.To.Server == server {
+			p.To = placement.Brick{}
+		}
+		if p.At.Server == server {
+			p.At, p.Lacks = placement.Brick{}, true
+		}
+		if n.shards.set(id, x); n.spare(id) < 0 {
+			lost = append(lost, id)
+		}
+	}
+	return lost
+}
+
+// awaited returns the places of a link that are being rebuilt on another brick while their own is
+// away. If one block can't be computed, they wait for their brick, however long that takes.
+func (n *State) awaited(id placement.LinkID) (places placement.ShardSet) {
+	x := n.shards.get(id)
+	if x == nil || !n.rebuildable(id, func(placement.Server) bool { return true }) {
+		return 0
+	}
+	for i, p := range x.Places {
+		if p.At.Server != 0 && !n.Serves(p.At) && n.Serves(p.To) {
+			places |= 1 << i
+		}
+	}
+	return places
+}
+
+// forceShards gives up the bricks of the awaited places. The head then finds what is lost, if anything.
+func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) error {
+	x := n.shards.get(id).next()
+	var names []string
+	for i := range n.awaited(id).All() {
+		names = append(names, n.NameOf(x.Places[i].At.Server))
+		x.Places[i].At, x.Places[i].Lacks = placement.Brick{}, true
+	}
+	lost := "sealed blocks that can't be computed without node " + strings.Join(names, " and ")
+	if !acceptLoss {
+		return refuse(ErrInvalid, linkThing(id), lost+" would be lost", "bring that node back; if it is gone for ever, accept the loss with --accept-loss")
+	}
+	n.shards.set(id, x)
+	n.eventOnce("loss", 0, fmt.Sprintf("links were forced by %q: %s are lost", who, lost))
+	return nil
+}
+
+// loseSealed records that links have given up more places than their parity makes up for.
+func (n *State) loseSealed(links []placement.LinkID) {
+	if len(links) > 0 {
+		n.recordLoss(links...)
+		n.event("loss", 0, "too few shards are left of links %s: what was sealed there of %s is lost", someOf(linkNames(links)), n.disksText(links))
+	}
+}
+
+// freeze asks the heads of a family's links to seal all that it has now.
+func (n *State) freeze(c *metapb.Freeze) error {
+	old, thing := n.families.get(placement.Family(c.Family)), fmt.Sprintf("family %d", c.Family)
+	switch {
+	case old == nil || old.Dropped:
+		return refuse(ErrNotFound, thing, "", "see `petal disk list`")
+	case !n.gmaps[old.GMap].Scheme.Seals():
+		return refuse(ErrInvalid, thing, "its scheme has no parity", "")
+	}
+	f := *old
+	f.Frozen = unixMs(max(n.now, toMs(old.Frozen)+1))
+	n.setFamily(&f)
+	return nil
+}

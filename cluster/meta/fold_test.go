@@ -1,0 +1,46 @@
+package meta
+
+import (
+	"slices"
+	"testing"
+
+	"petal/placement"
+)
+
+// TestFolds: which children of a deleted snapshot are written into its node, and which stay.
+func TestFolds(t *testing.T) {
+	const live, named, unnamed, dropped = "live", "named", "unnamed", "dropped"
+	for _, x := range []struct {
+		what    string
+		parents []placement.Node // of nodes 1, 2, ...
+		at      []string
+		first   placement.Node // of a clone
+		want    []Fold
+	}{
+		{"a disk without snapshots", []placement.Node{0}, []string{live}, 0, nil},
+		{"a snapshot", []placement.Node{0, 1}, []string{named, live}, 0, nil},
+		{"the only one is deleted", []placement.Node{0, 1}, []string{unnamed, live}, 0, []Fold{{1, 1, 2, true}}},
+		{"the older one is deleted", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 0, []Fold{{1, 1, 2, false}}},
+		{"both are deleted", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 0, []Fold{{1, 1, 2, false}}},
+		{"a clone is built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, live}, 3, []Fold{{1, 1, 3, true}}},
+		{"a clone was built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, dropped}, 0, []Fold{{1, 1, 2, true}}},
+		{"a clone with a snapshot", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 2, []Fold{{1, 1, 2, true}}},
+		{"a clone without its snapshot", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 2, []Fold{{1, 1, 2, true}, {1, 2, 3, true}}},
+	} {
+		s, f := &State{}, &Family{ID: 1}
+		for i, parent := range x.parents {
+			n := EpochNode{ID: placement.Node(i + 1), Parent: parent, Frozen: x.at[i] != live, Unnamed: x.at[i] == unnamed, Dropped: x.at[i] == dropped}
+			if f.Nodes = append(f.Nodes, n); x.at[i] == live {
+				d := &Disk{ID: ID{byte(i)}, Name: x.at[i] + string(rune('a'+i)), Family: 1, Node: n.ID, FirstNode: 1}
+				if x.first != 0 && n.ID >= x.first {
+					d.FirstNode = x.first
+				}
+				s.disks.set(d.ID, d)
+				s.diskNames.set(d.Name, d.ID)
+			}
+		}
+		if got := s.Folds(f); !slices.Equal(got, x.want) {
+			t.Errorf("%s: %+v, want %+v", x.what, got, x.want)
+		}
+	}
+}

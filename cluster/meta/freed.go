@@ -1,0 +1,67 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// familyFreed notes that a server has freed its part of a dropped family.
+func (n *State) familyFreed(c *metapb.FamilyFreed) error {
+	old := n.families.get(placement.Family(c.Family))
+	if old == nil || !old.Dropped && c.Node == 0 {
+		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
+	}
+	holders := n.Holders(old.GMap)
+	who := placement.Server(c.Server)
+	if who == 0 && len(holders) == 1 {
+		who = holders[0]
+	}
+	if !slices.Contains(holders, who) {
+		return refuse(ErrInvalid, serverThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
+	}
+	if c.Node != 0 {
+		return n.nodeFreed(old, placement.Node(c.Node), who)
+	}
+	f := *old
+	if at, had := slices.BinarySearch(f.Freed, who); !had {
+		f.Freed = slices.Insert(slices.Clone(f.Freed), at, who)
+	}
+	n.setFamily(&f)
+	n.dropFreed(&f)
+	return nil
+}
+
+// dropFreed forgets the dropped nodes of a family that no member has anything of, or all of
+// it if it is dropped itself, and its placement with it if it was the last.
+func (n *State) dropFreed(f *Family) {
+	if !f.Dropped {
+		c := f.clone()
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(x EpochNode) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed) })
+		if len(c.Nodes) < len(f.Nodes) {
+			n.setFamily(c)
+		}
+		return
+	}
+	if !n.allFreed(f.GMap, f.Freed) {
+		return
+	}
+	n.families.remove(f.ID)
+	n.dropped.remove(f.ID)
+	n.dropGMap(f.GMap)
+}
+
+// allFreed reports whether all who hold a placement's data are among some servers.
+func (n *State) allFreed(gmap uint32, freed []placement.Server) bool {
+	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.Server) bool { return n.servers[id] != nil && !slices.Contains(freed, id) })
+}
+
+// dropAllFreed calls dropFreed for all families, after a change of the servers that
+// hold data of them.
+func (n *State) dropAllFreed() {
+	for _, f := range n.dropped.all() {
+		n.dropFreed(f)
+	}
+}

@@ -1,0 +1,154 @@
+package meta
+
+import (
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Shard places move by the same plan and within the same bounds as copies (moves.go). The
+// controller only sets and clears To. At changes when the head says that To has everything.
+
+// planShards adds to the wants of links with parity where their places should be.
+func (s *State) planShards(rooms []placement.Room, wants []want) {
+	var links []placement.Sharding
+	var of []*want
+	for i, w := range wants {
+		x := s.shards.get(w.link)
+		if x == nil {
+			continue
+		}
+		l := placement.Sharding{Link: w.link}
+		l.Data, _ = s.gmaps[w.link.GMap].Scheme.Shards()
+		for _, p := range x.Places {
+			if to := s.servers[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
+				p.To = placement.Brick{} // the link would seal nothing until it is back
+			}
+			l.Places = append(l.Places, placement.ShardHolder{At: p.At, To: p.To, Lost: !s.Serves(p.At)})
+		}
+		links, of = append(links, l), append(of, &wants[i])
+	}
+	if len(links) == 0 {
+		return
+	}
+	for i, places := range placement.PlanShards(rooms, links, s.rebalancing) {
+		of[i].places = places
+	}
+}
+
+// Serves reports whether a brick is open and sound, on a server that is not known to be down.
+func (s *State) Serves(b placement.Brick) bool {
+	srv := s.servers[b.Server]
+	return srv != nil && srv.Incarnation > 0 && srv.Down.IsZero() && !srv.Absent(b.Number) && srv.Brick(b.Number).Failed.IsZero()
+}
+
+// margin returns how many more places of a link could fail before its sealed data can't be
+// read. Only whole places on the servers for which up is true count.
+func (s *State) margin(id placement.LinkID, up func(placement.Server) bool) int {
+	return s.spareOf(id, func(b placement.Brick) bool { return up(b.Server) && s.Serves(b) })
+}
+
+// rebuildable reports whether as many places of a link are in service as a stripe has data shards.
+// One that lacks some shards counts, since it may have nearly all.
+func (s *State) rebuildable(id placement.LinkID, up func(placement.Server) bool) bool {
+	k, _ := s.gmaps[id.GMap].Scheme.Shards()
+	for _, p := range s.shards.get(id).Places {
+		if s.Serves(p.At) && up(p.At.Server) {
+			k--
+		}
+	}
+	return k <= 0
+}
+
+// placeNeeds returns why a place has to leave its brick.
+func (s *State) placeNeeds(at placement.Brick, now int64) need {
+	switch srv := s.servers[at.Server]; {
+	case srv == nil || srv.Incarnation == 0 || s.abandoned(srv, now) || s.failedForLong(srv.Brick(at.Number).Failed, now):
+		return forSafety
+	case s.drained(at.Server, at.Number):
+		return forDrain
+	}
+	return forBalance
+}
+
+// shardMoves returns the places of a link that move or are to move.
+func (s *State) shardMoves(w *want, now int64) (out []Move) {
+	for i, to := range w.places {
+		p := s.shards.get(w.link).Places[i]
+		if to != p.At && (to == p.To || s.placeNeeds(p.At, now) > forBalance || s.Rebalances() || s.rebalancing) {
+			out = append(out, Move{Link: w.link, From: p.At, To: to, Shards: true})
+		}
+	}
+	return out
+}
+
+// movable reports whether the To of a place may change. Its shards must be there to be copied or
+// rebuilt, or else what To has got may be needed. The exception is a place that was given up
+// together with too many others: without a brick its link would never seal again. A move
+// begins even if only a part can be rebuilt.
+func (v *situation) movable(id placement.LinkID, p ShardPlace) bool {
+	s := v.state
+	return s.Serves(p.At) && v.live(p.At.Server) || s.margin(id, v.live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
+		p.To.Server == 0 && s.rebuildable(id, v.live)
+}
+
+// nextPlaces returns the moves that a link's places could begin now, and those that are to be
+// cancelled, as adds to no brick. It also reports whether all places are where they should be.
+func (v *situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
+	s, x, there := v.state, v.state.shards.get(l.ID), true
+	for i, to := range wanted {
+		p := x.Places[i]
+		if p.At == to && p.To.Server == 0 {
+			continue
+		}
+		there = false
+		taken := !p.has(to.Server) && slices.ContainsFunc(x.Places, func(o ShardPlace) bool { return o.has(to.Server) })
+		switch {
+		case p.To == to || !v.movable(l.ID, p):
+		case p.To.Server != 0:
+			cancels = append(cancels, add{link: l.ID, shards: true, place: i})
+		case !taken && v.copied(l) && s.Serves(to):
+			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(p.At, v.unixMs),
+				drained: s.drained(p.At.Server, p.At.Number), margin: s.margin(l.ID, v.live)})
+		}
+	}
+	return adds, cancels, there
+}
+
+// shardsUnderWay adds to coming the links of which servers are getting shards. It reports whether
+// all places are whole and in service, apart from links that are beyond repair.
+func (v *situation) shardsUnderWay(coming map[placement.Server][]placement.LinkID) (whole bool) {
+	s, whole := v.state, true
+	for id, x := range s.shards.all() {
+		for _, p := range x.Places {
+			whole = whole && (!p.Lacks && s.Serves(p.At) || s.spare(id) < 0)
+			if p.To.Server == 0 {
+				continue
+			}
+			if l := s.LinkInfo(id); v.copied(&l) && s.margin(id, v.live) >= 0 { // else it may wait for ever
+				coming[p.To.Server] = append(coming[p.To.Server], id)
+			}
+		}
+	}
+	return whole
+}
+
+// moveShardsCommand returns the command that changes the To of one place or more.
+func (s *State) moveShardsCommand(adds []add) *metapb.Command {
+	var all []*metapb.MoveShards
+	byLink := map[placement.LinkID]*metapb.MoveShards{}
+	for _, a := range adds {
+		if byLink[a.link] == nil {
+			x := s.shards.get(a.link)
+			c := &metapb.MoveShards{Gmap: a.link.GMap, Position: a.link.Position, Ver: x.Ver}
+			for _, p := range x.Places {
+				c.To = append(c.To, encodeBrick(p.To))
+			}
+			byLink[a.link], all = c, append(all, c)
+		}
+		byLink[a.link].To[a.place] = encodeBrick(a.to)
+	}
+	all[0].More = all[1:]
+	return &metapb.Command{Kind: &metapb.Command_MoveShards{MoveShards: all[0]}}
+}

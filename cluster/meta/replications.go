@@ -1,0 +1,294 @@
+package meta
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"petal/cluster/meta/metapb"
+)
+
+// Replication has another cluster kept up to date with some disks. What is to be done follows
+// from it and the snapshots that there are, so any server can go on with it.
+type Replication struct {
+	Disks  []ID // each is sent as it was at the same moment; no other replication has them
+	Names  []string
+	To     []string // addresses of nodes there
+	Token  []byte   // sealed
+	Every  time.Duration
+	Keep   int    // snapshots of each disk there
+	Scheme string // of replicas that are still to be made; empty: the default there
+	Replicated
+}
+
+// Replicated is how far a replication is. The snapshots of both cuts are kept: one is what the
+// next increment builds on, and the other is needed until all of it is there.
+type Replicated struct {
+	Sent     ID // the latest cut that is there; zero: none
+	SentAt   time.Time
+	Sending  ID        // the cut on its way; zero: none
+	Failed   string    // why the last attempt was in vain; empty: it was not
+	Advice   string    // what to do about that
+	Since    time.Time // when the first one of those that were
+	Failures int       // how many these are
+}
+
+// Bounds of replications.
+const (
+	MaxReplications = 256
+	maxReplicateTo  = 16
+	maxSealedToken  = 1024
+)
+
+// ReplicationSchedule is the name under which the snapshots are made that a replication asks for.
+const ReplicationSchedule = "replicate"
+
+// Replications returns all of them, by their first disks.
+func (s *State) Replications() []*Replication { return s.replications.values() }
+
+// Replication returns the one that has a disk, or nil.
+func (s *State) Replication(disk ID) *Replication {
+	for _, x := range s.replications.all() {
+		if slices.Contains(x.Disks, disk) {
+			return x
+		}
+	}
+	return nil
+}
+
+// Schedule returns the schedule that a replication needs, or nil.
+func (x *Replication) Schedule() *Schedule {
+	if x.Every == 0 {
+		return nil
+	}
+	return &Schedule{Name: ReplicationSchedule, Disks: x.Disks, Every: x.Every, Keep: Keep{Last: 1}}
+}
+
+// Replicates reports whether a replication still needs a snapshot.
+func (s *State) Replicates(snap *Snapshot) bool {
+	x := s.Replication(snap.Disk)
+	return x != nil && (snap.Cut == x.Sent || snap.Cut == x.Sending)
+}
+
+var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
+
+// IsPart reports whether a disk holds what has come so far of a stream. Such disks come and go
+// without events, which would leave no room for others.
+func IsPart(name string) bool { return partName.MatchString(name) }
+
+func (n *State) isQuiet(name string) bool { return n.Release() >= 3 && IsPart(name) }
+
+// setReplication makes a replication, or takes the place of those of its disks.
+func (n *State) setReplication(c *metapb.Replication) error {
+	x, err := replicationOf(c)
+	if err != nil {
+		return err
+	}
+	if err := x.check(); err != nil {
+		return err
+	}
+	for _, id := range x.Disks {
+		d := n.disks.get(id)
+		if d == nil {
+			return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
+		}
+		if d.Replica && x.Every > 0 {
+			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and has no snapshots but those that it gets", "without --every these are sent on")
+		}
+		old := n.Replication(id)
+		if old == nil {
+			continue
+		}
+		if other := slices.IndexFunc(old.Disks, func(id ID) bool { return !slices.Contains(x.Disks, id) }); other >= 0 {
+			return refuse(ErrInUse, diskThing(d.Name), fmt.Sprintf("it is replicated together with disk %q", n.disks.get(old.Disks[other]).Name),
+				"name both, or end that first: `petal replicate delete`")
+		}
+		if slices.Equal(old.To, x.To) && slices.Equal(old.Names, x.Names) {
+			x.Sent, x.SentAt, x.Sending = old.Sent, old.SentAt, old.Sending
+		}
+		n.replications.remove(old.Disks[0])
+	}
+	if n.replications.len() >= MaxReplications {
+		return refuse(ErrInUse, "replications", fmt.Sprintf("there are %d", n.replications.len()), "remove some: `petal replicate list`")
+	}
+	n.replications.set(x.Disks[0], x)
+	n.event("snapshot", 0, "disk %s is replicated to %s", n.disks.get(x.Disks[0]).Name, x.To[0])
+	return nil
+}
+
+func (x *Replication) check() error {
+	thing := "replication"
+	switch {
+	case len(x.Disks) == 0 || len(x.Disks) > MaxCutDisks || len(x.Names) != len(x.Disks):
+		return refuse(ErrInvalid, thing, fmt.Sprintf("%d disks with %d names there", len(x.Disks), len(x.Names)), fmt.Sprintf("name 1 to %d disks, each once, and as many names", MaxCutDisks))
+	case len(x.To) == 0 || len(x.To) > maxReplicateTo || slices.ContainsFunc(x.To, func(to string) bool { return to == "" || !printable(to, maxLabel) }):
+		return refuse(ErrInvalid, thing, fmt.Sprintf("to %d nodes", len(x.To)), fmt.Sprintf("name the addresses of 1 to %d nodes of the other cluster", maxReplicateTo))
+	case len(x.Token) == 0 || len(x.Token) > maxSealedToken:
+		return refuse(ErrInvalid, thing, "no access token of the other cluster", "`petal access create` makes one there")
+	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
+		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
+	case x.Keep < 1 || x.Keep > MaxEpochNodes/2:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots there", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochNodes/2))
+	}
+	for i, name := range x.Names {
+		if err := CheckDiskName(name); err != nil {
+			return err
+		}
+		if slices.Contains(x.Names[:i], name) {
+			return refuse(ErrInvalid, thing, fmt.Sprintf("two disks would be %q there", name), "give each its own name")
+		}
+	}
+	return nil
+}
+
+func (n *State) removeReplication(c *metapb.RemoveReplication) error {
+	id, err := idOf(c.Disk, "disk id")
+	if err != nil {
+		return err
+	}
+	x := n.Replication(id)
+	if x == nil {
+		return refuse(ErrNotFound, "replication", "", "see `petal replicate list`")
+	}
+	n.replications.remove(x.Disks[0])
+	n.event("snapshot", 0, "disk %s is no longer replicated to %s", n.disks.get(x.Disks[0]).Name, x.To[0])
+	return nil
+}
+
+func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
+	id, err := idOf(c.Disk, "disk id")
+	if err != nil {
+		return err
+	}
+	old := n.replications.get(id)
+	if old == nil {
+		return refuse(ErrNotFound, "replication", "", "")
+	}
+	if !bytes.Equal(c.SealedToken, old.Token) { // what the other cluster has may not be what this one has
+		return refuse(ErrStale, "replication", "it has been set again", "")
+	}
+	x := *old
+	if x.Replicated, err = replicatedOf(c.Now); err != nil {
+		return err
+	}
+	n.replications.set(id, &x)
+	if thing := fmt.Sprintf("the replication of disk %s to %s", n.disks.get(id).Name, x.To[0]); x.Failed != "" && old.Failed == "" {
+		n.event("snapshot", 0, "%s has failed: %s", thing, x.Failed)
+	} else if x.Failed == "" && old.Failed != "" && x.Sent != old.Sent {
+		n.event("snapshot", 0, "%s goes on", thing)
+	}
+	return nil
+}
+
+// unreplicate takes a disk out of its replication, which ends with its last one.
+func (n *State) unreplicate(disk ID) {
+	old := n.Replication(disk)
+	if old == nil {
+		return
+	}
+	x, at := *old, slices.Index(old.Disks, disk)
+	x.Disks, x.Names = slices.Delete(slices.Clone(old.Disks), at, at+1), slices.Delete(slices.Clone(old.Names), at, at+1)
+	n.replications.remove(old.Disks[0])
+	if len(x.Disks) > 0 {
+		n.replications.set(x.Disks[0], &x)
+	}
+}
+
+// applyReplicaRule refuses a cut that is not meant for the disk as it is: an increment for one
+// that was taken over, and everything else that would change a replica.
+func (n *State) applyReplicaRule(d *Disk, c *metapb.CutDisk) error {
+	switch rule, x := c.Replica, n.replacement(d.ID); {
+	case rule == metapb.ReplicaRule_YIELD && x != nil:
+		return beingCopied(diskThing(d.Name), x)
+	case d.Replica && (rule == metapb.ReplicaRule_YIELD || rule == metapb.ReplicaRule_NO_REPLICA && c.BackTo != ""):
+		return RefuseReplica(d)
+	case !d.Replica && (rule == metapb.ReplicaRule_NEXT || rule == metapb.ReplicaRule_TAKE_OVER):
+		return RefuseTaken(d.Name)
+	case rule == metapb.ReplicaRule_TAKE_OVER:
+		d.Replica = false
+	case rule == metapb.ReplicaRule_YIELD:
+		d.Replica = true
+		n.unexport(d, true)
+		n.unschedule(d.ID)
+		n.unreplicate(d.ID)
+	}
+	return nil
+}
+
+// RefuseReplica says that only its first disk changes a replica.
+func RefuseReplica(d *Disk) error {
+	return refuse(ErrInUse, diskThing(d.Name), "it is a replica, which only the disk in the other cluster changes", fmt.Sprintf("clone one of its snapshots, or have it used here: `petal replicate takeover %s`", d.Name))
+}
+
+// RefuseTaken says that a disk takes no increments.
+func RefuseTaken(name string) error {
+	return refuse(ErrInUse, diskThing(name), "it is no replica, or was taken over: what it holds stays", fmt.Sprintf("in its cluster, `petal replicate yield %s` has it follow the other one, and keeps what it holds as a snapshot", name))
+}
+
+func (x *Replication) encode() *metapb.Replication {
+	p := &metapb.Replication{Names: x.Names, To: x.To, SealedToken: x.Token, EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
+	for _, id := range x.Disks {
+		p.Disks = append(p.Disks, id[:])
+	}
+	return p
+}
+
+// Command returns the command that sets the replication. How far it is follows from what was
+// there.
+func (x *Replication) Command() *metapb.Replication {
+	p := x.encode()
+	p.Now = nil
+	return p
+}
+
+// Note returns the command that says how far the replication is. It is refused if somebody has set
+// the replication again, perhaps to another cluster.
+func (x *Replication) Note(now Replicated) *metapb.NoteReplicated {
+	return &metapb.NoteReplicated{Disk: bytes.Clone(x.Disks[0][:]), Now: now.encode(), SealedToken: x.Token}
+}
+
+func (r Replicated) encode() *metapb.Replicated {
+	if r == (Replicated{}) {
+		return nil
+	}
+	p := &metapb.Replicated{SentMs: toMs(r.SentAt), Failed: r.Failed, Advice: r.Advice, FailedMs: toMs(r.Since), Failures: uint32(r.Failures)}
+	if r.Sent != (ID{}) {
+		p.Sent = r.Sent[:]
+	}
+	if r.Sending != (ID{}) {
+		p.Sending = r.Sending[:]
+	}
+	return p
+}
+
+func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
+	r = Replicated{SentAt: unixMs(p.GetSentMs()), Failed: short(p.GetFailed()), Advice: short(p.GetAdvice()), Since: unixMs(p.GetFailedMs()), Failures: int(p.GetFailures())}
+	if b := p.GetSent(); len(b) > 0 {
+		r.Sent, err = idOf(b, "cut id")
+	}
+	if b := p.GetSending(); err == nil && len(b) > 0 {
+		r.Sending, err = idOf(b, "cut id")
+	}
+	return r, err
+}
+
+func replicationOf(p *metapb.Replication) (*Replication, error) {
+	x := &Replication{Names: p.Names, To: p.To, Token: p.SealedToken, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second, Keep: int(p.Keep), Scheme: p.Scheme}
+	var err error
+	if x.Replicated, err = replicatedOf(p.Now); err != nil {
+		return nil, err
+	}
+	for _, b := range p.Disks {
+		id, err := idOf(b, "disk id")
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(x.Disks, id) {
+			return nil, refuse(ErrInvalid, "replication", "a disk is named twice", "")
+		}
+		x.Disks = append(x.Disks, id)
+	}
+	return x, nil
+}

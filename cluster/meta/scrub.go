@@ -1,0 +1,202 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Scrub says when and how fast the heads of links read and check all that is stored.
+type Scrub struct {
+	Every time.Duration // from the beginning of one scrub of a link to that of the next; 0: only when asked
+	Rate  int64         // bytes a second that the heads on one brick have read
+	// Scrubs that nobody asked for run daily from From to Until, both counted from midnight UTC.
+	// The window may span midnight. If they are equal it is the whole day.
+	From, Until time.Duration
+	Asked       uint64 // how often somebody has asked for a scrub of everything
+}
+
+var defaultScrub = Scrub{Every: 14 * day, Rate: 64 << 20}
+
+const (
+	day = 24 * time.Hour
+	// MaxFindings is how many findings of a link's scrub are kept.
+	MaxFindings = 16
+)
+
+// LinkScrub is the result of a link's last scrub.
+type LinkScrub struct {
+	Asked uint64    // Scrub.Asked when it began
+	Began time.Time // if there was none: when the link or the cluster was made
+	Ended time.Time // zero: there was none
+	Bytes uint64    // that were read
+	// These count blocks. Findings names the first of those that were not mended.
+	Mended, Lost, Differing, Unmended uint64
+	Partial                           bool // a copy or a place was away
+	Findings                          []Finding
+}
+
+// Finding is damage to some blocks of a chunk that a scrub did not mend.
+type Finding struct {
+	Kind metapb.ScrubFindingKind
+	placement.Key
+	Mask    placement.Mask
+	Servers []placement.Server
+}
+
+// The kinds of findings; meta.proto says what they mean.
+const (
+	FoundLost      = metapb.ScrubFindingKind_LOST
+	FoundDiffering = metapb.ScrubFindingKind_DIFFERS
+	FoundUnmended  = metapb.ScrubFindingKind_UNMENDED
+)
+
+// Scrub returns the settings of scrubbing.
+func (s *State) Scrub() Scrub { return cmp.Or(s.scrub, defaultScrub) }
+
+// Scrubbed returns the result of a link's last scrub.
+func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
+	if last := s.scrubs.get(id); last != nil {
+		return *last
+	}
+	var oldest *Server // the link is of an older release, which did not record when it was made
+	for _, v := range s.servers {
+		if oldest == nil || v.ID < oldest.ID {
+			oldest = v
+		}
+	}
+	if oldest == nil {
+		return LinkScrub{}
+	}
+	return LinkScrub{Began: oldest.Joined}
+}
+
+// ScrubDue reports whether a link should be scrubbed: somebody has asked for it, or its time has
+// come. A last scrub that lies far in the future, by a wrong calendar, does not put it off.
+func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
+	x, last := s.Scrub(), s.Scrubbed(id)
+	again := last.Partial && !s.ScrubLeavesOut(id) // what the last one left out is back
+	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Release() >= 3
+}
+
+// ScrubLeavesOut reports whether a copy or a place of a link can't be scrubbed now.
+func (s *State) ScrubLeavesOut(id placement.LinkID) bool {
+	l, x := s.LinkInfo(id), s.Shards(id)
+	return l.whole() != l.Slots || x != nil && slices.ContainsFunc(x.Places, func(p ShardPlace) bool { return !s.Serves(p.At) })
+}
+
+// ScrubPaused reports whether the scrub of a link has to wait for the daily window.
+func (s *State) ScrubPaused(id placement.LinkID, now time.Time) bool {
+	x := s.Scrub()
+	opened := now.Add(-x.From).Truncate(day).Add(x.From)
+	return x.From != x.Until && now.Sub(opened) >= (x.Until-x.From+day)%day && x.Asked <= s.Scrubbed(id).Asked
+}
+
+// beginScrubs has the time until the first scrub of a new placement count from now.
+func (n *State) beginScrubs(g *placement.GMap) {
+	if !g.Uniform { // the command may be of a release that knew no scrub
+		return
+	}
+	none := &LinkScrub{Asked: n.scrub.Asked, Began: unixMs(n.now)}
+	for _, id := range n.LinksIn(g.ID) {
+		n.scrubs.set(id, none)
+	}
+}
+
+// setScrub changes the settings that the command has, or asks for a scrub.
+func (n *State) setScrub(c *metapb.SetScrub) error {
+	x := n.Scrub()
+	if c.EveryS != nil {
+		x.Every = time.Duration(*c.EveryS) * time.Second
+	}
+	if c.Rate != nil {
+		x.Rate = *c.Rate
+	}
+	if c.Window != nil {
+		x.From, x.Until = time.Duration(c.Window.FromS)*time.Second, time.Duration(c.Window.UntilS)*time.Second
+	}
+	switch {
+	case x.Every != 0 && x.Every < time.Minute || x.Every > 366*day:
+		return refuse(ErrInvalid, "", "scrubs must be between a minute and a year apart", "14d is usual, and off leaves them to `petal scrub now`")
+	case x.Rate < 1<<20 || x.Rate > 1<<40:
+		return refuse(ErrInvalid, "", "a scrub reads between 1M and 1T a second", "64M is usual")
+	case x.From >= day || x.Until >= day:
+		return refuse(ErrInvalid, "", "the window of scrubs is not given as two times of day", "write it like 22:00-06:00")
+	}
+	if x != n.Scrub() {
+		n.event("scrub", 0, "the settings of scrubs are changed")
+	}
+	if c.Now {
+		x.Asked++
+		n.event("scrub", 0, "a scrub of all data is asked for")
+	}
+	n.scrub = x
+	return nil
+}
+
+// scrubbed replaces the result of a link's last scrub. A bad disk shows in a hundred links, so
+// the events have no numbers and are not repeated.
+func (n *State) scrubbed(c *metapb.Scrubbed) error {
+	l, err := n.linkForChange(c.Gmap, c.Position)
+	if err != nil {
+		return err
+	}
+	x := linkScrubOf(c, max(n.now, 1))
+	x.Asked = min(x.Asked, n.scrub.Asked)
+	n.scrubs.set(l.ID, x)
+	tell := func(blocks uint64, kind, text string) {
+		if blocks > 0 {
+			n.eventOnce(kind, 0, "a scrub has "+text+": see `petal scrub status`")
+		}
+	}
+	tell(x.Mended, "scrub", "mended damaged blocks")
+	tell(x.Unmended, "scrub", "found damaged blocks that it could not mend, and that are good elsewhere")
+	tell(x.Differing, "scrub", "found copies that differ")
+	tell(x.Lost, "loss", "found blocks of which no good copy is left")
+	return nil
+}
+
+func linkScrubOf(c *metapb.Scrubbed, endedMs int64) *LinkScrub {
+	x := &LinkScrub{Asked: c.Asked, Began: unixMs(c.BeganMs), Ended: unixMs(endedMs), Bytes: c.Bytes,
+		Mended: c.Mended, Lost: c.Lost, Differing: c.Differing, Unmended: c.Unmended, Partial: c.Partial}
+	for _, f := range c.Findings[:min(len(c.Findings), MaxFindings)] {
+		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Node(f.Node), Chunk: placement.Chunk(f.Chunk)}
+		on := slices.Compact(slices.Sorted(slices.Values(servers(f.Servers))))
+		x.Findings = append(x.Findings, Finding{Kind: f.Kind, Key: key, Mask: placement.Mask(f.Mask), Servers: on})
+	}
+	return x
+}
+
+func (s *State) encodeScrubs(p *metapb.State) {
+	if x := s.scrub; x != (Scrub{}) {
+		p.Scrub = &metapb.Scrub{EveryS: uint32(x.Every / time.Second), Rate: x.Rate, Asked: x.Asked,
+			Window: &metapb.ScrubWindow{FromS: uint32(x.From / time.Second), UntilS: uint32(x.Until / time.Second)}}
+	}
+	for id, x := range s.scrubs.all() {
+		c := &metapb.Scrubbed{Gmap: id.GMap, Position: id.Position, Asked: x.Asked, BeganMs: toMs(x.Began), EndedMs: toMs(x.Ended), Bytes: x.Bytes,
+			Mended: x.Mended, Lost: x.Lost, Differing: x.Differing, Unmended: x.Unmended, Partial: x.Partial}
+		for _, f := range x.Findings {
+			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Node: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Servers: numbers(f.Servers)})
+		}
+		p.Scrubbed = append(p.Scrubbed, c)
+	}
+}
+
+func (s *State) decodeScrubs(p *metapb.State) error {
+	if x := p.Scrub; x != nil {
+		s.scrub = Scrub{Every: time.Duration(x.EveryS) * time.Second, Rate: x.Rate, Asked: x.Asked,
+			From: time.Duration(x.Window.GetFromS()) * time.Second, Until: time.Duration(x.Window.GetUntilS()) * time.Second}
+	}
+	for _, c := range p.Scrubbed {
+		id := linkID(c.Gmap, c.Position)
+		if s.first(id) == nil {
+			return fmt.Errorf("meta: %s was scrubbed and does not exist", linkThing(id))
+		}
+		s.scrubs.set(id, linkScrubOf(c, c.EndedMs))
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package replica
+
+import (
+	"maps"
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/link"
+	"petal/cluster/meta"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// Head is this server as the head of a link, under one version. It is what background work on the link
+// goes by. Methods are safe for concurrent use.
+type Head struct {
+	Link  placement.LinkID
+	Ver   uint64
+	Brick uint32 // on which the link lies here
+
+	l *linkMember
+}
+
+// Heads returns the links that this server leads now, in the order of LinkID.
+func (s *Server) Heads() (all []Head) {
+	for _, l := range s.allMembers() {
+		if h := (Head{l.id, l.verNow.Load(), l.store.number, l}); h.Leads() {
+			all = append(all, h)
+		}
+	}
+	return all
+}
+
+// State returns the agreed state by which operations go here.
+func (s *Server) State() *meta.State { return s.view.Load().state }
+
+// Leads reports whether the link is open under the version, with a lease. If so it has been all the time
+// since Heads, and the brick has every record that is committed anywhere (R5, R10).
+func (h Head) Leads() bool {
+	g := h.l.readGate.Load()
+	return g != nil && g.head && g.ver == h.Ver && h.l.s.now() < g.until
+}
+
+// MissesForGood reports whether blocks are missing here, and no member has any of them.
+func (h Head) MissesForGood() bool {
+	missing := uint64(max(0, h.l.store.MissingCount(h.Link)))
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	return missing > 0 && h.l.backfill.unrecoverable(missing) == missing
+}
+
+// Reopen asks for a new version of the link.
+func (h Head) Reopen() {
+	h.l.s.c.Propose(Proposal{Kind: Reopen, Link: h.Link, Member: h.l.self, By: h.l.self, Ver: h.Ver})
+}
+
+// Changes counts the committed records of a family in a parity link, but for seals. Only whether the
+// counts have changed under one version means something.
+type Changes struct{ Writes, Zeros uint64 }
+
+// Changes returns the counts of a family.
+func (h Head) Changes(f placement.Family) Changes {
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	return h.l.changes[f]
+}
+
+// countChange counts a committed record. The mutex is held.
+func (l *linkMember) countChange(r *brick.Record) {
+	c, known := l.changes[r.Key.Family]
+	if l.changes == nil {
+		l.changes = map[placement.Family]Changes{}
+	} else if !known && len(l.changes)%64 == 0 {
+		maps.DeleteFunc(l.changes, func(f placement.Family, _ Changes) bool { return !l.s.belongs(f, l.id) })
+	}
+	switch r.Kind {
+	case brick.Write:
+		c.Writes++
+	case brick.Zero:
+		c.Zeros++
+	}
+	l.changes[r.Key.Family] = c
+}
+
+// Watch notes the blocks of a family that get a record at one member, or have one in flight when it
+// begins. Of all others, what is read afterwards is what they hold. Checksums could not tell that: all
+// blocks that end with their own CRC32C, as those of some file systems do, have the same one.
+type Watch struct {
+	l       *linkMember
+	family  placement.Family
+	written map[placement.Key]placement.Mask // under the member's mutex
+}
+
+// Watch begins one. It takes memory for each chunk that is written, until Stop.
+func (h Head) Watch(f placement.Family) *Watch {
+	h.l.lock()
+	defer h.l.unlockAndRun()
+	return h.l.watch(f)
+}
+
+// watch begins one. The mutex is held.
+func (l *linkMember) watch(f placement.Family) *Watch {
+	w := &Watch{l, f, map[placement.Key]placement.Mask{}}
+	for _, t := range l.tasks {
+		if t != nil {
+			w.add(t.rec)
+		}
+	}
+	l.watches = append(l.watches, w)
+	return w
+}
+
+func (w *Watch) add(r *brick.Record) {
+	if r.Key.Family == w.family {
+		w.written[r.Key] |= r.Mask
+	}
+}
+
+// Written returns the blocks of a chunk that have been noted.
+func (w *Watch) Written(k placement.Key) placement.Mask {
+	w.l.lock()
+	defer w.l.unlockAndRun()
+	return w.written[k]
+}
+
+// Stop ends the watch.
+func (w *Watch) Stop() {
+	w.l.lock()
+	defer w.l.unlockAndRun()
+	w.l.watches = slices.DeleteFunc(w.l.watches, func(x *Watch) bool { return x == w })
+}
+
+// Seal has blocks of a chunk read from shards from now on, by an ordinary record, and frees their copies.
+// Blocks that the watch has noted stay as they are; it must have begun before they were read. So a seal
+// never changes what a block holds, and needs no lock, no identity and no vver.
+//
+// done is called once, without locks. With OK the record is committed. Otherwise it is not committed under
+// this version, and never will be; but the opening of the next may find it.
+func (h Head) Seal(w *Watch, key placement.Key, seals placement.Seals, done func(wire.Status)) {
+	l := h.l
+	t := l.s.newTask()
+	t.l, t.bucket, t.ver = l, placement.BucketOf(key.Family, key.Chunk), h.Ver
+	t.op = &Op{Done: func(op *Op) { done(op.Status) }}
+	l.lock()
+	st := wire.OK
+	if seals.Mask &^= w.written[key]; seals.Mask != 0 {
+		st = t.admitSeal(key, &seals)
+	}
+	l.unlockAndRun()
+	if st != admitted {
+		t.reply(st)
+	}
+}
+
+// admitSeal is admitLocked for a seal, which waits for nothing.
+func (t *task) admitSeal(key placement.Key, seals *placement.Seals) wire.Status {
+	l, r, now := t.l, t.rec, t.s.now()
+	if l.closed || l.ver != t.ver {
+		return wire.NotReady
+	}
+	stamp, excluded, verdict := l.m.Admit(t.bucket, now)
+	if verdict != link.Take {
+		return wire.NotReady
+	}
+	r.Kind, r.Key, r.Mask, r.Seals, r.Link, r.Bucket, r.Op = brick.Seal, key, seals.Mask, seals, l.id, t.bucket, placement.OpID{}
+	r.Ver, r.Seq, r.Excluded, r.Lazy = stamp.Ver, stamp.Seq, excluded, false
+	t.users.Store(2)
+	if err := l.store.Append(r); err != nil {
+		return t.s.statusOf(err)
+	}
+	t.ref = l.addTask(t)
+	l.writing++
+	l.stepAt(&link.Event{Kind: link.EventAppended, Rec: t.record()}, now)
+	return admitted
+}

@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"petal/cluster/brick"
+	"petal/cluster/link"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// repairsMax bounds how many chunks of a link are repaired at a time.
+const repairsMax = 16
+
+// Repair copies blocks that can't be read on a brick from other members of their link, and puts them
+// back (docs/storage.md, Checksums). done is called once, without locks, when what could be had is durable.
+func (s *Server) Repair(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
+	for _, l := range s.membersOf(link) {
+		if l.store.number == brick {
+			l.repair(key, bad, done)
+			return
+		}
+	}
+	done()
+}
+
+// repair is one under way. It never changes the content of a block: the brick takes only data with the
+// checksum that it knows, and nothing is put back that a host has written meanwhile.
+type repair struct {
+	l     *linkMember
+	key   placement.Key
+	bad   placement.Mask
+	toAsk placement.Members
+	watch *Watch
+	ver   uint64
+	done  func()
+}
+
+func (l *linkMember) repair(key placement.Key, bad placement.Mask, done func()) {
+	l.lock()
+	defer l.unlockAndRun()
+	if l.repairs >= repairsMax {
+		l.afterUnlock = append(l.afterUnlock, done)
+		return
+	}
+	l.repairs++
+	x := &repair{l: l, key: key, bad: bad, toAsk: l.sources(), watch: l.watch(key.Family), ver: l.ver, done: done}
+	x.next()
+}
+
+// next asks the next member for what is still bad, or ends the repair. The mutex is held.
+func (x *repair) next() {
+	l := x.l
+	if x.bad &^= x.watch.written[x.key]; x.bad == 0 || x.toAsk == 0 || !x.current() {
+		l.repairs--
+		l.afterUnlock = append(l.afterUnlock, x.watch.Stop, x.done)
+		return
+	}
+	from := x.toAsk.First()
+	x.toAsk = x.toAsk.Without(from)
+	l.sendFetch(&fetch{l: l, to: from, key: x.key, mask: x.bad, raw: true, done: x.putBack})
+}
+
+func (x *repair) current() bool { return !x.l.closed && x.l.m.State() == link.Open && x.l.ver == x.ver }
+
+// putBack appends what a member has sent.
+func (x *repair) putBack(f *fetch) {
+	l := x.l
+	l.lock()
+	defer l.unlockAndRun()
+	if f.status != wire.OK || f.data == 0 || f.data&x.watch.written[x.key] != 0 || !x.current() {
+		x.next()
+		return
+	}
+	x.bad &= f.bad
+	r := &brick.Record{Kind: brick.Write, Key: x.key, Mask: f.data, Link: l.id, Bucket: placement.BucketOf(x.key.Family, x.key.Chunk), Sum: f.sum}
+	r.Buf = f.refs.Join(l.s.c.Pool, 0, chunkBytes(f.data))
+	r.Done = func(_ *brick.Record, err error) {
+		r.Buf.Release()
+		if err == nil {
+			l.s.repaired.Add(uint64(r.Mask.Len()))
+		}
+		l.runLocked(x.next)
+	}
+	if err := l.store.AppendRepair(r); err != nil {
+		r.Done(r, err)
+	}
+}

@@ -1,0 +1,62 @@
+package cluster
+
+import (
+	"context"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// ReplicaRule says for which disk a cut is meant, and whether that is a replica afterwards.
+type ReplicaRule = metapb.ReplicaRule
+
+// The rules. If the disk is not as one says, the cut is refused, whatever happened meanwhile.
+const (
+	NextOfReplica = metapb.ReplicaRule_NEXT      // the disk is a replica, and goes on to its next snapshot
+	TakeOver      = metapb.ReplicaRule_TAKE_OVER // it is a replica, and none any more
+	Yield         = metapb.ReplicaRule_YIELD     // it is none, and becomes one; no target has it any more
+)
+
+// tokenOwner is whose secrets the tokens of replications are.
+const tokenOwner = "replicate"
+
+// SetReplication makes a replication, or takes the place of the one of its disks. token is that of
+// the other cluster, and is kept sealed. It is durable on return.
+func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
+	x.Token = n.seal.Seal(tokenOwner, []byte(token))
+	_, err := n.Propose(ctx, command(x.Command()))
+	return err
+}
+
+// ReplicationToken returns the token of a replication in the clear.
+func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
+	token, err := n.seal.Open(tokenOwner, x.Token)
+	return string(token), err
+}
+
+// RemoveReplication ends the replication that has a disk. What is at the other cluster stays.
+func (n *Node) RemoveReplication(ctx context.Context, disk meta.ID) error {
+	_, err := n.Propose(ctx, command(&metapb.RemoveReplication{Disk: disk[:]}))
+	return err
+}
+
+// NoteReplicated says how far a replication is.
+func (n *Node) NoteReplicated(ctx context.Context, x *meta.Replication, now meta.Replicated) error {
+	_, err := n.Propose(ctx, command(x.Note(now)))
+	return err
+}
+
+// Replicates reports whether this server is the one that sends what is to be replicated. It is the
+// one that makes scheduled snapshots. Two may think so for a moment, and send the same.
+func (n *Node) Replicates() bool { return n.isFirstUp(n.State()) }
+
+// schedules returns those that people have made, and those that replications need.
+func schedules(s *meta.State) []*meta.Schedule {
+	all := s.Schedules()
+	for _, x := range s.Replications() {
+		if needs := x.Schedule(); needs != nil {
+			all = append(all, needs)
+		}
+	}
+	return all
+}

@@ -1,0 +1,185 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume"
+	"petal/cluster/volume/volumetest"
+	"petal/journal/vfs"
+	"petal/placement"
+	"petal/placement/erasure"
+)
+
+// find returns where a node has a block or a chunk in its data file, or -1.
+func (d *modelled) find(s *memServer, block []byte) int64 {
+	f, err := s.disk.Open(firstDataFile, 0)
+	if err != nil {
+		return -1
+	}
+	defer f.Close()
+	b := make([]byte, len(block))
+	for at := int64(0); at < 16<<20; at += int64(len(b)) {
+		if n, _ := f.ReadAt(b, at); bytes.Equal(b[:n], block) {
+			return at
+		}
+	}
+	return -1
+}
+
+// flip flips a bit of a block on a node's disk, wherever it lies or lay.
+func (d *modelled) flip(s *memServer, block []byte) {
+	d.t.Helper()
+	at := d.find(s, block)
+	if at < 0 {
+		d.t.Fatalf("node %d does not have the block", s.id)
+	}
+	for ; at >= 0; at = d.find(s, block) {
+		d.must(s.disk.Damage(firstDataFile, at+100, func(p []byte) { p[0] ^= 4 }, 1))
+	}
+}
+
+func (d *modelled) block(chunk, i int) []byte {
+	return d.want[chunk*placement.ChunkSize+i*placement.BlockSize:][:placement.BlockSize]
+}
+
+// link returns the link of the first MiB.
+func (d *modelled) link() placement.LinkID {
+	s := d.nodes[0].State()
+	return s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, 0))
+}
+
+// scrub has all links scrubbed, and checks what was mended and found.
+func (d *modelled) scrub(mended uint64, found ...string) (bytes uint64) {
+	d.t.Helper()
+	asked := d.propose(&metapb.SetScrub{Now: true}).Scrub().Asked
+	eventually(d.t, d.nodes[0].Node, func(s *meta.State) bool {
+		return !slices.ContainsFunc(s.Links(), func(id placement.LinkID) bool { return s.Scrubbed(id).Asked < asked })
+	})
+	var got []string
+	s := d.nodes[0].State()
+	for _, id := range s.Links() {
+		x := s.Scrubbed(id)
+		bytes, mended = bytes+x.Bytes, mended-x.Mended
+		for _, f := range x.Findings {
+			got = append(got, fmt.Sprintf("%v chunk %d blocks %v", f.Kind, f.Chunk, slices.Collect(f.Mask.All())))
+		}
+	}
+	if mended != 0 || !slices.Equal(got, found) {
+		d.t.Fatalf("%d blocks too few were mended, and the findings are %q, not %q", int64(mended), got, found)
+	}
+	return bytes
+}
+
+func TestScrubOfCopies(t *testing.T) { virtual(t, scrubOfCopies) }
+
+func scrubOfCopies(t *testing.T) {
+	const size = 2 << 20
+	d := newModelled(t, 3, "mirror3", size, 0)
+	d.takes(3*size, 0)
+	if read := d.scrub(0); read != 3*size {
+		t.Errorf("%d bytes were read", read)
+	}
+	for i, s := range d.nodes { // each block is left on one node
+		d.flip(s, d.block(1, i))
+		d.flip(s, d.block(1, (i+1)%3))
+	}
+	d.scrub(6)
+	d.reaches("blocks that are back on the disks", 3, func(s *memServer) int {
+		return int(min(1, d.find(s, d.want[placement.ChunkSize:][:placement.ChunkSize])+1))
+	})
+	d.scrub(0)
+
+	for _, s := range d.nodes {
+		d.flip(s, d.block(2, 7))
+	}
+	b, done := d.nodes[1].brickAt(0), make(chan error)
+	d.must(b.Append(&brick.Record{Kind: brick.Zero, Key: placement.Key{Family: d.family, Node: 1, Chunk: 3}, Mask: placement.Full,
+		Done: func(r *brick.Record, err error) { b.Commit(r); done <- err }}))
+	d.must(<-done)
+	for range 2 { // nobody guesses which copy is right
+		d.scrub(0, "LOST chunk 2 blocks [7]", "DIFFERS chunk 3 blocks [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15]")
+	}
+	d.write(2*placement.ChunkSize, 2*placement.ChunkSize)
+	d.scrub(0)
+
+	d.kill(2)
+	d.without(2)
+	d.scrub(0)
+	d.start(2)
+	d.reaches("bytes of the scrubs that have left nobody out", 3*3*size, func(s *memServer) (sum int) {
+		for _, id := range s.State().Links() {
+			sum += int(s.State().Scrubbed(id).Bytes)
+		}
+		return sum
+	})
+}
+
+// TestScrubUnderWrites: copies that are being written do not count as different.
+func TestScrubUnderWrites(t *testing.T) { virtual(t, scrubUnderWrites) }
+
+func scrubUnderWrites(t *testing.T) {
+	d := newModelled(t, 3, "mirror", placement.ChunkSize, 0)
+	d.takes(2*placement.ChunkSize, 0)
+	v, tag := d.volume(0, "data"), atomic.Uint64{}
+	slow := d.nodes[d.nodes[0].State().LinkServers(d.link())[1]-1]
+	slow.spy(func(kind vfs.Kind, bytes int) { // this copy finds what comes after the other has looked
+		if kind == vfs.OpRead && bytes == placement.ChunkSize && tag.Add(1)%2 == 1 {
+			<-time.After(time.Millisecond)
+			<-volumetest.Write(v, 0, volumetest.Pattern(tag.Load(), placement.BlockSize), false)
+			<-time.After(time.Second) // it is home
+		}
+	})
+	if d.scrub(0); tag.Load() == 0 {
+		t.Error("nothing was written meanwhile")
+	}
+}
+
+func TestScrubOfShards(t *testing.T) { virtual(t, scrubOfShards) }
+
+func scrubOfShards(t *testing.T) {
+	const size = 2 << 20
+	d := newModelled(t, 6, "parity:4+2", size, 0)
+	d.seal()
+	d.takes(0, size*3/2)
+	if read := d.scrub(0); read != size*3/2 {
+		t.Errorf("%d bytes were read", read)
+	}
+	flip := func(shard, i int) {
+		row := erasure.Row{d.block(0, i), d.block(1, i), d.block(2, i), d.block(3, i), make([]byte, placement.BlockSize), make([]byte, placement.BlockSize)}
+		d.must((&erasure.Coder{K: 4, M: 2}).Fill(&row, 0b1111, 0b110000))
+		d.flip(d.nodes[d.nodes[0].State().Shards(d.link()).Places[shard].At.Server-1], row[shard])
+	}
+	for shard := range 6 { // no shard of the stripe is sound, but each row has four
+		flip(shard, shard)
+		flip(shard, (shard+1)%6)
+	}
+	d.scrub(12)
+	d.scrub(0)
+
+	flip(2, 9)
+	d.holds("data", d.want) // the read mends it
+	d.scrub(0)
+
+	for _, shard := range []int{1, 4, 5} {
+		flip(shard, 12)
+	}
+	d.scrub(0, "UNMENDED chunk 0 blocks [12]", "LOST chunk 1 blocks [12]", "UNMENDED chunk 2 blocks [12]", "UNMENDED chunk 3 blocks [12]")
+	for i, s := range d.nodes {
+		s.cache.Clear()
+		defer func() {
+			r := <-volumetest.Read(d.volume(i, "data"), 0, size)
+			if bad, ok := errors.AsType[*volume.MediumError](r.Err); !ok || bad.Off != placement.ChunkSize+12*placement.BlockSize || bad.N != placement.BlockSize {
+				t.Errorf("a read at node %d ends with %v", s.id, r.Err)
+			}
+		}()
+	}
+}

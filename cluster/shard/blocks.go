@@ -1,0 +1,95 @@
+package shard
+
+import (
+	"petal/cluster/cache"
+	"petal/cluster/slab"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// Blocks are some blocks of one chunk in memory, with a reference each. The zero value has none.
+type Blocks struct {
+	Have placement.Mask
+	Bad  placement.Mask                   // of an answer: the brick has them, and can't read them
+	Sum  [placement.BlocksPerChunk]uint32 // CRC32C, by block
+
+	buf [placement.BlocksPerChunk]*slab.Buf
+	at  [placement.BlocksPerChunk]uint8 // which block of buf
+}
+
+// zeroSum is the checksum of a block of zeros.
+var zeroSum = wire.Sum(make([]byte, placement.BlockSize))
+
+// set adds block i, unless it is there.
+func (b *Blocks) set(i int, buf *slab.Buf, at int, sum uint32) {
+	if b.Have>>i&1 == 0 {
+		b.Have |= 1 << i
+		b.buf[i], b.at[i], b.Sum[i] = buf.Retain(), uint8(at), sum
+	}
+}
+
+// Add adds the blocks of m. data and sums have them one after another.
+func (b *Blocks) Add(m placement.Mask, data cache.Refs, sums []uint32) {
+	off := 0
+	for i := range m.All() {
+		b.set(i, data[0].Buf, (data[0].Off+off)/placement.BlockSize, sums[0])
+		sums = sums[1:]
+		if off += placement.BlockSize; off == data[0].Len {
+			data, off = data[1:], 0
+		}
+	}
+}
+
+// AddZeros adds the blocks of m as zeros.
+func (b *Blocks) AddZeros(m placement.Mask, pool *slab.Pool) {
+	for i := range m.All() {
+		b.set(i, pool.Zero(), i, zeroSum)
+	}
+}
+
+// Take adds those blocks of m that from has. from keeps them, too.
+func (b *Blocks) Take(from *Blocks, m placement.Mask) {
+	for i := range (m & from.Have).All() {
+		b.set(i, from.buf[i], int(from.at[i]), from.Sum[i])
+	}
+}
+
+// Matching returns the blocks that have the given checksums.
+func (b *Blocks) Matching(sums *[placement.BlocksPerChunk]uint32) (m placement.Mask) {
+	for i := range b.Have.All() {
+		if b.Sum[i] == sums[i] {
+			m |= 1 << i
+		}
+	}
+	return m
+}
+
+// AppendTo appends the blocks of m to refs, which takes references of its own.
+func (b *Blocks) AppendTo(refs *cache.Refs, m placement.Mask) {
+	for i := range m.All() {
+		refs.Add(b.buf[i], int(b.at[i])*placement.BlockSize, placement.BlockSize)
+	}
+}
+
+func (b *Blocks) bytes(i int) []byte {
+	return b.buf[i].Bytes()[int(b.at[i])*placement.BlockSize:][:placement.BlockSize]
+}
+
+// sums returns the checksums one after another.
+func (b *Blocks) sums() (sums [placement.BlocksPerChunk]uint32) {
+	n := 0
+	for i := range b.Have.All() {
+		sums[n] = b.Sum[i]
+		n++
+	}
+	return sums
+}
+
+// Release gives all blocks back.
+func (b *Blocks) Release() {
+	for i := range b.Have.All() {
+		b.buf[i].Release()
+		b.buf[i] = nil
+	}
+	b.Have = 0
+}

@@ -1,0 +1,301 @@
+package shard
+
+import (
+	"math/bits"
+	"sync"
+
+	"petal/cluster/brick"
+	"petal/cluster/slab"
+	"petal/cluster/wire"
+	"petal/placement"
+	"petal/placement/erasure"
+)
+
+// Stripe is some rows of a stripe in memory. Row i is block i of each shard.
+type Stripe struct {
+	Seal  placement.Seal
+	Rows  placement.Mask
+	Want  placement.ShardSet
+	Shard [placement.MaxShards]Blocks
+
+	// Sure is set by Gather if all holders have answered: what is still lacking, nobody has.
+	Sure bool
+
+	asked, waiting, answered Holders
+}
+
+// Lacking returns the rows in which a wanted shard is not there.
+func (x *Stripe) Lacking() (rows placement.Mask) {
+	for i := range x.Want.All() {
+		rows |= x.Rows &^ x.Shard[i].Have
+	}
+	return rows
+}
+
+// Release gives all blocks back.
+func (x *Stripe) Release() {
+	for i := range x.Shard {
+		x.Shard[i].Release()
+	}
+}
+
+// known returns the shards whose block of a row is there, or is zeros since the stripe has no such shard.
+func (l Link) known(x *Stripe, row int) placement.ShardSet {
+	known := (1<<l.K - 1) &^ x.Seal.Shards(l.K, l.M)
+	for i := range l.K + l.M {
+		known |= placement.ShardSet(x.Shard[i].Have>>row&1) << i
+	}
+	return known
+}
+
+// Compute adds the wanted shards to each row that has k others.
+func (l Link) Compute(x *Stripe) {
+	rows, pool := x.Lacking(), l.s.c.Pool
+	if rows == 0 {
+		return
+	}
+	var bufs [placement.MaxShards]*slab.Buf
+	for i := range x.Want.All() {
+		bufs[i] = pool.Get(rows.Len() * placement.BlockSize)
+	}
+	coder, n := erasure.Coder{K: l.K, M: l.M}, 0
+	for row := range rows.All() {
+		var parts erasure.Row
+		known := l.known(x, row)
+		for i := range (known | x.Want).All() {
+			switch {
+			case x.Shard[i].Have>>row&1 != 0:
+				parts[i] = x.Shard[i].bytes(row)
+			case known.Has(i):
+				parts[i] = pool.Zero().Bytes()[:placement.BlockSize]
+			default:
+				parts[i] = bufs[i].Bytes()[n*placement.BlockSize:][:placement.BlockSize]
+			}
+		}
+		if want := x.Want &^ known; want != 0 && coder.Fill(&parts, known, want) == nil {
+			for i := range want.All() {
+				x.Shard[i].set(row, bufs[i], n, wire.Sum(parts[i]))
+			}
+		}
+		n++
+	}
+	for i := range x.Want.All() {
+		bufs[i].Release()
+	}
+}
+
+// gather asks holders for the wanted shards of some stripes. For each that is away, late or bad it asks
+// as many others as it takes to have k in each row.
+type gather struct {
+	Link
+	family  placement.Family
+	stripes []*Stripe
+	code    uint8
+	sums    *[placement.BlocksPerChunk]uint32 // nil, or those that the one wanted shard must have
+	done    func()
+
+	mu    sync.Mutex
+	late  Holders
+	over  bool
+	calls int        // how many it has made
+	first gatherCall // keeps its memory when the gather is used again
+}
+
+// Gather reads what it takes to Compute the wanted shards of up to brick.RunChunks stripes, as far as
+// that can be had. It reads from the disks, in runs.
+func (l Link) Gather(f placement.Family, stripes []*Stripe, done func()) {
+	g := &gather{Link: l, family: f, stripes: stripes, code: codeReadRun, done: done}
+	g.mu.Lock()
+	g.step()
+}
+
+// step asks more holders, or ends the gather. It releases the mutex.
+func (g *gather) step() {
+	if g.over {
+		g.mu.Unlock()
+		return
+	}
+	var ask [brick.RunChunks]Holders
+	var anyOf Holders
+	over := true
+	for n, x := range g.stripes {
+		if g.short(x, 0) <= 0 {
+			continue
+		}
+		ask[n] = g.choose(x)
+		x.asked, x.waiting, anyOf = x.asked|ask[n], x.waiting|ask[n], anyOf|ask[n]
+		x.Sure = x.asked == x.answered
+		over = over && x.waiting == 0
+	}
+	calls := make([]*gatherCall, 0, 2*placement.MaxShards)
+	for h := range g.All(anyOf) {
+		calls = append(calls, g.newCall(h, &ask))
+	}
+	g.over = over
+	g.mu.Unlock()
+	for _, c := range calls {
+		g.call(c.h.Brick, g.code, placement.Key{}, c.marks, &c.call)
+	}
+	if over {
+		g.done()
+	}
+}
+
+// short returns how many more shards a stripe needs when those of some holders have come.
+func (g *gather) short(x *Stripe, coming Holders) (n int) {
+	for row := range x.Lacking().All() {
+		if known := g.known(x, row) | coming.At() | coming.To(); x.Want&^known != 0 {
+			n = max(n, g.K-known.Len())
+		}
+	}
+	return n
+}
+
+// choose returns the holders to ask next: those of the wanted shards, then this server, then the others.
+// Last come those that places move to, and those that seem to be down.
+func (g *gather) choose(x *Stripe) (ask Holders) {
+	there := x.Seal.Shards(g.K, g.M)
+	for turn, some := range [...]Holders{HoldersOf(x.Want&there, 0), HoldersOf(there, 0), HoldersOf(there, 0), HoldersOf(0, there), HoldersOf(there, there)} {
+		for h := range g.All(some &^ (x.asked | ask)) {
+			if g.short(x, (x.waiting|ask)&^g.late) <= 0 {
+				return ask
+			}
+			if (turn != 1 || h.Server == g.s.c.Self) && (turn == 4 || g.state.Serves(h.Brick)) {
+				ask |= h.Bit
+			}
+		}
+	}
+	return ask
+}
+
+// gatherCall asks one holder.
+type gatherCall struct {
+	call
+	g       *gather
+	h       Holder
+	stripes []*Stripe
+	marks   []wire.Mark
+	onLate  func() // askOthers
+}
+
+func (g *gather) newCall(h Holder, ask *[brick.RunChunks]Holders) *gatherCall {
+	c := &g.first
+	if g.calls++; g.calls > 1 {
+		c = new(gatherCall)
+	}
+	if c.g == nil {
+		c.g, c.done, c.onLate = g, c.take, c.askOthers
+	}
+	c.h, c.stripes, c.marks, c.got, c.n = h, c.stripes[:0], c.marks[:0], c.got[:0], 0
+	for n, x := range g.stripes {
+		if ask[n]&h.Bit != 0 {
+			c.stripes, c.got = append(c.stripes, x), append(c.got, Blocks{})
+			c.marks = append(c.marks, wire.Mark{Key: g.Key(g.family, x.Seal, h.Place), Mask: x.Lacking()})
+		}
+	}
+	if g.code == codeRead {
+		c.late = c.onLate
+	}
+	return c
+}
+
+func (c *gatherCall) askOthers() {
+	c.g.mu.Lock()
+	c.g.late |= c.h.Bit
+	c.g.step()
+}
+
+// take takes the holder's answer.
+func (c *gatherCall) take(st wire.Status, _ []byte) {
+	c.g.mu.Lock()
+	for n, x := range c.stripes {
+		if c.g.over {
+			break
+		}
+		if x.waiting &^= c.h.Bit; st == wire.OK {
+			x.answered |= c.h.Bit
+			got := &c.got[n]
+			if c.g.sums != nil && x.Want.Has(c.h.Place) {
+				got.Bad |= got.Have &^ got.Matching(c.g.sums)
+			}
+			x.Shard[c.h.Place].Take(got, x.Rows&^got.Bad)
+			x.Shard[c.h.Place].Bad |= got.Bad
+		}
+	}
+	c.release()
+	c.g.step()
+}
+
+// Read reads the sealed blocks of a chunk for a host. got has those that could be had with the checksums
+// of seals, and is lent until done returns; seals is needed until then. sure says that no holder has the
+// others. A block that has rotted in its shard is put back.
+func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
+	r, _ := reads.Get().(*read)
+	if r == nil {
+		r = new(read)
+	}
+	r.Link, r.key, r.seals, r.done, r.sure = s.Link(s.c.State(), link), key, seals, done, false
+	if r.Shards != nil {
+		r.left, r.sure = seals.Mask, true
+	}
+	r.next()
+}
+
+// read is a Read under way. It takes one stripe after the other; there is hardly ever a second.
+type read struct {
+	Link
+	key   placement.Key
+	seals *placement.Seals
+	done  func(*Blocks, bool)
+
+	left   placement.Mask
+	got    Blocks
+	sure   bool
+	stripe Stripe
+	g      *gather // of stripe
+}
+
+var reads sync.Pool
+
+// place returns which data shard the chunk is.
+func (r *read) place() int { return int(r.key.Chunk % placement.Chunk(r.K)) }
+
+func (r *read) next() {
+	if r.left == 0 {
+		r.done(&r.got, r.sure)
+		r.got.Release()
+		reads.Put(r)
+		return
+	}
+	seal := r.seals.Seal[bits.TrailingZeros16(uint16(r.left))]
+	r.stripe = Stripe{Seal: seal, Rows: r.seals.Under(seal), Want: 1 << r.place()}
+	r.left &^= r.stripe.Rows
+	// Only a gather whose one call has ended in time is sure to hear nothing more.
+	if r.g == nil || r.g.calls != 1 || r.g.first.late == nil {
+		r.g = &gather{stripes: []*Stripe{&r.stripe}, code: codeRead, done: r.take}
+	}
+	g := r.g
+	g.mu.Lock()
+	g.Link, g.family, g.sums, g.over, g.calls = r.Link, r.key.Family, &r.seals.Sum, false, 0
+	g.step()
+}
+
+// take takes the chunk's shard of the stripe that has been gathered.
+func (r *read) take() {
+	x, i := &r.stripe, r.place()
+	if x.Lacking() != 0 {
+		r.s.degraded.Add(1)
+		r.Compute(x)
+	}
+	b := &x.Shard[i]
+	good := b.Matching(&r.seals.Sum)
+	r.got.Take(b, good)
+	r.sure = r.sure && (x.Sure || x.Lacking() == 0)
+	if good == b.Have && good&b.Bad != 0 {
+		for h := range r.All(HoldersOf(1<<i, 0)) {
+			r.Put(h, r.key.Family, []*Stripe{x}, func(wire.Status) {}) // else a scrub does it
+		}
+	}
+	x.Release()
+	r.next()
+}

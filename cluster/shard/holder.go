@@ -1,0 +1,318 @@
+package shard
+
+import (
+	"encoding/binary"
+	"math/bits"
+	"slices"
+	"sync"
+	"syscall"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// Bounds of what others may have this server hold in memory. Beyond them the answer is NotReady.
+const (
+	busyMax = 32 << 10 // blocks that wait for one brick
+	runsMax = 64       // that have come in part
+)
+
+// holder answers the calls to this server's bricks.
+type holder struct {
+	s *Service
+
+	mu       sync.Mutex
+	busy     map[uint32]int                     // blocks that are being read or written, by brick
+	runs     map[placement.OpID][]*brick.Record // that have come in part
+	writing  map[place]int                      // how many runs of records are on their way to the disk
+	sweeping map[uint32]bool                    // bricks that are being swept; true: once more afterwards
+}
+
+// place is a shard place of a link, on one of this server's bricks.
+type place struct {
+	link  placement.LinkID
+	i     int
+	brick uint32
+}
+
+func (h *holder) init(s *Service) {
+	h.s, h.busy = s, map[uint32]int{}
+	h.runs, h.writing, h.sweeping = map[placement.OpID][]*brick.Record{}, map[place]int{}, map[uint32]bool{}
+}
+
+// has reports whether a place is on its brick, or moves there.
+func (h *holder) has(s *meta.State, p place) bool {
+	x, here := s.Shards(p.link), placement.Brick{Server: h.s.c.Self, Number: p.brick}
+	return x != nil && p.i < len(x.Places) && (x.Places[p.i].At == here || x.Places[p.i].To == here)
+}
+
+// request is a call that is being answered.
+type request struct {
+	h    *holder
+	from placement.Server
+	id   placement.OpID
+	b    *brick.Brick
+	place
+	key   placement.Key // the first one that it names
+	marks []wire.Mark
+	op    *brick.ReadOp // of read
+}
+
+// requests has those that have read for a host.
+var requests = sync.Pool{New: func() any { return new(request) }}
+
+func (r *request) init(h *holder, from placement.Server, m *wire.Message, key placement.Key) {
+	_, i, _ := key.Shard()
+	r.h, r.from, r.id, r.b, r.place, r.key = h, from, m.Op, h.s.c.Brick(m.Brick), place{m.Link, i, m.Brick}, key
+}
+
+func (r *request) reply(st wire.Status, body []byte) {
+	r.h.s.send(r.from, &wire.Message{Kind: wire.CallDone, Op: r.id, Status: st, Body: body})
+}
+
+// end answers a request that has only an outcome.
+func (r *request) end(err error) {
+	switch err {
+	case nil:
+		r.reply(wire.OK, nil)
+	case syscall.ENOSPC:
+		r.reply(wire.NoSpace, nil)
+	default:
+		r.reply(wire.Failed, nil)
+	}
+}
+
+// enter counts blocks that are to wait for the brick, until leave. If too many do, it refuses the request:
+// callers give up and try again, but a disk that hangs keeps all that it was given.
+func (r *request) enter(blocks int) bool {
+	r.h.mu.Lock()
+	room := r.h.busy[r.brick]+blocks <= busyMax
+	if room {
+		r.h.busy[r.brick] += blocks
+	}
+	r.h.mu.Unlock()
+	if !room {
+		r.reply(wire.NotReady, nil)
+	}
+	return room
+}
+
+func (r *request) leave(blocks int) {
+	r.h.mu.Lock()
+	defer r.h.mu.Unlock()
+	r.h.busy[r.brick] -= blocks
+}
+
+// allowed reports whether the brick may answer. That it lacks a shard means something only if it has the
+// place. And but for reads, the caller must go by the same versions: what a former head has sent does not
+// count any more when the next one has its list.
+func (r *request) allowed(m *wire.Message) bool {
+	s := r.h.s.c.State()
+	f, shards := s.Family(r.key.Family.Disks()), r.key.Family.IsShards()
+	switch {
+	case r.b == nil || f == nil || f.Dropped || f.GMap != r.link.GMap || shards && !r.h.has(s, r.place):
+		return false
+	case m.Kind == wire.Call && (m.Code == codeRead || m.Code == codeReadRun):
+		return true
+	}
+	return s.Link(r.link).Ver == m.Ver && (!shards || s.Shards(r.link).Ver == m.VVer)
+}
+
+// ofPlace reports whether a key is that of a shard of the request's family and place.
+func (r *request) ofPlace(k placement.Key) bool {
+	position, i, _ := k.Shard()
+	return k.Family.IsShards() && k.Family == r.key.Family && position == r.link.Position && i == r.i
+}
+
+// call answers a Call.
+func (h *holder) call(from placement.Server, m *wire.Message) {
+	r := requests.Get().(*request)
+	marks, ok := parseMarks(r.marks[:0], m.Body)
+	key, n := m.Key, len(marks)
+	if n > 0 {
+		key = marks[0].Key
+	}
+	r.init(h, from, m, key)
+	switch r.marks = marks; {
+	case !ok || (n == 0) != (m.Code == codeList) || key.Family.IsShards() && slices.ContainsFunc(marks, func(x wire.Mark) bool { return !r.ofPlace(x.Key) }):
+		r.reply(wire.Invalid, nil)
+	case !r.allowed(m):
+		r.reply(wire.NotReady, nil)
+	case m.Code == codeRead && n == 1:
+		r.read()
+	case m.Code == codeReadRun && n <= brick.RunChunks:
+		r.readRun(r.sendRun)
+	case m.Code == codeCheck && n <= brick.RunChunks:
+		r.check()
+	case m.Code == codeList:
+		h.s.c.Run(r.list)
+	case m.Code == codeDrop && key.Family.IsShards():
+		r.write(m, zeroing(marks))
+	case m.Code == codeRepair && n == 1 && !key.Family.IsShards():
+		h.s.c.Repair(r.link, r.brick, key, marks[0].Mask, func() { r.end(nil) })
+	default:
+		r.reply(wire.Invalid, nil)
+	}
+}
+
+// read reads for a host.
+func (r *request) read() {
+	if r.op == nil {
+		r.op = &brick.ReadOp{Lineage: make([]placement.Node, 1), Done: r.sendRead}
+	}
+	op, m := r.op, uint16(r.marks[0].Mask)
+	op.Family, op.Lineage[0], op.Chunk, op.First = r.key.Family, r.key.Node, r.key.Chunk, bits.TrailingZeros16(m)
+	if op.Count = bits.Len16(m) - op.First; r.enter(op.Count) {
+		r.b.Read(op)
+	}
+}
+
+func (r *request) sendRead(op *brick.ReadOp) {
+	r.send(0, op)
+	op.Bufs.Release()
+	r.leave(op.Count)
+	requests.Put(r)
+}
+
+// readRun reads the chunks of all marks from the disk, and lends them to then.
+func (r *request) readRun(then func([]brick.ReadOp)) {
+	blocks := len(r.marks) * placement.BlocksPerChunk
+	if !r.enter(blocks) {
+		return
+	}
+	ops := make([]brick.ReadOp, len(r.marks))
+	for i, m := range r.marks {
+		ops[i].Family, ops[i].Lineage, ops[i].Chunk = m.Key.Family, []placement.Node{m.Key.Node}, m.Key.Chunk
+	}
+	r.b.ReadRun(ops, func() {
+		then(ops)
+		for i := range ops {
+			ops[i].Bufs.Release()
+		}
+		r.leave(blocks)
+	})
+}
+
+func (r *request) sendRun(ops []brick.ReadOp) {
+	for n := range ops {
+		r.send(n, &ops[n])
+	}
+}
+
+// send sends what was read for mark n. Blocks that the brick has no data of are the pool's zeros.
+func (r *request) send(n int, op *brick.ReadOp) {
+	bad, err := op.Bad()
+	if err != nil {
+		r.end(err)
+		return
+	}
+	want, i := r.marks[n].Mask, op.First
+	m := messages.Get().(*wire.Message)
+	m.Kind, m.Op, m.Index, m.Bad = wire.Got, r.id, uint64(n), bad&want
+	for _, ref := range op.Bufs {
+		for off := 0; off < ref.Len; off, i = off+placement.BlockSize, i+1 {
+			if (want&^bad)>>i&1 != 0 && !ref.Buf.IsZero() {
+				m.Mask |= 1 << i
+				m.Data.Add(ref.Buf, ref.Off+off, placement.BlockSize)
+			}
+		}
+	}
+	m.SetSums()
+	r.h.s.send(r.from, m)
+	recycle(m)
+}
+
+// check answers Link.Check. A record that is in doubt now may be committed at the head already (R4).
+func (r *request) check() {
+	found := make([]Checked, len(r.marks))
+	for n, m := range r.marks {
+		for i := range placement.BlocksPerChunk {
+			if r.b.Conflict(m.Key.Family, []placement.Node{m.Key.Node}, m.Key.Chunk, 1<<i) {
+				found[n].InDoubt |= 1 << i
+			}
+		}
+	}
+	r.readRun(func(ops []brick.ReadOp) {
+		for n := range ops {
+			if err := found[n].set(&ops[n]); err != nil {
+				r.end(err)
+				return
+			}
+		}
+		body, _ := binary.Append(nil, binary.LittleEndian, found) // its size is fixed
+		r.reply(wire.OK, body)
+	})
+}
+
+// set enters what a read has found.
+func (c *Checked) set(op *brick.ReadOp) (err error) {
+	s := op.Sums()
+	if op.Lineage[0] == 1 { // there zeros leave the map
+		s.Zero |= op.Absent
+	}
+	c.Read, c.Held, c.Missing, c.Sum = s.Valid, s.Valid|s.Zero|s.Seals.Mask, s.Missing, s.Sum
+	for i := range s.Zero.All() {
+		c.Sum[i] = zeroSum
+	}
+	for i := range s.Seals.Mask.All() {
+		c.Sum[i] = s.Seals.Sum[i] ^ wire.Sum(binary.LittleEndian.AppendUint64(nil, uint64(s.Seals.Seal[i])))
+	}
+	c.Bad, err = op.Bad()
+	return err
+}
+
+// list answers Link.List.
+func (r *request) list() {
+	r.h.mu.Lock()
+	g, busy := r.h.s.c.State().GMap(r.link.GMap), r.key.Family.IsShards() && r.h.writing[r.place] > 0
+	r.h.mu.Unlock()
+	if busy || g == nil || int(r.link.Position) >= g.NumLinks {
+		r.reply(wire.NotReady, nil)
+		return
+	}
+	next, after := g.Chunks(r.key.Family, r.link.Position), r.key
+	if r.key.Family.IsShards() {
+		next = shardsOf(r.key.Chunk)
+	}
+	if after.Node == 0 {
+		after = placement.Key{}
+	}
+	marks, err := listMarks(r.b, r.key.Family, next, after)
+	if err != nil {
+		r.end(err)
+		return
+	}
+	r.reply(wire.OK, appendMarks(nil, marks))
+}
+
+// shardsOf returns the set of the shards that have the place of one, as brick.List takes it.
+func shardsOf(one placement.Chunk) func(placement.Chunk) placement.Chunk {
+	return func(c placement.Chunk) placement.Chunk {
+		if c > one|placement.MaxSealCount {
+			return brick.NoChunk
+		}
+		return max(c, one&^placement.MaxSealCount)
+	}
+}
+
+// listMarks returns the next ListMax chunks of a set that hold something, or all that are left.
+func listMarks(b *brick.Brick, f placement.Family, next func(placement.Chunk) placement.Chunk, after placement.Key) (marks []wire.Mark, err error) {
+	for {
+		list, err := b.List(f, next, after, ListMax)
+		for i := range list {
+			x := &list[i]
+			m := x.Valid | x.Seals.Mask | x.Missing
+			if !f.IsShards() {
+				m |= x.Zero
+			}
+			if after = x.Key; m != 0 && len(marks) < ListMax {
+				marks = append(marks, wire.Mark{Key: x.Key, Mask: m})
+			}
+		}
+		if err != nil || len(list) < ListMax || len(marks) == ListMax {
+			return marks, err
+		}
+	}
+}

@@ -1,0 +1,219 @@
+package shard
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/meta"
+	"petal/cluster/slab"
+	"petal/cluster/times"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// Config has the parameters of a Service. All are required.
+type Config struct {
+	Self        placement.Server
+	Incarnation uint64
+	Pool        *slab.Pool
+	Clock       times.Clock
+	Times       times.Times
+
+	// State returns the agreed state. It includes this process's start, and never goes back.
+	State func() *meta.State
+	// Brick returns the open brick with a number, or nil.
+	Brick func(number uint32) *brick.Brick
+	// Send sends a message to another server, as replica.Transport does.
+	Send func(to placement.Server, m *wire.Message) bool
+	// Run calls f where it may wait for the disk, unless the node is closing.
+	Run func(f func())
+	// Repair is replica.Server.Repair.
+	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
+}
+
+// Service is both sides of the calls: see the package's drawing.
+type Service struct {
+	c        Config
+	holder   holder
+	degraded atomic.Uint64
+
+	mu      sync.Mutex
+	calls   map[uint64]*call // by number
+	last    uint64
+	ticking bool
+	closed  bool
+}
+
+// New returns a Service.
+func New(c Config) *Service {
+	s := &Service{c: c, calls: map[uint64]*call{}}
+	s.holder.init(s)
+	return s
+}
+
+// DegradedReads returns how many reads of sealed blocks needed parity since the start.
+func (s *Service) DegradedReads() uint64 { return s.degraded.Load() }
+
+// call is a request that waits for its answer. Whoever takes it out of Service.calls ends it.
+type call struct {
+	to    placement.Server
+	since time.Duration
+	limit time.Duration
+	late  func() // nil, or called once if it takes longer than Times.Renewal
+	done  func(status wire.Status, body []byte)
+
+	got []Blocks // of a call that reads; done releases them
+	n   int      // how many have come
+}
+
+// begin gives a call its number, and enters that into the request. After Close it ends the call instead.
+func (s *Service) begin(c *call, m *wire.Message) bool {
+	c.since = s.c.Clock.Now()
+	s.mu.Lock()
+	if s.closed {
+		s.mu.Unlock()
+		c.done(wire.NotReady, nil)
+		return false
+	}
+	defer s.mu.Unlock()
+	s.last++
+	s.calls[s.last] = c
+	m.Op = placement.OpID{Coordinator: uint32(s.c.Self), Incarnation: uint32(s.c.Incarnation), Number: s.last}
+	s.keepTicking()
+	return true
+}
+
+// request sends a message of a call, or ends the call.
+func (s *Service) request(to placement.Server, m *wire.Message) bool {
+	sent := s.send(to, m)
+	if !sent {
+		s.answer(to, &wire.Message{Kind: wire.CallDone, Op: m.Op, Status: wire.NotReady})
+	}
+	return sent
+}
+
+var messages = sync.Pool{New: func() any { return new(wire.Message) }}
+
+// recycle puts a message that has been sent into messages, empty and with the memory of its slices.
+func recycle(m *wire.Message) {
+	m.Data.Release()
+	*m = wire.Message{Data: m.Data, Body: m.Body[:0]}
+	messages.Put(m)
+}
+
+// send sends a message to a server, which may be this one.
+func (s *Service) send(to placement.Server, m *wire.Message) bool {
+	if to != s.c.Self {
+		return s.c.Send(to, m)
+	}
+	s.Receive(to, m)
+	return true
+}
+
+// Receive takes a Call, Put, Got or CallDone. It does not keep m.
+func (s *Service) Receive(from placement.Server, m *wire.Message) {
+	if m.Flags&wire.FlagZero != 0 || from != s.c.Self && !m.Verify() {
+		m.Status = wire.Damaged
+	}
+	switch m.Kind {
+	case wire.Call:
+		s.holder.call(from, m)
+	case wire.Put:
+		s.holder.put(from, m)
+	default:
+		s.answer(from, m)
+	}
+}
+
+// answer takes an answer, or a part of one.
+func (s *Service) answer(from placement.Server, m *wire.Message) {
+	s.mu.Lock()
+	c, status := s.calls[m.Op.Number], m.Status
+	if c == nil || c.to != from || m.Op.Incarnation != uint32(s.c.Incarnation) {
+		s.mu.Unlock()
+		return
+	}
+	switch {
+	case status != wire.OK:
+	case (m.Kind == wire.Got) != (len(c.got) > 0) || m.Index != uint64(c.n):
+		status = wire.Damaged
+	case m.Kind == wire.Got:
+		c.got[c.n].Add(m.Mask, m.Data, m.Sum[:])
+		c.got[c.n].Bad = m.Bad
+		if c.n++; c.n < len(c.got) {
+			s.mu.Unlock()
+			return
+		}
+	}
+	delete(s.calls, m.Op.Number)
+	s.mu.Unlock()
+	c.done(status, m.Body)
+}
+
+func (c *call) release() {
+	for i := range c.got {
+		c.got[i].Release()
+	}
+}
+
+// keepTicking sets the timer while there are calls. s.mu is held.
+func (s *Service) keepTicking() {
+	if !s.ticking && len(s.calls) > 0 {
+		s.ticking = true
+		s.c.Clock.AfterFunc(s.c.Times.Renewal/2, func() { s.c.Run(s.tick) })
+	}
+}
+
+// tick tells of the calls that are late, and ends those whose time is up.
+func (s *Service) tick() {
+	now := s.c.Clock.Now()
+	var late []func()
+	s.giveUp(func(c *call) bool {
+		if c.late != nil && now-c.since >= s.c.Times.Renewal {
+			late, c.late = append(late, c.late), nil
+		}
+		return now-c.since >= c.limit
+	})
+	for _, f := range late {
+		f()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ticking = false
+	s.keepTicking()
+}
+
+// giveUp ends the calls that which selects, oldest first.
+func (s *Service) giveUp(which func(*call) bool) {
+	var over []*call
+	s.mu.Lock()
+	for _, n := range slices.Sorted(maps.Keys(s.calls)) {
+		if which(s.calls[n]) {
+			over = append(over, s.calls[n])
+			delete(s.calls, n)
+		}
+	}
+	s.mu.Unlock()
+	for _, c := range over {
+		c.done(wire.NotReady, nil)
+	}
+}
+
+// Down says that the connection to a server is lost, with all messages under way.
+func (s *Service) Down(peer placement.Server) {
+	s.holder.dropRuns(func(id placement.OpID) bool { return id.Coordinator == uint32(peer) })
+	s.giveUp(func(c *call) bool { return c.to == peer })
+}
+
+// Close ends all calls, and later ones at once. The transport has to be closed before.
+func (s *Service) Close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.holder.dropRuns(func(placement.OpID) bool { return true })
+	s.giveUp(func(*call) bool { return true })
+}

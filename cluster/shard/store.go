@@ -1,0 +1,194 @@
+package shard
+
+import (
+	"cmp"
+	"slices"
+
+	"petal/cluster/brick"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// put takes one shard of a run, and with the last one has the run written.
+func (h *holder) put(from placement.Server, m *wire.Message) {
+	r := new(request)
+	r.init(h, from, m, m.Key)
+	h.mu.Lock()
+	run, crowded := h.runs[m.Op], len(h.runs) > runsMax
+	delete(h.runs, m.Op)
+	h.mu.Unlock()
+	st := m.Status
+	switch {
+	case m.Op.Coordinator != uint32(from) || m.Mask == 0 || m.Index >= brick.RunChunks || !r.ofPlace(m.Key) || len(run) > 0 && !r.ofPlace(run[0].Key):
+		st = wire.Invalid
+	case m.Index != uint64(len(run)) || crowded:
+		st = wire.NotReady
+	}
+	if st != wire.OK {
+		release(run)
+		r.reply(st, nil)
+		return
+	}
+	run = append(run, &brick.Record{Kind: brick.Write, Key: m.Key, Mask: m.Mask, Sum: m.Sum, Buf: m.Data.Join(h.s.c.Pool, 0, m.DataLength())})
+	if m.Flags&wire.FlagMore == 0 {
+		r.write(m, run)
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.runs[m.Op] = run
+}
+
+// dropRuns forgets runs whose rest will not come.
+func (h *holder) dropRuns(which func(placement.OpID) bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, run := range h.runs {
+		if which(id) {
+			release(run)
+			delete(h.runs, id)
+		}
+	}
+}
+
+func release(records []*brick.Record) {
+	for _, r := range records {
+		if r.Buf != nil {
+			r.Buf.Release()
+		}
+	}
+}
+
+// zeroing returns the records that delete shards.
+func zeroing(marks []wire.Mark) (records []*brick.Record) {
+	for _, m := range marks {
+		records = append(records, &brick.Record{Kind: brick.Zero, Key: m.Key, Mask: placement.Full})
+	}
+	return records
+}
+
+// write makes a request's records durable, and answers.
+func (r *request) write(m *wire.Message, records []*brick.Record) {
+	h, blocks := r.h, min(len(records), brick.RunChunks)*placement.BlocksPerChunk // more than a run have no data
+	if !r.enter(blocks) {
+		release(records)
+		return
+	}
+	began := h.write(r.b, r.place, records, func() bool { return r.allowed(m) }, func(err error) {
+		if s := h.s.c.State(); !h.has(s, r.place) || s.FamilyGone(r.key.Family.Disks()) {
+			h.s.Sweep(r.brick)
+		}
+		r.leave(blocks)
+		r.end(err)
+	})
+	if !began {
+		r.reply(wire.NotReady, nil)
+		r.leave(blocks)
+	}
+}
+
+// write appends records of a place if may says so, and releases their data. From that moment until they
+// are durable the place gives no list. So a list that goes by a later state than may did has their effect.
+func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
+	defer release(records)
+	h.mu.Lock()
+	if began = may(); began {
+		h.writing[p]++
+	}
+	h.mu.Unlock()
+	if !began {
+		return false
+	}
+	left, first := len(records), error(nil)
+	one := func(_ *brick.Record, err error) {
+		h.mu.Lock()
+		first = cmp.Or(first, err)
+		if left--; left > 0 {
+			h.mu.Unlock()
+			return
+		}
+		if h.writing[p]--; h.writing[p] == 0 {
+			delete(h.writing, p)
+		}
+		h.mu.Unlock()
+		done(first)
+	}
+	for _, r := range records {
+		r.Done = one
+	}
+	b.AppendShards(records)
+	return true
+}
+
+// Sweep deletes, in the background, the shards on a brick whose place is elsewhere or whose family is
+// gone. It is to be called when the brick has been opened, and when places or families have changed.
+func (s *Service) Sweep(number uint32) {
+	h := &s.holder
+	h.mu.Lock()
+	_, underWay := h.sweeping[number]
+	h.sweeping[number] = underWay
+	h.mu.Unlock()
+	if !underWay {
+		h.sweepLater(number, nil, placement.Key{})
+	}
+}
+
+func (h *holder) sweepLater(number uint32, families []placement.Family, after placement.Key) {
+	h.s.c.Clock.AfterFunc(0, func() { h.s.c.Run(func() { h.sweep(number, families, after) }) })
+}
+
+// sweep deletes the next shards of the families that are left, in the first one after a key. With none it
+// begins. A brick that can't do it has failed, and is swept when it is opened again.
+func (h *holder) sweep(number uint32, families []placement.Family, after placement.Key) {
+	b := h.s.c.Brick(number)
+	if b == nil || b.Failed() != nil {
+		families = nil
+	} else if families == nil {
+		families, _ = b.Families(nil)
+	}
+	for ; len(families) > 0; families, after = families[1:], (placement.Key{}) {
+		switch f := families[0]; {
+		case !f.IsShards():
+		case h.s.c.State().FamilyGone(f.Disks()):
+			b.DropFamily(f, func(error) {})
+		case h.sweepFamily(b, number, families, after):
+			return
+		}
+	}
+	h.mu.Lock()
+	again := h.sweeping[number]
+	delete(h.sweeping, number)
+	h.mu.Unlock()
+	if again {
+		h.s.Sweep(number)
+	}
+}
+
+// sweepFamily reports whether it has found something to delete in the first family. The sweep goes on after that.
+func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement.Family, after placement.Key) bool {
+	s, f := h.s.c.State(), families[0]
+	family := s.Family(f.Disks())
+	if family == nil {
+		return false
+	}
+	placeOf := func(c placement.Chunk) place {
+		position, i, _ := placement.Key{Chunk: c}.Shard()
+		return place{placement.LinkID{GMap: family.GMap, Position: position}, i, number}
+	}
+	marks, err := listMarks(b, f, func(c placement.Chunk) placement.Chunk {
+		for h.has(s, placeOf(c)) {
+			c = (c | placement.MaxSealCount) + 1
+		}
+		return c
+	}, after)
+	if err != nil || len(marks) == 0 {
+		return false
+	}
+	p := placeOf(marks[0].Key.Chunk)
+	marks = slices.DeleteFunc(marks, func(m wire.Mark) bool { return placeOf(m.Key.Chunk) != p })
+	next := func(error) { h.sweepLater(number, families, marks[len(marks)-1].Key) }
+	if !h.write(b, p, zeroing(marks), func() bool { return !h.has(h.s.c.State(), p) }, next) {
+		next(nil)
+	}
+	return true
+}

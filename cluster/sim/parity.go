@@ -1,0 +1,200 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"petal/cluster/keeper"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// parityFrom is the first seed for which disks may have parity, and be scrubbed.
+const parityFrom = 8_300_000
+
+// upkeep follows what heads do in the background: sealing, tallies and scrubs.
+type upkeep struct {
+	s   *Sim
+	rng *rand.Rand
+
+	seals    map[placement.Key]placement.Seal // the last one of each chunk's first block
+	scrubs   map[placement.LinkID]time.Time   // when the last one ended
+	lastCall time.Duration                    // from a head to a brick
+	calm     time.Duration                    // until then no call brings a fault about
+}
+
+func newUpkeep(s *Sim) *upkeep {
+	return &upkeep{s: s, rng: s.e.rng("upkeep"), seals: map[placement.Key]placement.Seal{}, scrubs: map[placement.LinkID]time.Time{}}
+}
+
+// choose draws whether the disk has parity and is scrubbed, unless the given configuration says so.
+func (u *upkeep) choose(given Config) {
+	s := u.s
+	if s.cfg.ColdAfter == 0 {
+		s.cfg.ColdAfter = s.times.Lease / 2 << u.rng.IntN(3)
+	}
+	if given.Seed < parityFrom && !given.Parity || given.Bare {
+		return
+	}
+	if u.rng.IntN(2) == 0 && given.Faults == 0 {
+		s.cfg.Faults |= Scrubs
+	}
+	if scheme := u.anyScheme(); (u.rng.IntN(5) < 2 || given.Parity) && given.Scheme == 0 {
+		s.scheme = scheme
+	}
+}
+
+// anyScheme draws a scheme with parity for which there are enough machines.
+func (u *upkeep) anyScheme() placement.Scheme {
+	all := slices.DeleteFunc(placement.Schemes(), func(x placement.Scheme) bool { return !x.Seals() || x.Width() > u.s.cfg.Machines })
+	return all[u.rng.IntN(len(all))]
+}
+
+// nextScheme draws the scheme of a copy of the disk. It is no wider than the first one, since the other
+// machines may be drained.
+func (u *upkeep) nextScheme() placement.Scheme {
+	if !u.s.scheme.Seals() {
+		return u.s.scheme
+	}
+	if x := u.anyScheme(); x.Width() <= u.s.scheme.Width() {
+		return x
+	}
+	return placement.Mirror
+}
+
+// see looks at a message that arrives. The work of heads takes milliseconds, which faults at any time
+// would seldom hit. So its calls bring further ones about, half of them at a holder that is slow to write.
+func (u *upkeep) see(to *machine, m *wire.Message) {
+	s, n := u.s, u.s.faults
+	if m.Kind == wire.Replicate && m.Seals != nil && m.Seals.Mask&1 != 0 {
+		if last := u.seals[m.Key]; last != 0 && last < m.Seals.Seal[0] {
+			s.report.Counts.Resealed++
+		}
+		u.seals[m.Key] = m.Seals.Seal[0]
+	}
+	if m.Kind == wire.Call || m.Kind == wire.Put {
+		u.lastCall = s.e.now
+	}
+	if m.Kind == wire.Put && m.Index == 0 {
+		s.guests.look() // a place that lacks shards may be whole again in a moment
+	}
+	if m.Kind == wire.Put && len(s.clients) > 0 && s.e.now >= u.calm {
+		u.calm = s.e.now + between(u.rng, 0, s.times.Lease)
+		const within = 6 * time.Millisecond
+		if u.rng.IntN(2) == 0 && to.brick.busyUntil < s.e.now {
+			to.brick.rest(to, within)
+			n.next = to
+		}
+		n.later(between(u.rng, 0, within), n.one)
+	}
+}
+
+// look judges what heads have had agreed on. Parity would make up for a shard that petal itself has
+// lost, so no host would tell of it.
+func (u *upkeep) look(st *meta.State) {
+	s := u.s
+	for _, id := range st.Links() {
+		if x := st.Shards(id); x != nil {
+			for i, p := range x.Places {
+				if p.Lacks && p.At.Server != s.faults.victim {
+					s.failf("place %d of link %v lacks shards, and nothing has harmed %+v", i, id, p.At)
+				}
+			}
+		}
+		x := st.Scrubbed(id)
+		if x.Ended.Equal(u.scrubs[id]) {
+			continue
+		}
+		u.scrubs[id] = x.Ended
+		s.report.Counts.Mended += int(x.Mended)
+		if x.Lost+x.Differing > 0 || x.Mended+x.Unmended > 0 && s.faults.victim == 0 {
+			s.failf("a scrub of link %v has found %+v", id, x)
+		}
+	}
+}
+
+// stats returns what a machine's process has done.
+func (m *machine) stats() keeper.Stats {
+	if w, ok := m.proc.(*fullNode); ok {
+		return w.node.Upkeep()
+	}
+	return keeper.Stats{}
+}
+
+// count adds what a process has done that ends.
+func (u *upkeep) count(x keeper.Stats) {
+	c := &u.s.report.Counts
+	c.Sealed += int(x.Sealed / placement.ChunkSize)
+	c.Rebuilt += int(x.Rebuilt / placement.ChunkSize)
+	c.Collected += int(x.Collected / placement.ChunkSize)
+	c.Scrubbed += int(x.Scrubbed / placement.ChunkSize)
+	c.DegradedReads += int(x.DegradedReads)
+}
+
+func scrubNow() *metapb.Command {
+	return &metapb.Command{Kind: &metapb.Command_SetScrub{SetScrub: &metapb.SetScrub{Now: true}}}
+}
+
+// scrubAlways asks for scrubs again and again.
+func (u *upkeep) scrubAlways() {
+	s := u.s
+	s.faults.later(between(u.rng, 0, s.cfg.Faulty/8), func() {
+		if m := s.reachAny(u.rng); m != nil {
+			s.command(m, scrubNow())
+		}
+		u.scrubAlways()
+	})
+}
+
+// scrubAll has a last scrub mend all that has rotted. The audit then reads the victim's bricks, too.
+func (u *upkeep) scrubAll() {
+	s := u.s
+	if !u.mends() {
+		return
+	}
+	if s.faults.has(Rot) {
+		s.flipBits(s.machine(s.faults.victim))
+	}
+	s.propose(s.members()[0], scrubNow())
+	if !s.until(healWithin, func() bool {
+		st := s.state()
+		return !slices.ContainsFunc(st.Links(), func(id placement.LinkID) bool { return st.Scrubbed(id).Asked < st.Scrub().Asked })
+	}) {
+		s.failf("the last scrub does not end:\n%s", s.status())
+	}
+	u.look(s.state())
+}
+
+// mends reports whether the run ends with a scrub.
+func (u *upkeep) mends() bool {
+	n := u.s.faults
+	return n.has(Scrubs) || u.s.scheme.Seals() && (n.has(Rot) || n.has(RotJournal))
+}
+
+// rest waits until a cut has passed at which no head had anything to do.
+func (u *upkeep) rest() {
+	s := u.s
+	if !s.scheme.Seals() {
+		return
+	}
+	u.lastCall = s.e.now
+	if !s.until(healWithin, func() bool {
+		if slices.ContainsFunc(s.machines, func(m *machine) bool { return m.stats().Retrying > 0 }) {
+			u.lastCall = s.e.now
+		}
+		return s.e.now > u.lastCall+s.cfg.ColdAfter+s.times.Lease
+	}) && !s.failed() {
+		s.failf("the heads do not come to rest:\n%s", s.status())
+	}
+}
+
+// fill writes all chunks of the workload, and has them sealed before anything goes wrong.
+func (u *upkeep) fill() {
+	for _, c := range u.s.work.hot {
+		u.s.carryOut(opWrite, c*placement.ChunkSize, placement.ChunkSize)
+	}
+	u.rest()
+}

@@ -1,0 +1,218 @@
+package sim
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+var stepFlag = flag.Int("step", 0, "TestEachStep takes only this step, with a trace to -trace")
+
+// scenario is the life of three stripes of 4+2 in one link. A step of it is a call that changes a brick, or
+// the arrival of a message about the link or about shards. All runs are the same up to the step at which
+// the fault strikes.
+type scenario struct {
+	*Sim
+	fault func(*scenario)
+	at    int
+
+	link   placement.LinkID
+	off    uint64 // of the stripes on the disk
+	steps  int
+	stages []int // how many steps there were at the end of each
+}
+
+const stripeBytes = 4 * placement.ChunkSize
+
+// newScenario returns one without a fault. No client works at random, so the kind named here never happens.
+func newScenario(t *testing.T) *scenario {
+	return &scenario{Sim: newSim(Config{Seed: 1, Machines: 8, Links: 8, Scheme: placement.Parity(4, 2), Faults: Resize, Scale: 0.25,
+		ColdAfter: 250 * time.Millisecond, JournalBytes: 2 << 20, Trace: traceOf(t)})}
+}
+
+func runScenario(t *testing.T, fault func(*scenario), at int) *scenario {
+	x := newScenario(t)
+	x.fault, x.at = fault, at
+	phases := []func(){x.form, x.begin}
+	for _, stage := range []func(){x.write, x.writeOver, x.unmap, x.move, x.replaceDisk} {
+		phases = append(phases, stage, x.settle)
+	}
+	r := x.run(append(phases, x.end, x.audit, x.judge)...)
+	if r.Err() != nil || r.Space != (Space{Shards: 2 * stripeBytes * 3 / 2}) || x.steps < at {
+		t.Errorf("step %d of %d: two stripes take %+v: %v", at, x.steps, r.Space, r.Err())
+	}
+	return x
+}
+
+func (x *scenario) begin() {
+	for placement.BucketOf(x.state().Disk(diskName).Family, placement.Chunk(x.off/placement.ChunkSize))%16 != 0 {
+		x.off += placement.ChunkSize
+	}
+	x.link = x.linkOf(x.off / placement.BlockSize)
+	x.propose(x.machines[0], &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}})
+	if !x.until(formWithin, func() bool { return len(x.state().Conf().Voters) == 5 }) {
+		x.failf("too few machines vote for two to be lost")
+	}
+	x.guests.watch()
+	x.net.see = func(to *machine, m *wire.Message) {
+		x.upkeep.see(to, m)
+		if (m.Link == x.link || m.Kind == wire.Got) && x.step() {
+			x.e.after(0, nil, nil, func() { x.fault(x) })
+		}
+	}
+	for _, m := range x.machines {
+		x.follow(m.brick.disk)
+	}
+}
+
+// step counts one, and reports whether the fault strikes at it.
+func (x *scenario) step() bool {
+	x.steps++
+	return x.steps == x.at
+}
+
+// follow makes steps of the calls to a disk. The fault strikes in the middle of one.
+func (x *scenario) follow(d *disk) {
+	d.onCrash = func() { x.fault(x) }
+	d.onChange = func() {
+		if x.step() {
+			d.crashIn = 1
+		}
+	}
+}
+
+func (x *scenario) write() { x.carryOut(opWrite, x.off, 3*stripeBytes) }
+
+// writeOver changes a chunk of one stripe, and three blocks of the next.
+func (x *scenario) writeOver() {
+	x.carryOut(opWrite, x.off+stripeBytes-placement.ChunkSize, placement.ChunkSize+3*placement.BlockSize)
+}
+
+func (x *scenario) unmap() { x.carryOut(opZero, x.off+2*stripeBytes, stripeBytes) }
+
+// move drains the head, which has seals and shards, if there are enough other machines.
+func (x *scenario) move() {
+	head := x.head()
+	x.until(endWithin, func() bool { return len(x.members()) < len(x.machines) || x.drained(head, true) })
+}
+
+// drained reports whether a machine is drained or not, as wanted. If not it asks for that.
+func (x *scenario) drained(m *machine, want bool) bool {
+	via := x.reachAny(x.faults.rng)
+	if via == nil || via.proc.state().Server(m.id).Draining == want {
+		return via != nil
+	}
+	x.command(via, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: fmt.Sprint("m", m.id), Off: !want}}})
+	return false
+}
+
+func (x *scenario) replaceDisk() {
+	m := x.machine(x.places()[3].At.Server)
+	x.faults.victim = m.id
+	m.replaceDisk()
+	x.follow(m.brick.disk)
+	m.start()
+}
+
+// settle waits until all is sealed and lies where it should, and reads it.
+func (x *scenario) settle() {
+	for before := -1; before != x.steps && !x.failed(); {
+		if !x.until(healWithin, x.whole) {
+			x.failf("the copies and places are not whole:\n%s", x.status())
+		}
+		before = x.steps
+		x.upkeep.rest()
+	}
+	toCome := x.steps < x.at
+	if x.carryOut(opRead, x.off, 3*stripeBytes); toCome && x.steps >= x.at { // the next stage may take a third disk
+		x.settle()
+		return
+	}
+	x.stages = append(x.stages, x.steps)
+}
+
+// end lets the cluster settle and the bricks destage.
+func (x *scenario) end() {
+	x.settle()
+	x.e.run(x.e.now + 3*time.Second)
+}
+
+func (x *scenario) head() *machine {
+	x.guests.look()
+	l := x.guests.newest.LinkInfo(x.link)
+	return x.machine(l.Servers[l.Head])
+}
+
+func (x *scenario) places() []meta.ShardPlace {
+	x.guests.look()
+	return x.guests.newest.Shards(x.link).Places
+}
+
+func (x *scenario) cutAll() {
+	for _, m := range x.machines {
+		m.powerOff("with all others")
+		x.e.after(between(m.rng, 0, x.times.Lease), nil, nil, m.start)
+	}
+}
+
+// cutHead has the head come back at once, or at every other step after another has taken over.
+func (x *scenario) cutHead() {
+	m := x.head()
+	m.powerOff("at the head")
+	x.e.after(time.Duration(x.at%2)*4*x.times.Lease, nil, nil, m.start)
+}
+
+// loseTwo takes two machines with shards away for good, another pair at each step. One whose disk was replaced
+// is among them. When a host has read everything without them, they are drained in place of any other.
+func (x *scenario) loseTwo() {
+	places := x.places()
+	first := slices.IndexFunc(places, func(p meta.ShardPlace) bool { return p.At.Server == x.faults.victim })
+	if first < 0 {
+		first = x.at % 6
+	}
+	for _, i := range []int{first, (first + 1 + x.at%5) % 6} {
+		m := x.machine(places[i].At.Server)
+		m.powerOff("for good")
+		m.gone = true
+	}
+	read := x.insist(opRead, x.off, 3*stripeBytes)
+	var operate func()
+	operate = func() {
+		if read() {
+			for _, m := range x.machines {
+				x.drained(m, m.gone)
+			}
+		}
+		x.e.after(x.times.Lease/2, nil, nil, operate)
+	}
+	x.e.after(0, nil, nil, operate)
+}
+
+// TestEachStep has a fault strike at a step of sealing, writing over, unmapping, moving and rebuilding. Nothing
+// is lost, no shard is left over, and the data takes 1.5 times its size. With PETAL_SOAK it takes every step,
+// and otherwise one of each stage.
+func TestEachStep(t *testing.T) {
+	stages := runScenario(t, nil, 0).stages[:5]
+	t.Logf("the stages end at the steps %v", stages)
+	for i, fault := range []func(*scenario){(*scenario).cutAll, (*scenario).cutHead, (*scenario).loseTwo} {
+		t.Run([]string{"power-cut", "head-off", "two-lost"}[i], func(t *testing.T) {
+			from := 1
+			for _, last := range stages {
+				for at := from; at <= last; at++ {
+					if at == *stepFlag || *stepFlag == 0 && (at == from+(last-from)*(i+2)/6 || os.Getenv("PETAL_SOAK") != "") {
+						runScenario(t, fault, at)
+					}
+				}
+				from = last + 1
+			}
+		})
+	}
+}

@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"petal/journal/vfs"
+)
+
+// spyFS tells a function of each read and write of a brick's first data file, before it is done.
+type spyFS struct {
+	vfs.FS
+	tell *atomic.Pointer[func(kind vfs.Kind, bytes int)]
+}
+
+const firstDataFile = "data/00000000"
+
+// spy sets the function. It may block.
+func (s *memServer) spy(f func(kind vfs.Kind, bytes int)) { s.tell.Store(&f) }
+
+func (s spyFS) Open(name string, how vfs.Mode) (vfs.File, error) {
+	f, err := s.FS.Open(name, how)
+	if err != nil || name != firstDataFile {
+		return f, err
+	}
+	return spyFile{f, s}, nil
+}
+
+type spyFile struct {
+	vfs.File
+	fs spyFS
+}
+
+func (f spyFile) before(kind vfs.Kind, vec [][]byte) {
+	if tell := f.fs.tell.Load(); tell != nil {
+		(*tell)(kind, len(slices.Concat(vec...)))
+	}
+}
+
+func (f spyFile) ReadAt(p []byte, off int64) (int, error) { return f.ReadVec([][]byte{p}, off) }
+
+func (f spyFile) ReadVec(vec [][]byte, off int64) (int, error) {
+	f.before(vfs.OpRead, vec)
+	return f.File.ReadVec(vec, off)
+}
+
+func (f spyFile) WriteVec(vec [][]byte, off int64) (int, error) {
+	f.before(vfs.OpWrite, vec)
+	return f.File.WriteVec(vec, off)
+}

@@ -1,0 +1,130 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/volume/volumetest"
+)
+
+// treeModel is a family of disks and snapshots beside what each must hold, by DISK or DISK@SNAPSHOT.
+type treeModel struct {
+	*modelled
+	rng   *rand.Rand
+	all   map[string][]byte
+	count int
+}
+
+// TestTreeWhileLinksMove: disks are written, unmapped, resized, snapshotted, cloned, rolled back and deleted
+// at random, while one node after the other is drained and the power fails. All hold what they should, and
+// in the end not a byte is left.
+func TestTreeWhileLinksMove(t *testing.T) {
+	seeds := 2
+	if os.Getenv("PETAL_SOAK") != "" {
+		seeds = 100
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { virtual(t, func(t *testing.T) { treeWhileLinksMove(t, seed) }) })
+	}
+}
+
+func treeWhileLinksMove(t *testing.T, seed int) {
+	d := newModelled(t, 4, []string{"mirror", "parity:2+1"}[seed%2], 2<<20, 5*time.Second)
+	m := &treeModel{modelled: d, rng: rand.New(rand.NewPCG(uint64(seed), 0)), all: map[string][]byte{"data": d.want}}
+	for _, drained := range d.nodes {
+		for _, s := range d.nodes {
+			s.storage.Load().replica.SetFillRate(256 << 10)
+			d.drain(s.opt.Name, s == drained)
+		}
+		for acts := 0; acts < 40 || len(d.nodes[0].State().Moves(time.Now())) > 0 && acts < 80; acts++ {
+			m.act()
+			<-time.After(time.Second / 10)
+		}
+		for _, step := range []func(int){d.kill, d.open, d.leased} {
+			for i := range d.nodes {
+				step(i)
+			}
+		}
+		m.check()
+	}
+	for _, disk := range d.nodes[0].State().Disks() {
+		d.propose(&metapb.DeleteDisk{Name: disk.Name, Snapshots: true})
+	}
+	d.reaches("bytes in use", 0, func(s *memServer) int {
+		used, _, _ := s.brickAt(0).Space()
+		return int(used)
+	})
+}
+
+// act does one thing to a disk or a snapshot.
+func (m *treeModel) act() {
+	names, n, ctx := slices.Sorted(maps.Keys(m.all)), m.nodes[0], m.t.Context()
+	name := names[m.rng.IntN(len(names))]
+	disk, snapshot, isSnapshot := strings.Cut(name, "@")
+	m.count++
+	fresh, data := fmt.Sprint("x", m.count), m.all[disk]
+	off := m.rng.IntN(len(data)/512) * 512
+	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
+	cut := func(c CutDisk) bool { // it may be refused while links open, and has changed nothing then
+		_, err := n.Cut(ctx, []CutDisk{c}, nil)
+		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) {
+			m.must(err)
+		}
+		return err == nil
+	}
+	switch x := m.rng.IntN(12); {
+	case x < 2 && len(names) < 8 && cut(CutDisk{Disk: disk, Snapshot: fresh}):
+		m.all[disk+"@"+fresh] = slices.Clone(data)
+	case x == 2 && isSnapshot && cut(CutDisk{Disk: disk, BackTo: snapshot}):
+		m.all[disk] = slices.Clone(m.all[name])
+	case x == 7 && isSnapshot && cut(CutDisk{Disk: disk, BackTo: snapshot, Snapshot: fresh}):
+		m.all[disk], m.all[disk+"@"+fresh] = slices.Clone(m.all[name]), data
+	case x == 3 && isSnapshot:
+		m.propose(&metapb.CreateDisk{Id: fmt.Appendf(nil, "%16d", m.count), Name: fresh, FromDisk: disk, FromSnapshot: snapshot})
+		m.all[fresh] = slices.Clone(m.all[name])
+	case x == 4 && isSnapshot:
+		m.must(n.DeleteSnapshot(ctx, disk, snapshot))
+		delete(m.all, name)
+	case x == 4 && len(n.State().Disks()) > 1:
+		m.propose(&metapb.DeleteDisk{Name: disk, Snapshots: true})
+		maps.DeleteFunc(m.all, func(other string, _ []byte) bool { return strings.HasPrefix(other+"@", disk+"@") })
+	case x == 5:
+		size := uint64(2048+m.rng.IntN(2048)) * 512
+		_, err := n.UpdateDisk(ctx, disk, DiskChange{Size: &size, Shrink: true})
+		m.must(err)
+		m.all[disk] = append(data, make([]byte, size)...)[:size]
+	case x == 6:
+		clear(part)
+		m.must(<-volumetest.Zero(m.volume(0, disk), uint64(off), uint64(len(part))))
+	default:
+		copy(part, volumetest.Pattern(uint64(m.count), len(part)))
+		m.must(<-volumetest.Write(m.volume(0, disk), uint64(off), part, false))
+	}
+}
+
+// check reads all disks and snapshots.
+func (m *treeModel) check() {
+	for name, want := range m.all {
+		disk, snapshot, isSnapshot := strings.Cut(name, "@")
+		if !isSnapshot {
+			m.holds(disk, want)
+			continue
+		}
+		s := m.nodes[0].State()
+		v, err := m.nodes[0].SnapshotVolume(s.Snapshot(s.Disk(disk).ID, snapshot))
+		m.must(err)
+		if r := <-volumetest.Read(v, 0, int(v.Size())); r.Err != nil || !bytes.Equal(r.Data, want) {
+			m.t.Fatalf("%s is not as it was made: %v", name, r.Err)
+		}
+	}
+}

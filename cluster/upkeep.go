@@ -1,0 +1,77 @@
+package cluster
+
+import (
+	"cmp"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/keeper"
+	"petal/cluster/meta"
+	"petal/cluster/shard"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// DefaultColdAfter is the default of Options.ColdAfter.
+const DefaultColdAfter = 4 * time.Hour
+
+// newShards returns what keeps this node's shards and reaches those of others.
+func (n *Node) newShards(incarnation uint64) *shard.Service {
+	return shard.New(shard.Config{
+		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Brick: n.brickAt, Run: n.run,
+		Send: func(to placement.Server, m *wire.Message) bool { return n.net != nil && n.net.Send(to, m) },
+		Repair: func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
+			n.storage.Load().replica.Repair(link, brick, key, bad, done)
+		},
+	})
+}
+
+// newKeeper returns what seals, rebuilds and scrubs the links that this node leads.
+func (n *Node) newKeeper(s *storage) *keeper.Keeper {
+	return keeper.New(keeper.Config{
+		Self: n.self, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall, Log: n.opt.Log,
+		ColdAfter: cmp.Or(n.opt.ColdAfter, DefaultColdAfter), Brick: n.brickAt, Run: n.run, Propose: n.ProposeAsync,
+	})
+}
+
+// brickAt returns the open brick with a number, or nil.
+func (n *Node) brickAt(number uint32) *brick.Brick {
+	for _, b := range n.storage.Load().bricks {
+		if b.number == number {
+			return b.Brick
+		}
+	}
+	return nil
+}
+
+// sweepShards deletes the shards that are not this node's to keep any more, if there may be new ones since
+// another state.
+func (st *storage) sweepShards(s, old *meta.State) {
+	due := old.Index() == 0 || s.ShardsChanged(old)
+	s.FamiliesSince(old, func(then, now *meta.Family) {
+		due = due || then != nil && !then.Dropped && (now == nil || now.Dropped) && old.Shards(placement.LinkID{GMap: then.GMap}) != nil
+	})
+	if !due {
+		return
+	}
+	for _, b := range st.bricks {
+		st.shards.Sweep(b.number)
+	}
+}
+
+// SealedLinks returns in how many of the links that this node leads a family has been sealed since it was
+// frozen at that time.
+func (n *Node) SealedLinks(f placement.Family, frozen time.Time) int {
+	if s := n.storage.Load(); s != nil {
+		return s.keeper.SealedLinks(f, frozen)
+	}
+	return 0
+}
+
+// Upkeep returns what this node has sealed, rebuilt and scrubbed since its start.
+func (n *Node) Upkeep() keeper.Stats {
+	if s := n.storage.Load(); s != nil {
+		return s.keeper.Stats()
+	}
+	return keeper.Stats{}
+}

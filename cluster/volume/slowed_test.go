@@ -1,0 +1,26 @@
+package volume
+
+import (
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/volume/volumetest"
+)
+
+// TestSlowed: a write to a disk that is slowed down is answered no sooner than that says.
+func TestSlowed(t *testing.T) {
+	const wait = 30 * time.Millisecond
+	v := testVolume(newFake(t), 1<<20, 512, false)
+	change(v, func(d *meta.Disk) { d.Slowed = wait })
+	began := time.Now()
+	if err := <-volumetest.Write(v, 0, volumetest.Pattern(1, 4096), false); err != nil {
+		t.Fatal(err)
+	}
+	if took := time.Since(began); took < wait {
+		t.Errorf("it took %v", took)
+	}
+	if err := v.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+}

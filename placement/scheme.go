@@ -1,0 +1,110 @@
+package placement
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Scheme says how a GMap protects its data: by copies, or by copies at first and parity later.
+type Scheme uint8
+
+// The schemes that only keep copies; Parity returns the others. The numbers and names of all
+// are part of the formats.
+const (
+	Stripe  Scheme = 1 + iota // one copy: losing a server loses data
+	Mirror                    // two copies, on neighbours of the ring
+	Mirror3                   // three copies, on three neighbours of the ring
+)
+
+// MaxShards is the greatest number of shards of a stripe, data and parity together.
+const MaxShards = 10
+
+var schemes = [...]struct {
+	name      string
+	copies, k int // with k data shards there are copies-1 parity shards
+}{
+	Stripe: {"stripe", 1, 0}, Mirror: {"mirror", 2, 0}, Mirror3: {"mirror3", 3, 0},
+	4: {"parity:2+1", 2, 2}, 5: {"parity:2+2", 3, 2},
+	6: {"parity:4+1", 2, 4}, 7: {"parity:4+2", 3, 4},
+	8: {"parity:8+1", 2, 8}, 9: {"parity:8+2", 3, 8},
+}
+
+// Schemes returns all schemes: first those that only keep copies, then the others by Width.
+func Schemes() (all []Scheme) {
+	for s := Stripe; int(s) < len(schemes); s++ {
+		all = append(all, s)
+	}
+	return all
+}
+
+// Parity returns the scheme that seals data into stripes of k data and m parity shards. It
+// returns 0, which is no scheme, unless k is 2, 4 or 8 and m is 1 or 2.
+func Parity(k, m int) Scheme {
+	for s, x := range schemes {
+		if k > 0 && x.k == k && x.copies == m+1 {
+			return Scheme(s)
+		}
+	}
+	return 0
+}
+
+// ParseScheme returns the scheme with that name.
+func ParseScheme(name string) (Scheme, error) {
+	for _, s := range Schemes() {
+		if schemes[s].name == name {
+			return s, nil
+		}
+	}
+	return 0, fmt.Errorf("placement: no scheme is called %q; there are stripe, mirror and mirror3, and parity:K+M with K 2, 4 or 8 and M 1 or 2", name)
+}
+
+func (s Scheme) String() string {
+	if s.Copies() == 0 {
+		return fmt.Sprintf("scheme %d", uint8(s))
+	}
+	return schemes[s].name
+}
+
+// Copies returns the number of copies that the scheme keeps of data that is not sealed. Every
+// scheme survives the loss of one server less than that. It returns 0 for an unknown scheme.
+func (s Scheme) Copies() int {
+	if int(s) >= len(schemes) {
+		return 0
+	}
+	return schemes[s].copies
+}
+
+// Seals reports whether the scheme is one with parity.
+func (s Scheme) Seals() bool { return int(s) < len(schemes) && schemes[s].k > 0 }
+
+// Shards returns the numbers of data and parity shards of a stripe, or zeros if the scheme
+// only keeps copies.
+func (s Scheme) Shards() (k, m int) {
+	if !s.Seals() {
+		return 0, 0
+	}
+	return schemes[s].k, schemes[s].copies - 1
+}
+
+// Width returns the least number of servers that the scheme needs.
+func (s Scheme) Width() int {
+	k, m := s.Shards()
+	return max(s.Copies(), k+m)
+}
+
+// Capacity returns how much data fits into the space of some servers; with parity, once it is
+// sealed. A server holds one copy or shard of a chunk at most, so one that is far larger than
+// the others can't be filled.
+func (s Scheme) Capacity(space []uint64) uint64 {
+	sum, width := uint64(0), uint64(s.Width())
+	for _, x := range space {
+		sum += x
+	}
+	for _, largest := range slices.Backward(slices.Sorted(slices.Values(space))) {
+		if largest > sum/width {
+			sum, width = sum-largest, width-1
+		}
+	}
+	k, _ := s.Shards()
+	return sum / width * uint64(max(k, 1))
+}

@@ -1,0 +1,153 @@
+package placement
+
+import (
+	"encoding/binary"
+	"iter"
+	"math/bits"
+)
+
+// Seal names a stripe of a link: k adjacent chunks of one epoch node as they were at one moment, and
+// m chunks of parity. No two stripes of a link ever have the same one, so a shard that is found under
+// it is the right one, whoever has it. It is part of the formats. Zero is none.
+//
+//	bits 63..32  the version of the link under which the head coded the stripe
+//	     31..8   the head's count within that version
+//	      7..0   the data shards that there are; the others count as zeros and take no space
+type Seal uint64
+
+// The greatest version and count of a Seal.
+const (
+	MaxSealVer   = 1<<32 - 1
+	MaxSealCount = 1<<24 - 1
+)
+
+// NewSeal returns the seal with these parts.
+func NewSeal(ver uint64, count uint32, data ShardSet) Seal {
+	return Seal(ver<<32 | uint64(count)<<8 | uint64(uint8(data)))
+}
+
+// Ver returns the version of the link under which the stripe was coded.
+func (s Seal) Ver() uint64 { return uint64(s >> 32) }
+
+// Number returns what tells the stripe from others. It rises from each stripe of a link to the next.
+func (s Seal) Number() uint64 { return uint64(s >> 8) }
+
+// Shards returns the shards that the stripe has.
+func (s Seal) Shards(k, m int) ShardSet { return ShardSet(s)&(1<<k-1) | (1<<m-1)<<k }
+
+// ShardSet is a set of shards of a stripe: bit i is shard i. Data shards come first.
+type ShardSet uint16
+
+// Has reports whether shard i is in the set.
+func (s ShardSet) Has(i int) bool { return s>>i&1 != 0 }
+
+// Len returns the number of shards in the set.
+func (s ShardSet) Len() int { return bits.OnesCount16(uint16(s)) }
+
+// All returns the shards of the set, ascending.
+func (s ShardSet) All() iter.Seq[int] { return Mask(s).All() }
+
+// MaxFamily is the greatest family of a disk. The two bits above it make the families below.
+const MaxFamily Family = 1<<30 - 1
+
+// Seals returns the family under which bricks count the sealed blocks of f. It has no chunks.
+func (f Family) Seals() Family { return f | 1<<30 }
+
+// DataShards returns the family under which bricks keep the data shards of f.
+func (f Family) DataShards() Family { return f | 2<<30 }
+
+// ParityShards returns the family under which bricks keep the parity shards of f.
+func (f Family) ParityShards() Family { return f | 3<<30 }
+
+// IsShards reports whether the family's chunks are shards.
+func (f Family) IsShards() bool { return f>>31 != 0 }
+
+// Disks returns the family whose shards f has, or else f itself.
+func (f Family) Disks() Family { return f & MaxFamily }
+
+// ShardKey returns the key under which a brick keeps shard i of a stripe with k data shards. It is part
+// of the on-disk format. The shards that one place of a link holds of a family are a range of chunks:
+//
+//	node    the seal's version
+//	chunk   position of the link << 28 | i << 24 | the seal's count
+func ShardKey(f Family, position uint32, s Seal, i, k int) Key {
+	key := Key{Family: f.DataShards(), Node: Node(s.Ver()), Chunk: Chunk(position)<<28 | Chunk(i)<<24 | Chunk(s.Number()&MaxSealCount)}
+	if i >= k {
+		key.Family = f.ParityShards()
+	}
+	return key
+}
+
+// Shard takes the key of a shard apart. number is that of the seal.
+func (k Key) Shard() (position uint32, i int, number uint64) {
+	return uint32(k.Chunk >> 28), int(k.Chunk >> 24 & 15), uint64(k.Node)<<24 | uint64(k.Chunk&MaxSealCount)
+}
+
+// Seals says which blocks of a chunk are read from shards, and of which stripes. Block i of chunk c is
+// block i of shard c mod k. Nearly always all of them have the same seal.
+type Seals struct {
+	Mask Mask
+	Seal [BlocksPerChunk]Seal   // by block; only those of Mask mean something
+	Sum  [BlocksPerChunk]uint32 // likewise: CRC32C of what the block holds
+}
+
+// Set adds block i.
+func (s *Seals) Set(i int, seal Seal, sum uint32) {
+	s.Mask |= 1 << i
+	s.Seal[i], s.Sum[i] = seal, sum
+}
+
+// All returns each seal once, with its blocks.
+func (s *Seals) All() iter.Seq2[Seal, Mask] {
+	return func(yield func(Seal, Mask) bool) {
+		for left := s.Mask; left != 0; {
+			seal := s.Seal[bits.TrailingZeros16(uint16(left))]
+			m := s.Under(seal)
+			if left &^= m; !yield(seal, m) {
+				return
+			}
+		}
+	}
+}
+
+// Under returns the blocks that have a seal.
+func (s *Seals) Under(seal Seal) (m Mask) {
+	for i := range s.Mask.All() {
+		if s.Seal[i] == seal {
+			m |= 1 << i
+		}
+	}
+	return m
+}
+
+// Append encodes s behind b, as maps, journals and messages have it. Little-endian; for each seal, in
+// the order of their first blocks:
+//
+//	mask u16 | seal u64 | crc u32 for each block of the mask
+func (s *Seals) Append(b []byte) []byte {
+	for seal, m := range s.All() {
+		b = binary.LittleEndian.AppendUint16(b, uint16(m))
+		b = binary.LittleEndian.AppendUint64(b, uint64(seal))
+		for i := range m.All() {
+			b = binary.LittleEndian.AppendUint32(b, s.Sum[i])
+		}
+	}
+	return b
+}
+
+// Parse sets s to what all of b says. It reports false unless Append makes these very bytes.
+func (s *Seals) Parse(b []byte) bool {
+	*s = Seals{}
+	for first := Mask(0); len(b) >= 10; {
+		m, seal := Mask(binary.LittleEndian.Uint16(b)), Seal(binary.LittleEndian.Uint64(b[2:]))
+		if b = b[10:]; m&-m <= first || m&s.Mask != 0 || seal.Ver() == 0 || s.Under(seal) != 0 || len(b) < 4*m.Len() {
+			return false
+		}
+		first = m & -m
+		for i := range m.All() {
+			s.Set(i, seal, binary.LittleEndian.Uint32(b))
+			b = b[4:]
+		}
+	}
+	return len(b) == 0
+}
