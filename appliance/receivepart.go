@@ -18,8 +18,8 @@ import (
 	"petal/placement"
 )
 
-// chunksAhead is how many chunks may be under way to a part. Writes begin in order, so if the part
-// has data in more chunks than that, all but the last chunksAhead of them are there.
+// chunksAhead is how many chunks a stream may be ahead of its first write that is not done. So if a
+// part has data in more chunks than that, all but the last chunksAhead of them are there.
 const chunksAhead = 512
 
 // takePart writes the stream to its part and takes the part's snapshot, unless there is one.
@@ -125,7 +125,7 @@ func chunksOf(offset, length uint64) uint64 {
 func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, from uint64) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	w := &streamWriter{v: v, fail: fail, ahead: make(chan struct{}, chunksAhead)}
+	w := &streamWriter{do: func(x stream.Extent) error { return writeExtent(v, x) }, fail: fail, ahead: make(chan struct{}, chunksAhead)}
 	err := inOrder(ctx, framesAhead, frames(s), stream.Frame.Extents, func(list []stream.Extent) error {
 		for _, x := range list {
 			if x.Offset+x.Length > from {
@@ -153,9 +153,10 @@ func frames(s *stream.Reader) iter.Seq2[stream.Frame, error] {
 
 // streamWriter begins writes in order, up to chunksAhead chunks of them at a time.
 type streamWriter struct {
-	v     *volume.Volume
+	do    func(stream.Extent) error
 	fail  context.CancelCauseFunc // ends it all
-	ahead chan struct{}           // has one for each chunk under way
+	ahead chan struct{}           // has one for each chunk from the first write on that is not done
+	last  chan struct{}           // closed when all writes are done that have begun; nil: none has
 	all   sync.WaitGroup
 }
 
@@ -176,14 +177,24 @@ func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 				return context.Cause(ctx)
 			}
 		}
+		before, done := w.last, make(chan struct{})
+		w.last = done
 		w.all.Go(func() {
-			if err := patiently(ctx, func() error { return writeExtent(w.v, part) }); err != nil {
+			if err := patiently(ctx, func() error { return w.do(part) }); err != nil {
 				w.fail(err) // and nothing begins any more
 				return
+			}
+			if before != nil {
+				select {
+				case <-before:
+				case <-ctx.Done():
+					return
+				}
 			}
 			for range n {
 				<-w.ahead
 			}
+			close(done)
 		})
 	}
 	return nil
