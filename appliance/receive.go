@@ -124,7 +124,7 @@ func (in *receiving) checkHeader() error {
 			return refusal(err)
 		}
 	}
-	if !goodID.MatchString(in.h.ID) || in.h.Since != "" && !goodID.MatchString(in.h.SinceID) {
+	if !goodID.MatchString(in.h.ID) || in.h.Since != "" && (in.h.Snapshot == "" || !goodID.MatchString(in.h.SinceID)) {
 		return &api.Error{Kind: api.Invalid, Message: "the stream does not say which contents it has", Advice: "make it with `petal snapshot send`"}
 	}
 	return nil
