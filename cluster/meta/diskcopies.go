@@ -186,6 +186,8 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 	d, x := *old, *old.Copy
 	d.Copy = &x
 	switch {
+	case c.Begin && n.disks.get(x.Of).ReadsHeld: // it would write an earlier pass over the last changes
+		return refuse(ErrNotYet, diskThing(n.disks.get(x.Of).Name), "it is about to go on as its copy", "")
 	case c.Begin:
 		x.Run++
 		n.revoke(&d) // what another server had sent before is refused

@@ -121,3 +121,20 @@ func TestSlowedWhileCopied(t *testing.T) {
 		t.Errorf("told %d times, and %v in the end", told, s.Disk("data").Slowed)
 	}
 }
+
+// replacing returns a state in which disk "data" is to go on as its copy "new".
+func replacing(t *testing.T, scheme string) *State {
+	c := copyOf("new", 2, "data", scheme)
+	c.GetCreateDisk().Replaces = true
+	return clusterOf(t, 3).with(t, diskOf("data", 1, "mirror"), c)
+}
+
+// TestNoTakeOverInSwitch: a server that took the copy on now would write what the pass before had, over
+// the last changes, and the disk would go on with that.
+func TestNoTakeOverInSwitch(t *testing.T) {
+	s := replacing(t, "mirror3")
+	id, begin := s.Disk("data").ID, step(s.Disk("new"), &metapb.StepCopy{Begin: true})
+	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}, Reads: true}}})
+	refused(t, s, begin, ErrNotYet, `disk "data"`)
+	s.with(t, &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: &metapb.ReleaseHold{Cut: id[:]}}}, begin)
+}
