@@ -229,7 +229,7 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	if err := n.renameDisk(d, c.Rename); err != nil {
 		return err
 	}
-	if c.Size != nil || c.ReadOnly != nil {
+	if c.Size != nil || c.ReadOnly != nil || c.ClearLoss {
 		if err := d.checkWhole(); err != nil {
 			return err
 		}

@@ -33,6 +33,8 @@ func (n *State) CheckBecome(d, to *Disk) error {
 		return refuse(ErrInUse, diskThing(to.Name), "it has snapshots", "delete them: `petal snapshot delete`")
 	case !d.LostSince.IsZero():
 		return refuse(ErrInvalid, diskThing(d.Name), "it has lost data for good, and a copy would not tell", fmt.Sprintf("restore it, then `petal disk set %s --clear-loss`", d.Name))
+	case !to.LostSince.IsZero():
+		return refuse(ErrInvalid, diskThing(to.Name), "it has lost data for good, so "+diskThing(d.Name)+" stays as it is", fmt.Sprintf("`petal disk delete %s`, and begin anew", to.Name))
 	}
 	return nil
 }
@@ -56,7 +58,6 @@ func (n *State) become(d *Disk, other []byte, h Hold) error {
 	}
 	n.dropSnapshots(d.asSnapshot())
 	d.Family, d.Node, d.FirstNode, d.VVer = to.Family, to.Node, to.FirstNode, max(d.VVer, to.VVer)+1
-	d.Loss = to.Loss
 	n.forgetDisk(to)
 	d.Slowed = 0
 	n.disks.set(d.ID, d)

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -137,4 +138,14 @@ func TestNoTakeOverInSwitch(t *testing.T) {
 	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}, Reads: true}}})
 	refused(t, s, begin, ErrNotYet, `disk "data"`)
 	s.with(t, &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: &metapb.ReleaseHold{Cut: id[:]}}}, begin)
+}
+
+// TestCopyThatLostData: a disk that has all its data does not go on as a copy that has lost some.
+func TestCopyThatLostData(t *testing.T) {
+	s := replacing(t, "stripe").clone()
+	s.recordLoss(s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
+	if err := s.CheckBecome(s.Disk("data"), s.Disk("new")); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
+		t.Errorf("the disk would give up its data for it: %v", err)
+	}
+	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", ClearLoss: true}}}, ErrNotYet, "still being copied")
 }
