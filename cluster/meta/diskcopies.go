@@ -193,6 +193,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 		n.revoke(&d) // what another server had sent before is refused
 	case c.Whole && !x.Replaces:
 		n.endCopy(x.Of)
+		n.inheritLoss(&d, n.Snapshot(x.Of, d.PassSnapshot(x.Pass)))
 		d.Copy, d.ReadOnly = nil, x.ReadOnly
 		n.revoke(&d)
 		n.event("disk", 0, "disk %s is whole: it has been copied", d.Name)

@@ -149,3 +149,18 @@ func TestCopyThatLostData(t *testing.T) {
 	}
 	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", ClearLoss: true}}}, ErrNotYet, "still being copied")
 }
+
+// TestCopyOfLostData: a copy lacks what its snapshot has lost, and says so as a clone does.
+func TestCopyOfLostData(t *testing.T) {
+	s := clusterOf(t, 3).with(t, diskOf("data", 1, "stripe"), copyOf("new", 2, "data", "mirror")).clone()
+	from, d := s.Disk("data"), s.Disk("new")
+	s.snapshots.set(snapshotKey{from.ID, d.PassSnapshot(1)}, &Snapshot{Disk: from.ID, Name: d.PassSnapshot(1), Family: from.Family, Node: 1})
+	whole := step(d, &metapb.StepCopy{Whole: true})
+	if d := s.with(t, whole).Disk("new"); !d.LostSince.IsZero() {
+		t.Errorf("nothing was lost: %+v", d)
+	}
+	s.recordLoss(s.LinksIn(s.Family(from.Family).GMap)[0])
+	if s = s.with(t, whole); s.Disk("new").LostSince != s.Disk("data").LostSince || lostLinks(s, "new") == 0 {
+		t.Errorf("the copy looks like good data: %+v", s.Disk("new"))
+	}
+}

@@ -49,6 +49,18 @@ func (n *State) recordLoss(links ...placement.LinkID) {
 	}
 }
 
+// inheritLoss marks the copy of a snapshot that has lost data. It is spread in its own way, so what is
+// lacking may be on any of its links.
+func (n *State) inheritLoss(d *Disk, from *Snapshot) {
+	if from == nil || from.LostSince.IsZero() {
+		return
+	}
+	d.LostSince = from.LostSince
+	for _, l := range n.LinksIn(n.families.get(d.Family).GMap) {
+		d.Lost.Add(l.Position)
+	}
+}
+
 // clearLoss takes the marks of recordLoss away from a disk.
 func (n *State) clearLoss(d *Disk) {
 	if !d.LostSince.IsZero() {
