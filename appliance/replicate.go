@@ -314,6 +314,8 @@ func (m *movingReader) Read(b []byte) (int, error) {
 
 // thinOut deletes the oldest snapshots that a replica was sent, but for so many.
 func thinOut(ctx context.Context, there *api.Client, name string, keep int) error {
+	ctx, cancel := context.WithTimeout(ctx, replicateSilence) // a client waits without end for a change
+	defer cancel()
 	all, err := there.Snapshots(ctx, name)
 	if err != nil {
 		return err
