@@ -193,7 +193,7 @@ func TestWriteDuringFill(t *testing.T) {
 	var want [20][]byte
 	for c := range placement.Chunk(len(want)) {
 		k := placement.Key{Family: 1, Node: 1, Chunk: c}
-		done := make(chan error)
+		done := make(chan error, 1) // AddMissing may call back before it returns
 		b.AddMissing(memberLink, placement.BucketOf(1, c), []Mark{{placement.BucketOf(1, c), k, placement.Full}}, placement.Stamp{}, func(err error) { done <- err })
 		if err := <-done; err != nil {
 			t.Fatal(err)
