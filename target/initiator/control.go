@@ -147,6 +147,7 @@ func (s *Session) Logout(ctx context.Context) error {
 	t.control.Reset(iscsi.OpLogoutReq)
 	t.control.SetFinal(true)
 	t.control.LogoutRequest().SetReason(iscsi.LogoutSession)
+	t.onReply = s.Close // before the target hangs up, which would be a reason to connect again
 	err := s.exchange(ctx, t)
 	s.Close()
 	if err != nil {

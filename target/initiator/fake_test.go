@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"petal/target/initiator"
 	"petal/target/iscsi"
@@ -244,6 +245,34 @@ func TestDropMessageEndsTheConnection(t *testing.T) {
 	})
 	if e, ok := errors.AsType[*initiator.DropError](err); !ok || e.Event != iscsi.AsyncLogoutRequest {
 		t.Errorf("error is %v", err)
+	}
+}
+
+// TestNoReconnectAfterLogout: a session that logged in again would be one that the target loses at once.
+func TestNoReconnectAfterLogout(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for range 100 {
+		f := &fake{t: t}
+		go f.accept(l, func(c *initiator.Conn) {
+			if p, err := c.Recv(); err == nil {
+				out := f.respond(p)
+				out.BHS[0] = byte(iscsi.OpLogoutResp)
+				f.send(c, out)
+			}
+		})
+		s, err := initiator.Dial(within(t), urlOf(l.Addr().String()), initiator.Options{Reconnect: time.Minute,
+			OnEvent: func(e initiator.Event) { t.Errorf("it connects again: %v", e.Lost) }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Logout(within(t)); err != nil {
+			t.Error(err)
+		}
+		<-s.Ended()
 	}
 }
 
