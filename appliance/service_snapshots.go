@@ -139,6 +139,9 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 	}
 	var labels []string
 	for key, value := range n.Labels {
+		if meta.IsAutomatic(key+"=") || key+"=" == receivedLabel { // they decide which snapshots are deleted, and what a stream builds on
+			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: petal sets that one itself", key), Advice: "choose another key"}
+		}
 		labels = append(labels, key+"="+value)
 	}
 	state, err := a.cutDisks(ctx, disks, labels)

@@ -250,7 +250,7 @@ func (n *State) cut(c *metapb.Cut) error {
 	if c.HoldOn {
 		n.setHold(h)
 	}
-	if !slices.ContainsFunc(c.Labels, isAutomatic) && !slices.ContainsFunc(c.Disks, isNext) {
+	if !slices.ContainsFunc(c.Labels, IsAutomatic) && !slices.ContainsFunc(c.Disks, isNext) {
 		n.tellCut(disks, c)
 	}
 	return nil
@@ -260,7 +260,8 @@ func (n *State) cut(c *metapb.Cut) error {
 // events, which would leave no room for others.
 const ScheduleLabel = "schedule="
 
-func isAutomatic(label string) bool {
+// IsAutomatic reports whether a label is that of a schedule or a copy, which delete their snapshots.
+func IsAutomatic(label string) bool {
 	return strings.HasPrefix(label, ScheduleLabel) || strings.HasPrefix(label, copyLabel)
 }
 
@@ -435,7 +436,7 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 		return beingCopied(snapshotThing(d.Name, c.Name), x)
 	}
 	n.dropSnapshots(snap)
-	if !slices.ContainsFunc(snap.Labels, isAutomatic) {
+	if !slices.ContainsFunc(snap.Labels, IsAutomatic) {
 		n.event("snapshot", 0, "snapshot %s of disk %s is deleted", c.Name, d.Name)
 	}
 	return nil
