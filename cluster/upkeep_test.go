@@ -194,31 +194,40 @@ func brickWithShardsIsRemoved(t *testing.T) {
 	d.must(d.nodes[0].Close(t.Context()))
 }
 
-// TestDeadNodeAndRottenShard: one block can't be rebuilt, so the place waits for the dead node until the
-// link is forced. Then only that row is lost, and the node can be removed.
-func TestDeadNodeAndRottenShard(t *testing.T) { virtual(t, deadNodeAndRottenShard) }
-
-func deadNodeAndRottenShard(t *testing.T) {
+// newStuck makes a cluster in which a dead node is drained, and has nothing left but a place. The first
+// row of its first stripe can't be computed, since it has rotted at another node.
+func newStuck(t *testing.T) (d *modelled, dead, rotten *memServer) {
 	const size = 4 * placement.ChunkSize
-	d := newModelled(t, 4, "parity:2+1", size, 0)
+	d = newModelled(t, 4, "parity:2+1", size, 0)
 	d.seal()
 	d.takes(0, size*3/2)
-	n, rotten, dead := d.nodes[0], 0, d.holder(1)
-	if dead == n {
-		rotten, dead = 1, d.holder(0)
+	n, place := d.nodes[0], 0
+	if d.holder(1) == n {
+		place = 1
 	}
-	d.flip(d.holder(rotten), d.block(rotten, 0))
+	dead, rotten = d.holder(1-place), d.holder(place)
+	d.flip(rotten, d.block(place, 0))
 	d.kill(int(dead.id) - 1)
 	d.without(int(dead.id) - 1)
 	d.drain(dead.opt.Name, true)
 	eventually(t, n.Node, func(s *meta.State) bool {
 		return len(s.LinksOf(dead.id)) == 0 && slices.Equal(s.PlacesOf(dead.id), []placement.LinkID{d.link()})
 	})
+	return d, dead, rotten
+}
+
+// TestDeadNodeAndRottenShard: one block can't be rebuilt, so the place waits for the dead node until the
+// link is forced. Then only that row is lost, and the node can be removed.
+func TestDeadNodeAndRottenShard(t *testing.T) { virtual(t, deadNodeAndRottenShard) }
+
+func deadNodeAndRottenShard(t *testing.T) {
+	d, dead, rotten := newStuck(t)
+	n := d.nodes[0]
 	<-time.After(20 * n.opt.Times.Lease) // of virtual time
 	if len(n.State().PlacesOf(dead.id)) == 0 {
 		t.Fatal("the node that has the block was given up unasked")
 	}
-	member := d.holder(rotten).id
+	member := rotten.id
 	if err := n.ForceLink(t.Context(), d.link(), member, false, "test"); !errors.Is(err, meta.ErrInvalid) {
 		t.Errorf("without accepting the loss: %v", err)
 	}
@@ -232,4 +241,23 @@ func deadNodeAndRottenShard(t *testing.T) {
 	d.write(placement.ChunkSize, placement.BlockSize)
 	d.holds("data", d.want)
 	d.propose(&metapb.Leave{Name: dead.opt.Name})
+}
+
+// TestRottenRowThatNobodyReads: once hosts have written over all blocks of the row, the place waits no
+// more. Nor does it count as lacking afterwards.
+func TestRottenRowThatNobodyReads(t *testing.T) { virtual(t, rottenRowThatNobodyReads) }
+
+func rottenRowThatNobodyReads(t *testing.T) {
+	d, dead, _ := newStuck(t)
+	d.write(0, placement.BlockSize)
+	d.write(placement.ChunkSize, placement.BlockSize)
+	d.reaches("places of the dead node", 0, func(s *memServer) int { return len(s.State().PlacesOf(dead.id)) })
+	d.scrub(0) // a tally follows
+	for range 16 {
+		<-time.After(d.nodes[0].opt.Times.Lease / 4) // of virtual time
+		if x := d.nodes[0].State().Shards(d.link()); slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.Lacks }) {
+			t.Fatalf("the places are %+v", x.Places)
+		}
+	}
+	d.holds("data", d.want)
 }

@@ -30,8 +30,14 @@ type tally struct {
 	failure error         // the first reason for failed
 
 	// These are of the family in hand.
-	named []placement.Seal // ascending
-	lack  []shard.Holders  // of each
+	named []named         // ascending
+	lack  []shard.Holders // of each
+}
+
+// named is a stripe that the head has seals of. A shard is whole if it has the rows that are still read.
+type named struct {
+	placement.Seal
+	rows placement.Mask
 }
 
 // tallyAll tallies all families, rebuilds what is lacking, and has it agreed on which places are whole.
@@ -98,7 +104,13 @@ func (t *tally) family(f placement.Family) error {
 	collects := t.situation().whole // a copy that is out of sync may become the one that counts
 	forGood := t.head.MissesForGood()
 	err := t.walk(f, func(g group) bool {
-		t.named = append(t.named, g.seals()...)
+		for _, seal := range g.seals() {
+			x := named{Seal: seal}
+			for i := range g {
+				x.rows |= g[i].Seals.Under(seal)
+			}
+			t.named = append(t.named, x)
+		}
 		if !forGood && slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Missing != 0 }) { // those may be sealed
 			collects, t.waits, t.failure = false, ^shard.Holders(0), cmp.Or(t.failure, errMissing)
 		}
@@ -107,7 +119,7 @@ func (t *tally) family(f placement.Family) error {
 	if err != nil {
 		return err
 	}
-	slices.Sort(t.named)
+	slices.SortFunc(t.named, func(a, b named) int { return cmp.Compare(a.Seal, b.Seal) })
 	t.lack = make([]shard.Holders, len(t.named))
 	_, up := t.Holders()
 	for h := range t.All(up &^ t.failed) {
@@ -147,10 +159,10 @@ func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error 
 		var unnamed []wire.Mark
 		for _, m := range marks {
 			_, _, number := m.Key.Shard()
-			n, named := slices.BinarySearchFunc(t.named, number, func(s placement.Seal, number uint64) int { return cmp.Compare(s.Number(), number) })
-			if named && m.Mask == placement.Full {
+			n, found := slices.BinarySearchFunc(t.named, number, func(s named, number uint64) int { return cmp.Compare(s.Number(), number) })
+			if found && t.named[n].rows&^m.Mask == 0 {
 				t.lack[n] &^= h.Bit
-			} else if !named && collects && uint64(m.Key.Node) <= t.head.Ver {
+			} else if !found && collects && uint64(m.Key.Node) <= t.head.Ver {
 				unnamed = append(unnamed, m)
 			}
 		}
@@ -174,15 +186,17 @@ func (t *tally) rebuild(f placement.Family) error {
 	for at := 0; at < len(t.named); {
 		var run []*shard.Stripe
 		var to []shard.Holders
+		var rows []placement.Mask
 		for ; at < len(t.named) && len(run) < brick.RunChunks; at++ {
 			if lack := t.lack[at] &^ (t.failed | shard.HoldersOf(all.To(), 0)); lack != 0 {
-				run, to = append(run, &shard.Stripe{Seal: t.named[at], Rows: placement.Full, Want: lack.At() | lack.To()}), append(to, lack)
+				run, to = append(run, &shard.Stripe{Seal: t.named[at].Seal, Rows: placement.Full, Want: lack.At() | lack.To()}), append(to, lack)
+				rows = append(rows, t.named[at].rows)
 			}
 		}
 		if len(run) == 0 {
 			break
 		}
-		stored, err := t.rebuildRun(f, run, to)
+		stored, err := t.rebuildRun(f, run, to, rows)
 		if err = cmp.Or(err, t.rest(stored, restUrgent)); err != nil {
 			return err
 		}
@@ -190,7 +204,7 @@ func (t *tally) rebuild(f placement.Family) error {
 	return nil
 }
 
-func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.Holders) (stored int, err error) {
+func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.Holders, rows []placement.Mask) (stored int, err error) {
 	defer release(run)
 	if err := t.gather(f, run); err != nil {
 		return 0, err
@@ -199,7 +213,7 @@ func (t *tally) rebuildRun(f placement.Family, run []*shard.Stripe, to []shard.H
 	for n, x := range run {
 		for h := range t.All(to[n]) {
 			hopeless = hopeless && x.Shard[h.Place].Have == 0 && !x.Sure
-			if x.Shard[h.Place].Have == placement.Full {
+			if rows[n]&^x.Shard[h.Place].Have == 0 {
 				continue
 			}
 			if x.Sure {

@@ -70,7 +70,7 @@ var mutations = []mutation{
 	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {", "^shard.Holders(0) }); err == errClosed {"},
 	{"put-answered-before-durable", "Parity", "cluster/shard/store.go", "	if !began {\n		r.reply(", "	if began {\n		r.end(nil)\n	} else {\n		r.reply("},
 	{"seal-number-reused", "Parity", "cluster/keeper/seal.go", "placement.MaxSealCount) + 1", "placement.MaxSealCount+1) % 8"},
-	{"collected-while-named", "Parity", "cluster/keeper/tally.go", "g.seals()...)", "g[:1].seals()...)"},
+	{"collected-while-named", "Parity", "cluster/keeper/tally.go", "range g.seals() {", "range g[:1].seals() {"},
 	{"former-heads-shards-stay", "Parity", "cluster/keeper/tally.go", "<= t.head.Ver", "== t.head.Ver"},
 	{"collected-while-filling", "Parity", "cluster/keeper/tally.go", "t.head.MissesForGood()", "true"},
 	{"moved-while-filling", "Parity", "cluster/keeper/tally.go", "false, ^shard.Holders(0),", "false, t.waits,"},
