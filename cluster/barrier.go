@@ -34,7 +34,8 @@ import (
 // any more. The cluster has agreed that they must have none.
 var ErrBarrier = errors.New("cluster: not all nodes that hold the disk have answered in time")
 
-// barrier is one that this node waits for.
+// barrier is one that this node waits for. It may be of several disks with the same gmap: the same
+// members answer for all, so the first disk stands for the others.
 type barrier struct {
 	n       *Node
 	disk    meta.ID
@@ -49,13 +50,14 @@ type barrier struct {
 // awaitBarrier waits until nothing that was admitted to a disk under an older vver than
 // that of s can newly take effect.
 func (n *Node) awaitBarrier(s *meta.State, disk meta.ID, done func(error)) {
-	n.raiseBarrier(s, disk, n.opt.Times.Barrier, func(_ *barrier, err error) { done(err) })
+	n.raiseBarrier(s, []meta.ID{disk}, n.opt.Times.Barrier, func(_ *barrier, err error) { done(err) })
 }
 
-// raiseBarrier is awaitBarrier with a limit, for callers that need the answers.
-func (n *Node) raiseBarrier(s *meta.State, disk meta.ID, limit time.Duration, done func(*barrier, error)) {
-	b := &barrier{n: n, disk: disk, have: map[replica.LinkVer]placement.Members{}}
-	d := s.DiskByID(disk)
+// raiseBarrier is awaitBarrier with a limit, for callers that need the answers. Several disks
+// have the same gmap, and are held.
+func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration, done func(*barrier, error)) {
+	b := &barrier{n: n, disk: disks[0], have: map[replica.LinkVer]placement.Members{}}
+	d := s.DiskByID(b.disk)
 	if d == nil {
 		done(b, nil)
 		return
@@ -69,6 +71,11 @@ func (n *Node) raiseBarrier(s *meta.State, disk meta.ID, limit time.Duration, do
 			}
 			done(b, nil)
 		}}
+	for _, id := range disks[1:] {
+		if d := s.DiskByID(id); d != nil {
+			b.fanout.request.Body = appendVer(b.fanout.request.Body, uint32(d.Family), uint32(d.FirstNode), d.VVer)
+		}
+	}
 	n.fanOut(&b.fanout)
 }
 
@@ -135,40 +142,54 @@ func (b *barrier) complete() {
 	})
 }
 
-// answerBarrier answers a server that waits for a barrier, as soon as that can be said.
+// answerBarrier answers a server that waits for a barrier, as soon as that can be said. The
+// body has the disks but for the first: family u32, first node u32, vver u64, little-endian.
 func (n *Node) answerBarrier(from placement.Server, m *wire.Message) {
 	s := n.storage.Load()
-	if s == nil {
+	more, ok := parseVers(m.Body, func(family, node uint32, vver uint64) replica.DiskVer {
+		return replica.DiskVer{Family: placement.Family(family), Node: placement.Node(node), VVer: vver}
+	})
+	if s == nil || !ok {
 		return // it asks again
 	}
+	disks := append(more, replica.DiskVer{Family: m.Key.Family, Node: m.Key.Node, VVer: m.VVer})
 	reply := wire.Message{Kind: wire.BarrierDone, Key: m.Key, VVer: m.VVer, Index: m.Index}
-	s.replica.Barrier(replica.BarrierID{Asker: from, Number: m.Index}, m.Key.Family, m.Key.Node, m.VVer, func(links []replica.LinkVer) {
+	s.replica.Barrier(replica.BarrierID{Asker: from, Number: m.Index}, disks, func(links []replica.LinkVer) {
 		reply.Body = appendLinkVers(nil, links)
 		n.send(from, &reply)
 	})
 }
 
 const (
-	linkVerBytes = 16
-	linkVersMax  = 2 * placement.MaxRing * placement.MaxCopies // more links than a disk's servers have of its gmap
+	verBytes = 16
+	versMax  = 2 * placement.MaxRing * placement.MaxCopies // more links than a disk's servers have of its gmap, and more disks than a cut has
 )
+
+// appendVer appends the version of a link or a disk, which two numbers name.
+func appendVer(b []byte, x, y uint32, ver uint64) []byte {
+	le := binary.LittleEndian
+	return le.AppendUint64(le.AppendUint32(le.AppendUint32(b, x), y), ver)
+}
+
+func parseVers[T any](b []byte, one func(x, y uint32, ver uint64) T) (out []T, ok bool) {
+	if len(b)%verBytes != 0 || len(b)/verBytes > versMax {
+		return nil, false
+	}
+	for le := binary.LittleEndian; len(b) > 0; b = b[verBytes:] {
+		out = append(out, one(le.Uint32(b), le.Uint32(b[4:]), le.Uint64(b[8:])))
+	}
+	return out, true
+}
 
 func appendLinkVers(b []byte, links []replica.LinkVer) []byte {
 	for _, l := range links {
-		b = binary.LittleEndian.AppendUint32(b, l.Link.GMap)
-		b = binary.LittleEndian.AppendUint32(b, l.Link.Position)
-		b = binary.LittleEndian.AppendUint64(b, l.Ver)
+		b = appendVer(b, l.Link.GMap, l.Link.Position, l.Ver)
 	}
 	return b
 }
 
-func parseLinkVers(b []byte) (out []replica.LinkVer, ok bool) {
-	if len(b)%linkVerBytes != 0 || len(b)/linkVerBytes > linkVersMax {
-		return nil, false
-	}
-	for ; len(b) > 0; b = b[linkVerBytes:] {
-		le := binary.LittleEndian
-		out = append(out, replica.LinkVer{Link: placement.LinkID{GMap: le.Uint32(b), Position: le.Uint32(b[4:])}, Ver: le.Uint64(b[8:])})
-	}
-	return out, true
+func parseLinkVers(b []byte) ([]replica.LinkVer, bool) {
+	return parseVers(b, func(gmap, position uint32, ver uint64) replica.LinkVer {
+		return replica.LinkVer{Link: placement.LinkID{GMap: gmap, Position: position}, Ver: ver}
+	})
 }

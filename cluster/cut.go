@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"petal/cluster/meta"
@@ -105,20 +104,35 @@ type diskCut struct {
 	barriers []*barrier
 }
 
-// probe waits for one barrier in each placement of the disks: the same members answer for all.
-func (c *diskCut) probe(s *meta.State, done func(error)) {
-	one, seen := &diskCut{n: c.n}, map[uint32]bool{}
+// byGMap returns the disks in groups that have the same placement. Those that are gone are left out.
+func (c *diskCut) byGMap(s *meta.State) (groups [][]meta.ID) {
+	at := map[uint32]int{}
 	for _, id := range c.disks {
-		if gmap := s.Family(s.DiskByID(id).Family).GMap; !seen[gmap] {
-			one.disks, seen[gmap] = append(one.disks, id), true
+		d := s.DiskByID(id)
+		if d == nil {
+			continue
 		}
+		gmap := s.Family(d.Family).GMap
+		if _, seen := at[gmap]; !seen {
+			at[gmap], groups = len(groups), append(groups, nil)
+		}
+		groups[at[gmap]] = append(groups[at[gmap]], id)
 	}
-	one.awaitBarriers(s, done)
+	return groups
+}
+
+// probe waits for the barrier of one disk in each placement: the same members answer for all.
+func (c *diskCut) probe(s *meta.State, done func(error)) {
+	groups := c.byGMap(s)
+	for i := range groups {
+		groups[i] = groups[i][:1]
+	}
+	c.awaitBarriers(s, groups, done)
 }
 
 // settle waits until all that the disks were sent before the hold is committed.
 func (c *diskCut) settle(s *meta.State) {
-	c.awaitBarriers(s, func(err error) {
+	c.awaitBarriers(s, c.byGMap(s), func(err error) {
 		if err != nil {
 			c.giveUp(err)
 			return
@@ -128,12 +142,13 @@ func (c *diskCut) settle(s *meta.State) {
 }
 
 // awaitBarriers waits until nothing can newly take effect that was admitted to the disks under
-// an older vver than that of s.
-func (c *diskCut) awaitBarriers(s *meta.State, done func(error)) {
-	c.barriers = make([]*barrier, len(c.disks))
-	through := whenAll(len(c.disks), done)
-	for i, id := range c.disks {
-		c.n.raiseBarrier(s, id, c.n.opt.Times.Admission, func(b *barrier, err error) {
+// an older vver than that of s. Each group has one barrier.
+func (c *diskCut) awaitBarriers(s *meta.State, groups [][]meta.ID, done func(error)) {
+	c.barriers = make([]*barrier, len(groups))
+	through := whenAll(len(groups)+1, done)
+	defer through(nil) // there may be none
+	for i, disks := range groups {
+		c.n.raiseBarrier(s, disks, c.n.opt.Times.Admission, func(b *barrier, err error) {
 			c.barriers[i] = b
 			through(err)
 		})
@@ -155,9 +170,7 @@ func (c *diskCut) finish() {
 			return
 		}
 		gmap := s.Family(d.Family).GMap
-		if !slices.ContainsFunc(c.cmd.Versions, func(v *metapb.GMapVersions) bool { return v.Gmap == gmap }) {
-			c.cmd.Versions = append(c.cmd.Versions, &metapb.GMapVersions{Gmap: gmap, Sum: s.Versions(gmap)})
-		}
+		c.cmd.Versions = append(c.cmd.Versions, &metapb.GMapVersions{Gmap: gmap, Sum: s.Versions(gmap)})
 	}
 	c.n.ProposeAsync(command(c.cmd), func(s *meta.State, err error) {
 		switch {

@@ -14,14 +14,14 @@ import (
 func FuzzLinkVers(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(appendLinkVers(nil, []replica.LinkVer{{Link: placement.LinkID{GMap: 1, Position: 2}, Ver: 3}, {Ver: 1<<64 - 1}}))
-	f.Add(make([]byte, linkVerBytes*(linkVersMax+1)))
+	f.Add(make([]byte, verBytes*(versMax+1)))
 	f.Add([]byte("not a multiple"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		links, ok := parseLinkVers(b)
 		if !ok {
 			return
 		}
-		if len(links) > linkVersMax || !bytes.Equal(appendLinkVers(nil, links), b) {
+		if len(links) > versMax || !bytes.Equal(appendLinkVers(nil, links), b) {
 			t.Errorf("%d links from %d bytes", len(links), len(b))
 		}
 	})

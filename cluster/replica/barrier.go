@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// barrier waits until no operation on a virtual disk that was admitted under an older VVer can
+// barrier waits until no operation on some virtual disks that was admitted under an older VVer can
 // newly take effect through one member (docs/protocol.md, Barriers).
 type barrier struct {
 	q    *barrierRequest
@@ -25,18 +25,23 @@ type BarrierID struct {
 	Number uint64
 }
 
+// DiskVer is a version of the virtual disk that has a family's node as its first one.
+type DiskVer struct {
+	Family placement.Family
+	Node   placement.Node
+	VVer   uint64
+}
+
 // barrierRequest is a barrier that a server waits for.
 type barrierRequest struct {
 	id    BarrierID
-	key   diskKey
-	vver  uint64
+	disks []DiskVer
 	until time.Duration // the asking server has given up by then
 	done  func([]LinkVer)
-	nodes []placement.Node // of the disk: set when it is begun
+	vvers map[diskKey]uint64 // of the disks, by each node that they have written to: set when it is begun
 
 	// Under the server's mutex.
-	begun   bool // the members have been asked
-	left    int  // members that have not answered
+	left    int // members that have not answered
 	answers []answer
 
 	dead atomic.Bool // forgotten, or answered
@@ -52,21 +57,21 @@ type answer struct {
 // have. A server whose request is dropped repeats it.
 const barriersMax = 1024
 
-// Barrier calls done when no operation on the virtual disk at (family, node) that was admitted
-// under a VVer below vver can newly take effect through this server. From its Apply of vver on, the
-// server refuses such operations. Those that it had admitted are committed by then, and those of an
-// earlier head too (R10).
+// Barrier calls done when no operation on the disks that was admitted under a lower VVer can newly
+// take effect through this server. From its Apply of that VVer on, the server refuses such
+// operations. Those that it had admitted are committed by then, and those of an earlier head too
+// (R10). There is at least one disk, and all have the same gmap.
 //
-// done gets the links of the disk's gmap that this server is a member of, with the Ver under which
-// that holds. It is called at most once, without locks, and not before vver has been applied here.
+// done gets the links of that gmap that this server is a member of, with the Ver under which that
+// holds. It is called at most once, without locks, and not before all VVers have been applied here.
 // It is not called if an earlier request for the same barrier is still open. After Times.Barrier
 // the request is forgotten.
-func (s *Server) Barrier(id BarrierID, family placement.Family, node placement.Node, vver uint64, done func([]LinkVer)) {
+func (s *Server) Barrier(id BarrierID, disks []DiskVer, done func([]LinkVer)) {
 	now := s.now()
-	q := &barrierRequest{id: id, key: diskKey{family, node}, vver: vver, until: now + s.c.Times.Barrier, done: done}
+	q := &barrierRequest{id: id, disks: disks, until: now + s.c.Times.Barrier, done: done}
 	s.mu.Lock()
 	s.forgetBarriers(now)
-	known := slices.ContainsFunc(s.barriers, func(x *barrierRequest) bool { return x.id == q.id && x.key == q.key && x.vver == q.vver })
+	known := slices.ContainsFunc(s.barriers, func(x *barrierRequest) bool { return x.id == q.id && slices.Equal(x.disks, q.disks) })
 	if known || len(s.barriers) >= barriersMax || s.closed.Load() {
 		s.mu.Unlock()
 		return
@@ -89,15 +94,14 @@ func (s *Server) forgetBarriers(now time.Duration) {
 // startBarrier asks the members as soon as the state of that version has been applied.
 func (s *Server) startBarrier(q *barrierRequest) {
 	s.mu.Lock()
-	d := s.view.Load().part(q.key.family).disks[q.key]
-	if q.begun || d == nil || d.vver < q.vver {
+	gmap := q.begin(s.view.Load())
+	if gmap == nil {
 		s.mu.Unlock()
 		return
 	}
-	q.begun, q.nodes = true, d.lineage[:d.own]
 	var members []*linkMember
 	for _, l := range s.order {
-		if l.id.GMap == d.gmap.ID {
+		if l.id.GMap == gmap.ID {
 			members = append(members, l)
 		}
 	}
@@ -116,6 +120,28 @@ func (s *Server) startBarrier(q *barrierRequest) {
 		l.unlockAndRun()
 	}
 	s.barrierAnswered(q, nil)
+}
+
+// begin returns the gmap of the disks, once, when a view has all their versions, and else nil. The
+// server's mutex is held.
+func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
+	if q.vvers != nil {
+		return nil
+	}
+	vvers := map[diskKey]uint64{}
+	for _, x := range q.disks {
+		d := v.disk(placement.Key{Family: x.Family, Node: x.Node})
+		if d == nil || d.vver < x.VVer || gmap != nil && gmap.ID != d.gmap.ID {
+			return nil
+		}
+		gmap = d.gmap
+		for _, node := range d.lineage[:d.own] {
+			k := diskKey{x.Family, node}
+			vvers[k] = max(vvers[k], x.VVer)
+		}
+	}
+	q.vvers = vvers
+	return gmap
 }
 
 // barrierAnswered takes the answer of a member. With the last one the server answers.
@@ -170,7 +196,7 @@ func (s *Server) retryBarriers() {
 
 // waitsFor reports whether the barrier has to wait for a task in flight.
 func (b *barrier) waitsFor(t *task) bool {
-	return t.vver < b.q.vver && t.rec.Kind != brick.Seal && t.rec.Key.Family == b.q.key.family && slices.Contains(b.q.nodes, t.rec.Key.Node)
+	return t.rec.Kind != brick.Seal && t.vver < b.q.vvers[diskKey{t.rec.Key.Family, t.rec.Key.Node}]
 }
 
 // recountBarriers counts the operations that each barrier waits for.

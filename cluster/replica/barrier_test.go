@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -17,7 +18,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 	n := w.nodes[0]
 	answers := 0
 	ask := func(number uint64, f placement.Family, vver uint64) {
-		n.s.Barrier(BarrierID{2, number}, f, testNode, vver, func([]LinkVer) { answers++ })
+		n.s.Barrier(BarrierID{2, number}, []DiskVer{{f, testNode, vver}}, func([]LinkVer) { answers++ })
 	}
 	for range 50 {
 		ask(1, testFamily+9, 1) // there is no such disk
@@ -96,4 +97,30 @@ func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 		}
 	}
 	s.Close()
+}
+
+// TestBarrierOfSeveralDisks: it waits for the version of each disk, and for the writes to each.
+func TestBarrierOfSeveralDisks(t *testing.T) {
+	for at := range 2 {
+		w := newWorld(t, 1, 2, placement.Mirror)
+		idle := *w.disks[diskKey1]
+		w.disks[diskKey{testFamily + 1, testNode}] = &idle
+		w.opened()
+		n := w.nodes[0]
+		w.nodes[1].slow = 50 * time.Millisecond
+		x := w.write(n, w.chunkOf(0, 0), 0, pattern(1, 4096))
+		idle.vver++
+		w.apply()
+		over := false
+		disks := slices.Insert([]DiskVer{{testFamily + 1, testNode, 2}}, at, DiskVer{testFamily, testNode, 2})
+		n.s.Barrier(BarrierID{1, 1}, disks, func([]LinkVer) {
+			if over = true; !x.over {
+				t.Errorf("%v: the barrier is over before the write", disks)
+			}
+		})
+		w.run(5 * time.Millisecond)
+		w.disks[diskKey1].vver++
+		w.apply()
+		w.until("the barrier is over", time.Second, func() bool { return over })
+	}
 }

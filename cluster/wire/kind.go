@@ -88,7 +88,7 @@ const (
 
 	// Agreement. This package does not interpret these bodies.
 	Raft        Kind = 64 // from one of package meta's groups to another
-	Barrier     Kind = 65 // asks that nothing older than VVer takes effect any more; Index names the question
+	Barrier     Kind = 65 // asks that nothing older than VVer takes effect any more; Index names the question; body: further disks
 	BarrierDone Kind = 66 // nothing older will take effect; body: links and their vers
 
 	// For administrators.
