@@ -78,7 +78,7 @@ func (c *contents) after() (placement.Node, error) {
 			Advice: "send all, or name a snapshot that was made since then: `petal snapshot list`"}
 	}
 	if !slices.Contains(state.Family(family).Lineage(at), since.Node) {
-		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the other contents were not made from snapshot %s@%s", d.Name, since.Name),
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the second state is not a later one of that snapshot", d.Name, since.Name),
 			Advice: "name the earlier snapshot first; after a rollback, one that is no later than what it went back to"}
 	}
 	return since.Node, nil

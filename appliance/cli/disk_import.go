@@ -108,6 +108,9 @@ func (c *call) openImage(ctx context.Context, name string) (*image, error) {
 		return nil, usageError{fmt.Sprintf("%s: %v", c.Command.HelpName, err), "name a raw image, one that ends in .qcow2, a block device, or the URL of a LUN"}
 	}
 	info, err := f.Stat()
+	if err == nil && format == "raw" && !c.IsSet("format") {
+		err = checkRaw(f)
+	}
 	if err != nil {
 		f.Close()
 		return nil, err
@@ -134,6 +137,28 @@ func (c *call) openImage(ctx context.Context, name string) (*image, error) {
 		}
 		return max(offset, uint64(at)&^4095)
 	}}, nil
+}
+
+// checkRaw refuses a file that begins as one of another kind does: a disk of its bytes would be of no use.
+// Its format is not taken from that, because whoever writes to a raw disk chooses its first bytes.
+func checkRaw(f *os.File) error {
+	const convert, unpack = "make a raw image of it with `qemu-img convert -O raw`", "unpack it first"
+	begin := make([]byte, 8)
+	n, _ := f.ReadAt(begin, 0) // what can't be read shows later
+	for _, x := range []struct{ magic, kind, hint string }{
+		{stream.Magic, "a stream of `petal snapshot send`", "`petal snapshot receive` takes it"},
+		{"QFI\xfb", "a qcow2 image", "add --format qcow2"},
+		{"KDMV", "a VMDK image", convert},
+		{"vhdxfile", "a VHDX image", convert},
+		{"\x1f\x8b\x08", "packed by gzip", unpack},
+		{"\xfd7zXZ\x00", "packed by xz", unpack},
+		{"\x28\xb5\x2f\xfd", "packed by zstd", unpack},
+	} {
+		if strings.HasPrefix(string(begin[:n]), x.magic) {
+			return usageError{fmt.Sprintf("petal disk import: %s is %s, not a raw image", f.Name(), x.kind), x.hint + "; --format raw takes its bytes as they are"}
+		}
+	}
+	return nil
 }
 
 // lunReader reads a LUN of any target.

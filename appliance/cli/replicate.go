@@ -104,7 +104,7 @@ func replicationWord(x api.Replication) string {
 	case x.Sending != "":
 		return "sending " + x.Sending
 	case x.Snapshot == "":
-		return "waits for a snapshot"
+		return "nothing sent yet"
 	}
 	return "ok"
 }

@@ -45,7 +45,7 @@ func (c *call) around(do func(context.Context) error) error {
 		err = hinted{fmt.Errorf("%s: not done within %v", c.Command.HelpName, limit), "a snapshot that was made all the same is none of the stopped application: see `petal snapshot list`; --timeout gives it more time"}
 	}
 	if failed := c.shell(context.WithoutCancel(ctx), "after", release); failed != nil {
-		return hinted{errors.Join(err, failed), "what --before has stopped may still stand: have it go on by hand"}
+		return hinted{errors.Join(err, failed), "what --after was to start again may still stand: have it go on by hand"}
 	}
 	return err
 }

@@ -13,8 +13,12 @@ func (s streams) snapshotDelete() *cli.Command {
 		flags:       nodeFlags(),
 		run: func(c *call) error {
 			all := c.Args().Slice()
-			for _, text := range all { // none is deleted if one makes no sense
-				if _, _, err := snapshotArg(c, text); err != nil {
+			for _, text := range all { // none is deleted if one is mistyped
+				disk, name, err := snapshotArg(c, text)
+				if err == nil {
+					_, err = c.node().Snapshot(c.Context.Context, disk, name)
+				}
+				if err != nil {
 					return err
 				}
 			}

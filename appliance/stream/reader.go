@@ -43,7 +43,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		return nil, err
 	}
 	switch version := binary.LittleEndian.Uint32(prefix[8:]); {
-	case string(prefix[:8]) != magic:
+	case string(prefix[:8]) != Magic:
 		return nil, ErrNoStream
 	case sum(prefix[:12]) != binary.LittleEndian.Uint32(prefix[12:]):
 		return nil, &Damage{What: "the version does not match its checksum"}

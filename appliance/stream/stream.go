@@ -20,8 +20,10 @@ import (
 //	1  the first
 const Version = 1
 
+// Magic is how every stream begins.
+const Magic = "PETALDSK"
+
 const (
-	magic      = "PETALDSK"
 	prefixSize = 16
 	frameSize  = 32
 	zeros      = 1 << 63 // in an extent's length
@@ -118,7 +120,7 @@ type Writer struct {
 
 // NewWriter begins a stream.
 func NewWriter(w io.Writer, h Header) (*Writer, error) {
-	prefix := binary.LittleEndian.AppendUint32([]byte(magic), Version)
+	prefix := binary.LittleEndian.AppendUint32([]byte(Magic), Version)
 	prefix = binary.LittleEndian.AppendUint32(prefix, sum(prefix))
 	if _, err := w.Write(prefix); err != nil {
 		return nil, err
