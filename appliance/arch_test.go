@@ -36,6 +36,7 @@ placement/erasure         > placement
 
 cluster/times
 cluster/slab
+cluster/qos               > cluster/times
 cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
 cluster/wire              > cluster/cache, cluster/slab, placement
@@ -50,7 +51,7 @@ cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, clu
 cluster/keeper            > cluster/brick, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume/volumetest
-cluster                   > cluster/brick, cluster/cache, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
+cluster                   > cluster/brick, cluster/cache, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
 cluster/explore           > cluster/link, placement
 

@@ -248,6 +248,7 @@ func (e *exports) newUnit(d *meta.Disk) (*unit, error) {
 	}
 	u := &unit{disk: d, volume: volume}
 	u.Unit, err = lun.NewUnit(lun.UnitConfig{Disk: volume, Reservations: reservations{e.node.Reservations(d.ID)}, UUID: d.ID, Name: d.Name,
+		Pacer: e.node.Pacer(d.ID),
 		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
 		Reset: func(done func(error)) { e.reset(u, d.ID, done) }})
 	return u, err

@@ -308,6 +308,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	collectScrub(gauge, st.Scrub)
 	c.collectDisks(gauge)
+	c.collectLimits(ch)
 }
 
 func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...string)) {

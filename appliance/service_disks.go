@@ -38,6 +38,7 @@ func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[s
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health, Exports: []api.Export{}, URLs: []string{},
 		From: tree.origin(state, d), Snapshots: len(slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	_, out.Clone = beginning(state, d)
+	out.Limits = describeLimits(d.Limits)
 	var portals []string
 	if self := state.Server(a.node.Self()); self != nil {
 		portals = self.Portals
@@ -145,7 +146,7 @@ func (a *appliance) ChangeDisk(ctx context.Context, name string, c api.DiskChang
 			return api.Disk{}, err
 		}
 	}
-	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss}
+	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits)}
 	if c.Name != nil {
 		if err := meta.CheckDiskName(*c.Name); err != nil { // an empty one, too
 			return api.Disk{}, refusal(err)

@@ -14,6 +14,7 @@ import (
 	"petal/cluster/cache"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/qos"
 	"petal/cluster/slab"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -37,6 +38,9 @@ type Node struct {
 	cache *cache.Cache
 	net   Transport // nil: alone
 	coord *volume.Coordinator
+
+	shares *qos.Node
+	pacers map[meta.ID]*qos.Pacer // under mu
 
 	began          time.Duration
 	ctx            context.Context // ends with Close
@@ -116,6 +120,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 	}
 	n := &Node{opt: opt, env: env, began: env.Clock.Now(), ready: make(chan struct{}), reservations: map[meta.ID]*Reservations{},
 		freeing: map[placement.Key]bool{}, foldPauses: map[meta.Fold]time.Duration{}, refused: refusals{}, refusedLogins: refusals{}}
+	n.shares, n.pacers = qos.NewNode(env.Clock), map[meta.ID]*qos.Pacer{}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.diskCopies.slots = make(chan struct{}, copiesAtOnce)
 	n.state.Store(&meta.State{})

@@ -94,7 +94,11 @@ type DiskChange struct {
 	WriteBack *bool
 	ReadOnly  *bool
 	ClearLoss bool // what it has lost for good is dealt with
+	Limits    *LimitsChange
 }
+
+// LimitsChange says which limits of a disk to change; nil fields stay.
+type LimitsChange = metapb.Limits
 
 // UpdateDisk changes a disk. What lay beyond the new end of a disk that shrank
 // is gone before UpdateDisk returns, and so it is before a disk grows, so that
@@ -109,7 +113,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 			return nil, err
 		}
 	}
-	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink, ClearLoss: c.ClearLoss, Rename: c.Name}
+	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink, ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits}
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // else it may have shrunk since, and grow over what is not trimmed yet
 	}

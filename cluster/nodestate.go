@@ -28,6 +28,7 @@ func (n *Node) applyState(s *meta.State) {
 	n.setPeers(peersOf(s, n.self))
 	n.followKeys(s)
 	n.notifyReservations(s, old)
+	n.followLimits(s, old)
 	n.coord.Apply(s)
 	if st := n.storage.Load(); st != nil {
 		st.replica.Apply(s)

@@ -16,11 +16,12 @@ import (
 
 // What Ask asks for, by its Code, and the release that brought it.
 const (
-	askServed      = 1 // body: an index, u64 little-endian; answered when that is served
-	askLogins      = 2 // body: a target's name; answer: who is logged in to it
-	askCopying     = 3 // answer: what the server copies, and its space
-	askParitySpace = 4 // body: a family or 0, u32; answer: a list of familyUsage
-	askSealed      = 5 // body: a family, u32, and when it was frozen, unix ms in u64; answer: SealedLinks, u32
+	askServed      = 1  // body: an index, u64 little-endian; answered when that is served
+	askLogins      = 2  // body: a target's name; answer: who is logged in to it
+	askCopying     = 3  // answer: what the server copies, and its space
+	askParitySpace = 4  // body: a family or 0, u32; answer: a list of familyUsage
+	askSealed      = 5  // body: a family, u32, and when it was frozen, unix ms in u64; answer: SealedLinks, u32
+	askBudget      = 16 // see budget.take
 	releaseOfAsk   = 3
 )
 
@@ -94,6 +95,8 @@ func (n *Node) answerAsk(from placement.Server, m *wire.Message) {
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.parityUsage(placement.Family(binary.LittleEndian.Uint32(m.Body)))})
 	case m.Code == askSealed && len(m.Body) == 12:
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.sealedAnswer(m.Body)})
+	case m.Code == askBudget && len(m.Body) == budgetQuestion:
+		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.answerBudget(m.Body)})
 	case m.Code == askCopying:
 		c := n.copying()
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askCopying, Index: m.Index, Body: appendCopying(nil, &c)})

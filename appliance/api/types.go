@@ -16,6 +16,7 @@ type Disk struct {
 	Created   time.Time `json:"created"`
 	Scheme    string    `json:"scheme" enum:"stripe,mirror,mirror3,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"stripe: one copy; mirror: two; mirror3: three; parity:K+M: M+1 copies until data is sealed into K data and M parity shards"`
 	Parity    *Parity   `json:"parity,omitempty" doc:"absent if its scheme has none"`
+	Limits    *Limits   `json:"limits,omitempty" doc:"absent if it has none"`
 	Health    Health    `json:"health"`
 	Exports   []Export  `json:"exports" doc:"where initiators find the disk"`
 	URLs      []string  `json:"urls" doc:"iscsi://ADDRESS:PORT/TARGET/LUN of each export at each portal of the node that answers"`
@@ -86,6 +87,8 @@ type DiskChange struct {
 	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"its data are copied to that in the background, while hosts use it; copied_to tells how far it is"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"a clone gets data of its own, in the same way"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"the data that the disk has lost is restored, or not needed; it counts as healthy again"`
+
+	Limits *LimitsChange `json:"limits,omitempty"`
 }
 
 // LUN is a disk in a target.

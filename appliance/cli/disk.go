@@ -33,6 +33,9 @@ func showDisk(w io.Writer, d api.Disk) {
 		"sessions", fmt.Sprintf("%d at this node", d.Sessions),
 	}
 	lines = append(lines, parityFacts(d.Parity)...)
+	if d.Limits != nil {
+		lines = append(lines, "limits", limitsText(d.Limits))
+	}
 	if x := d.Copy; x != nil {
 		of := x.Of
 		if x.Snapshot != "" {

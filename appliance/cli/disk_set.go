@@ -13,13 +13,13 @@ import (
 func (s streams) diskSet() *cli.Command {
 	return s.command(spec{
 		name: "set", usage: "change how a disk behaves", args: "NAME",
-		flags: nodeFlags(
+		flags: nodeFlags(append([]cli.Flag{
 			&cli.StringFlag{Name: "write", Usage: "acknowledge writes when they are durable (`through`), or before (back)"},
 			&cli.StringFlag{Name: "read-only", Usage: "refuse writes: `yes` or no"},
 			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + ": its data are copied while hosts use it"},
 			noWaitFlag,
 			&cli.BoolFlag{Name: "clear-loss", Usage: "status no longer says that the disk has lost data, because that is restored or not needed"},
-		),
+		}, limitFlags()...)...),
 		run: runDiskSet,
 	})
 }
@@ -33,6 +33,9 @@ func runDiskSet(c *call) error {
 	if change.ReadOnly, err = choice(c, "read-only", "no", "yes"); err != nil {
 		return err
 	}
+	if change.Limits, err = limitsChange(c); err != nil {
+		return err
+	}
 	change.ClearLoss = c.Bool("clear-loss")
 	if c.IsSet("scheme") {
 		if err := checkScheme(c); err != nil {
@@ -42,7 +45,7 @@ func runDiskSet(c *call) error {
 		change.Scheme = &scheme
 	}
 	if change == (api.DiskChange{}) {
-		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme or --clear-loss"}
+		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme, --iops, --bandwidth, --burst or --clear-loss"}
 	}
 	d, err := c.node().ChangeDisk(c.Context.Context, c.Args().First(), change)
 	if err == nil {

@@ -269,6 +269,11 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	if c.ClearLoss {
 		n.clearLoss(d)
 	}
+	if c.Limits != nil {
+		if err := n.setLimits(d, c.Limits); err != nil {
+			return err
+		}
+	}
 	n.disks.set(d.ID, d)
 	return nil
 }

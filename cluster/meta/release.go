@@ -39,7 +39,7 @@ func since(cmd *metapb.Command) uint32 {
 			return 3
 		}
 	case *metapb.Command_UpdateDisk:
-		if k.UpdateDisk.Rename != "" {
+		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil {
 			return 3
 		}
 	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_UpdateServer, *metapb.Command_Reopen,

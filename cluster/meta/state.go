@@ -136,6 +136,7 @@ type Disk struct {
 	Replica   bool          // of a disk of another cluster: only its next snapshot changes it, and no target has it
 	Slowed    time.Duration // how long each write waits, since the disk is written faster than it is copied
 	Copy      *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
+	Limits    Limits
 	Loss
 }
 

@@ -14,6 +14,7 @@ type commandState struct {
 	lba   uint64
 	off   uint64 // bytes
 	n     int    // bytes that Run moves to or from the disk
+	moved int    // bytes that the pacer is told of
 	loan  any    // memory lent by the disk, or nil
 	fua   bool
 	seen  *reservationState // the reservation state that allows it; nil: it conflicts, as far as this node knows
@@ -26,8 +27,9 @@ type commandState struct {
 	sense [scsi.SenseMax]byte
 
 	// They are made once for each Command, so that passing them allocates nothing.
-	onRead  func(vec [][]byte, loan any, err error)
-	onWrite func(err error)
+	onRead   func(vec [][]byte, loan any, err error)
+	onWrite  func(err error)
+	onAnswer func()
 }
 
 // handler is what the device server does for a scsi.Kind.
@@ -70,14 +72,14 @@ func (n *Nexus) Begin(c *Command) Verdict {
 // reset makes the command ready for Begin.
 func (c *Command) reset(n *Nexus) {
 	if c.onRead == nil {
-		c.onRead, c.onWrite = c.readDone, c.writeDone
+		c.onRead, c.onWrite, c.onAnswer = c.readDone, c.writeDone, func() { c.Done(c) }
 	}
 	c.Status = uint8(undecided)
 	c.Out, c.In, c.Sense = nil, nil, nil
 	c.OutLen, c.InLen, c.OutGot = 0, 0, 0
 	c.Drop = false
 	c.nexus, c.path, c.row = n, nil, nil
-	c.lba, c.off, c.n = 0, 0, 0
+	c.lba, c.off, c.n, c.moved = 0, 0, 0, 0
 	c.loan, c.fua, c.seen, c.sure, c.param = nil, false, nil, false, nil
 	c.aborted.Store(false)
 }
@@ -179,7 +181,13 @@ func (c *Command) stillAllowed() bool {
 // Abort asks a command between Run and Done to end soon. A command that consists of several steps
 // does not begin the next one. Done is called all the same, and until then the present step may
 // still take effect. Abort may be called at any time from Begin to Finish, from any goroutine.
-func (n *Nexus) Abort(c *Command) { c.aborted.Store(true) }
+func (n *Nexus) Abort(c *Command) {
+	p := c.path
+	c.aborted.Store(true)
+	if p != nil {
+		p.unit.cfg.Pacer.Aborted()
+	}
+}
 
 // Finish returns the memory that was lent to a command. The session calls it after the response
 // has been sent, or after the command was aborted (after Done, or instead of Run).

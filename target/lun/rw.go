@@ -84,6 +84,8 @@ func runRead(c *Command) {
 		c.Done(c)
 		return
 	}
+	c.moved = n
+	c.path.unit.cfg.Pacer.Begin(n)
 	c.path.unit.disk.Read(c.off, n, c.onRead)
 }
 
@@ -96,14 +98,14 @@ func (c *Command) wanted() int {
 
 // readDone handles the disk's answer to runRead. The session gets the vectors without a copy.
 func (c *Command) readDone(vec [][]byte, loan any, err error) {
+	c.path.unit.cfg.Pacer.End(c.moved)
 	if err != nil {
 		c.diskError(err)
 		return
 	}
 	c.loan = loan
 	c.In, c.InLen = vec, c.n
-	c.Status = uint8(scsi.StatusGood)
-	c.Done(c)
+	c.succeed(c.moved)
 }
 
 func beginWrite(c *Command) {
@@ -157,6 +159,7 @@ func runWrite(c *Command) {
 	}
 	loan := c.loan
 	c.loan, c.Out = nil, nil // the disk takes over the loan
+	c.path.unit.cfg.Pacer.Begin(c.n)
 	c.path.unit.disk.Write(loan, c.fua, c.onWrite)
 }
 
@@ -174,9 +177,10 @@ func (c *Command) gotAll() bool {
 }
 
 func (c *Command) writeDone(err error) {
+	c.path.unit.cfg.Pacer.End(c.n)
 	if err != nil {
 		c.diskError(err)
 		return
 	}
-	c.finish(scsi.StatusGood)
+	c.succeed(c.n)
 }

@@ -33,6 +33,9 @@ type UnitConfig struct {
 	// until all nodes have agreed that it is up. nil means that all ports belong to this node.
 	Ports func(port uint16) (here, down bool)
 
+	// Pacer may hold answers back. nil means that none is.
+	Pacer Pacer
+
 	// AfterFunc starts timers. The default is that of package time.
 	AfterFunc func(time.Duration, func())
 }
@@ -72,6 +75,9 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	}
 	if cfg.AfterFunc == nil {
 		cfg.AfterFunc = func(d time.Duration, f func()) { time.AfterFunc(d, f) }
+	}
+	if cfg.Pacer == nil {
+		cfg.Pacer = unpaced{}
 	}
 	if cfg.Ports == nil {
 		cfg.Ports = func(uint16) (here, down bool) { return true, false }

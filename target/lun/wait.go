@@ -42,6 +42,7 @@ func (c *Command) once(op func(done func(error))) error {
 // read reads n bytes at off and passes the vectors to use.
 func (c *Command) read(off uint64, n int, use func(vec [][]byte)) error {
 	disk := c.path.unit.disk
+	c.moved += n
 	return c.wait(func(done func(error)) {
 		disk.Read(off, n, func(vec [][]byte, loan any, err error) {
 			if err == nil {
@@ -56,6 +57,7 @@ func (c *Command) read(off uint64, n int, use func(vec [][]byte)) error {
 // write writes n bytes at off, which fill puts into the vectors.
 func (c *Command) write(off uint64, n int, fua bool, fill func(vec [][]byte)) error {
 	disk := c.path.unit.disk
+	c.moved += n
 	return c.wait(func(done func(error)) {
 		vec, loan, err := disk.Reserve(off, n)
 		if err != nil {
@@ -77,7 +79,8 @@ func (c *Command) end(err error) {
 		c.diskError(err)
 		return
 	}
-	c.finish(scsi.StatusGood)
+	c.status(scsi.StatusGood)
+	c.succeed(c.moved)
 }
 
 // pieces calls f for the parts of n bytes at off. Each part lies within one aligned section of

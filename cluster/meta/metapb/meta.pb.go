@@ -3110,6 +3110,7 @@ type Disk struct {
 	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`                      // of a disk of another cluster, whose snapshots it gets: nothing else changes it
 	Copy          *DiskCopy              `protobuf:"bytes,132,opt,name=copy,proto3" json:"copy,omitempty"`                             // what it is being made of; absent: it is whole
 	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`    // how long each write waits, since the disk is written faster than it is copied
+	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                         // absent: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3270,6 +3271,74 @@ func (x *Disk) GetSlowedUs() uint64 {
 	return 0
 }
 
+func (x *Disk) GetLimits() *Limits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+// Limits are those of a disk, over all nodes. In a command, those that are absent stay.
+type Limits struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Iops          *uint64                `protobuf:"varint,1,opt,name=iops,proto3,oneof" json:"iops,omitempty"`           // 0: any number
+	Bandwidth     *uint64                `protobuf:"varint,2,opt,name=bandwidth,proto3,oneof" json:"bandwidth,omitempty"` // bytes a second; 0: any number
+	BurstMs       *uint64                `protobuf:"varint,3,opt,name=burst_ms,json=burstMs,proto3,oneof" json:"burst_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Limits) Reset() {
+	*x = Limits{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Limits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Limits) ProtoMessage() {}
+
+func (x *Limits) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Limits.ProtoReflect.Descriptor instead.
+func (*Limits) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *Limits) GetIops() uint64 {
+	if x != nil && x.Iops != nil {
+		return *x.Iops
+	}
+	return 0
+}
+
+func (x *Limits) GetBandwidth() uint64 {
+	if x != nil && x.Bandwidth != nil {
+		return *x.Bandwidth
+	}
+	return 0
+}
+
+func (x *Limits) GetBurstMs() uint64 {
+	if x != nil && x.BurstMs != nil {
+		return *x.BurstMs
+	}
+	return 0
+}
+
 // DiskCopy says how far a disk is that is being made of another one.
 type DiskCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3287,7 +3356,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3368,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3381,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -3381,7 +3450,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3462,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3475,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -3437,7 +3506,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3518,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3531,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Chap) GetUser() string {
@@ -3506,7 +3575,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3587,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3600,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Target) GetName() string {
@@ -3580,7 +3649,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3661,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3674,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -3642,7 +3711,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3654,7 +3723,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3667,7 +3736,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Retired) GetTarget() string {
@@ -3761,7 +3830,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3773,7 +3842,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3786,7 +3855,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -4694,7 +4763,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4706,7 +4775,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4719,7 +4788,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -4804,7 +4873,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4885,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4898,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -4913,7 +4982,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4925,7 +4994,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4938,7 +5007,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -4980,7 +5049,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5061,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5074,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -5081,7 +5150,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5093,7 +5162,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5106,7 +5175,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Leave) GetName() string {
@@ -5128,7 +5197,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5209,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5222,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -5194,7 +5263,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5206,7 +5275,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5219,7 +5288,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -5283,7 +5352,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5295,7 +5364,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5308,7 +5377,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -5343,7 +5412,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5355,7 +5424,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5437,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -5401,7 +5470,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5482,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5495,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -5484,7 +5553,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5565,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5578,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -5547,7 +5616,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5559,7 +5628,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5572,7 +5641,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -5633,7 +5702,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5645,7 +5714,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5658,7 +5727,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -5724,7 +5793,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5736,7 +5805,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5749,7 +5818,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -5801,7 +5870,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5813,7 +5882,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5826,7 +5895,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -5879,7 +5948,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5891,7 +5960,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5904,7 +5973,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -5966,7 +6035,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5978,7 +6047,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5991,7 +6060,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -6052,7 +6121,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6064,7 +6133,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6077,7 +6146,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -6136,7 +6205,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6148,7 +6217,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6161,7 +6230,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -6215,7 +6284,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +6296,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +6309,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -6302,7 +6371,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6383,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6396,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -6350,7 +6419,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6431,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6375,7 +6444,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -6427,7 +6496,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6439,7 +6508,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6452,7 +6521,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -6553,7 +6622,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6565,7 +6634,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6578,7 +6647,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -6634,7 +6703,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6646,7 +6715,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6659,7 +6728,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Drain) GetName() string {
@@ -6687,7 +6756,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6699,7 +6768,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6712,7 +6781,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Maintain) GetName() string {
@@ -6741,7 +6810,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6753,7 +6822,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6766,7 +6835,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -6806,7 +6875,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6818,7 +6887,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6831,7 +6900,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -6886,7 +6955,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6898,7 +6967,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6911,7 +6980,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -6934,7 +7003,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6946,7 +7015,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6959,7 +7028,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -7002,7 +7071,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +7083,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7027,7 +7096,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -7069,7 +7138,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7081,7 +7150,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7094,7 +7163,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -7127,7 +7196,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7139,7 +7208,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7221,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -7171,7 +7240,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7183,7 +7252,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7196,7 +7265,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -7219,7 +7288,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7300,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7313,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -7296,7 +7365,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7308,7 +7377,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7321,7 +7390,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -7379,7 +7448,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7460,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,7 +7473,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -7450,7 +7519,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7462,7 +7531,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7544,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -7533,7 +7602,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7545,7 +7614,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7558,7 +7627,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Note) GetKind() string {
@@ -7616,7 +7685,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7697,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7710,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -7794,7 +7863,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +7875,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7819,7 +7888,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -7888,7 +7957,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7900,7 +7969,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7913,7 +7982,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -7939,7 +8008,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7951,7 +8020,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8033,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -8018,7 +8087,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8099,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8112,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -8112,7 +8181,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8124,7 +8193,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8137,7 +8206,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -8163,7 +8232,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8175,7 +8244,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8188,7 +8257,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -8207,7 +8276,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8288,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8301,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -8254,7 +8323,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8266,7 +8335,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8279,7 +8348,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -8316,7 +8385,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8328,7 +8397,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8341,7 +8410,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -8375,7 +8444,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8456,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8469,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -8427,13 +8496,14 @@ type UpdateDisk struct {
 	IfSize        *uint64                `protobuf:"varint,6,opt,name=if_size,json=ifSize,proto3,oneof" json:"if_size,omitempty"`      // the present size that the asker went by, of which the rest was trimmed
 	ClearLoss     bool                   `protobuf:"varint,130,opt,name=clear_loss,json=clearLoss,proto3" json:"clear_loss,omitempty"` // what it has lost is dealt with
 	Rename        string                 `protobuf:"bytes,120,opt,name=rename,proto3" json:"rename,omitempty"`                         // the new name; empty: it keeps its name
+	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8445,7 +8515,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8458,7 +8528,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -8517,6 +8587,13 @@ func (x *UpdateDisk) GetRename() string {
 	return ""
 }
 
+func (x *UpdateDisk) GetLimits() *Limits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
 type DeleteDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -8528,7 +8605,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8540,7 +8617,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8553,7 +8630,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -8588,7 +8665,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8600,7 +8677,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8613,7 +8690,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -8646,7 +8723,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8735,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8748,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -8691,7 +8768,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8703,7 +8780,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8716,7 +8793,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -8748,7 +8825,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8760,7 +8837,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8773,7 +8850,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -8836,7 +8913,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +8925,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +8938,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -8896,7 +8973,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8908,7 +8985,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8921,7 +8998,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -8956,7 +9033,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8968,7 +9045,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8981,7 +9058,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -9010,7 +9087,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9022,7 +9099,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9035,7 +9112,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -9089,7 +9166,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9101,7 +9178,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9114,7 +9191,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -9303,7 +9380,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9315,7 +9392,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9328,7 +9405,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -9352,7 +9429,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9364,7 +9441,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9377,7 +9454,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -9430,7 +9507,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9442,7 +9519,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9455,7 +9532,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -9510,7 +9587,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9522,7 +9599,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9535,7 +9612,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -9560,7 +9637,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9572,7 +9649,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9585,7 +9662,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -9645,7 +9722,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +9734,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +9747,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -9725,7 +9802,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9737,7 +9814,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9750,7 +9827,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -9782,7 +9859,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9794,7 +9871,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9807,7 +9884,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -9862,7 +9939,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9874,7 +9951,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9887,7 +9964,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -9908,7 +9985,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9920,7 +9997,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9933,7 +10010,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -10223,7 +10300,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xe0\x03\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\x8d\x04\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10246,7 +10323,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\alost_ms\x18\x83\x01 \x01(\x03R\x06lostMs\x12\x19\n" +
 	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12)\n" +
 	"\x04copy\x18\x84\x01 \x01(\v2\x14.petal.meta.DiskCopyR\x04copy\x12\x1c\n" +
-	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\"\xbb\x01\n" +
+	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\x12+\n" +
+	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\"\x88\x01\n" +
+	"\x06Limits\x12\x17\n" +
+	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
+	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
+	"\bburst_ms\x18\x03 \x01(\x04H\x02R\aburstMs\x88\x01\x01B\a\n" +
+	"\x05_iopsB\f\n" +
+	"\n" +
+	"_bandwidthB\v\n" +
+	"\t_burst_ms\"\xbb\x01\n" +
 	"\bDiskCopy\x12\x0e\n" +
 	"\x02of\x18\x01 \x01(\fR\x02of\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1a\n" +
@@ -10668,7 +10754,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04from\x18\x03 \x01(\rR\x04from\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xaa\x02\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xd7\x02\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -10680,7 +10766,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aif_size\x18\x06 \x01(\x04H\x03R\x06ifSize\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"clear_loss\x18\x82\x01 \x01(\bR\tclearLoss\x12\x16\n" +
-	"\x06rename\x18x \x01(\tR\x06renameB\a\n" +
+	"\x06rename\x18x \x01(\tR\x06rename\x12+\n" +
+	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limitsB\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
@@ -10817,7 +10904,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ServerKind)(0),           // 0: petal.meta.ServerKind
 	(ScrubFindingKind)(0),     // 1: petal.meta.ScrubFindingKind
@@ -10856,99 +10943,100 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Replicated)(nil),        // 34: petal.meta.Replicated
 	(*Hold)(nil),              // 35: petal.meta.Hold
 	(*Disk)(nil),              // 36: petal.meta.Disk
-	(*DiskCopy)(nil),          // 37: petal.meta.DiskCopy
-	(*Lun)(nil),               // 38: petal.meta.Lun
-	(*Chap)(nil),              // 39: petal.meta.Chap
-	(*Target)(nil),            // 40: petal.meta.Target
-	(*Reservation)(nil),       // 41: petal.meta.Reservation
-	(*Retired)(nil),           // 42: petal.meta.Retired
-	(*Command)(nil),           // 43: petal.meta.Command
-	(*Init)(nil),              // 44: petal.meta.Init
-	(*Start)(nil),             // 45: petal.meta.Start
-	(*SeenLink)(nil),          // 46: petal.meta.SeenLink
-	(*Join)(nil),              // 47: petal.meta.Join
-	(*Leave)(nil),             // 48: petal.meta.Leave
-	(*Confirm)(nil),           // 49: petal.meta.Confirm
-	(*OpenBrick)(nil),         // 50: petal.meta.OpenBrick
-	(*DrainBrick)(nil),        // 51: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),       // 52: petal.meta.RemoveBrick
-	(*Reopen)(nil),            // 53: petal.meta.Reopen
-	(*Reconfigure)(nil),       // 54: petal.meta.Reconfigure
-	(*LinkChange)(nil),        // 55: petal.meta.LinkChange
-	(*Fence)(nil),             // 56: petal.meta.Fence
-	(*FenceConfirm)(nil),      // 57: petal.meta.FenceConfirm
-	(*Rejoined)(nil),          // 58: petal.meta.Rejoined
-	(*Filled)(nil),            // 59: petal.meta.Filled
-	(*AddMember)(nil),         // 60: petal.meta.AddMember
-	(*DropMember)(nil),        // 61: petal.meta.DropMember
-	(*MoveShards)(nil),        // 62: petal.meta.MoveShards
-	(*ShardsChecked)(nil),     // 63: petal.meta.ShardsChecked
-	(*Freeze)(nil),            // 64: petal.meta.Freeze
-	(*SetScrub)(nil),          // 65: petal.meta.SetScrub
-	(*Scrubbed)(nil),          // 66: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),      // 67: petal.meta.ScrubFinding
-	(*Drain)(nil),             // 68: petal.meta.Drain
-	(*Maintain)(nil),          // 69: petal.meta.Maintain
-	(*Rebalance)(nil),         // 70: petal.meta.Rebalance
-	(*ForceLink)(nil),         // 71: petal.meta.ForceLink
-	(*BumpVVer)(nil),          // 72: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),   // 73: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),     // 74: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),       // 75: petal.meta.CreateToken
-	(*DeleteToken)(nil),       // 76: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),      // 77: petal.meta.RemoveAccess
-	(*SetCA)(nil),             // 78: petal.meta.SetCA
-	(*UpdateServer)(nil),      // 79: petal.meta.UpdateServer
-	(*BrickFailed)(nil),       // 80: petal.meta.BrickFailed
-	(*BrickSpace)(nil),        // 81: petal.meta.BrickSpace
-	(*Note)(nil),              // 82: petal.meta.Note
-	(*CreateDisk)(nil),        // 83: petal.meta.CreateDisk
-	(*StepCopy)(nil),          // 84: petal.meta.StepCopy
-	(*ReleaseHold)(nil),       // 85: petal.meta.ReleaseHold
-	(*Cut)(nil),               // 86: petal.meta.Cut
-	(*CutDisk)(nil),           // 87: petal.meta.CutDisk
-	(*GMapVersions)(nil),      // 88: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),    // 89: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil), // 90: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),    // 91: petal.meta.NoteReplicated
-	(*FoldNode)(nil),          // 92: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),    // 93: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),        // 94: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),        // 95: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),       // 96: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),      // 97: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),      // 98: petal.meta.DeleteTarget
-	(*MapLun)(nil),            // 99: petal.meta.MapLun
-	(*UnmapLun)(nil),          // 100: petal.meta.UnmapLun
-	(*SetAcl)(nil),            // 101: petal.meta.SetAcl
-	(*SetChap)(nil),           // 102: petal.meta.SetChap
-	(*SwapReservation)(nil),   // 103: petal.meta.SwapReservation
-	(*Message)(nil),           // 104: petal.meta.Message
-	(*Forgot)(nil),            // 105: petal.meta.Forgot
-	(*Renew)(nil),             // 106: petal.meta.Renew
-	(*Grant)(nil),             // 107: petal.meta.Grant
-	(*Propose)(nil),           // 108: petal.meta.Propose
-	(*Refused)(nil),           // 109: petal.meta.Refused
-	(*Piece)(nil),             // 110: petal.meta.Piece
-	(*PieceAck)(nil),          // 111: petal.meta.PieceAck
-	(*Complaint)(nil),         // 112: petal.meta.Complaint
-	(*Release)(nil),           // 113: petal.meta.Release
-	(*Death)(nil),             // 114: petal.meta.Death
+	(*Limits)(nil),            // 37: petal.meta.Limits
+	(*DiskCopy)(nil),          // 38: petal.meta.DiskCopy
+	(*Lun)(nil),               // 39: petal.meta.Lun
+	(*Chap)(nil),              // 40: petal.meta.Chap
+	(*Target)(nil),            // 41: petal.meta.Target
+	(*Reservation)(nil),       // 42: petal.meta.Reservation
+	(*Retired)(nil),           // 43: petal.meta.Retired
+	(*Command)(nil),           // 44: petal.meta.Command
+	(*Init)(nil),              // 45: petal.meta.Init
+	(*Start)(nil),             // 46: petal.meta.Start
+	(*SeenLink)(nil),          // 47: petal.meta.SeenLink
+	(*Join)(nil),              // 48: petal.meta.Join
+	(*Leave)(nil),             // 49: petal.meta.Leave
+	(*Confirm)(nil),           // 50: petal.meta.Confirm
+	(*OpenBrick)(nil),         // 51: petal.meta.OpenBrick
+	(*DrainBrick)(nil),        // 52: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),       // 53: petal.meta.RemoveBrick
+	(*Reopen)(nil),            // 54: petal.meta.Reopen
+	(*Reconfigure)(nil),       // 55: petal.meta.Reconfigure
+	(*LinkChange)(nil),        // 56: petal.meta.LinkChange
+	(*Fence)(nil),             // 57: petal.meta.Fence
+	(*FenceConfirm)(nil),      // 58: petal.meta.FenceConfirm
+	(*Rejoined)(nil),          // 59: petal.meta.Rejoined
+	(*Filled)(nil),            // 60: petal.meta.Filled
+	(*AddMember)(nil),         // 61: petal.meta.AddMember
+	(*DropMember)(nil),        // 62: petal.meta.DropMember
+	(*MoveShards)(nil),        // 63: petal.meta.MoveShards
+	(*ShardsChecked)(nil),     // 64: petal.meta.ShardsChecked
+	(*Freeze)(nil),            // 65: petal.meta.Freeze
+	(*SetScrub)(nil),          // 66: petal.meta.SetScrub
+	(*Scrubbed)(nil),          // 67: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),      // 68: petal.meta.ScrubFinding
+	(*Drain)(nil),             // 69: petal.meta.Drain
+	(*Maintain)(nil),          // 70: petal.meta.Maintain
+	(*Rebalance)(nil),         // 71: petal.meta.Rebalance
+	(*ForceLink)(nil),         // 72: petal.meta.ForceLink
+	(*BumpVVer)(nil),          // 73: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),   // 74: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),     // 75: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),       // 76: petal.meta.CreateToken
+	(*DeleteToken)(nil),       // 77: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),      // 78: petal.meta.RemoveAccess
+	(*SetCA)(nil),             // 79: petal.meta.SetCA
+	(*UpdateServer)(nil),      // 80: petal.meta.UpdateServer
+	(*BrickFailed)(nil),       // 81: petal.meta.BrickFailed
+	(*BrickSpace)(nil),        // 82: petal.meta.BrickSpace
+	(*Note)(nil),              // 83: petal.meta.Note
+	(*CreateDisk)(nil),        // 84: petal.meta.CreateDisk
+	(*StepCopy)(nil),          // 85: petal.meta.StepCopy
+	(*ReleaseHold)(nil),       // 86: petal.meta.ReleaseHold
+	(*Cut)(nil),               // 87: petal.meta.Cut
+	(*CutDisk)(nil),           // 88: petal.meta.CutDisk
+	(*GMapVersions)(nil),      // 89: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),    // 90: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil), // 91: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),    // 92: petal.meta.NoteReplicated
+	(*FoldNode)(nil),          // 93: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),    // 94: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),        // 95: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),        // 96: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),       // 97: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),      // 98: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),      // 99: petal.meta.DeleteTarget
+	(*MapLun)(nil),            // 100: petal.meta.MapLun
+	(*UnmapLun)(nil),          // 101: petal.meta.UnmapLun
+	(*SetAcl)(nil),            // 102: petal.meta.SetAcl
+	(*SetChap)(nil),           // 103: petal.meta.SetChap
+	(*SwapReservation)(nil),   // 104: petal.meta.SwapReservation
+	(*Message)(nil),           // 105: petal.meta.Message
+	(*Forgot)(nil),            // 106: petal.meta.Forgot
+	(*Renew)(nil),             // 107: petal.meta.Renew
+	(*Grant)(nil),             // 108: petal.meta.Grant
+	(*Propose)(nil),           // 109: petal.meta.Propose
+	(*Refused)(nil),           // 110: petal.meta.Refused
+	(*Piece)(nil),             // 111: petal.meta.Piece
+	(*PieceAck)(nil),          // 112: petal.meta.PieceAck
+	(*Complaint)(nil),         // 113: petal.meta.Complaint
+	(*Release)(nil),           // 114: petal.meta.Release
+	(*Death)(nil),             // 115: petal.meta.Death
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	43,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	44,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	17,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
 	28,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	29,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
 	36,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	40,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	39,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	41,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	42,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	41,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	40,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	42,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	43,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	19,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	15,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	16,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -10957,7 +11045,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	13,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	11,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	12,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	42,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	43,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	26,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
 	31,  // 23: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
 	35,  // 24: petal.meta.State.holds:type_name -> petal.meta.Hold
@@ -10965,7 +11053,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	33,  // 26: petal.meta.State.replications:type_name -> petal.meta.Replication
 	21,  // 27: petal.meta.State.shards:type_name -> petal.meta.Shards
 	23,  // 28: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	66,  // 29: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	67,  // 29: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	14,  // 30: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
 	0,   // 31: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
 	18,  // 32: petal.meta.Server.further:type_name -> petal.meta.Brick
@@ -10976,109 +11064,111 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	24,  // 37: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	30,  // 38: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
 	34,  // 39: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	37,  // 40: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	38,  // 41: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	39,  // 42: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	44,  // 43: petal.meta.Command.init:type_name -> petal.meta.Init
-	45,  // 44: petal.meta.Command.start:type_name -> petal.meta.Start
-	83,  // 45: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	94,  // 46: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	95,  // 47: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	96,  // 48: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	97,  // 49: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	98,  // 50: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	99,  // 51: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	100, // 52: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	101, // 53: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	102, // 54: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	103, // 55: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	47,  // 56: petal.meta.Command.join:type_name -> petal.meta.Join
-	48,  // 57: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	49,  // 58: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	53,  // 59: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	54,  // 60: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	56,  // 61: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	57,  // 62: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	58,  // 63: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	59,  // 64: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	71,  // 65: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	72,  // 66: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	73,  // 67: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	75,  // 68: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	76,  // 69: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	78,  // 70: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	79,  // 71: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	82,  // 72: petal.meta.Command.note:type_name -> petal.meta.Note
-	80,  // 73: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	81,  // 74: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	60,  // 75: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	61,  // 76: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	68,  // 77: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	70,  // 78: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	69,  // 79: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	50,  // 80: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	51,  // 81: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	52,  // 82: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	26,  // 83: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	77,  // 84: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	35,  // 85: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	85,  // 86: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	86,  // 87: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	93,  // 88: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	92,  // 89: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	32,  // 90: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	89,  // 91: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	33,  // 92: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	90,  // 93: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	91,  // 94: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	84,  // 95: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	62,  // 96: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	63,  // 97: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	64,  // 98: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	65,  // 99: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	66,  // 100: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	0,   // 101: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	46,  // 102: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 103: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	46,  // 104: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	53,  // 105: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	55,  // 106: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	56,  // 107: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	57,  // 108: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	58,  // 109: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	59,  // 110: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	60,  // 111: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	61,  // 112: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	20,  // 113: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	62,  // 114: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	24,  // 115: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	67,  // 116: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 117: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	74,  // 118: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	14,  // 119: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	46,  // 120: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 121: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	87,  // 122: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	88,  // 123: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 124: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	34,  // 125: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	3,   // 126: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	39,  // 127: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	106, // 128: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	107, // 129: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	108, // 130: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	109, // 131: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	110, // 132: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	111, // 133: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	112, // 134: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	113, // 135: petal.meta.Message.release:type_name -> petal.meta.Release
-	114, // 136: petal.meta.Message.death:type_name -> petal.meta.Death
-	105, // 137: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	138, // [138:138] is the sub-list for method output_type
-	138, // [138:138] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	38,  // 40: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	37,  // 41: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	39,  // 42: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	40,  // 43: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	45,  // 44: petal.meta.Command.init:type_name -> petal.meta.Init
+	46,  // 45: petal.meta.Command.start:type_name -> petal.meta.Start
+	84,  // 46: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	95,  // 47: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	96,  // 48: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	97,  // 49: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	98,  // 50: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	99,  // 51: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	100, // 52: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	101, // 53: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	102, // 54: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	103, // 55: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	104, // 56: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	48,  // 57: petal.meta.Command.join:type_name -> petal.meta.Join
+	49,  // 58: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	50,  // 59: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	54,  // 60: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	55,  // 61: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	57,  // 62: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	58,  // 63: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	59,  // 64: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	60,  // 65: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	72,  // 66: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	73,  // 67: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	74,  // 68: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	76,  // 69: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	77,  // 70: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	79,  // 71: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	80,  // 72: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	83,  // 73: petal.meta.Command.note:type_name -> petal.meta.Note
+	81,  // 74: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	82,  // 75: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	61,  // 76: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	62,  // 77: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	69,  // 78: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	71,  // 79: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	70,  // 80: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	51,  // 81: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	52,  // 82: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	53,  // 83: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	26,  // 84: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	78,  // 85: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	35,  // 86: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	86,  // 87: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	87,  // 88: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	94,  // 89: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	93,  // 90: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	32,  // 91: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	90,  // 92: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	33,  // 93: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	91,  // 94: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	92,  // 95: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	85,  // 96: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	63,  // 97: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	64,  // 98: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	65,  // 99: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	66,  // 100: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	67,  // 101: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	0,   // 102: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	47,  // 103: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 104: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	47,  // 105: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	54,  // 106: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	56,  // 107: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	57,  // 108: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	58,  // 109: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	59,  // 110: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	60,  // 111: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	61,  // 112: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	62,  // 113: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	20,  // 114: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	63,  // 115: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	24,  // 116: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	68,  // 117: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 118: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	75,  // 119: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	14,  // 120: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	47,  // 121: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 122: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	88,  // 123: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	89,  // 124: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 125: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	34,  // 126: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	37,  // 127: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 128: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	40,  // 129: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	107, // 130: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	108, // 131: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	109, // 132: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	110, // 133: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	111, // 134: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	112, // 135: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	113, // 136: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	114, // 137: petal.meta.Message.release:type_name -> petal.meta.Release
+	115, // 138: petal.meta.Message.death:type_name -> petal.meta.Death
+	106, // 139: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	140, // [140:140] is the sub-list for method output_type
+	140, // [140:140] is the sub-list for method input_type
+	140, // [140:140] is the sub-list for extension type_name
+	140, // [140:140] is the sub-list for extension extendee
+	0,   // [0:140] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -11086,7 +11176,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[39].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[33].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[40].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -11146,12 +11237,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetScrub)(nil),
 		(*Command_Scrubbed)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[57].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[61].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[75].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[90].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[58].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[76].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[91].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -11170,7 +11261,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   111,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
