@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 export PETAL_BIN=$PWD/bin/petal
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
-go test -c -o bin/petal-integration.run ./appliance/integration
+go test -vet=off -c -o bin/petal-integration.run ./appliance/integration
 at_a_time=1
 [ "$(id -u)" = 0 ] && at_a_time=3
 cd appliance/integration
