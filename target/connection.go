@@ -37,7 +37,7 @@ func (s *Server) serve(c net.Conn, p *portal) {
 		}
 	}()
 	x := &connection{server: s, portal: p, conn: c, in: iscsi.NewReader(source(c), iscsi.LoginBuffer)}
-	x.who = &authority{server: s, portal: p, local: addrPort(c.LocalAddr())}
+	x.who = &authority{server: s, portal: p, local: addrPort(c.LocalAddr()), source: addressOf(c.RemoteAddr())}
 	t := s.halfOpen.enter(c)
 	if s.isSuspended() { // Suspend may have missed this connection
 		c.Close()
@@ -230,13 +230,13 @@ func (x *connection) stillAllowed(e *entry) bool {
 		return false
 	}
 	t := s.targets[e.target]
-	return e.target == "" || t != nil && t.Device == e.device && t.allows(e.initiator)
+	return e.target == "" || t != nil && t.keeps(e)
 }
 
 func (x *connection) entry(r *login.Result) *entry {
 	s := x.server
 	e := &entry{
-		nexus: x.who.nexus(r.Nexus()), tsih: r.TSIH, cid: r.CID,
+		nexus: x.who.nexus(r.Nexus()), tsih: r.TSIH, cid: r.CID, account: r.Account,
 		initiator: r.Initiator, target: r.Target, source: addressOf(x.conn.RemoteAddr()), portal: x.portal, gone: make(chan struct{}),
 		info: SessionInfo{
 			Target: r.Target, Initiator: r.Initiator, ISID: r.ISID, TSIH: r.TSIH, TPGT: x.portal.TPGT, User: r.User,

@@ -40,7 +40,7 @@ const maxAddresses = 4
 // each one always gets the same choice. The caller holds mu.
 func (a *authority) addresses(initiator, target string) []login.Portal {
 	network := networkOf(a.local.Addr().Unmap())
-	nodes := [][]login.Portal{a.reachable(a.ownFirst(), netip.Prefix{})}
+	nodes := [][]login.Portal{a.reachable(a.offering(target, a.ownFirst()), netip.Prefix{})}
 	peers := slices.Clone(a.server.peers)
 	slices.SortFunc(peers, func(x, y Peer) int {
 		if x.Down != y.Down {
@@ -56,7 +56,7 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 		for _, v := range p.Portals {
 			all = append(all, &portal{Portal: v, address: v.Advertise})
 		}
-		nodes = append(nodes, a.reachable(all, network))
+		nodes = append(nodes, a.reachable(a.offering(target, all), network))
 	}
 	return interleave(nodes, maxAddresses)
 }

@@ -23,12 +23,18 @@ func explain(status iscsi.LoginStatus, initiator, target, why string) (text stri
 	if target == "" {
 		at = "discovery"
 	}
-	switch status {
-	case iscsi.LoginNotFound:
+	switch {
+	case status == iscsi.LoginNotFound:
 		advice = "`petal target list` lists the existing targets; correct the name at the host"
-	case iscsi.LoginForbidden:
+	case why == whySubnet:
+		advice = fmt.Sprintf("`petal target acl %s --from SUBNET,...` says which these are", target)
+	case why == whyNoAccount:
+		advice = fmt.Sprintf("`petal target chap %s --for %s --user USER --secret-file FILE` gives it one", target, quoted(initiator))
+	case why == whyNotOffered:
+		advice = fmt.Sprintf("`petal target offer %s` shows where it is offered", target)
+	case status == iscsi.LoginForbidden:
 		advice = fmt.Sprintf("`petal target acl %s --add %s` allows it", target, quoted(initiator))
-	case iscsi.LoginAuthFailure:
+	case status == iscsi.LoginAuthFailure:
 		advice = "set the same user and secret at the host and with `petal target chap " + target + "`"
 		if target == "" {
 			advice = "set the same user and secret at the host and with `petal target chap --discovery`"

@@ -27,6 +27,7 @@ type entry struct {
 	tsih, cid uint16
 	initiator string
 	target    string // empty: discovery
+	account   string // login.Result.Account
 	source    netip.Addr
 	portal    *portal // the portal that it uses
 	device    *lun.Device

@@ -120,7 +120,7 @@ type Server struct {
 	suspended bool
 	portals   []*portal
 	peers     []Peer
-	discovery *login.CHAP
+	discovery []*login.CHAP
 }
 
 // The reasons for which the server ends sessions.

@@ -18,10 +18,19 @@ import (
 type Target struct {
 	Device *lun.Device
 	Alias  string
-	// ACL lists the iSCSI names of the initiators that may log in. If it is empty, all may.
-	ACL []string
-	// CHAP holds the credentials that initiators must prove to have. The zero CHAP requires none.
-	CHAP CHAP
+	// ACL lists the iSCSI names of the initiators that may log in. If it is empty, all may, or, with
+	// Closed, none.
+	ACL    []string
+	Closed bool
+	// Subnets lists the networks from which initiators may log in. If it is empty, any will do.
+	Subnets []netip.Prefix
+	// CHAP holds the credentials of the initiators that have none in Users. If it is zero, these need
+	// none while Users is empty, and can't log in otherwise.
+	CHAP  CHAP
+	Users []User
+	// Offered reports whether the target is served in a portal group, of this node or another one. A
+	// login elsewhere is redirected. The function is pure. If it is nil, all groups serve the target.
+	Offered func(tpgt uint16) bool
 	// Redirect, if set, is a portal (host:port). Logins are temporarily redirected to it instead of
 	// being served here.
 	Redirect string
@@ -35,35 +44,22 @@ type CHAP struct {
 	Algorithms []login.Algorithm
 }
 
-func (c CHAP) login() *login.CHAP {
+// account returns the credentials, under a name, as a list that is empty if none are required.
+func (c CHAP) account(name string) ([]*login.CHAP, error) {
 	if c.User == "" && c.Secret == "" {
-		return nil
+		if c.MutualUser != "" || c.MutualSecret != "" {
+			return nil, errors.New("mutual CHAP without the initiator's user and secret would let everybody in")
+		}
+		return nil, nil
 	}
-	return &login.CHAP{User: c.User, Secret: c.Secret, MutualUser: c.MutualUser, MutualSecret: c.MutualSecret, Algorithms: c.Algorithms}
+	l := &login.CHAP{Account: name, User: c.User, Secret: c.Secret, MutualUser: c.MutualUser, MutualSecret: c.MutualSecret, Algorithms: c.Algorithms}
+	return []*login.CHAP{l}, l.Validate()
 }
-
-func (c CHAP) validate() error {
-	if l := c.login(); l != nil {
-		return l.Validate()
-	}
-	if c.MutualUser != "" || c.MutualSecret != "" {
-		return errors.New("mutual CHAP without the initiator's user and secret would let everybody in")
-	}
-	return nil
-}
-
-// served is a Target with its names in normalized form.
-type served struct {
-	Target
-	name string
-	acl  map[string]bool
-	chap *login.CHAP
-}
-
-func (t *served) allows(initiator string) bool { return len(t.acl) == 0 || t.acl[initiator] }
 
 // SetTarget serves t under name, or changes the target that is served under it. Existing sessions
-// go on, except those of initiators that the new ACL excludes.
+// go on, except those that t takes a right from: by its access list, its subnets or its portal
+// groups, or because the account with which they logged in is no longer theirs. A new secret or a
+// new account ends no session.
 func (s *Server) SetTarget(name string, t Target) error {
 	if t.Device == nil {
 		return errors.New("target without a device")
@@ -72,21 +68,14 @@ func (s *Server) SetTarget(name string, t Target) error {
 	if err != nil {
 		return err
 	}
-	if err := t.CHAP.validate(); err != nil {
+	v, err := newServed(t)
+	if err != nil {
 		return fmt.Errorf("target %s: %w", n, err)
-	}
-	v := &served{Target: t, name: n, chap: t.CHAP.login(), acl: map[string]bool{}}
-	for _, a := range t.ACL {
-		i, err := iscsi.InitiatorName(a)
-		if err != nil {
-			return fmt.Errorf("target %s: access list: %w", n, err)
-		}
-		v.acl[i] = true
 	}
 	s.mu.Lock()
 	s.targets[n] = v
 	s.mu.Unlock()
-	s.endSessions(func(e *entry) bool { return e.target == n && (!v.allows(e.initiator) || v.Device != e.device) }, errAccessLost)
+	s.endSessions(func(e *entry) bool { return e.target == n && !v.keeps(e) }, errAccessLost)
 	return nil
 }
 
@@ -108,12 +97,13 @@ func (s *Server) RemoveTarget(name string) {
 
 // SetDiscovery sets the credentials that discovery sessions require.
 func (s *Server) SetDiscovery(c CHAP) error {
-	if err := c.validate(); err != nil {
+	account, err := c.account("")
+	if err != nil {
 		return fmt.Errorf("discovery: %w", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.discovery = c.login()
+	s.discovery = account
 	return nil
 }
 
@@ -127,6 +117,7 @@ type authority struct {
 	server *Server
 	portal *portal
 	local  netip.AddrPort // of the connection
+	source netip.Addr     // of the initiator
 
 	initiator, target string              // of the login
 	admitted          login.Authorization // the result of Authorize
@@ -182,16 +173,36 @@ func (a *authority) decide(initiator, name string) login.Authorization {
 		return ok
 	}
 	t := s.targets[name]
-	switch {
-	case t == nil:
+	if t == nil {
 		return login.Authorization{Status: iscsi.LoginNotFound, Why: "there is no such target"}
-	case !t.allows(initiator):
-		return login.Authorization{Status: iscsi.LoginForbidden, Why: "it is not in the access list"}
+	}
+	switch why := t.forbids(initiator, a.source); {
+	case why != "":
+		return login.Authorization{Status: iscsi.LoginForbidden, Why: why}
+	case !t.offers(a.portal.TPGT):
+		return a.sendOn(initiator, name)
 	case t.Redirect != "":
 		return login.Authorization{Status: iscsi.LoginMovedTemporarily, Redirect: t.Redirect}
 	}
-	ok.CHAP, ok.Alias = t.chap, t.Alias
+	ok.CHAP, ok.Alias = t.accounts(initiator), t.Alias
 	return ok
+}
+
+// sendOn redirects a login at a portal that does not offer the target to the first portal that
+// SendTargets reports. If there is none, the initiator should try again: a node may get one. The
+// caller holds mu.
+func (a *authority) sendOn(initiator, name string) login.Authorization {
+	to := a.addresses(initiator, name)
+	if len(to) == 0 {
+		return login.Authorization{Status: iscsi.LoginUnavailable, Why: whyNotOffered}
+	}
+	return login.Authorization{Status: iscsi.LoginMovedTemporarily, Redirect: fmt.Sprintf("%s,%d", to[0].Address, to[0].Group)}
+}
+
+// offering returns those of the portals that offer a target. The caller holds mu.
+func (a *authority) offering(target string, all []*portal) []*portal {
+	t := a.server.targets[target]
+	return slices.DeleteFunc(slices.Clone(all), func(p *portal) bool { return t != nil && !t.offers(p.TPGT) })
 }
 
 // Targets returns the targets that the initiator may log in to, ordered by name, with the portals
@@ -202,8 +213,13 @@ func (a *authority) Targets(initiator string) []login.Target {
 	defer s.mu.RUnlock()
 	var ts []login.Target
 	for _, name := range slices.Sorted(maps.Keys(s.targets)) {
-		if s.targets[name].allows(initiator) {
-			ts = append(ts, login.Target{Name: name, Portals: a.addresses(initiator, name)})
+		t := s.targets[name]
+		if t.forbids(initiator, a.source) != "" {
+			continue
+		}
+		// A target without an address is one at the portal of the discovery session.
+		if portals := a.addresses(initiator, name); len(portals) > 0 || t.offers(a.portal.TPGT) {
+			ts = append(ts, login.Target{Name: name, Portals: portals})
 		}
 	}
 	return ts

@@ -24,9 +24,9 @@ const (
 
 // authenticator is the security stage (section 12).
 type authenticator struct {
-	chap  *CHAP // nil: authentication is not required
-	state authState
-	user  string
+	accounts []*CHAP // empty: authentication is not required
+	state    authState
+	proven   *CHAP // the account that the initiator has
 
 	algorithm Algorithm
 	id        byte
@@ -34,7 +34,9 @@ type authenticator struct {
 }
 
 // passed reports whether the initiator may leave the security stage.
-func (a *authenticator) passed() bool { return a.state == authPassed || a.chap == nil }
+func (a *authenticator) passed() bool { return a.state == authPassed || !a.required() }
+
+func (a *authenticator) required() bool { return len(a.accounts) > 0 }
 
 // securityKeys lists the keys that the authenticator handles.
 var securityKeys = []string{"AuthMethod", "CHAP_A", "CHAP_I", "CHAP_C", "CHAP_N", "CHAP_R"}
@@ -79,11 +81,11 @@ func (a *authenticator) choose(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 		return nil, no
 	}
 	want, next := "None", authPassed
-	if a.chap != nil {
+	if a.required() {
 		want, next = "CHAP", authChosen
 	}
 	if !slices.Contains(strings.Split(mine[0].Value, ","), want) {
-		if a.chap != nil {
+		if a.required() {
 			return nil, refuse(iscsi.LoginAuthFailure, noCHAP)
 		}
 		return nil, refuse(iscsi.LoginAuthFailure, "it insists on AuthMethod=%.40q, and no CHAP is set here", mine[0].Value)

@@ -30,9 +30,9 @@ type Authorization struct {
 	Why string
 	// Redirect is the portal (address:port) to which a Moved status sends the initiator.
 	Redirect string
-	// CHAP says how the initiator must authenticate itself. It is nil if authentication is not
-	// required.
-	CHAP *CHAP
+	// CHAP lists the accounts of which the initiator must prove to have one. It is empty if
+	// authentication is not required.
+	CHAP []*CHAP
 	// PortalGroup is the target portal group tag of the portal that the login uses. Alias is the
 	// target's alias, if it has one.
 	PortalGroup uint16
@@ -74,6 +74,7 @@ type Sessions interface {
 // CHAP holds the credentials with which an initiator authenticates itself to a target. If
 // MutualSecret is set, the target must also authenticate itself to the initiator.
 type CHAP struct {
+	Account                  string      // the Authority's name for these credentials; never sent
 	Algorithms               []Algorithm // allowed algorithms; if empty, all are allowed
 	User, Secret             string
 	MutualUser, MutualSecret string

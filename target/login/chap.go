@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -62,14 +63,15 @@ func (c *CHAP) allows(a Algorithm) bool {
 	return len(c.Algorithms) == 0
 }
 
-// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference.
+// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference. The
+// account is not known yet, so all must allow the algorithm.
 func (a *authenticator) offerChallenge(mine []iscsi.Pair, random io.Reader) ([]iscsi.Pair, *refusal) {
 	if no := expect(mine, "CHAP_A"); no != nil {
 		return nil, no
 	}
 	for s := range strings.SplitSeq(mine[0].Value, ",") {
 		n, err := strconv.ParseUint(s, 10, 8)
-		if err == nil && a.chap.allows(Algorithm(n)) {
+		if err == nil && !slices.ContainsFunc(a.accounts, func(c *CHAP) bool { return !c.allows(Algorithm(n)) }) {
 			a.algorithm = Algorithm(n)
 			break
 		}
@@ -105,13 +107,16 @@ func (a *authenticator) verify(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 	if err != nil {
 		return nil, refuse(iscsi.LoginInitiatorError, "CHAP_R: %v", err)
 	}
-	want := a.algorithm.Response(a.id, a.chap.Secret, a.challenge)
-	right := subtle.ConstantTimeCompare(got, want)
-	right &= sameText(mine[0].Value, a.chap.User)
-	if right != 1 {
+	for _, c := range a.accounts {
+		want := a.algorithm.Response(a.id, c.Secret, a.challenge)
+		if subtle.ConstantTimeCompare(got, want)&sameText(mine[0].Value, c.User) == 1 {
+			a.proven = c
+		}
+	}
+	if a.proven == nil {
 		return nil, refuse(iscsi.LoginAuthFailure, "its CHAP user or secret is wrong")
 	}
-	a.state, a.user = authPassed, a.chap.User
+	a.state = authPassed
 	if !mutual {
 		return nil, nil
 	}
@@ -133,12 +138,12 @@ func (a *authenticator) answer(identifier, challenge string) ([]iscsi.Pair, *ref
 	if subtle.ConstantTimeCompare(c, a.challenge) == 1 {
 		return nil, refuse(iscsi.LoginAuthFailure, "it sends our own CHAP challenge back")
 	}
-	if a.chap.MutualSecret == "" {
+	if a.proven.MutualSecret == "" {
 		return nil, refuse(iscsi.LoginAuthFailure, "it wants mutual CHAP, and no mutual user is set here")
 	}
 	return []iscsi.Pair{
-		{Key: "CHAP_N", Value: a.chap.MutualUser},
-		{Key: "CHAP_R", Value: encodeBinary(a.algorithm.Response(byte(id), a.chap.MutualSecret, c))},
+		{Key: "CHAP_N", Value: a.proven.MutualUser},
+		{Key: "CHAP_R", Value: encodeBinary(a.algorithm.Response(byte(id), a.proven.MutualSecret, c))},
 	}, nil
 }
 

@@ -26,7 +26,7 @@ func FuzzLogin(f *testing.F) {
 		s := newStage()
 		chap := b[0]&1 == 0
 		if chap {
-			s.authorization.CHAP = &CHAP{User: "joe", Secret: "secret-of-joe", MutualUser: "petal", MutualSecret: "secret-of-petal"}
+			s.authorization.CHAP = []*CHAP{{User: "joe", Secret: "secret-of-joe", MutualUser: "petal", MutualSecret: "secret-of-petal"}}
 		}
 		b = b[1:]
 		for len(b) >= 3 {

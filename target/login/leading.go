@@ -19,8 +19,9 @@ func (m *Machine) lead(pairs []iscsi.Pair) *refusal {
 		return no
 	}
 	m.keys.init(m.result.Discovery)
-	if m.auth.chap = m.authorization.CHAP; m.auth.chap != nil {
-		if err := m.auth.chap.Validate(); err != nil {
+	m.auth.accounts = m.authorization.CHAP
+	for _, c := range m.auth.accounts {
+		if err := c.Validate(); err != nil {
 			return refuse(iscsi.LoginTargetError, "configured CHAP: %v", err)
 		}
 	}
@@ -28,7 +29,7 @@ func (m *Machine) lead(pairs []iscsi.Pair) *refusal {
 		m.become(security)
 		return nil
 	}
-	if m.auth.chap != nil {
+	if m.auth.required() {
 		return refuse(iscsi.LoginAuthFailure, noCHAP)
 	}
 	m.become(operational)

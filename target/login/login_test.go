@@ -165,7 +165,7 @@ func TestChallengesDiffer(t *testing.T) {
 	seen := make(map[string]bool)
 	rnd := rand.NewChaCha8([32]byte{1})
 	for range 100 {
-		a := authenticator{chap: &CHAP{}, state: authChosen}
+		a := authenticator{accounts: []*CHAP{{}}, state: authChosen}
 		answers, no := a.offerChallenge([]iscsi.Pair{{Key: "CHAP_A", Value: "5"}}, rnd)
 		if no != nil {
 			t.Fatal(no.why)

@@ -28,6 +28,7 @@ type Result struct {
 	TSIH           uint16
 	CID            uint16
 	User           string // the CHAP user name of the initiator; empty without CHAP
+	Account        string // CHAP.Account of the credentials that it has used
 	// Reinstates says that a session of the same nexus existed when the login began (section 6.3.5).
 	// That session must end before the last response is sent. Another login in progress may have
 	// created one since.
@@ -283,7 +284,9 @@ func (m *Machine) respond(l iscsi.LoginRequest, answers []iscsi.Pair, transit bo
 
 func (m *Machine) finish(tsih uint16) {
 	m.result.TSIH = tsih
-	m.result.User = m.auth.user
+	if c := m.auth.proven; c != nil {
+		m.result.User, m.result.Account = c.User, c.Account
+	}
 	m.result.CmdSN = m.first.LoginRequest().CmdSN()
 	m.result.Params = m.keys.params()
 	m.become(done)

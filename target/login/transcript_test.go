@@ -204,7 +204,7 @@ func (s *stage) setTarget(args map[string]string) {
 				chap.Algorithms = append(chap.Algorithms, Algorithm(num(a)))
 			}
 		}
-		s.authorization.CHAP = chap
+		s.authorization.CHAP = []*CHAP{chap}
 	}
 	s.restart()
 }

@@ -16,6 +16,7 @@ type Device struct {
 	mu   sync.Mutex // guards changes of all below
 	// units is replaced, never modified, so that commands read it without a lock.
 	units   atomic.Pointer[map[uint16]*Unit]
+	masks   Masks
 	nexuses map[*Nexus]struct{}
 	lost    map[NexusID]uint64 // nexuses that were lost and have not returned -> the value of changes at that time
 	ports   atomic.Pointer[ports]
@@ -65,7 +66,7 @@ func (d *Device) SetPorts(local uint16, groups []scsi.PortGroup) {
 }
 
 // SetUnit makes u the logical unit of lun, which is at most scsi.LUNMax, and replaces any other
-// unit there. All nexuses get the unit attention REPORTED LUNS DATA HAS CHANGED.
+// unit there. All nexuses that see the LUN get the unit attention REPORTED LUNS DATA HAS CHANGED.
 func (d *Device) SetUnit(lun uint16, u *Unit) { d.changeUnits(lun, u) }
 
 // RemoveUnit removes the logical unit of lun. Commands that have already begun go on. Later ones
@@ -84,16 +85,11 @@ func (d *Device) changeUnits(lun uint16, u *Unit) {
 	}
 	d.units.Store(&units)
 	for n := range d.nexuses {
-		n.setUnit(lun, u)
-		for _, p := range *n.paths.Load() {
-			p.attention.establish(attentionLUNsChanged)
+		if d.shows(n, lun) {
+			n.setUnit(lun, u)
+			n.lunsChanged()
 		}
 	}
-}
-
-// luns returns the LUNs in use, ascending.
-func (d *Device) luns() []uint16 {
-	return slices.Sorted(maps.Keys(*d.units.Load()))
 }
 
 // Attach creates the I_T nexus of a new session. If there is a session with the same initiator,
@@ -116,7 +112,9 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 	n.paths.Store(&paths)
 	d.nexuses[n] = struct{}{}
 	for lun, u := range *d.units.Load() {
-		n.setUnit(lun, u)
+		if d.shows(n, lun) {
+			n.setUnit(lun, u)
+		}
 	}
 	for _, p := range *n.paths.Load() {
 		p.attention.establish(first)

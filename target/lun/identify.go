@@ -133,7 +133,7 @@ func beginReportLUNs(c *Command) {
 	var luns []uint16
 	switch sel {
 	case scsi.SelectNonWellKnown, scsi.SelectAll:
-		luns = c.nexus.device.luns()
+		luns = c.nexus.luns()
 	case scsi.SelectWellKnown:
 	default:
 		c.badField(2, -1)

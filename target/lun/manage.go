@@ -71,10 +71,10 @@ func (n *Nexus) path(lunField uint64) *path {
 	return (*n.paths.Load())[lun]
 }
 
-// reset carries out a hard reset of every logical unit (SAM-5 6.3.2). A cold reset also ends all
-// sessions of the target at other nodes. The server of this node ends those here.
+// reset carries out a hard reset of every logical unit that by sees (SAM-5 6.3.2). A cold reset also
+// ends all sessions of the target at other nodes. The server of this node ends those here.
 func (d *Device) reset(by *Nexus, cold bool, done func(Response)) {
-	units := *d.units.Load()
+	units := by.units()
 	var failed atomic.Pointer[error]
 	whenAll(len(units), func() {
 		if err := failed.Load(); err != nil {

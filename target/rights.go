@@ -1,0 +1,116 @@
+package target
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"petal/target/iscsi"
+	"petal/target/login"
+)
+
+// User is a CHAP account that only some initiators have.
+type User struct {
+	// Name tells the account from the others of its target. If it is the name of an initiator, that
+	// one can log in with no other account. Other initiators may use any account that lists them.
+	Name       string
+	Initiators []string
+	CHAP       CHAP
+}
+
+// Why a target does not admit an initiator; see explain.
+const (
+	whyNotListed  = "it is not in the access list"
+	whySubnet     = "its address is in none of the target's subnets"
+	whyNoAccount  = "CHAP is set here for other initiators only"
+	whyNotOffered = "the target is offered at no portal that it can reach"
+)
+
+// served is a Target with its names in normalized form. It is never modified.
+type served struct {
+	Target
+	acl   map[string]bool          // nil: all may log in
+	chap  []*login.CHAP            // of the initiators that are not in users
+	users map[string][]*login.CHAP // by initiator
+}
+
+func newServed(t Target) (v *served, err error) {
+	v = &served{Target: t, users: map[string][]*login.CHAP{}}
+	if v.chap, err = t.CHAP.account(""); err != nil {
+		return nil, err
+	}
+	if t.Closed || len(t.ACL) > 0 {
+		v.acl = map[string]bool{}
+	}
+	for _, name := range t.ACL {
+		if name, err = iscsi.InitiatorName(name); err != nil {
+			return nil, fmt.Errorf("access list: %w", err)
+		}
+		v.acl[name] = true
+	}
+	for _, u := range t.Users {
+		if err := v.addUser(u); err != nil {
+			return nil, fmt.Errorf("account %q: %w", u.Name, err)
+		}
+	}
+	return v, nil
+}
+
+func (t *served) addUser(u User) error {
+	account, err := u.CHAP.account(u.Name)
+	if err != nil {
+		return err
+	}
+	for _, name := range u.Initiators {
+		if name, err = iscsi.InitiatorName(name); err != nil {
+			return err
+		}
+		t.users[name] = append(t.users[name], account...)
+	}
+	return nil
+}
+
+// forbids says why an initiator at an address may not log in. It is empty if it may.
+func (t *served) forbids(initiator string, source netip.Addr) (why string) {
+	if why = t.excludes(initiator, source); why == "" && len(t.Users) > 0 && len(t.accounts(initiator)) == 0 {
+		return whyNoAccount
+	}
+	return why
+}
+
+// excludes is forbids without regard to CHAP.
+func (t *served) excludes(initiator string, source netip.Addr) (why string) {
+	switch {
+	case t.acl != nil && !t.acl[initiator]:
+		return whyNotListed
+	case len(t.Subnets) > 0 && !slices.ContainsFunc(t.Subnets, func(p netip.Prefix) bool { return p.Contains(source.WithZone("")) }):
+		return whySubnet
+	}
+	return ""
+}
+
+// accounts returns the accounts with which an initiator can log in: its own, or else those that it
+// shares with others, or else the target's. So who knows a more common secret can't pose as it.
+func (t *served) accounts(initiator string) []*login.CHAP {
+	list := t.users[initiator]
+	if i := slices.IndexFunc(list, func(c *login.CHAP) bool { return c.Account == initiator }); i >= 0 {
+		return list[i : i+1]
+	}
+	if len(list) > 0 {
+		return list
+	}
+	return t.chap
+}
+
+func (t *served) offers(tpgt uint16) bool { return t.Offered == nil || t.Offered(tpgt) }
+
+// keeps reports whether a session may go on.
+func (t *served) keeps(e *entry) bool {
+	if t.Device != e.device || t.excludes(e.initiator, e.source) != "" || !t.offers(e.portal.TPGT) {
+		return false
+	}
+	if e.info.User == "" || len(t.chap)+len(t.Users) == 0 { // it needed no account, or needs none now
+		return true
+	}
+	return slices.ContainsFunc(slices.Concat(t.chap, t.users[e.initiator]), func(c *login.CHAP) bool { return c.Account == e.account })
+}
