@@ -80,6 +80,18 @@ func command(kind any) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: k}}
 	case *metapb.SetChap:
 		return &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: k}}
+	case *metapb.ChangeGroup:
+		return &metapb.Command{Kind: &metapb.Command_ChangeGroup{ChangeGroup: k}}
+	case *metapb.LimitTarget:
+		return &metapb.Command{Kind: &metapb.Command_LimitTarget{LimitTarget: k}}
+	case *metapb.MaskLun:
+		return &metapb.Command{Kind: &metapb.Command_MaskLun{MaskLun: k}}
+	case *metapb.SetChapUser:
+		return &metapb.Command{Kind: &metapb.Command_SetChapUser{SetChapUser: k}}
+	case *metapb.RenameTarget:
+		return &metapb.Command{Kind: &metapb.Command_RenameTarget{RenameTarget: k}}
+	case *metapb.Reseal:
+		return &metapb.Command{Kind: &metapb.Command_Reseal{Reseal: k}}
 	case *metapb.Hold:
 		return &metapb.Command{Kind: &metapb.Command_Hold{Hold: k}}
 	case *metapb.ReleaseHold:

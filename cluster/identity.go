@@ -106,12 +106,11 @@ func (n *Node) checkSealKey() {
 	if cert, _ := s.CA(); len(cert) > 0 {
 		_, err = n.authority()
 	}
-	if err == nil {
-		_, err = n.OpenCHAP("", s.Discovery())
-	}
-	for _, t := range s.Targets() {
-		if err == nil {
-			_, err = n.OpenCHAP(t.Name, t.CHAP)
+	for _, t := range withDiscovery(s) {
+		for _, x := range t.Secrets() {
+			if err == nil {
+				_, err = n.seal.Open(owner(t.Name, x.Who, x.Mutual), x.Sealed)
+			}
 		}
 	}
 	if errors.Is(err, meta.ErrSeal) {

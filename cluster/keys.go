@@ -104,18 +104,25 @@ func (n *Node) identity() (*tcp, *pki.Identity) {
 	return t, t.own
 }
 
-// followKeys takes over the keys and the authority of a new state. The node's certificate is
-// renewed a moment later; until then the others recognize this server by its public key.
-func (n *Node) followKeys(s *meta.State) {
+// takeKeys takes over the keys of a new state, and reports whether it could. That comes before
+// anybody sees the state, whose secrets may be sealed with a new key.
+func (n *Node) takeKeys(s *meta.State) bool {
 	_, own := n.identity()
 	if own == nil || s.Server(n.self) == nil {
-		return
+		return false
 	}
 	wrapped, former := s.Keys(n.self)
 	if err := n.seal.follow(own, wrapped, former); err != nil {
 		n.opt.Log.Error("the cluster's new key can't be opened here: secrets of targets can't be read, nor certificates renewed", "error", err)
-		return
+		return false
 	}
+	return true
+}
+
+// followKeys takes over the authority of a new state, after takeKeys. The node's certificate is
+// renewed a moment later; until then the others recognize this server by its public key.
+func (n *Node) followKeys(s *meta.State) {
+	_, own := n.identity()
 	if n.outdated(own) {
 		n.env.Clock.AfterFunc(0, func() { n.run(n.renewIfDue) })
 	}
@@ -163,8 +170,8 @@ func (n *Node) publicKey(s *meta.State) []byte {
 // releaseOfKeys is the first release whose servers are known by their keys.
 const releaseOfKeys = 3
 
-// maintainKeys publishes this server's key and replaces the authority, if either is due: see
-// publicKey and replaceAuthority.
+// maintainKeys publishes this server's key, replaces the authority and seals secrets anew, as far
+// as that is due: see publicKey, replaceAuthority and reseal.
 func (n *Node) maintainKeys() {
 	s := n.State()
 	if srv := s.Server(n.self); srv == nil || srv.Incarnation == 0 {
@@ -174,6 +181,7 @@ func (n *Node) maintainKeys() {
 		n.ProposeAsync(command(&metapb.UpdateServer{Server: uint32(n.self), PublicKey: key}), func(*meta.State, error) { n.publishing.Store(false) }) // again in a minute
 	}
 	n.replaceAuthority()
+	n.reseal()
 }
 
 // replaceAuthority makes a new authority and a new key for the cluster if a removed server knows
@@ -192,7 +200,9 @@ func (n *Node) replaceAuthority() {
 	n.ProposeAsync(command(cmd), func(_ *meta.State, err error) {
 		if n.replacing.Store(false); err != nil {
 			n.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
+			return
 		}
+		n.env.Clock.AfterFunc(0, n.reseal)
 	})
 }
 
@@ -262,6 +272,6 @@ func (n *Node) awaitAuthority(ctx context.Context) {
 
 // renewal is what a node needs for it.
 type renewal struct {
-	renewing              sync.Mutex
-	replacing, publishing atomic.Bool
+	renewing                         sync.Mutex
+	replacing, publishing, resealing atomic.Bool
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -38,6 +39,10 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		}
 	}
 	account(before)
+	mutual := Account{"h", "secret of the host", "t", "secret of the target"}
+	if err := errors.Join(one.SetCHAPUser(ctx, before, "iqn.2026-11.host:a", mutual), one.SetCHAP(ctx, "", mutual)); err != nil {
+		t.Fatal(err)
+	}
 	eventually(t, removed, func(s *meta.State) bool { return s.Target(before) != nil })
 	eventually(t, one, func(s *meta.State) bool { return len(s.Conf().Voters) >= 3 })
 	old, _ := one.State().CA()
@@ -74,6 +79,15 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	replaced := func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() }
 	eventually(t, one, replaced)
 	eventually(t, c.nodes[2], replaced)
+	eventually(t, one, func(s *meta.State) bool { // what was there is sealed anew
+		_, old := removed.OpenCHAP(before, s.Target(before).CHAP)
+		_, user := removed.OpenCHAPUser(before, s.Target(before).Users[0])
+		_, discovery := removed.OpenCHAP("", s.Discovery())
+		return old != nil && user != nil && discovery != nil
+	})
+	if a, err := one.OpenCHAPUser(before, one.State().Target(before).Users[0]); err != nil || a != mutual {
+		t.Errorf("the account of a host under the new key: %v, %v", a, err)
+	}
 	account(after)
 	if now := shown(); now == believed || now != one.Authority() {
 		t.Error("who administers over the network still believes what the removed server can sign")

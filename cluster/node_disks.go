@@ -161,9 +161,10 @@ func (n *Node) DeleteTarget(ctx context.Context, name string) error {
 }
 
 // MapLUN exports a disk through a target. With lun nil the lowest number is taken that
-// is free and that no other disk has had, if there is one; it is returned.
-func (n *Node) MapLUN(ctx context.Context, target, disk string, lun *uint16) (uint16, error) {
-	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk}, lun)
+// is free and that no other disk has had, if there is one; it is returned. With a mask,
+// only these initiators and groups see the LUN.
+func (n *Node) MapLUN(ctx context.Context, target, disk string, lun *uint16, mask ...string) (uint16, error) {
+	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Mask: mask}, lun)
 }
 
 // ExportDisk is MapLUN for a target that is made if it is missing. With initiators it must be
@@ -203,52 +204,9 @@ func (n *Node) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bo
 	return err
 }
 
-// SetACL sets the initiators that may log in to a target; with none, all may. The names are in
-// small letters. Once all nodes support it, they may be any text otherwise.
+// SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
+// are in small letters. Once all nodes support it, they may be any text otherwise.
 func (n *Node) SetACL(ctx context.Context, target string, initiators []string) error {
 	_, err := n.Propose(ctx, command(&metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Release() >= releaseOfAsk}))
 	return err
 }
-
-// Account is a CHAP account in the clear.
-type Account struct {
-	User, Secret             string
-	MutualUser, MutualSecret string
-}
-
-// SetCHAP sets the account of a target, or of discovery if target is empty.
-// The zero Account removes it. Secrets are stored sealed; their lengths are
-// the caller's to check.
-func (n *Node) SetCHAP(ctx context.Context, target string, a Account) error {
-	cmd := &metapb.SetChap{Target: target}
-	if a != (Account{}) {
-		cmd.Chap = &metapb.Chap{User: a.User, SealedSecret: n.seal.Seal(owner(target, "in"), []byte(a.Secret))}
-		if a.MutualUser != "" {
-			cmd.Chap.MutualUser, cmd.Chap.SealedMutualSecret = a.MutualUser, n.seal.Seal(owner(target, "out"), []byte(a.MutualSecret))
-		}
-	}
-	_, err := n.Propose(ctx, command(cmd))
-	return err
-}
-
-// OpenCHAP returns the account of a target (empty: discovery) in the clear.
-func (n *Node) OpenCHAP(target string, c meta.CHAP) (Account, error) {
-	if !c.Enabled() {
-		return Account{}, nil
-	}
-	a := Account{User: c.User, MutualUser: c.MutualUser}
-	secret, err := n.seal.Open(owner(target, "in"), c.Secret)
-	if err != nil {
-		return Account{}, err
-	}
-	a.Secret = string(secret)
-	if c.MutualUser != "" {
-		if secret, err = n.seal.Open(owner(target, "out"), c.MutualSecret); err != nil {
-			return Account{}, err
-		}
-		a.MutualSecret = string(secret)
-	}
-	return a, nil
-}
-
-func owner(target, direction string) string { return "chap/" + direction + "/" + target }

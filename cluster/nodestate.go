@@ -24,9 +24,12 @@ func (n *Node) applyState(s *meta.State) {
 	}
 	old := n.State() // all here was brought up to it
 	n.logSpace(old, s)
+	keyed := n.takeKeys(s)
 	n.state.Store(s)
 	n.setPeers(peersOf(s, n.self))
-	n.followKeys(s)
+	if keyed {
+		n.followKeys(s)
+	}
 	n.notifyReservations(s, old)
 	n.followLimits(s, old)
 	n.coord.Apply(s)

@@ -80,7 +80,7 @@ func (n *State) apply(cmd *metapb.Command) error {
 	case *metapb.Command_StepCopy:
 		return n.stepCopy(k.StepCopy)
 	}
-	return n.applyCluster(cmd)
+	return n.applyHosts(cmd)
 }
 
 // applyCluster is apply for the commands that are about servers and access.
@@ -402,6 +402,9 @@ func (n *State) mapLUN(c *metapb.MapLun) error {
 	if d.Replica {
 		return RefuseReplica(d)
 	}
+	if err := n.checkHosts(c.Mask); err != nil {
+		return err
+	}
 	lun, err := n.chooseLUN(t, d.ID, c)
 	if err != nil {
 		return err
@@ -409,11 +412,11 @@ func (n *State) mapLUN(c *metapb.MapLun) error {
 	at, taken := slices.BinarySearchFunc(t.LUNs, lun, func(l LUN, want uint16) int { return int(l.Number) - int(want) })
 	if taken {
 		if t.LUNs[at].Disk == d.ID {
-			return nil
+			return t.checkSameMask(t.LUNs[at], c.Mask)
 		}
 		return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk is mapped there", "leave --lun out to take the next free one")
 	}
-	t.LUNs = slices.Insert(t.LUNs, at, LUN{Number: lun, Disk: d.ID})
+	t.LUNs = slices.Insert(t.LUNs, at, LUN{Number: lun, Disk: d.ID, Mask: slices.Clone(c.Mask)})
 	n.setTarget(t)
 	n.retired.set(retiredKey{t.Name, lun}, d.ID)
 	n.event("target", 0, "disk %s is LUN %d of %s", d.Name, lun, t.Name)
@@ -473,7 +476,11 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 		return err
 	}
 	t.CHAP = account
-	n.event("target", 0, "%s", chapText(t.Name, account))
+	if len(t.Users) == 0 || account.Enabled() {
+		n.event("target", 0, "%s", chapText(t.Name, account))
+	} else {
+		n.event("target", 0, "only initiators with an account of their own may log in to %s now", t.Name)
+	}
 	n.setTarget(t)
 	return nil
 }

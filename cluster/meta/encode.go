@@ -34,8 +34,9 @@ func (s *State) encode() *metapb.State {
 	for _, t := range s.Targets() {
 		tgt := &metapb.Target{Name: t.Name, Acl: t.ACL, Chap: t.CHAP.encode(), WithDisk: t.WithDisk}
 		for _, l := range t.LUNs {
-			tgt.Luns = append(tgt.Luns, &metapb.Lun{Number: uint32(l.Number), Disk: l.Disk[:]})
+			tgt.Luns = append(tgt.Luns, &metapb.Lun{Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask})
 		}
+		t.encodeLimits(tgt)
 		p.Targets = append(p.Targets, tgt)
 	}
 	for id, r := range s.reservations.all() {
@@ -48,6 +49,7 @@ func (s *State) encode() *metapb.State {
 		p.Remembered = append(p.Remembered, &metapb.Retired{Target: r.Target, Number: uint32(r.LUN), Disk: bytes.Clone(r.disk[:])})
 	}
 	s.encodeSnapshots(p)
+	s.encodeGroups(p)
 	return p
 }
 
@@ -121,6 +123,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 }
 
 func (s *State) decodeTargets(p *metapb.State) error {
+	s.decodeGroups(p)
 	for _, t := range p.Targets {
 		tgt := &Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap), WithDisk: t.WithDisk}
 		for _, l := range t.Luns {
@@ -128,7 +131,10 @@ func (s *State) decodeTargets(p *metapb.State) error {
 			if err != nil {
 				return err
 			}
-			tgt.LUNs = append(tgt.LUNs, LUN{Number: uint16(l.Number), Disk: id})
+			tgt.LUNs = append(tgt.LUNs, LUN{Number: uint16(l.Number), Disk: id, Mask: l.Mask})
+		}
+		if err := tgt.decodeLimits(t); err != nil {
+			return err
 		}
 		s.setTarget(tgt)
 	}

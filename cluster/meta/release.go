@@ -35,9 +35,11 @@ func since(cmd *metapb.Command) uint32 {
 		}
 		return 2
 	case *metapb.Command_MapLun:
-		if k.MapLun.Make {
+		if k.MapLun.Make || len(k.MapLun.Mask) > 0 {
 			return 3
 		}
+	case *metapb.Command_ChangeGroup, *metapb.Command_LimitTarget, *metapb.Command_MaskLun, *metapb.Command_SetChapUser, *metapb.Command_RenameTarget, *metapb.Command_Reseal:
+		return 3
 	case *metapb.Command_UpdateDisk:
 		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil {
 			return 3
@@ -82,6 +84,9 @@ func (n *State) needsRelease3() bool {
 		return true
 	}
 	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Draining || v.Maintenance }) {
+		return true
+	}
+	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) {
 		return true
 	}
 	for _, g := range n.gmaps {

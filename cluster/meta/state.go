@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -54,6 +55,7 @@ type State struct {
 	targets      table[string, *Target, byText]
 	exports      table[ID, []Export, byID] // follows from targets: setTarget
 	discovery    CHAP
+	groups       table[string, *InitiatorGroup, byText]
 	reservations table[ID, Reservation, byID]
 	retired      table[retiredKey, ID, byTargetLUN]
 	remembered   []remembered // oldest first, at most MaxRemembered; replaced, not modified
@@ -144,7 +146,11 @@ type Disk struct {
 type LUN struct {
 	Number uint16
 	Disk   ID
+	Mask   []string // the initiators and groups that see it; empty: all that may log in
 }
+
+// same reports whether two LUNs lead to the same disk by the same number.
+func (l LUN) same(o LUN) bool { return l.Number == o.Number && l.Disk == o.Disk }
 
 // CHAP is an account for one-way and, with MutualUser, mutual authentication.
 // The secrets are sealed (Unseal). The zero CHAP asks for none.
@@ -162,8 +168,13 @@ func (c CHAP) Enabled() bool { return c.User != "" }
 type Target struct {
 	Name string
 	LUNs []LUN    // by number
-	ACL  []string // initiator names that may log in; empty: all
-	CHAP CHAP
+	ACL  []string // initiators and groups that may log in; empty: all
+	CHAP CHAP     // of the initiators that have no account in Users
+
+	Users        []CHAPUser         // by Who
+	Subnets      []netip.Prefix     // from which initiators may log in; empty: all
+	Servers      []placement.Server // that offer it; empty: all. One that has left stays in the list
+	PortalGroups []uint16           // of these servers, that offer it; empty: all
 
 	WithDisk bool // it was made with a disk and its ACL, and goes with its last disk
 }
@@ -258,7 +269,7 @@ func (s *State) dropTarget(t *Target) {
 // export brings exports up to a change of a target's LUNs.
 func (s *State) export(target string, then, now []LUN) {
 	for _, l := range then {
-		if slices.Contains(now, l) {
+		if slices.ContainsFunc(now, l.same) {
 			continue
 		}
 		rest := slices.DeleteFunc(slices.Clone(s.exports.get(l.Disk)), func(x Export) bool { return x == Export{target, l.Number} })
@@ -269,7 +280,7 @@ func (s *State) export(target string, then, now []LUN) {
 		}
 	}
 	for _, l := range now {
-		if !slices.Contains(then, l) {
+		if !slices.ContainsFunc(then, l.same) {
 			x, list := Export{target, l.Number}, s.exports.get(l.Disk)
 			at, _ := slices.BinarySearchFunc(list, x, compareExports)
 			s.exports.set(l.Disk, slices.Insert(slices.Clone(list), at, x))

@@ -627,45 +627,46 @@ func (x *Snapshot) GetState() *State {
 }
 
 type State struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 bytes
-	NextFamily    uint32                 `protobuf:"varint,2,opt,name=next_family,json=nextFamily,proto3" json:"next_family,omitempty"`
-	NextServer    uint32                 `protobuf:"varint,3,opt,name=next_server,json=nextServer,proto3" json:"next_server,omitempty"`
-	Servers       []*Server              `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
-	Gmaps         []*GMap                `protobuf:"bytes,5,rep,name=gmaps,proto3" json:"gmaps,omitempty"`
-	Families      []*Family              `protobuf:"bytes,6,rep,name=families,proto3" json:"families,omitempty"`
-	Disks         []*Disk                `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
-	Targets       []*Target              `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
-	Discovery     *Chap                  `protobuf:"bytes,9,opt,name=discovery,proto3" json:"discovery,omitempty"`
-	Reservations  []*Reservation         `protobuf:"bytes,10,rep,name=reservations,proto3" json:"reservations,omitempty"`
-	Retired       []*Retired             `protobuf:"bytes,11,rep,name=retired,proto3" json:"retired,omitempty"`
-	Links         []*Link                `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"` // those whose configuration is not the default
-	Conf          *Conf                  `protobuf:"bytes,13,opt,name=conf,proto3" json:"conf,omitempty"`
-	Sessions      []*Session             `protobuf:"bytes,14,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	Tokens        []*Token               `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
-	Events        []*Event               `protobuf:"bytes,16,rep,name=events,proto3" json:"events,omitempty"` // oldest first
-	NextEvent     uint64                 `protobuf:"varint,17,opt,name=next_event,json=nextEvent,proto3" json:"next_event,omitempty"`
-	CaCertificate []byte                 `protobuf:"bytes,18,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"`
-	SealedCaKey   []byte                 `protobuf:"bytes,19,opt,name=sealed_ca_key,json=sealedCaKey,proto3" json:"sealed_ca_key,omitempty"`
-	NextGmap      uint32                 `protobuf:"varint,20,opt,name=next_gmap,json=nextGmap,proto3" json:"next_gmap,omitempty"`
-	Name          string                 `protobuf:"bytes,21,opt,name=name,proto3" json:"name,omitempty"`                                         // of the cluster
-	TimesPermille uint32                 `protobuf:"varint,22,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // intervals against the default ones
-	Trust         *Trust                 `protobuf:"bytes,23,opt,name=trust,proto3" json:"trust,omitempty"`
-	Recovered     []*Recovered           `protobuf:"bytes,40,rep,name=recovered,proto3" json:"recovered,omitempty"`                         // each time that a survivor went on without a majority, oldest first
-	Former        []*Former              `protobuf:"bytes,41,rep,name=former,proto3" json:"former,omitempty"`                               // servers that were lost with disks lying on them
-	Remembered    []*Retired             `protobuf:"bytes,60,rep,name=remembered,proto3" json:"remembered,omitempty"`                       // LUNs taken away while hosts may have used them, oldest first
-	NoRebalance   bool                   `protobuf:"varint,70,opt,name=no_rebalance,json=noRebalance,proto3" json:"no_rebalance,omitempty"` // data moves only where copies are missing, or a server drains
-	Rebalancing   bool                   `protobuf:"varint,71,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                    // it moves to even shares now all the same
-	Access        []*Access              `protobuf:"bytes,110,rep,name=access,proto3" json:"access,omitempty"`                              // by name
-	Snapshots     []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                        // by disk and name
-	Holds         []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                // oldest first
-	Schedules     []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                        // by name
-	Replications  []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                  // by their first disks
-	Shards        []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                              // of all links with parity
-	Scrub         *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                // absent: the defaults
-	Scrubbed      []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                          // by link
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 bytes
+	NextFamily      uint32                 `protobuf:"varint,2,opt,name=next_family,json=nextFamily,proto3" json:"next_family,omitempty"`
+	NextServer      uint32                 `protobuf:"varint,3,opt,name=next_server,json=nextServer,proto3" json:"next_server,omitempty"`
+	Servers         []*Server              `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
+	Gmaps           []*GMap                `protobuf:"bytes,5,rep,name=gmaps,proto3" json:"gmaps,omitempty"`
+	Families        []*Family              `protobuf:"bytes,6,rep,name=families,proto3" json:"families,omitempty"`
+	Disks           []*Disk                `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
+	Targets         []*Target              `protobuf:"bytes,8,rep,name=targets,proto3" json:"targets,omitempty"`
+	Discovery       *Chap                  `protobuf:"bytes,9,opt,name=discovery,proto3" json:"discovery,omitempty"`
+	Reservations    []*Reservation         `protobuf:"bytes,10,rep,name=reservations,proto3" json:"reservations,omitempty"`
+	Retired         []*Retired             `protobuf:"bytes,11,rep,name=retired,proto3" json:"retired,omitempty"`
+	Links           []*Link                `protobuf:"bytes,12,rep,name=links,proto3" json:"links,omitempty"` // those whose configuration is not the default
+	Conf            *Conf                  `protobuf:"bytes,13,opt,name=conf,proto3" json:"conf,omitempty"`
+	Sessions        []*Session             `protobuf:"bytes,14,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	Tokens          []*Token               `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	Events          []*Event               `protobuf:"bytes,16,rep,name=events,proto3" json:"events,omitempty"` // oldest first
+	NextEvent       uint64                 `protobuf:"varint,17,opt,name=next_event,json=nextEvent,proto3" json:"next_event,omitempty"`
+	CaCertificate   []byte                 `protobuf:"bytes,18,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"`
+	SealedCaKey     []byte                 `protobuf:"bytes,19,opt,name=sealed_ca_key,json=sealedCaKey,proto3" json:"sealed_ca_key,omitempty"`
+	NextGmap        uint32                 `protobuf:"varint,20,opt,name=next_gmap,json=nextGmap,proto3" json:"next_gmap,omitempty"`
+	Name            string                 `protobuf:"bytes,21,opt,name=name,proto3" json:"name,omitempty"`                                         // of the cluster
+	TimesPermille   uint32                 `protobuf:"varint,22,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // intervals against the default ones
+	Trust           *Trust                 `protobuf:"bytes,23,opt,name=trust,proto3" json:"trust,omitempty"`
+	Recovered       []*Recovered           `protobuf:"bytes,40,rep,name=recovered,proto3" json:"recovered,omitempty"`                                     // each time that a survivor went on without a majority, oldest first
+	Former          []*Former              `protobuf:"bytes,41,rep,name=former,proto3" json:"former,omitempty"`                                           // servers that were lost with disks lying on them
+	Remembered      []*Retired             `protobuf:"bytes,60,rep,name=remembered,proto3" json:"remembered,omitempty"`                                   // LUNs taken away while hosts may have used them, oldest first
+	NoRebalance     bool                   `protobuf:"varint,70,opt,name=no_rebalance,json=noRebalance,proto3" json:"no_rebalance,omitempty"`             // data moves only where copies are missing, or a server drains
+	Rebalancing     bool                   `protobuf:"varint,71,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                                // it moves to even shares now all the same
+	Access          []*Access              `protobuf:"bytes,110,rep,name=access,proto3" json:"access,omitempty"`                                          // by name
+	InitiatorGroups []*InitiatorGroup      `protobuf:"bytes,115,rep,name=initiator_groups,json=initiatorGroups,proto3" json:"initiator_groups,omitempty"` // by name
+	Snapshots       []*DiskSnapshot        `protobuf:"bytes,120,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                    // by disk and name
+	Holds           []*Hold                `protobuf:"bytes,121,rep,name=holds,proto3" json:"holds,omitempty"`                                            // oldest first
+	Schedules       []*Schedule            `protobuf:"bytes,130,rep,name=schedules,proto3" json:"schedules,omitempty"`                                    // by name
+	Replications    []*Replication         `protobuf:"bytes,140,rep,name=replications,proto3" json:"replications,omitempty"`                              // by their first disks
+	Shards          []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                          // of all links with parity
+	Scrub           *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                            // absent: the defaults
+	Scrubbed        []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                      // by link
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *State) Reset() {
@@ -897,6 +898,13 @@ func (x *State) GetRebalancing() bool {
 func (x *State) GetAccess() []*Access {
 	if x != nil {
 		return x.Access
+	}
+	return nil
+}
+
+func (x *State) GetInitiatorGroups() []*InitiatorGroup {
+	if x != nil {
+		return x.InitiatorGroups
 	}
 	return nil
 }
@@ -3444,6 +3452,7 @@ type Lun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Disk          []byte                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`
+	Mask          []string               `protobuf:"bytes,115,rep,name=mask,proto3" json:"mask,omitempty"` // the initiators and groups that see it; empty: all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3488,6 +3497,13 @@ func (x *Lun) GetNumber() uint32 {
 func (x *Lun) GetDisk() []byte {
 	if x != nil {
 		return x.Disk
+	}
+	return nil
+}
+
+func (x *Lun) GetMask() []string {
+	if x != nil {
+		return x.Mask
 	}
 	return nil
 }
@@ -3568,7 +3584,11 @@ type Target struct {
 	Luns          []*Lun                 `protobuf:"bytes,2,rep,name=luns,proto3" json:"luns,omitempty"`
 	Acl           []string               `protobuf:"bytes,3,rep,name=acl,proto3" json:"acl,omitempty"`
 	Chap          *Chap                  `protobuf:"bytes,4,opt,name=chap,proto3" json:"chap,omitempty"`
-	WithDisk      bool                   `protobuf:"varint,5,opt,name=with_disk,json=withDisk,proto3" json:"with_disk,omitempty"` // it was made with a disk and its access list, and goes with its last disk
+	WithDisk      bool                   `protobuf:"varint,5,opt,name=with_disk,json=withDisk,proto3" json:"with_disk,omitempty"`                      // it was made with a disk and its access list, and goes with its last disk
+	Users         []*ChapUser            `protobuf:"bytes,115,rep,name=users,proto3" json:"users,omitempty"`                                           // by whom they are for
+	Subnets       []string               `protobuf:"bytes,116,rep,name=subnets,proto3" json:"subnets,omitempty"`                                       // from which initiators may log in; empty: all
+	Servers       []uint32               `protobuf:"varint,117,rep,packed,name=servers,proto3" json:"servers,omitempty"`                               // that offer it; empty: all
+	PortalGroups  []uint32               `protobuf:"varint,118,rep,packed,name=portal_groups,json=portalGroups,proto3" json:"portal_groups,omitempty"` // of these, that offer it; empty: all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3638,6 +3658,586 @@ func (x *Target) GetWithDisk() bool {
 	return false
 }
 
+func (x *Target) GetUsers() []*ChapUser {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *Target) GetSubnets() []string {
+	if x != nil {
+		return x.Subnets
+	}
+	return nil
+}
+
+func (x *Target) GetServers() []uint32 {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *Target) GetPortalGroups() []uint32 {
+	if x != nil {
+		return x.PortalGroups
+	}
+	return nil
+}
+
+type InitiatorGroup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Initiators    []string               `protobuf:"bytes,2,rep,name=initiators,proto3" json:"initiators,omitempty"` // sorted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InitiatorGroup) Reset() {
+	*x = InitiatorGroup{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InitiatorGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InitiatorGroup) ProtoMessage() {}
+
+func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
+func (*InitiatorGroup) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *InitiatorGroup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *InitiatorGroup) GetInitiators() []string {
+	if x != nil {
+		return x.Initiators
+	}
+	return nil
+}
+
+// ChapUser is the account of one initiator, or of a group.
+type ChapUser struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Who           string                 `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
+	Chap          *Chap                  `protobuf:"bytes,2,opt,name=chap,proto3" json:"chap,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChapUser) Reset() {
+	*x = ChapUser{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChapUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChapUser) ProtoMessage() {}
+
+func (x *ChapUser) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
+func (*ChapUser) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ChapUser) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *ChapUser) GetChap() *Chap {
+	if x != nil {
+		return x.Chap
+	}
+	return nil
+}
+
+// ChangeGroup changes a group of initiators. Adding makes it if it is missing.
+type ChangeGroup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Add           []string               `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"`
+	Remove        []string               `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
+	Delete        bool                   `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeGroup) Reset() {
+	*x = ChangeGroup{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeGroup) ProtoMessage() {}
+
+func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
+func (*ChangeGroup) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ChangeGroup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ChangeGroup) GetAdd() []string {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetRemove() []string {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+// LimitTarget replaces those lists of a target that it has.
+type LimitTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	Subnets       *LimitTarget_Texts     `protobuf:"bytes,2,opt,name=subnets,proto3" json:"subnets,omitempty"`
+	Servers       *LimitTarget_Numbers   `protobuf:"bytes,3,opt,name=servers,proto3" json:"servers,omitempty"`
+	PortalGroups  *LimitTarget_Numbers   `protobuf:"bytes,4,opt,name=portal_groups,json=portalGroups,proto3" json:"portal_groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitTarget) Reset() {
+	*x = LimitTarget{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitTarget) ProtoMessage() {}
+
+func (x *LimitTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
+func (*LimitTarget) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *LimitTarget) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *LimitTarget) GetSubnets() *LimitTarget_Texts {
+	if x != nil {
+		return x.Subnets
+	}
+	return nil
+}
+
+func (x *LimitTarget) GetServers() *LimitTarget_Numbers {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *LimitTarget) GetPortalGroups() *LimitTarget_Numbers {
+	if x != nil {
+		return x.PortalGroups
+	}
+	return nil
+}
+
+type MaskLun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	Number        uint32                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Disk          []byte                 `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"` // that the proposer found there
+	Mask          []string               `protobuf:"bytes,4,rep,name=mask,proto3" json:"mask,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MaskLun) Reset() {
+	*x = MaskLun{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MaskLun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MaskLun) ProtoMessage() {}
+
+func (x *MaskLun) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
+func (*MaskLun) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *MaskLun) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *MaskLun) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *MaskLun) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *MaskLun) GetMask() []string {
+	if x != nil {
+		return x.Mask
+	}
+	return nil
+}
+
+type SetChapUser struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	User          *ChapUser              `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`    // without an account: it is removed
+	Clear         bool                   `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"` // instead, all accounts are removed, the target's own too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetChapUser) Reset() {
+	*x = SetChapUser{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetChapUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetChapUser) ProtoMessage() {}
+
+func (x *SetChapUser) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
+func (*SetChapUser) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SetChapUser) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *SetChapUser) GetUser() *ChapUser {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *SetChapUser) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
+type RenameTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	InUse         bool                   `protobuf:"varint,3,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // hosts may be logged in to it, and remember its LUNs
+	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`              // even if hosts may remember other disks under the new name
+	Secrets       []*Resealed            `protobuf:"bytes,5,rep,name=secrets,proto3" json:"secrets,omitempty"`           // all that it has, sealed for the new name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameTarget) Reset() {
+	*x = RenameTarget{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameTarget) ProtoMessage() {}
+
+func (x *RenameTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
+func (*RenameTarget) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *RenameTarget) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RenameTarget) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *RenameTarget) GetInUse() bool {
+	if x != nil {
+		return x.InUse
+	}
+	return false
+}
+
+func (x *RenameTarget) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *RenameTarget) GetSecrets() []*Resealed {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+// Reseal replaces sealed secrets that are still as they were.
+type Reseal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Secrets       []*Resealed            `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reseal) Reset() {
+	*x = Reseal{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reseal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reseal) ProtoMessage() {}
+
+func (x *Reseal) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
+func (*Reseal) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *Reseal) GetSecrets() []*Resealed {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+type Resealed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"` // empty: discovery
+	Was           []byte                 `protobuf:"bytes,2,opt,name=was,proto3" json:"was,omitempty"`
+	Now           []byte                 `protobuf:"bytes,3,opt,name=now,proto3" json:"now,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resealed) Reset() {
+	*x = Resealed{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resealed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resealed) ProtoMessage() {}
+
+func (x *Resealed) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resealed.ProtoReflect.Descriptor instead.
+func (*Resealed) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *Resealed) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *Resealed) GetWas() []byte {
+	if x != nil {
+		return x.Was
+	}
+	return nil
+}
+
+func (x *Resealed) GetNow() []byte {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
 type Reservation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
@@ -3649,7 +4249,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +4261,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +4274,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -3711,7 +4311,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +4323,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +4336,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Retired) GetTarget() string {
@@ -3822,6 +4422,12 @@ type Command struct {
 	//	*Command_Freeze
 	//	*Command_SetScrub
 	//	*Command_Scrubbed
+	//	*Command_ChangeGroup
+	//	*Command_LimitTarget
+	//	*Command_MaskLun
+	//	*Command_SetChapUser
+	//	*Command_RenameTarget
+	//	*Command_Reseal
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs        int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // when it was proposed: the only time there is in apply
 	unknownFields protoimpl.UnknownFields
@@ -3830,7 +4436,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3842,7 +4448,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3855,7 +4461,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -4387,6 +4993,60 @@ func (x *Command) GetScrubbed() *Scrubbed {
 	return nil
 }
 
+func (x *Command) GetChangeGroup() *ChangeGroup {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeGroup); ok {
+			return x.ChangeGroup
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetLimitTarget() *LimitTarget {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_LimitTarget); ok {
+			return x.LimitTarget
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetMaskLun() *MaskLun {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_MaskLun); ok {
+			return x.MaskLun
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetChapUser() *SetChapUser {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetChapUser); ok {
+			return x.SetChapUser
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRenameTarget() *RenameTarget {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RenameTarget); ok {
+			return x.RenameTarget
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReseal() *Reseal {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Reseal); ok {
+			return x.Reseal
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -4630,6 +5290,30 @@ type Command_Scrubbed struct {
 	Scrubbed *Scrubbed `protobuf:"bytes,154,opt,name=scrubbed,proto3,oneof"`
 }
 
+type Command_ChangeGroup struct {
+	ChangeGroup *ChangeGroup `protobuf:"bytes,230,opt,name=change_group,json=changeGroup,proto3,oneof"`
+}
+
+type Command_LimitTarget struct {
+	LimitTarget *LimitTarget `protobuf:"bytes,231,opt,name=limit_target,json=limitTarget,proto3,oneof"`
+}
+
+type Command_MaskLun struct {
+	MaskLun *MaskLun `protobuf:"bytes,232,opt,name=mask_lun,json=maskLun,proto3,oneof"`
+}
+
+type Command_SetChapUser struct {
+	SetChapUser *SetChapUser `protobuf:"bytes,233,opt,name=set_chap_user,json=setChapUser,proto3,oneof"`
+}
+
+type Command_RenameTarget struct {
+	RenameTarget *RenameTarget `protobuf:"bytes,234,opt,name=rename_target,json=renameTarget,proto3,oneof"`
+}
+
+type Command_Reseal struct {
+	Reseal *Reseal `protobuf:"bytes,235,opt,name=reseal,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -4746,6 +5430,18 @@ func (*Command_SetScrub) isCommand_Kind() {}
 
 func (*Command_Scrubbed) isCommand_Kind() {}
 
+func (*Command_ChangeGroup) isCommand_Kind() {}
+
+func (*Command_LimitTarget) isCommand_Kind() {}
+
+func (*Command_MaskLun) isCommand_Kind() {}
+
+func (*Command_SetChapUser) isCommand_Kind() {}
+
+func (*Command_RenameTarget) isCommand_Kind() {}
+
+func (*Command_Reseal) isCommand_Kind() {}
+
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -4763,7 +5459,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4775,7 +5471,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4788,7 +5484,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -4873,7 +5569,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +5581,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4898,7 +5594,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -4982,7 +5678,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4994,7 +5690,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5007,7 +5703,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -5049,7 +5745,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5061,7 +5757,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5074,7 +5770,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -5150,7 +5846,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5162,7 +5858,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5175,7 +5871,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Leave) GetName() string {
@@ -5197,7 +5893,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +5905,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +5918,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -5263,7 +5959,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5971,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5984,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -5352,7 +6048,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +6060,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5377,7 +6073,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -5412,7 +6108,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5424,7 +6120,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5437,7 +6133,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -5470,7 +6166,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5482,7 +6178,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5495,7 +6191,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -5553,7 +6249,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5565,7 +6261,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5578,7 +6274,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -5616,7 +6312,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5628,7 +6324,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5641,7 +6337,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -5702,7 +6398,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5714,7 +6410,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5727,7 +6423,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -5793,7 +6489,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5805,7 +6501,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5818,7 +6514,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -5870,7 +6566,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5882,7 +6578,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5895,7 +6591,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -5948,7 +6644,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6656,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6669,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -6035,7 +6731,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6047,7 +6743,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6060,7 +6756,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -6121,7 +6817,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6133,7 +6829,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6146,7 +6842,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -6205,7 +6901,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6913,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6230,7 +6926,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -6284,7 +6980,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6992,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6309,7 +7005,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -6371,7 +7067,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +7079,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +7092,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -6419,7 +7115,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +7127,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +7140,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -6496,7 +7192,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6508,7 +7204,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6521,7 +7217,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -6622,7 +7318,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6634,7 +7330,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6647,7 +7343,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -6703,7 +7399,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6715,7 +7411,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6728,7 +7424,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Drain) GetName() string {
@@ -6756,7 +7452,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6768,7 +7464,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6781,7 +7477,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Maintain) GetName() string {
@@ -6810,7 +7506,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6822,7 +7518,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6835,7 +7531,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -6875,7 +7571,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +7583,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +7596,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -6955,7 +7651,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7663,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6980,7 +7676,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -7003,7 +7699,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7015,7 +7711,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7028,7 +7724,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -7071,7 +7767,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7779,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7792,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -7138,7 +7834,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7846,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7859,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -7196,7 +7892,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7904,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7221,7 +7917,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -7240,7 +7936,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7948,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7961,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -7288,7 +7984,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7300,7 +7996,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7313,7 +8009,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -7365,7 +8061,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7377,7 +8073,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7390,7 +8086,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -7448,7 +8144,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +8156,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +8169,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -7519,7 +8215,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +8227,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +8240,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -7602,7 +8298,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7614,7 +8310,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7627,7 +8323,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Note) GetKind() string {
@@ -7685,7 +8381,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7697,7 +8393,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7710,7 +8406,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -7863,7 +8559,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7875,7 +8571,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7888,7 +8584,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -7957,7 +8653,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7969,7 +8665,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7982,7 +8678,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -8008,7 +8704,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8020,7 +8716,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8033,7 +8729,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -8087,7 +8783,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8099,7 +8795,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8112,7 +8808,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -8181,7 +8877,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8193,7 +8889,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8206,7 +8902,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -8232,7 +8928,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8244,7 +8940,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8257,7 +8953,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -8276,7 +8972,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8984,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8997,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -8323,7 +9019,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8335,7 +9031,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8348,7 +9044,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -8385,7 +9081,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8397,7 +9093,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8410,7 +9106,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -8444,7 +9140,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8456,7 +9152,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8469,7 +9165,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -8503,7 +9199,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8515,7 +9211,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8528,7 +9224,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -8605,7 +9301,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8617,7 +9313,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8630,7 +9326,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -8665,7 +9361,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8677,7 +9373,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8690,7 +9386,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -8723,7 +9419,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8735,7 +9431,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8748,7 +9444,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -8768,7 +9464,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8780,7 +9476,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8793,7 +9489,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -8817,15 +9513,16 @@ type MapLun struct {
 	Number        uint32                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	Auto          bool                   `protobuf:"varint,4,opt,name=auto,proto3" json:"auto,omitempty"`
 	LunRule       LunRule                `protobuf:"varint,5,opt,name=lun_rule,json=lunRule,proto3,enum=petal.meta.LunRule" json:"lun_rule,omitempty"`
-	Make          bool                   `protobuf:"varint,6,opt,name=make,proto3" json:"make,omitempty"` // the target, if it is missing
-	Acl           []string               `protobuf:"bytes,7,rep,name=acl,proto3" json:"acl,omitempty"`    // of the target, which is new then; empty: all may log in
+	Make          bool                   `protobuf:"varint,6,opt,name=make,proto3" json:"make,omitempty"`  // the target, if it is missing
+	Acl           []string               `protobuf:"bytes,7,rep,name=acl,proto3" json:"acl,omitempty"`     // of the target, which is new then; empty: all may log in
+	Mask          []string               `protobuf:"bytes,115,rep,name=mask,proto3" json:"mask,omitempty"` // of the LUN
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8837,7 +9534,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +9547,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -8902,6 +9599,13 @@ func (x *MapLun) GetAcl() []string {
 	return nil
 }
 
+func (x *MapLun) GetMask() []string {
+	if x != nil {
+		return x.Mask
+	}
+	return nil
+}
+
 type UnmapLun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
@@ -8913,7 +9617,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8925,7 +9629,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8938,7 +9642,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -8973,7 +9677,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8985,7 +9689,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8998,7 +9702,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -9033,7 +9737,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9045,7 +9749,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9058,7 +9762,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -9087,7 +9791,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9803,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9112,7 +9816,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -9166,7 +9870,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9178,7 +9882,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9191,7 +9895,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -9380,7 +10084,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9392,7 +10096,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9405,7 +10109,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -9429,7 +10133,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9441,7 +10145,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9454,7 +10158,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -9507,7 +10211,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9519,7 +10223,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9532,7 +10236,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -9587,7 +10291,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9599,7 +10303,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9612,7 +10316,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -9637,7 +10341,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9649,7 +10353,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9662,7 +10366,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -9722,7 +10426,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9734,7 +10438,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9747,7 +10451,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -9802,7 +10506,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9814,7 +10518,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9827,7 +10531,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -9859,7 +10563,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9871,7 +10575,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9884,7 +10588,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -9939,7 +10643,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9951,7 +10655,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9964,7 +10668,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -9985,7 +10689,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9997,7 +10701,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10010,7 +10714,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -10025,6 +10729,94 @@ func (x *Death) GetIncarnation() uint64 {
 		return x.Incarnation
 	}
 	return 0
+}
+
+type LimitTarget_Texts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	All           []string               `protobuf:"bytes,1,rep,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitTarget_Texts) Reset() {
+	*x = LimitTarget_Texts{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitTarget_Texts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitTarget_Texts) ProtoMessage() {}
+
+func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
+func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41, 0}
+}
+
+func (x *LimitTarget_Texts) GetAll() []string {
+	if x != nil {
+		return x.All
+	}
+	return nil
+}
+
+type LimitTarget_Numbers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	All           []uint32               `protobuf:"varint,1,rep,packed,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitTarget_Numbers) Reset() {
+	*x = LimitTarget_Numbers{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitTarget_Numbers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitTarget_Numbers) ProtoMessage() {}
+
+func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
+func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41, 1}
+}
+
+func (x *LimitTarget_Numbers) GetAll() []uint32 {
+	if x != nil {
+		return x.All
+	}
+	return nil
 }
 
 var File_cluster_meta_metapb_meta_proto protoreflect.FileDescriptor
@@ -10061,7 +10853,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x84\f\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xcb\f\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -10098,7 +10890,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"remembered\x12!\n" +
 	"\fno_rebalance\x18F \x01(\bR\vnoRebalance\x12 \n" +
 	"\vrebalancing\x18G \x01(\bR\vrebalancing\x12*\n" +
-	"\x06access\x18n \x03(\v2\x12.petal.meta.AccessR\x06access\x126\n" +
+	"\x06access\x18n \x03(\v2\x12.petal.meta.AccessR\x06access\x12E\n" +
+	"\x10initiator_groups\x18s \x03(\v2\x1a.petal.meta.InitiatorGroupR\x0finitiatorGroups\x126\n" +
 	"\tsnapshots\x18x \x03(\v2\x18.petal.meta.DiskSnapshotR\tsnapshots\x12&\n" +
 	"\x05holds\x18y \x03(\v2\x10.petal.meta.HoldR\x05holds\x123\n" +
 	"\tschedules\x18\x82\x01 \x03(\v2\x14.petal.meta.ScheduleR\tschedules\x12<\n" +
@@ -10341,22 +11134,70 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03run\x18\x05 \x01(\x04R\x03run\x12\x12\n" +
 	"\x04pass\x18\x06 \x01(\rR\x04pass\x12\x0e\n" +
 	"\x02at\x18\a \x01(\x04R\x02at\x12\x14\n" +
-	"\x05waits\x18\b \x01(\tR\x05waits\"1\n" +
+	"\x05waits\x18\b \x01(\tR\x05waits\"E\n" +
 	"\x03Lun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x02 \x01(\fR\x04disk\"\x92\x01\n" +
+	"\x04disk\x18\x02 \x01(\fR\x04disk\x12\x12\n" +
+	"\x04mask\x18s \x03(\tR\x04mask\"\x92\x01\n" +
 	"\x04Chap\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12#\n" +
 	"\rsealed_secret\x18\x02 \x01(\fR\fsealedSecret\x12\x1f\n" +
 	"\vmutual_user\x18\x03 \x01(\tR\n" +
 	"mutualUser\x120\n" +
-	"\x14sealed_mutual_secret\x18\x04 \x01(\fR\x12sealedMutualSecret\"\x96\x01\n" +
+	"\x14sealed_mutual_secret\x18\x04 \x01(\fR\x12sealedMutualSecret\"\x9b\x02\n" +
 	"\x06Target\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\x04luns\x18\x02 \x03(\v2\x0f.petal.meta.LunR\x04luns\x12\x10\n" +
 	"\x03acl\x18\x03 \x03(\tR\x03acl\x12$\n" +
 	"\x04chap\x18\x04 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12\x1b\n" +
-	"\twith_disk\x18\x05 \x01(\bR\bwithDisk\"Q\n" +
+	"\twith_disk\x18\x05 \x01(\bR\bwithDisk\x12*\n" +
+	"\x05users\x18s \x03(\v2\x14.petal.meta.ChapUserR\x05users\x12\x18\n" +
+	"\asubnets\x18t \x03(\tR\asubnets\x12\x18\n" +
+	"\aservers\x18u \x03(\rR\aservers\x12#\n" +
+	"\rportal_groups\x18v \x03(\rR\fportalGroups\"D\n" +
+	"\x0eInitiatorGroup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"initiators\x18\x02 \x03(\tR\n" +
+	"initiators\"B\n" +
+	"\bChapUser\x12\x10\n" +
+	"\x03who\x18\x01 \x01(\tR\x03who\x12$\n" +
+	"\x04chap\x18\x02 \x01(\v2\x10.petal.meta.ChapR\x04chap\"c\n" +
+	"\vChangeGroup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03add\x18\x02 \x03(\tR\x03add\x12\x16\n" +
+	"\x06remove\x18\x03 \x03(\tR\x06remove\x12\x16\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x97\x02\n" +
+	"\vLimitTarget\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x127\n" +
+	"\asubnets\x18\x02 \x01(\v2\x1d.petal.meta.LimitTarget.TextsR\asubnets\x129\n" +
+	"\aservers\x18\x03 \x01(\v2\x1f.petal.meta.LimitTarget.NumbersR\aservers\x12D\n" +
+	"\rportal_groups\x18\x04 \x01(\v2\x1f.petal.meta.LimitTarget.NumbersR\fportalGroups\x1a\x19\n" +
+	"\x05Texts\x12\x10\n" +
+	"\x03all\x18\x01 \x03(\tR\x03all\x1a\x1b\n" +
+	"\aNumbers\x12\x10\n" +
+	"\x03all\x18\x01 \x03(\rR\x03all\"a\n" +
+	"\aMaskLun\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\x12\x12\n" +
+	"\x04mask\x18\x04 \x03(\tR\x04mask\"e\n" +
+	"\vSetChapUser\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12(\n" +
+	"\x04user\x18\x02 \x01(\v2\x14.petal.meta.ChapUserR\x04user\x12\x14\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x8f\x01\n" +
+	"\fRenameTarget\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x15\n" +
+	"\x06in_use\x18\x03 \x01(\bR\x05inUse\x12\x14\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\x12.\n" +
+	"\asecrets\x18\x05 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"8\n" +
+	"\x06Reseal\x12.\n" +
+	"\asecrets\x18\x01 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"F\n" +
+	"\bResealed\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x10\n" +
+	"\x03was\x18\x02 \x01(\fR\x03was\x12\x10\n" +
+	"\x03now\x18\x03 \x01(\fR\x03now\"Q\n" +
 	"\vReservation\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -10364,7 +11205,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xeb\x19\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xcd\x1c\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -10434,7 +11275,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eshards_checked\x18\x97\x01 \x01(\v2\x19.petal.meta.ShardsCheckedH\x00R\rshardsChecked\x12-\n" +
 	"\x06freeze\x18\x98\x01 \x01(\v2\x12.petal.meta.FreezeH\x00R\x06freeze\x124\n" +
 	"\tset_scrub\x18\x99\x01 \x01(\v2\x14.petal.meta.SetScrubH\x00R\bsetScrub\x123\n" +
-	"\bscrubbed\x18\x9a\x01 \x01(\v2\x14.petal.meta.ScrubbedH\x00R\bscrubbed\x12\x17\n" +
+	"\bscrubbed\x18\x9a\x01 \x01(\v2\x14.petal.meta.ScrubbedH\x00R\bscrubbed\x12=\n" +
+	"\fchange_group\x18\xe6\x01 \x01(\v2\x17.petal.meta.ChangeGroupH\x00R\vchangeGroup\x12=\n" +
+	"\flimit_target\x18\xe7\x01 \x01(\v2\x17.petal.meta.LimitTargetH\x00R\vlimitTarget\x121\n" +
+	"\bmask_lun\x18\xe8\x01 \x01(\v2\x13.petal.meta.MaskLunH\x00R\amaskLun\x12>\n" +
+	"\rset_chap_user\x18\xe9\x01 \x01(\v2\x17.petal.meta.SetChapUserH\x00R\vsetChapUser\x12@\n" +
+	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x12-\n" +
+	"\x06reseal\x18\xeb\x01 \x01(\v2\x12.petal.meta.ResealH\x00R\x06reseal\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMsB\x06\n" +
 	"\x04kind\"\x93\x02\n" +
 	"\x04Init\x12\x1d\n" +
@@ -10787,7 +11634,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\":\n" +
 	"\fDeleteTarget\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06forget\x18\x02 \x01(\bR\x06forget\"\xb6\x01\n" +
+	"\x06forget\x18\x02 \x01(\bR\x06forget\"\xca\x01\n" +
 	"\x06MapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12\x16\n" +
@@ -10795,7 +11642,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04auto\x18\x04 \x01(\bR\x04auto\x12.\n" +
 	"\blun_rule\x18\x05 \x01(\x0e2\x13.petal.meta.LunRuleR\alunRule\x12\x12\n" +
 	"\x04make\x18\x06 \x01(\bR\x04make\x12\x10\n" +
-	"\x03acl\x18\a \x03(\tR\x03acl\"Q\n" +
+	"\x03acl\x18\a \x03(\tR\x03acl\x12\x12\n" +
+	"\x04mask\x18s \x03(\tR\x04mask\"Q\n" +
 	"\bUnmapLun\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x15\n" +
@@ -10904,130 +11752,141 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
-	(ServerKind)(0),           // 0: petal.meta.ServerKind
-	(ScrubFindingKind)(0),     // 1: petal.meta.ScrubFindingKind
-	(ReplicaRule)(0),          // 2: petal.meta.ReplicaRule
-	(LunRule)(0),              // 3: petal.meta.LunRule
-	(*Record)(nil),            // 4: petal.meta.Record
-	(*Hard)(nil),              // 5: petal.meta.Hard
-	(*LogEntry)(nil),          // 6: petal.meta.LogEntry
-	(*Mark)(nil),              // 7: petal.meta.Mark
-	(*Proposal)(nil),          // 8: petal.meta.Proposal
-	(*Snapshot)(nil),          // 9: petal.meta.Snapshot
-	(*State)(nil),             // 10: petal.meta.State
-	(*Recovered)(nil),         // 11: petal.meta.Recovered
-	(*Former)(nil),            // 12: petal.meta.Former
-	(*Trust)(nil),             // 13: petal.meta.Trust
-	(*ServerKey)(nil),         // 14: petal.meta.ServerKey
-	(*Conf)(nil),              // 15: petal.meta.Conf
-	(*Session)(nil),           // 16: petal.meta.Session
-	(*Server)(nil),            // 17: petal.meta.Server
-	(*Brick)(nil),             // 18: petal.meta.Brick
-	(*Link)(nil),              // 19: petal.meta.Link
-	(*LinkMember)(nil),        // 20: petal.meta.LinkMember
-	(*Shards)(nil),            // 21: petal.meta.Shards
-	(*ShardPlace)(nil),        // 22: petal.meta.ShardPlace
-	(*Scrub)(nil),             // 23: petal.meta.Scrub
-	(*ScrubWindow)(nil),       // 24: petal.meta.ScrubWindow
-	(*Token)(nil),             // 25: petal.meta.Token
-	(*Access)(nil),            // 26: petal.meta.Access
-	(*Event)(nil),             // 27: petal.meta.Event
-	(*GMap)(nil),              // 28: petal.meta.GMap
-	(*Family)(nil),            // 29: petal.meta.Family
-	(*EpochNode)(nil),         // 30: petal.meta.EpochNode
-	(*DiskSnapshot)(nil),      // 31: petal.meta.DiskSnapshot
-	(*Schedule)(nil),          // 32: petal.meta.Schedule
-	(*Replication)(nil),       // 33: petal.meta.Replication
-	(*Replicated)(nil),        // 34: petal.meta.Replicated
-	(*Hold)(nil),              // 35: petal.meta.Hold
-	(*Disk)(nil),              // 36: petal.meta.Disk
-	(*Limits)(nil),            // 37: petal.meta.Limits
-	(*DiskCopy)(nil),          // 38: petal.meta.DiskCopy
-	(*Lun)(nil),               // 39: petal.meta.Lun
-	(*Chap)(nil),              // 40: petal.meta.Chap
-	(*Target)(nil),            // 41: petal.meta.Target
-	(*Reservation)(nil),       // 42: petal.meta.Reservation
-	(*Retired)(nil),           // 43: petal.meta.Retired
-	(*Command)(nil),           // 44: petal.meta.Command
-	(*Init)(nil),              // 45: petal.meta.Init
-	(*Start)(nil),             // 46: petal.meta.Start
-	(*SeenLink)(nil),          // 47: petal.meta.SeenLink
-	(*Join)(nil),              // 48: petal.meta.Join
-	(*Leave)(nil),             // 49: petal.meta.Leave
-	(*Confirm)(nil),           // 50: petal.meta.Confirm
-	(*OpenBrick)(nil),         // 51: petal.meta.OpenBrick
-	(*DrainBrick)(nil),        // 52: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),       // 53: petal.meta.RemoveBrick
-	(*Reopen)(nil),            // 54: petal.meta.Reopen
-	(*Reconfigure)(nil),       // 55: petal.meta.Reconfigure
-	(*LinkChange)(nil),        // 56: petal.meta.LinkChange
-	(*Fence)(nil),             // 57: petal.meta.Fence
-	(*FenceConfirm)(nil),      // 58: petal.meta.FenceConfirm
-	(*Rejoined)(nil),          // 59: petal.meta.Rejoined
-	(*Filled)(nil),            // 60: petal.meta.Filled
-	(*AddMember)(nil),         // 61: petal.meta.AddMember
-	(*DropMember)(nil),        // 62: petal.meta.DropMember
-	(*MoveShards)(nil),        // 63: petal.meta.MoveShards
-	(*ShardsChecked)(nil),     // 64: petal.meta.ShardsChecked
-	(*Freeze)(nil),            // 65: petal.meta.Freeze
-	(*SetScrub)(nil),          // 66: petal.meta.SetScrub
-	(*Scrubbed)(nil),          // 67: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),      // 68: petal.meta.ScrubFinding
-	(*Drain)(nil),             // 69: petal.meta.Drain
-	(*Maintain)(nil),          // 70: petal.meta.Maintain
-	(*Rebalance)(nil),         // 71: petal.meta.Rebalance
-	(*ForceLink)(nil),         // 72: petal.meta.ForceLink
-	(*BumpVVer)(nil),          // 73: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),   // 74: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),     // 75: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),       // 76: petal.meta.CreateToken
-	(*DeleteToken)(nil),       // 77: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),      // 78: petal.meta.RemoveAccess
-	(*SetCA)(nil),             // 79: petal.meta.SetCA
-	(*UpdateServer)(nil),      // 80: petal.meta.UpdateServer
-	(*BrickFailed)(nil),       // 81: petal.meta.BrickFailed
-	(*BrickSpace)(nil),        // 82: petal.meta.BrickSpace
-	(*Note)(nil),              // 83: petal.meta.Note
-	(*CreateDisk)(nil),        // 84: petal.meta.CreateDisk
-	(*StepCopy)(nil),          // 85: petal.meta.StepCopy
-	(*ReleaseHold)(nil),       // 86: petal.meta.ReleaseHold
-	(*Cut)(nil),               // 87: petal.meta.Cut
-	(*CutDisk)(nil),           // 88: petal.meta.CutDisk
-	(*GMapVersions)(nil),      // 89: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),    // 90: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil), // 91: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),    // 92: petal.meta.NoteReplicated
-	(*FoldNode)(nil),          // 93: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),    // 94: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),        // 95: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),        // 96: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),       // 97: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),      // 98: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),      // 99: petal.meta.DeleteTarget
-	(*MapLun)(nil),            // 100: petal.meta.MapLun
-	(*UnmapLun)(nil),          // 101: petal.meta.UnmapLun
-	(*SetAcl)(nil),            // 102: petal.meta.SetAcl
-	(*SetChap)(nil),           // 103: petal.meta.SetChap
-	(*SwapReservation)(nil),   // 104: petal.meta.SwapReservation
-	(*Message)(nil),           // 105: petal.meta.Message
-	(*Forgot)(nil),            // 106: petal.meta.Forgot
-	(*Renew)(nil),             // 107: petal.meta.Renew
-	(*Grant)(nil),             // 108: petal.meta.Grant
-	(*Propose)(nil),           // 109: petal.meta.Propose
-	(*Refused)(nil),           // 110: petal.meta.Refused
-	(*Piece)(nil),             // 111: petal.meta.Piece
-	(*PieceAck)(nil),          // 112: petal.meta.PieceAck
-	(*Complaint)(nil),         // 113: petal.meta.Complaint
-	(*Release)(nil),           // 114: petal.meta.Release
-	(*Death)(nil),             // 115: petal.meta.Death
+	(ServerKind)(0),             // 0: petal.meta.ServerKind
+	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
+	(ReplicaRule)(0),            // 2: petal.meta.ReplicaRule
+	(LunRule)(0),                // 3: petal.meta.LunRule
+	(*Record)(nil),              // 4: petal.meta.Record
+	(*Hard)(nil),                // 5: petal.meta.Hard
+	(*LogEntry)(nil),            // 6: petal.meta.LogEntry
+	(*Mark)(nil),                // 7: petal.meta.Mark
+	(*Proposal)(nil),            // 8: petal.meta.Proposal
+	(*Snapshot)(nil),            // 9: petal.meta.Snapshot
+	(*State)(nil),               // 10: petal.meta.State
+	(*Recovered)(nil),           // 11: petal.meta.Recovered
+	(*Former)(nil),              // 12: petal.meta.Former
+	(*Trust)(nil),               // 13: petal.meta.Trust
+	(*ServerKey)(nil),           // 14: petal.meta.ServerKey
+	(*Conf)(nil),                // 15: petal.meta.Conf
+	(*Session)(nil),             // 16: petal.meta.Session
+	(*Server)(nil),              // 17: petal.meta.Server
+	(*Brick)(nil),               // 18: petal.meta.Brick
+	(*Link)(nil),                // 19: petal.meta.Link
+	(*LinkMember)(nil),          // 20: petal.meta.LinkMember
+	(*Shards)(nil),              // 21: petal.meta.Shards
+	(*ShardPlace)(nil),          // 22: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 23: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 24: petal.meta.ScrubWindow
+	(*Token)(nil),               // 25: petal.meta.Token
+	(*Access)(nil),              // 26: petal.meta.Access
+	(*Event)(nil),               // 27: petal.meta.Event
+	(*GMap)(nil),                // 28: petal.meta.GMap
+	(*Family)(nil),              // 29: petal.meta.Family
+	(*EpochNode)(nil),           // 30: petal.meta.EpochNode
+	(*DiskSnapshot)(nil),        // 31: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 32: petal.meta.Schedule
+	(*Replication)(nil),         // 33: petal.meta.Replication
+	(*Replicated)(nil),          // 34: petal.meta.Replicated
+	(*Hold)(nil),                // 35: petal.meta.Hold
+	(*Disk)(nil),                // 36: petal.meta.Disk
+	(*Limits)(nil),              // 37: petal.meta.Limits
+	(*DiskCopy)(nil),            // 38: petal.meta.DiskCopy
+	(*Lun)(nil),                 // 39: petal.meta.Lun
+	(*Chap)(nil),                // 40: petal.meta.Chap
+	(*Target)(nil),              // 41: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 42: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 43: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 44: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 45: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 46: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 47: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 48: petal.meta.RenameTarget
+	(*Reseal)(nil),              // 49: petal.meta.Reseal
+	(*Resealed)(nil),            // 50: petal.meta.Resealed
+	(*Reservation)(nil),         // 51: petal.meta.Reservation
+	(*Retired)(nil),             // 52: petal.meta.Retired
+	(*Command)(nil),             // 53: petal.meta.Command
+	(*Init)(nil),                // 54: petal.meta.Init
+	(*Start)(nil),               // 55: petal.meta.Start
+	(*SeenLink)(nil),            // 56: petal.meta.SeenLink
+	(*Join)(nil),                // 57: petal.meta.Join
+	(*Leave)(nil),               // 58: petal.meta.Leave
+	(*Confirm)(nil),             // 59: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 60: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 61: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 62: petal.meta.RemoveBrick
+	(*Reopen)(nil),              // 63: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 64: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 65: petal.meta.LinkChange
+	(*Fence)(nil),               // 66: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 67: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 68: petal.meta.Rejoined
+	(*Filled)(nil),              // 69: petal.meta.Filled
+	(*AddMember)(nil),           // 70: petal.meta.AddMember
+	(*DropMember)(nil),          // 71: petal.meta.DropMember
+	(*MoveShards)(nil),          // 72: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 73: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 74: petal.meta.Freeze
+	(*SetScrub)(nil),            // 75: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 76: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 77: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 78: petal.meta.Drain
+	(*Maintain)(nil),            // 79: petal.meta.Maintain
+	(*Rebalance)(nil),           // 80: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 81: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 82: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 83: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 84: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 85: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 86: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 87: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 88: petal.meta.SetCA
+	(*UpdateServer)(nil),        // 89: petal.meta.UpdateServer
+	(*BrickFailed)(nil),         // 90: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 91: petal.meta.BrickSpace
+	(*Note)(nil),                // 92: petal.meta.Note
+	(*CreateDisk)(nil),          // 93: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 94: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 95: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 96: petal.meta.Cut
+	(*CutDisk)(nil),             // 97: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 98: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 99: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 100: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 101: petal.meta.NoteReplicated
+	(*FoldNode)(nil),            // 102: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),      // 103: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 104: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 105: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 106: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 107: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 108: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 109: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 110: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 111: petal.meta.SetAcl
+	(*SetChap)(nil),             // 112: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 113: petal.meta.SwapReservation
+	(*Message)(nil),             // 114: petal.meta.Message
+	(*Forgot)(nil),              // 115: petal.meta.Forgot
+	(*Renew)(nil),               // 116: petal.meta.Renew
+	(*Grant)(nil),               // 117: petal.meta.Grant
+	(*Propose)(nil),             // 118: petal.meta.Propose
+	(*Refused)(nil),             // 119: petal.meta.Refused
+	(*Piece)(nil),               // 120: petal.meta.Piece
+	(*PieceAck)(nil),            // 121: petal.meta.PieceAck
+	(*Complaint)(nil),           // 122: petal.meta.Complaint
+	(*Release)(nil),             // 123: petal.meta.Release
+	(*Death)(nil),               // 124: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 125: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 126: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	44,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	53,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	17,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
 	28,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
@@ -11035,8 +11894,8 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	36,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
 	41,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
 	40,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	42,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	43,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	51,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	52,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	19,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	15,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	16,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -11045,130 +11904,145 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	13,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	11,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	12,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	43,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	52,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	26,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	31,  // 23: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	35,  // 24: petal.meta.State.holds:type_name -> petal.meta.Hold
-	32,  // 25: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	33,  // 26: petal.meta.State.replications:type_name -> petal.meta.Replication
-	21,  // 27: petal.meta.State.shards:type_name -> petal.meta.Shards
-	23,  // 28: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	67,  // 29: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	14,  // 30: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
-	0,   // 31: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
-	18,  // 32: petal.meta.Server.further:type_name -> petal.meta.Brick
-	20,  // 33: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	22,  // 34: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	20,  // 35: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	20,  // 36: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	24,  // 37: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	30,  // 38: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	34,  // 39: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	38,  // 40: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	37,  // 41: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	39,  // 42: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	40,  // 43: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	45,  // 44: petal.meta.Command.init:type_name -> petal.meta.Init
-	46,  // 45: petal.meta.Command.start:type_name -> petal.meta.Start
-	84,  // 46: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	95,  // 47: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	96,  // 48: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	97,  // 49: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	98,  // 50: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	99,  // 51: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	100, // 52: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	101, // 53: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	102, // 54: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	103, // 55: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	104, // 56: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	48,  // 57: petal.meta.Command.join:type_name -> petal.meta.Join
-	49,  // 58: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	50,  // 59: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	54,  // 60: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	55,  // 61: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	57,  // 62: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	58,  // 63: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	59,  // 64: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	60,  // 65: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	72,  // 66: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	73,  // 67: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	74,  // 68: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	76,  // 69: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	77,  // 70: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	79,  // 71: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	80,  // 72: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	83,  // 73: petal.meta.Command.note:type_name -> petal.meta.Note
-	81,  // 74: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	82,  // 75: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	61,  // 76: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	62,  // 77: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	69,  // 78: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	71,  // 79: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	70,  // 80: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	51,  // 81: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	52,  // 82: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	53,  // 83: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	26,  // 84: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	78,  // 85: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	35,  // 86: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	86,  // 87: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	87,  // 88: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	94,  // 89: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	93,  // 90: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	32,  // 91: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	90,  // 92: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	33,  // 93: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	91,  // 94: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	92,  // 95: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	85,  // 96: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	63,  // 97: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	64,  // 98: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	65,  // 99: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	66,  // 100: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	67,  // 101: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	0,   // 102: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	47,  // 103: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 104: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	47,  // 105: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	54,  // 106: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	56,  // 107: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	57,  // 108: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	58,  // 109: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	59,  // 110: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	60,  // 111: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	61,  // 112: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	62,  // 113: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	20,  // 114: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	63,  // 115: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	24,  // 116: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	68,  // 117: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 118: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	75,  // 119: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	14,  // 120: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	47,  // 121: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 122: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	88,  // 123: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	89,  // 124: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 125: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	34,  // 126: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	37,  // 127: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 128: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	40,  // 129: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	107, // 130: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	108, // 131: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	109, // 132: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	110, // 133: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	111, // 134: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	112, // 135: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	113, // 136: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	114, // 137: petal.meta.Message.release:type_name -> petal.meta.Release
-	115, // 138: petal.meta.Message.death:type_name -> petal.meta.Death
-	106, // 139: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	140, // [140:140] is the sub-list for method output_type
-	140, // [140:140] is the sub-list for method input_type
-	140, // [140:140] is the sub-list for extension type_name
-	140, // [140:140] is the sub-list for extension extendee
-	0,   // [0:140] is the sub-list for field type_name
+	42,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	31,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	35,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	32,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	33,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
+	21,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
+	23,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	76,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	14,  // 31: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
+	0,   // 32: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
+	18,  // 33: petal.meta.Server.further:type_name -> petal.meta.Brick
+	20,  // 34: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	22,  // 35: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	20,  // 36: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	20,  // 37: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	24,  // 38: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	30,  // 39: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
+	34,  // 40: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	38,  // 41: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	37,  // 42: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	39,  // 43: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	40,  // 44: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	43,  // 45: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	40,  // 46: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	125, // 47: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	126, // 48: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	126, // 49: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	43,  // 50: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	50,  // 51: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
+	50,  // 52: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
+	54,  // 53: petal.meta.Command.init:type_name -> petal.meta.Init
+	55,  // 54: petal.meta.Command.start:type_name -> petal.meta.Start
+	93,  // 55: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	104, // 56: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	105, // 57: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	106, // 58: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	107, // 59: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	108, // 60: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	109, // 61: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	110, // 62: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	111, // 63: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	112, // 64: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	113, // 65: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	57,  // 66: petal.meta.Command.join:type_name -> petal.meta.Join
+	58,  // 67: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	59,  // 68: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	63,  // 69: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	64,  // 70: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	66,  // 71: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	67,  // 72: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	68,  // 73: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	69,  // 74: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	81,  // 75: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	82,  // 76: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	83,  // 77: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	85,  // 78: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	86,  // 79: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	88,  // 80: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	89,  // 81: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	92,  // 82: petal.meta.Command.note:type_name -> petal.meta.Note
+	90,  // 83: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	91,  // 84: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	70,  // 85: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	71,  // 86: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	78,  // 87: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	80,  // 88: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	79,  // 89: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	60,  // 90: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	61,  // 91: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	62,  // 92: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	26,  // 93: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	87,  // 94: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	35,  // 95: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	95,  // 96: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	96,  // 97: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	103, // 98: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	102, // 99: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	32,  // 100: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	99,  // 101: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	33,  // 102: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	100, // 103: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	101, // 104: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	94,  // 105: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	72,  // 106: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	73,  // 107: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	74,  // 108: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	75,  // 109: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	76,  // 110: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	44,  // 111: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	45,  // 112: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	46,  // 113: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	47,  // 114: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	48,  // 115: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	49,  // 116: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
+	0,   // 117: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	56,  // 118: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 119: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	56,  // 120: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	63,  // 121: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	65,  // 122: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	66,  // 123: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	67,  // 124: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	68,  // 125: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	69,  // 126: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	70,  // 127: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	71,  // 128: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	20,  // 129: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	72,  // 130: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	24,  // 131: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	77,  // 132: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 133: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	84,  // 134: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	14,  // 135: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	56,  // 136: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 137: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	97,  // 138: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	98,  // 139: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 140: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	34,  // 141: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	37,  // 142: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 143: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	40,  // 144: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	116, // 145: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	117, // 146: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	118, // 147: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	119, // 148: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	120, // 149: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	121, // 150: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	122, // 151: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	123, // 152: petal.meta.Message.release:type_name -> petal.meta.Release
+	124, // 153: petal.meta.Message.death:type_name -> petal.meta.Death
+	115, // 154: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	155, // [155:155] is the sub-list for method output_type
+	155, // [155:155] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -11177,7 +12051,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		return
 	}
 	file_cluster_meta_metapb_meta_proto_msgTypes[33].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[40].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[49].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -11236,13 +12110,19 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_Freeze)(nil),
 		(*Command_SetScrub)(nil),
 		(*Command_Scrubbed)(nil),
+		(*Command_ChangeGroup)(nil),
+		(*Command_LimitTarget)(nil),
+		(*Command_MaskLun)(nil),
+		(*Command_SetChapUser)(nil),
+		(*Command_RenameTarget)(nil),
+		(*Command_Reseal)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[57].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[58].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[62].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[76].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[91].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[66].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[67].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[71].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[110].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -11261,7 +12141,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   112,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

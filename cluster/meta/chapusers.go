@@ -1,0 +1,114 @@
+package meta
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/cluster/meta/metapb"
+)
+
+// CHAPUser is the account of one initiator or one group at a target.
+type CHAPUser struct {
+	Who string
+	CHAP
+}
+
+// MaxUsers is how many such accounts a target may have. The command that renames the target holds
+// each secret twice, and must fit a log segment.
+const MaxUsers = 256
+
+func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
+	t, err := n.targetForChange(c.Target)
+	if err != nil {
+		return err
+	}
+	u := CHAPUser{c.User.GetWho(), chapOf(c.User.GetChap())}
+	at, there := slices.BinarySearchFunc(t.Users, u.Who, func(x CHAPUser, who string) int { return strings.Compare(x.Who, who) })
+	if t.Users = slices.Clone(t.Users); there {
+		t.Users = slices.Delete(t.Users, at, at+1)
+	}
+	thing := fmt.Sprintf("CHAP account for %q at %s", u.Who, targetThing(t.Name))
+	switch {
+	case c.Clear:
+		t.CHAP, t.Users = CHAP{}, nil
+		n.event("target", 0, "%s", chapText(t.Name, t.CHAP))
+	case u.Enabled():
+		if err := n.checkUser(t, u); err != nil {
+			return err
+		}
+		t.Users = slices.Insert(t.Users, at, u)
+		n.event("target", 0, "the CHAP account for %s at %s is set", u.Who, t.Name)
+	case !there:
+		return refuse(ErrNotFound, thing, "", fmt.Sprintf("`petal target chap %s` shows the accounts", t.Name))
+	case len(t.Users) == 0 && !t.CHAP.Enabled():
+		return refuse(ErrInUse, thing, "it is the last one, and without it initiators would log in without authentication", fmt.Sprintf("`petal target chap %s --clear` does that", t.Name))
+	default:
+		n.event("target", 0, "the CHAP account for %s at %s is removed", u.Who, t.Name)
+	}
+	n.setTarget(t)
+	return nil
+}
+
+// checkUser says whether a target can get one more account.
+func (n *State) checkUser(t *Target, u CHAPUser) error {
+	if len(t.Users) >= MaxUsers {
+		return refuse(ErrInUse, targetThing(t.Name), fmt.Sprintf("it has %d CHAP accounts", MaxUsers), "give a group one account, or use another target")
+	}
+	if err := n.checkHosts([]string{u.Who}); err != nil {
+		return err
+	}
+	return checkCHAP(u.CHAP)
+}
+
+// Secret is a sealed secret of a CHAP account.
+type Secret struct {
+	Who    string // whose account it is; empty: the target's own
+	Mutual bool   // it is the one by which the target authenticates itself
+	Sealed []byte
+}
+
+// Secrets returns the secrets of all accounts of the target.
+func (t *Target) Secrets() (out []Secret) {
+	for _, u := range append([]CHAPUser{{CHAP: t.CHAP}}, t.Users...) {
+		if u.Enabled() {
+			out = append(out, Secret{u.Who, false, u.Secret})
+		}
+		if u.MutualUser != "" {
+			out = append(out, Secret{u.Who, true, u.MutualSecret})
+		}
+	}
+	return out
+}
+
+// resealed returns a copy of the target in which the secrets are replaced that the list has, and
+// how many these are. One that has been changed since the list was made stays.
+func (t *Target) resealed(list []*metapb.Resealed) (next *Target, replaced int) {
+	replace := func(c *CHAP) {
+		for _, secret := range []*[]byte{&c.Secret, &c.MutualSecret} {
+			if i := slices.IndexFunc(list, func(r *metapb.Resealed) bool { return len(r.Was) > 0 && bytes.Equal(r.Was, *secret) }); i >= 0 {
+				*secret, replaced = list[i].Now, replaced+1
+			}
+		}
+	}
+	next = new(*t)
+	next.Users = slices.Clone(t.Users)
+	replace(&next.CHAP)
+	for i := range next.Users {
+		replace(&next.Users[i].CHAP)
+	}
+	return next, replaced
+}
+
+func (n *State) reseal(c *metapb.Reseal) {
+	for i, r := range c.Secrets {
+		if r.Target == "" {
+			t, _ := (&Target{CHAP: n.discovery}).resealed(c.Secrets[i : i+1])
+			n.discovery = t.CHAP
+		} else if t := n.targets.get(r.Target); t != nil {
+			t, _ = t.resealed(c.Secrets[i : i+1])
+			n.setTarget(t)
+		}
+	}
+}
