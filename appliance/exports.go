@@ -79,8 +79,7 @@ type unit struct {
 type exportedTarget struct {
 	device *lun.Device
 	luns   map[uint16]meta.ID
-	acl    []string
-	chap   cluster.Account
+	target *meta.Target
 	served bool // the server serves it
 }
 
@@ -185,7 +184,7 @@ func (e *exports) setGroups(groups []scsi.PortGroup) {
 	}
 	e.groups = groups
 	for _, x := range e.targets {
-		x.device.SetPorts(uint16(e.node.Self()), e.groups)
+		x.device.SetPorts(uint16(e.node.Self()), x.offered(e.groups))
 	}
 	for _, u := range e.units { // the nexuses of a node that is down are lost
 		u.PortsChanged()
@@ -296,20 +295,20 @@ func (e *exports) applyTarget(t *meta.Target) {
 	x := e.targets[t.Name]
 	if x == nil {
 		x = &exportedTarget{device: lun.NewDevice(t.Name), luns: map[uint16]meta.ID{}}
-		x.device.SetPorts(uint16(e.node.Self()), e.groups) // before any session is attached
 		e.targets[t.Name] = x
 	}
+	x.target = t
 	e.applyLUNs(x, t)
-	chap, err := e.node.OpenCHAP(t.Name, t.CHAP)
-	if err == nil && (!x.served || !slices.Equal(x.acl, t.ACL) || x.chap != chap) {
-		x.acl, x.chap, x.served = t.ACL, chap, true
-		err = e.server.SetTarget(t.Name, target.Target{Device: x.device, ACL: t.ACL, CHAP: chapOf(chap)})
+	x.device.SetPorts(uint16(e.node.Self()), x.offered(e.groups)) // before any session is attached
+	rights, err := e.rights(x)
+	if err == nil {
+		err = e.server.SetTarget(t.Name, rights)
 	}
+	x.served = err == nil
 	if err != nil {
 		// The secret can't be read, for example. It is safer to let nobody log in than everybody.
 		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
 		e.server.RemoveTarget(t.Name)
-		x.served = false
 	}
 }
 
@@ -324,6 +323,7 @@ func (e *exports) applyLUNs(x *exportedTarget, t *meta.Target) {
 			delete(x.luns, n)
 		}
 	}
+	x.device.SetMasks(masks(e.state, t))
 	for _, n := range slices.Sorted(maps.Keys(want)) {
 		u := e.units[want[n]]
 		if _, there := x.luns[n]; there || u == nil {

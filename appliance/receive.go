@@ -43,7 +43,7 @@ func (a *appliance) Receive(ctx context.Context, name string, ask api.Receive, f
 		return api.Disk{}, badStream(err)
 	}
 	in := a.newReceiving(name, s.Header, ask)
-	if err := cmp.Or(in.checkHeader(), in.checkExport()); err != nil {
+	if err := cmp.Or(in.checkHeader(), in.checkExport(ctx)); err != nil {
 		return api.Disk{}, err
 	}
 	if err := in.checkReplica(); err != nil {
@@ -105,7 +105,7 @@ func badStream(err error) error {
 }
 
 // checkExport finds out before the data comes whether a new disk can be exported as is asked.
-func (in *receiving) checkExport() (err error) {
+func (in *receiving) checkExport(ctx context.Context) (err error) {
 	if in.ask.LUN != "" {
 		n, err := strconv.ParseUint(in.ask.LUN, 10, 8)
 		if err != nil {
@@ -114,7 +114,7 @@ func (in *receiving) checkExport() (err error) {
 		lun := uint16(n)
 		in.lun = &lun
 	}
-	in.ask.Initiators, err = accessList(in.ask.Initiators)
+	in.ask.Initiators, err = in.a.hostList(ctx, in.ask.Initiators)
 	return err
 }
 

@@ -82,7 +82,7 @@ func (a *appliance) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, er
 	if spec.Target == "" && !d.NoExport {
 		spec.Target = a.defaultTarget(d.Name)
 	}
-	if spec.ACL, err = accessList(d.Initiators); err != nil {
+	if spec.ACL, err = a.hostList(ctx, d.Initiators); err != nil {
 		return api.Disk{}, err
 	}
 	made, err := a.node.CreateDisk(ctx, spec)
@@ -113,7 +113,8 @@ func (a *appliance) fromWhat(ctx context.Context, spec *cluster.DiskSpec, d api.
 	return err
 }
 
-// warnMistaken warns the administrator if hosts may take a newly exported disk for another one.
+// warnMistaken warns the administrator if hosts may take a newly exported disk for another one, or
+// if all of them see it in a target whose other LUNs have masks.
 func (a *appliance) warnMistaken(ctx context.Context, target, disk string) {
 	state := a.node.State()
 	d := state.Disk(disk)
@@ -121,6 +122,9 @@ func (a *appliance) warnMistaken(ctx context.Context, target, disk string) {
 		return
 	}
 	for _, x := range state.Exports(d.ID) {
+		if x.Target == target {
+			warnUnmasked(ctx, state, x)
+		}
 		if x.Target == target && state.Mistaken(d.ID, x) {
 			api.Warn(ctx, fmt.Sprintf("LUN %d of %s was taken away from another disk while hosts may have used it: one that was cut off then, and comes back, writes to disk %q as if it were the old one; log such hosts out first", x.LUN, x.Target, disk))
 		}
@@ -187,7 +191,7 @@ func (a *appliance) DeleteDisk(ctx context.Context, name string, o api.DeleteDis
 // since.
 func (a *appliance) dropDefaultTarget(ctx context.Context, disk string) error {
 	t := a.node.State().Target(a.defaultTarget(disk))
-	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() {
+	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
 		return nil
 	}
 	return a.changed(ctx, a.node.DeleteTarget(ctx, t.Name))

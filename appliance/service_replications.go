@@ -235,6 +235,9 @@ func (a *appliance) TakeOver(ctx context.Context, t api.Takeover) (out api.Switc
 	if err != nil {
 		return out, err
 	}
+	if t.Initiators, err = a.hostList(ctx, t.Initiators); err != nil {
+		return out, err
+	}
 	var ids []meta.ID
 	for _, d := range disks {
 		if !d.Replica {

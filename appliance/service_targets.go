@@ -35,21 +35,31 @@ func targetName(name string) string { return strings.ToLower(strings.TrimSpace(n
 
 func (a *appliance) Target(_ context.Context, name string) (api.Target, error) {
 	state := a.node.State()
-	t := state.Target(targetName(name))
-	if t == nil {
-		return api.Target{}, notFound("target", name, "petal target list")
+	t, err := targetIn(state, name)
+	if err != nil {
+		return api.Target{}, err
 	}
 	return describeTarget(state, t, a.sessionsOf()), nil
 }
 
 func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) api.Target {
-	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP)}
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP),
+		PortalGroups: t.PortalGroups}
+	for _, u := range t.Users {
+		out.Users = append(out.Users, api.CHAPUser{For: u.Who, CHAP: describeCHAP(u.CHAP)})
+	}
+	for _, p := range t.Subnets {
+		out.Subnets = append(out.Subnets, p.String())
+	}
+	for _, id := range t.Servers {
+		out.Nodes = append(out.Nodes, state.NameOf(id))
+	}
 	for _, l := range t.LUNs {
 		name := uuid(l.Disk)
 		if d := state.DiskByID(l.Disk); d != nil {
 			name = d.Name
 		}
-		out.LUNs = append(out.LUNs, api.LUN{Number: l.Number, Disk: name})
+		out.LUNs = append(out.LUNs, api.LUN{Number: l.Number, Disk: name, Initiators: l.Mask})
 	}
 	return out
 }
@@ -98,10 +108,13 @@ func (a *appliance) checkTargetUnused(ctx context.Context, name string, force bo
 	return t, inUse, err
 }
 
-func (a *appliance) MapLUN(ctx context.Context, name string, lun *uint16, disk string) (api.Target, error) {
+func (a *appliance) MapLUN(ctx context.Context, name string, lun *uint16, disk string, initiators ...string) (api.Target, error) {
 	name = targetName(name)
-	_, err := a.node.MapLUN(ctx, name, disk, lun)
-	if err == nil {
+	mask, err := a.hostList(ctx, initiators)
+	if err != nil {
+		return api.Target{}, err
+	}
+	if _, err = a.node.MapLUN(ctx, name, disk, lun, mask...); err == nil {
 		a.warnMistaken(ctx, name, disk)
 	}
 	return a.afterChange(ctx, name, "mapped "+disk, err)
@@ -119,19 +132,33 @@ func (a *appliance) UnmapLUN(ctx context.Context, name string, lun uint16, force
 
 func (a *appliance) SetACL(ctx context.Context, name string, initiators []string) (api.Target, error) {
 	name = targetName(name)
-	list, err := accessList(initiators)
+	list, err := a.hostList(ctx, initiators)
 	if err != nil {
 		return api.Target{}, err
 	}
 	return a.afterChange(ctx, name, "access list", a.node.SetACL(ctx, name, list))
 }
 
-// accessList normalizes the names of initiators and removes duplicates. So a name that is typed
-// in any case matches the one that the host sends.
+// hostList is accessList for names of which those of groups must exist.
+func (a *appliance) hostList(ctx context.Context, names []string) ([]string, error) {
+	list, err := accessList(names)
+	if err != nil || a.node.State().CheckGroups(list) == nil {
+		return list, err
+	}
+	if err := a.node.Sync(ctx); err != nil { // the group may just have been made through another node
+		return nil, refusal(err)
+	}
+	return list, refusal(a.node.State().CheckGroups(list))
+}
+
+// accessList normalizes the names of initiators and groups, and removes duplicates. So a name that
+// is typed in any case matches the one that the host sends.
 func accessList(names []string) (list []string, err error) {
 	for _, typed := range names {
 		name, err := target.InitiatorName(typed)
-		if err != nil {
+		if group := targetName(typed); meta.IsGroupName(group) {
+			name = group
+		} else if err != nil {
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err), Advice: "open-iscsi has its name in /etc/iscsi/initiatorname.iscsi; `petal session list` shows the names of those that are logged in"}
 		}
 		if !slices.Contains(list, name) {
@@ -172,7 +199,9 @@ func (a *appliance) SetCHAP(ctx context.Context, name string, account api.CHAPAc
 	if _, err := a.Target(ctx, name); err != nil {
 		return api.Target{}, err
 	}
-	return a.afterChange(ctx, name, "chap", a.node.SetCHAP(ctx, name, cluster.Account(account)))
+	t, err := a.afterChange(ctx, name, "chap", a.node.SetCHAP(ctx, name, cluster.Account(account)))
+	warnOnlyUsers(ctx, t)
+	return t, err
 }
 
 func (a *appliance) DiscoveryCHAP(context.Context) (api.CHAP, error) {

@@ -30,7 +30,7 @@ var (
 	aDisk     = Disk{ID: "id", Name: "data", Size: 1<<63 + 4096, BlockSize: 512, Created: time.Unix(1e9, 0).UTC(), Exports: []Export{{"iqn.2026-11.petal:data", 0}}}
 	aSnapshot = Snapshot{Disk: "data", Name: "s", Size: 1 << 40, Created: time.Unix(1e9, 0).UTC(), Labels: map[string]string{"k": "v"}, Cut: "id", Clones: []string{"c"}}
 	aSchedule = Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: Keep{Daily: 7}, Last: &then}
-	aTarget   = Target{Name: "iqn.2026-11.petal:data", LUNs: []LUN{{3, "data"}}, Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: CHAP{User: "u"}}
+	aTarget   = Target{Name: "iqn.2026-11.petal:data", LUNs: []LUN{{3, "data", []string{"esx"}}}, Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: CHAP{User: "u"}}
 	aSession  = Session{ID: "7", Target: "t", TSIH: 7, Since: time.Unix(1e9, 0).UTC()}
 	then      = time.Unix(1e9, 0).UTC()
 	aNode     = Node{ID: 2, Name: "n2", Kind: "data", State: "down", Since: &then, Vote: "voter", Addresses: []string{"192.0.2.2:3259"}, Portals: []string{"192.0.2.2:3260"}, Joined: then,
@@ -96,8 +96,12 @@ func (r *recorder) DeleteTarget(_ context.Context, n string, force bool) error {
 func (r *recorder) Logins(_ context.Context, t string) ([]Login, error) {
 	return []Login{{"a host", "n2"}}, r.note("Logins", t)
 }
-func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string) (Target, error) {
-	return aTarget, r.note("MapLUN", t, lun, disk)
+func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string, initiators ...string) (Target, error) {
+	args := []any{t, lun, disk}
+	for _, name := range initiators {
+		args = append(args, name)
+	}
+	return aTarget, r.note("MapLUN", args...)
 }
 func (r *recorder) UnmapLUN(_ context.Context, t string, lun uint16, force bool) error {
 	return r.note("UnmapLUN", t, lun, force)
@@ -264,6 +268,17 @@ func requests() []asked {
 		{"SetACL", []any{"t", []string{}}, aTarget},
 		{"SetCHAP", []any{"t", account}, aTarget},
 		{"SetCHAP", []any{"t", CHAPAccount{}}, aTarget},
+		{"MapLUN", []any{"t", &five, "data", "a", "b"}, aTarget},
+		{"MaskLUN", []any{odd, five, []string{"a"}}, aTarget},
+		{"MaskLUN", []any{"t", five, []string{}}, aTarget},
+		{"LimitTarget", []any{odd, TargetLimits{Subnets: &[]string{"192.0.2.0/24"}, PortalGroups: &[]uint16{}}}, aTarget},
+		{"RenameTarget", []any{odd, Rename{Name: "u", Force: true}}, aTarget},
+		{"SetCHAPUser", []any{"t", odd, account}, aTarget},
+		{"ClearCHAP", []any{odd}, aTarget},
+		{"Groups", nil, []Group{aGroup}},
+		{"ChangeGroup", []any{odd, GroupChange{Add: []string{"a"}, Remove: []string{"b"}}}, aGroup},
+		{"DeleteGroup", []any{odd}, nil},
+		{"ShareDisk", []any{odd, []string{"a"}}, aShare},
 		{"DiscoveryCHAP", nil, CHAP{User: "d"}},
 		{"SetDiscoveryCHAP", []any{account}, nil},
 		{"Sessions", nil, []Session{aSession}},
@@ -311,8 +326,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[Service]().NumMethod(); n != 53 {
-		t.Errorf("Service has %d methods; the list above was written for 53", n)
+	if n := reflect.TypeFor[Service]().NumMethod(); n != 62 {
+		t.Errorf("Service has %d methods; the list above was written for 62", n)
 	}
 }
 

@@ -219,8 +219,8 @@ func (c *Client) Logins(ctx context.Context, target string) ([]Login, error) {
 }
 
 // MapLUN makes a disk a LUN of a target.
-func (c *Client) MapLUN(ctx context.Context, target string, lun *uint16, disk string) (Target, error) {
-	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", mapBody{disk, lun})
+func (c *Client) MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error) {
+	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", mapBody{disk, lun, initiators})
 }
 
 // UnmapLUN takes a LUN out of a target; the disk stays.

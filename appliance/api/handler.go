@@ -33,11 +33,13 @@ type Service interface {
 	DeleteTarget(ctx context.Context, name string, force bool) error
 	// Logins lists the initiators that are logged in to a target, at any node.
 	Logins(ctx context.Context, target string) ([]Login, error)
-	// MapLUN maps a disk. Without lun it uses the lowest free number.
-	MapLUN(ctx context.Context, target string, lun *uint16, disk string) (Target, error)
+	// MapLUN maps a disk. Without lun it uses the lowest free number. With initiators, which may
+	// be groups, only these see it.
+	MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error)
 	UnmapLUN(ctx context.Context, target string, lun uint16, force bool) error
 	SetACL(ctx context.Context, target string, initiators []string) (Target, error)
 	SetCHAP(ctx context.Context, target string, account CHAPAccount) (Target, error)
+	HostService
 	DiscoveryCHAP(ctx context.Context) (CHAP, error)
 	SetDiscoveryCHAP(ctx context.Context, account CHAPAccount) error
 
@@ -194,6 +196,8 @@ type (
 	mapBody         struct {
 		Disk string  `json:"disk"`
 		LUN  *uint16 `json:"lun,omitempty" maximum:"255"`
+
+		Initiators []string `json:"initiators,omitempty" doc:"the initiators and groups that see it; default: all that may log in"`
 	}
 	nameBody struct {
 		Name string `json:"name"`
@@ -288,6 +292,7 @@ func register(api *routes, s Service) {
 	route(api, Viewer, "GET", "/v1/status", "status", func(ctx context.Context, _ *none) (Status, error) { return s.Status(ctx) })
 	registerDisks(api, s)
 	registerTargets(api, s)
+	registerHosts(api, s)
 	route(api, Viewer, "GET", "/v1/discovery/chap", "show discovery chap", func(ctx context.Context, _ *none) (CHAP, error) { return s.DiscoveryCHAP(ctx) })
 	routeEmpty(api, Operator, "PUT", "/v1/discovery/chap", "set discovery chap", func(ctx context.Context, in *onlyBody[CHAPAccount]) error {
 		return s.SetDiscoveryCHAP(ctx, in.Body)
@@ -377,7 +382,7 @@ func registerTargets(api *routes, s Service) {
 		return s.DeleteTarget(ctx, in.Name, in.Force)
 	})
 	route(api, Operator, "POST", "/v1/targets/{name}/luns", "map lun", func(ctx context.Context, in *withBody[mapBody]) (Target, error) {
-		return s.MapLUN(ctx, in.Name, in.Body.LUN, in.Body.Disk)
+		return s.MapLUN(ctx, in.Name, in.Body.LUN, in.Body.Disk, in.Body.Initiators...)
 	})
 	routeEmpty(api, Operator, "DELETE", "/v1/targets/{name}/luns/{lun}", "unmap lun", func(ctx context.Context, in *byLUN) error {
 		return s.UnmapLUN(ctx, in.Name, in.LUN, in.Force)

@@ -103,6 +103,7 @@ func TestRoles(t *testing.T) {
 	r := serveRemote(t)
 	changes := map[Role][]string{
 		Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget", "MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
+			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode", "Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
 		Admin:    {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
 		onSocket: {"ReportEnd", "Cut"},

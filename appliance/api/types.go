@@ -67,7 +67,7 @@ type NewDisk struct {
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free one of that target; one that another disk has had only if no other is free"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"the initiators that may log in to the target, which must be new, and is deleted with the disk; default: all may"`
+	Initiators []string `json:"initiators,omitempty" doc:"the initiators and groups that may log in to the target, which must be new, and is deleted with the disk; default: all may"`
 }
 
 // DeleteDisk says what may go with a disk.
@@ -95,15 +95,22 @@ type DiskChange struct {
 type LUN struct {
 	Number uint16 `json:"lun"`
 	Disk   string `json:"disk" doc:"the disk's name"`
+
+	Initiators []string `json:"initiators,omitempty" doc:"its mask: the initiators and groups that see it; absent: all that may log in"`
 }
 
 // Target is an iSCSI target.
 type Target struct {
 	Name       string   `json:"name"`
 	LUNs       []LUN    `json:"luns"`
-	Initiators []string `json:"initiators" doc:"names that may log in; empty: all"`
-	CHAP       CHAP     `json:"chap"`
+	Initiators []string `json:"initiators" doc:"initiators and groups that may log in; empty: all"`
+	CHAP       CHAP     `json:"chap" doc:"the account of the initiators that have none in users"`
 	Sessions   int      `json:"sessions" doc:"sessions at the node that answers"`
+
+	Users        []CHAPUser `json:"users,omitempty" doc:"further accounts; with any, an initiator without an account can't log in"`
+	Subnets      []string   `json:"subnets,omitempty" doc:"from which initiators may log in; absent: all"`
+	Nodes        []string   `json:"nodes,omitempty" doc:"that offer the target; absent: all"`
+	PortalGroups []uint16   `json:"portal_groups,omitempty" doc:"of these nodes, that offer the target; absent: all"`
 }
 
 // CHAP says which users authenticate themselves. It never contains secrets.

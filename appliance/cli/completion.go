@@ -186,6 +186,14 @@ func valuesOf(path, name string, node whom) []string {
 		return namesOf(node, (*api.Client).Links, func(l api.Link) string { return l.ID })
 	case "session kill ID":
 		return namesOf(node, (*api.Client).Sessions, func(s api.Session) string { return s.ID })
+	case "target offer nodes":
+		return append(namesOf(node, (*api.Client).Nodes, func(n api.Node) string { return n.Name }), "all")
+	case "target group add GROUP", "target group remove GROUP", "target group delete GROUP":
+		return namesOf(node, (*api.Client).Groups, func(g api.Group) string { return g.Name })
+	case "target group add INITIATOR", "target group remove INITIATOR":
+		return knownHosts(node, false)
+	case "target acl add", "target acl remove", "target chap for", "target map to", "target mask to", "target share to", "disk create to", "snapshot clone to":
+		return knownHosts(node, true)
 	case "disk create target", "snapshot clone target":
 		name = "IQN"
 	}

@@ -38,7 +38,7 @@ func newDiskFlags() []cli.Flag {
 }
 
 func initiatorsFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "to", Usage: "only `INITIATOR`[,...] may log in; the target must be new, and is deleted with the disk", DefaultText: "all may"}
+	return &cli.StringSliceFlag{Name: "to", Usage: "only `INITIATOR|GROUP`[,...] may log in; the target must be new, and is deleted with the disk", DefaultText: "all may"}
 }
 
 // placeFlags say where hosts find a new disk, and which hosts.

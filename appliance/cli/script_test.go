@@ -33,6 +33,7 @@ import (
 //	crash DIR      SIGKILL, and wait
 //	login IQN      an initiator logs in and stays, and comes back when it has lost its connection
 //	logout
+//	sees IQN HOST [USER SECRET]  print the LUNs of the initiator iqn.2026-11.host:HOST; with !, why it is refused
 //	wwid IQN       print the NAA name that an initiator reads from LUN 0
 //	put FILE IQN   an initiator writes FILE, and zeros up to 4 KiB, to the beginning of LUN 0
 //	get IQN        the text at the beginning of LUN 0, on standard output
@@ -52,7 +53,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"start": cmdStart, "halt": cmdStop(syscall.SIGTERM), "crash": cmdStop(syscall.SIGKILL),
-			"login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID, "rot": cmdRot, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus,
+			"sees": cmdSees, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID, "rot": cmdRot, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus,
 		}})
 }
 

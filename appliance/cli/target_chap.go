@@ -16,14 +16,21 @@ func (s streams) targetCHAP() *cli.Command {
 standard input, one per line; at a terminal it asks for them. It never takes them from the
 command line, where every user of the machine could see them.
 Both directions are always set together: without --mutual-user, targets do not
-authenticate themselves to initiators any more.`,
+authenticate themselves to initiators any more.
+
+With --for, the account is that of one initiator or group. An initiator must use its own
+account if it has one, else that of one of its groups, else the target's. If the target
+has accounts and none is for the initiator, it is refused. Removing an account ends the
+sessions that logged in with it, unless it was the last; nothing else here ends any.`,
 		flags: nodeFlags(
 			&cli.BoolFlag{Name: "discovery", Usage: "of discovery sessions, instead of a target"},
 			&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
 			&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the initiator's secret, 12 to 255 bytes; - for standard input"},
 			&cli.StringFlag{Name: "mutual-user", Usage: "the target's `USER`, for mutual authentication"},
 			&cli.StringFlag{Name: "mutual-secret-file", Usage: "`FILE` with the target's secret"},
-			&cli.BoolFlag{Name: "off", Usage: "let initiators in without authentication"},
+			&cli.BoolFlag{Name: "off", Usage: "remove the account; if the target has no other, initiators log in without authentication"},
+			&cli.StringFlag{Name: "for", Usage: "the account of `INITIATOR|GROUP`, instead of the target's own"},
+			&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, and let initiators in without authentication"},
 		),
 		run: runTargetCHAP,
 	})
@@ -33,6 +40,12 @@ func runTargetCHAP(c *call) error {
 	name, discovery := c.Args().First(), c.Bool("discovery")
 	if (name == "") != discovery {
 		return usageError{"petal target chap: either a target or --discovery", "usage: petal target chap IQN, or petal target chap --discovery"}
+	}
+	if discovery && (c.IsSet("for") || c.Bool("clear")) {
+		return usageError{"petal target chap: discovery has only one account", "leave --for and --clear out; --off removes it"}
+	}
+	if c.Bool("clear") {
+		return clearCHAP(c, name)
 	}
 	account, change, err := chapAccount(c)
 	if err != nil {
@@ -47,13 +60,43 @@ func runTargetCHAP(c *call) error {
 		}
 		return c.result(now, func(w io.Writer) { facts(w, "discovery chap", chapText(now)) })
 	}
-	var t api.Target
-	_, err = c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { t, err = node.Target(ctx, name); return t.CHAP, err },
-		func() error { _, err := node.SetCHAP(ctx, name, account); return err })
-	if err != nil {
-		return err
+	who := c.String("for")
+	if c.IsSet("for") && who == "" { // a variable of a script, perhaps: all would get the account
+		return usageError{"petal target chap: --for names nobody", "give the name of an initiator or a group"}
 	}
-	return c.result(t, func(w io.Writer) { showTarget(w, t) })
+	var t api.Target
+	_, err = c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { t, err = node.Target(ctx, name); return accountFor(t, who), err },
+		func() (err error) {
+			if who == "" {
+				_, err = node.SetCHAP(ctx, name, account)
+			} else {
+				_, err = node.SetCHAPUser(ctx, name, who, account)
+			}
+			return err
+		})
+	return c.targetResult(t, err)
+}
+
+// accountFor returns the account of an initiator or a group, or, without one, the target's own.
+func accountFor(t api.Target, who string) api.CHAP {
+	if who == "" {
+		return t.CHAP
+	}
+	for _, u := range t.Users {
+		if sameName(who)(u.For) {
+			return u.CHAP
+		}
+	}
+	return api.CHAP{}
+}
+
+func clearCHAP(c *call, target string) error {
+	for _, flag := range []string{"for", "user", "secret-file", "mutual-user", "mutual-secret-file"} {
+		if c.IsSet(flag) {
+			return usageError{"petal target chap: --clear contradicts --" + flag, "--clear removes all accounts, and --off one"}
+		}
+	}
+	return c.targetResult(c.node().ClearCHAP(c.Context.Context, target))
 }
 
 // changeCHAP changes an account if the flags require it, and returns the account that applies

@@ -23,7 +23,7 @@ func runTargetList(c *call) error {
 			if n := len(t.Initiators); n > 0 {
 				who = fmt.Sprint(n)
 			}
-			rows[i] = []string{t.Name, luns(t), who, chapText(t.CHAP), fmt.Sprint(t.Sessions)}
+			rows[i] = []string{t.Name, luns(t), who, targetCHAPText(t), fmt.Sprint(t.Sessions)}
 		}
 		columns(w, []string{"name", "luns", ">initiators", "chap", ">sessions here"}, rows)
 	})

@@ -16,12 +16,21 @@ func (s streams) targetUnmap() *cli.Command {
 	})
 }
 
-func runTargetUnmap(c *call) error {
+// lunArg returns the LUN that is the second argument.
+func lunArg(c *call) (uint16, error) {
 	lun, err := strconv.ParseUint(c.Args().Get(1), 10, 8)
 	if err != nil {
-		return usageError{fmt.Sprintf("petal target unmap: LUN %q", c.Args().Get(1)), "a LUN is a number from 0 to 255"}
+		return 0, usageError{fmt.Sprintf("%s: LUN %q", c.Command.HelpName, c.Args().Get(1)), "a LUN is a number from 0 to 255"}
 	}
-	if err := c.node().UnmapLUN(c.Context.Context, c.Args().Get(0), uint16(lun), c.Bool("force")); err != nil {
+	return uint16(lun), nil
+}
+
+func runTargetUnmap(c *call) error {
+	lun, err := lunArg(c)
+	if err != nil {
+		return err
+	}
+	if err := c.node().UnmapLUN(c.Context.Context, c.Args().Get(0), lun, c.Bool("force")); err != nil {
 		return err
 	}
 	return c.done("unmapped", fmt.Sprintf("%s/%d", c.Args().Get(0), lun))

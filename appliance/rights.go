@@ -1,0 +1,87 @@
+package appliance
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta"
+	"petal/placement"
+	"petal/target"
+	"petal/target/lun"
+	"petal/target/scsi"
+)
+
+// Groups of initiators and names of nodes exist only in the agreed state. The functions here turn
+// them into the initiators and the portal groups that package target goes by.
+
+// rights says who may log in to a target, how and where. It fails if a secret can't be opened.
+func (e *exports) rights(x *exportedTarget) (target.Target, error) {
+	t := x.target
+	chap, err := e.node.OpenCHAP(t.Name, t.CHAP)
+	if err != nil {
+		return target.Target{}, err
+	}
+	out := target.Target{Device: x.device, ACL: e.state.Initiators(t.ACL...), Closed: len(t.ACL) > 0, Subnets: t.Subnets, CHAP: chapOf(chap),
+		Offered: func(tag uint16) bool { return offeredAt(t, tag) }}
+	for _, u := range t.Users {
+		if chap, err = e.node.OpenCHAPUser(t.Name, u); err != nil {
+			return target.Target{}, err
+		}
+		out.Users = append(out.Users, target.User{Name: u.Who, Initiators: e.state.Initiators(u.Who), CHAP: chapOf(chap)})
+	}
+	return out, nil
+}
+
+// masks says which initiators see the LUNs of a target that not all see.
+func masks(s *meta.State, t *meta.Target) lun.Masks {
+	out := lun.Masks{}
+	for _, l := range t.LUNs {
+		if len(l.Mask) > 0 {
+			out[l.Number] = s.Initiators(l.Mask...)
+		}
+	}
+	return out
+}
+
+// offeredAt reports whether the portal group with a tag offers a target.
+func offeredAt(t *meta.Target, tag uint16) bool {
+	return t.Offered(placement.Server(tag&maxServer), groupOf(tag))
+}
+
+// offered returns the target port groups of all nodes without the ports that do not offer the
+// target, and without groups that have no other. It does not modify them.
+func (x *exportedTarget) offered(groups []scsi.PortGroup) (out []scsi.PortGroup) {
+	if len(x.target.Servers)+len(x.target.PortalGroups) == 0 {
+		return groups // most targets share them
+	}
+	for _, g := range groups {
+		g.Ports = slices.DeleteFunc(slices.Clone(g.Ports), func(tag uint16) bool { return !offeredAt(x.target, tag) })
+		if len(g.Ports) > 0 {
+			out = append(out, g)
+		}
+	}
+	return out
+}
+
+// portalsOf returns the addresses, at all nodes, at which a target is offered.
+func portalsOf(s *meta.State, t *meta.Target) []string {
+	out := []string{}
+	for _, srv := range s.Servers() {
+		for _, p := range srv.Portals {
+			if address, group, ok := parseAnnounced(p); ok && srv.Kind == meta.Data && t.Offered(srv.ID, group) {
+				out = append(out, address)
+			}
+		}
+	}
+	return out
+}
+
+// offerProblems names the targets whose nodes or portal groups are all gone.
+func offerProblems(s *meta.State) (out []string) {
+	for _, t := range s.Targets() {
+		if len(t.Servers)+len(t.PortalGroups) > 0 && len(portalsOf(s, t)) == 0 {
+			out = append(out, fmt.Sprintf("no portal offers target %q any more: `petal target offer` chooses others", t.Name))
+		}
+	}
+	return out
+}
