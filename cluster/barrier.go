@@ -39,6 +39,7 @@ var ErrBarrier = errors.New("cluster: not all nodes that hold the disk have answ
 type barrier struct {
 	n       *Node
 	disk    meta.ID
+	others  []meta.ID
 	vver    uint64
 	answers []meta.Answer                         // under fanouts.mu, until it is over
 	have    map[replica.LinkVer]placement.Members // the same, to be looked up
@@ -73,6 +74,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 		}}
 	for _, id := range disks[1:] {
 		if d := s.DiskByID(id); d != nil {
+			b.others = append(b.others, id)
 			b.fanout.request.Body = appendVer(b.fanout.request.Body, uint32(d.Family), uint32(d.FirstNode), d.VVer)
 		}
 	}
@@ -85,6 +87,9 @@ func (b *barrier) missing() []placement.Server {
 	s := b.n.State()
 	if d := s.DiskByID(b.disk); d != nil && (placement.Key{Family: d.Family, Node: d.FirstNode}) != b.fanout.request.Key {
 		return nil // before it went on there, nothing older was left here
+	}
+	if slices.ContainsFunc(b.others, func(id meta.ID) bool { return s.DiskByID(id) == nil }) {
+		return nil // nobody answers for a disk that is gone; diskCut.finish asks again without it
 	}
 	return b.missingIn(s)
 }
