@@ -223,6 +223,9 @@ func (x *connection) session(r *login.Result, last login.Output) {
 // stillAllowed checks again whether the session is allowed. It does so after the session has
 // entered the registry, where changes of the access rules find the sessions that they end.
 func (x *connection) stillAllowed(e *entry) bool {
+	if x.who.differs(x.who.decide(x.who.initiator, x.who.target)) {
+		return false // the rules have changed during the login
+	}
 	s := x.server
 	s.mu.RLock()
 	defer s.mu.RUnlock()

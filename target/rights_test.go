@@ -98,3 +98,27 @@ func TestOfferedPortals(t *testing.T) {
 		t.Errorf("discovery tells %v", got)
 	}
 }
+
+// TestLoginThatAChangeOvertakes: a host can't keep a login open to get in by rules that are gone.
+func TestLoginThatAChangeOvertakes(t *testing.T) {
+	for name, now := range map[string]Target{"an account": {CHAP: user("").CHAP}, "another host's account": {Users: []User{user(hostB, hostB)}}} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t, Config{})
+			i := dial(t, b.address)
+			var h iscsi.BHS
+			h.Reset(iscsi.OpLoginRequest)
+			h.SetImmediate(true)
+			l := h.LoginRequest()
+			l.SetCSG(iscsi.StageOperational)
+			i.send(&h, iscsi.AppendText(nil, []iscsi.Pair{{Key: "InitiatorName", Value: testInitiator}, {Key: "TargetName", Value: testTarget}}))
+			if got := i.next().LoginResponse().Status(); got != iscsi.LoginSuccess {
+				t.Fatalf("the first step: %v", got)
+			}
+			b.set(now)
+			l.SetTransit(true)
+			l.SetNSG(iscsi.StageFullFeature)
+			i.send(&h, nil)
+			i.wantGone()
+		})
+	}
+}

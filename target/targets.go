@@ -155,8 +155,10 @@ func (s *Server) ensureCurrent() error {
 
 // outdated reports whether the decision about the login was based on old state, or may have been,
 // so that the login would have gone another way.
-func (a *authority) outdated() bool {
-	now := a.decideAgain()
+func (a *authority) outdated() bool { return a.differs(a.decideAgain()) }
+
+// differs reports whether a decision is another one than that by which the login has gone.
+func (a *authority) differs(now login.Authorization) bool {
 	return now.Status != a.admitted.Status || !reflect.DeepEqual(now.CHAP, a.admitted.CHAP)
 }
 
