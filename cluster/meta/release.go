@@ -78,7 +78,7 @@ func (n *State) enabled(cmd *metapb.Command) error {
 // needsRelease3 reports whether the state holds facts that release 2 would ignore: the
 // public keys of servers, further bricks, servers that are drained or in maintenance,
 // placements without a table, members of links that do not follow from the ring, disks that
-// have lost data, shards and scrubs.
+// have lost data, shards, scrubs, groups of initiators, and limits of targets and disks.
 func (n *State) needsRelease3() bool {
 	if n.shards.len()+n.scrubs.len() > 0 || n.scrub != (Scrub{}) {
 		return true
@@ -86,7 +86,7 @@ func (n *State) needsRelease3() bool {
 	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Draining || v.Maintenance }) {
 		return true
 	}
-	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) {
+	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} }) {
 		return true
 	}
 	for _, g := range n.gmaps {

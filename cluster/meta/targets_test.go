@@ -96,11 +96,12 @@ func TestRenameTarget(t *testing.T) {
 
 // TestHostsNeedRelease3 checks that no node which would ignore a limit is let in.
 func TestHostsNeedRelease3(t *testing.T) {
-	s := clusterOf(t, 1).with(t, &metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: oldName}}})
+	s := clusterOf(t, 1).with(t, createCmd("d", 1, oldName))
+	limit := &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Limits: &metapb.Limits{Iops: new(uint64(100))}}}}
 	if s.needsRelease3() {
 		t.Fatal("a plain target needs release 3")
 	}
-	for _, c := range []*metapb.Command{groupCmd(&metapb.ChangeGroup{Name: "web", Add: []string{someHost}}), userCmd(oldName, someHost, "x")} {
+	for _, c := range []*metapb.Command{groupCmd(&metapb.ChangeGroup{Name: "web", Add: []string{someHost}}), userCmd(oldName, someHost, "x"), limit} {
 		if since(c) != 3 || !s.with(t, c).needsRelease3() {
 			t.Errorf("%v does not", c)
 		}
