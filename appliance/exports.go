@@ -18,7 +18,6 @@ import (
 	"petal/cluster/volume"
 	"petal/target"
 	"petal/target/lun"
-	"petal/target/scsi"
 )
 
 // This is where package cluster implements the interfaces of package lun.
@@ -49,10 +48,12 @@ type exports struct {
 	own    []config.Portal    // the portals of this node
 	forget func([]*meta.Disk) // called with the disks whose names are gone; may be nil
 
+	takeover time.Duration // the longest that other nodes need to serve in place of one that has died
+
 	mu       sync.Mutex
 	leased   bool
-	groups   []scsi.PortGroup // the target port groups of all nodes
-	state    *meta.State      // the state that was applied last
+	groups   *lun.Ports  // the target port groups of all nodes
+	state    *meta.State // the state that was applied last
 	units    map[meta.ID]*unit
 	soft     bool // the pool is beyond its soft threshold
 	targets  map[string]*exportedTarget
@@ -107,6 +108,7 @@ func (e *exports) apply(state *meta.State) {
 	e.state, e.problems = state, map[string]exportError{}
 	groups, peers := nodePorts(state, e.node.Self(), e.own, e.leased)
 	e.server.SetPeers(peers)
+	e.server.StepBack(willStop(state.Server(e.node.Self())))
 	e.setGroups(groups)
 	e.applyChanges(state, old)
 	e.applyAgain(state, again)
@@ -178,13 +180,14 @@ func (e *exports) applyAgain(state *meta.State, list map[string]exportError) {
 }
 
 // setGroups gives all devices the ports of all nodes, if these have changed.
-func (e *exports) setGroups(groups []scsi.PortGroup) {
-	if slices.EqualFunc(e.groups, groups, scsi.PortGroup.Equal) {
+func (e *exports) setGroups(groups []lun.Group) {
+	ports := &lun.Ports{Local: uint16(e.node.Self()), Groups: groups, Transition: e.takeover}
+	if ports.Equal(e.groups) {
 		return
 	}
-	e.groups = groups
+	e.groups = ports
 	for _, x := range e.targets {
-		x.device.SetPorts(uint16(e.node.Self()), x.offered(e.groups))
+		x.device.SetPorts(x.offered(e.groups))
 	}
 	for _, u := range e.units { // the nexuses of a node that is down are lost
 		u.PortsChanged()
@@ -299,7 +302,7 @@ func (e *exports) applyTarget(t *meta.Target) {
 	}
 	x.target = t
 	e.applyLUNs(x, t)
-	x.device.SetPorts(uint16(e.node.Self()), x.offered(e.groups)) // before any session is attached
+	x.device.SetPorts(x.offered(e.groups)) // before any session is attached
 	rights, err := e.rights(x)
 	if err == nil {
 		err = e.server.SetTarget(t.Name, rights)

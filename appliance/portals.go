@@ -13,7 +13,7 @@ import (
 	"petal/cluster/meta"
 	"petal/placement"
 	"petal/target"
-	"petal/target/scsi"
+	"petal/target/lun"
 )
 
 // In a cluster every node is a target port group, and every portal group of a node is a target
@@ -28,6 +28,10 @@ import (
 
 // maxServer is the greatest number of a server that leaves enough bits for the group.
 const maxServer = 1<<12 - 1
+
+// takeoverLeases is how many times the length of a lease it takes at most until other nodes serve in
+// place of one that has died, even if that was raft's leader.
+const takeoverLeases = 3
 
 // portTag returns the tag of a portal group of a server.
 func portTag(group uint16, server placement.Server) uint16 {
@@ -112,31 +116,31 @@ func parseAnnounced(s string) (address string, group uint16, ok bool) {
 
 // nodePorts returns the target ports of all nodes as initiators are told them: the groups of all
 // nodes, and the portals of the others.
-func nodePorts(s *meta.State, self placement.Server, own []config.Portal, leased bool) (groups []scsi.PortGroup, peers []target.Peer) {
+func nodePorts(s *meta.State, self placement.Server, own []config.Portal, leased bool) (groups []lun.Group, peers []target.Peer) {
+	site := ""
+	if srv := s.Server(self); srv != nil {
+		site = srv.Site
+	}
 	for _, srv := range s.Servers() {
 		if srv.Kind != meta.Data || srv.ID > maxServer {
 			continue
 		}
-		g := scsi.PortGroup{State: scsi.ALUAActiveOptimized, Group: uint16(srv.ID)}
+		g := lun.Group{ID: uint16(srv.ID), Down: !srv.Down.IsZero(), Hosts: s.HostsAt(srv.Site), StepsBack: willStop(srv) || s.Sidelined(srv.ID)}
 		add := func(group uint16) {
 			if tag := portTag(group, srv.ID); !slices.Contains(g.Ports, tag) {
 				g.Ports = append(g.Ports, tag)
 			}
 		}
 		if srv.ID == self {
-			if !leased {
-				g.State = scsi.ALUAUnavailable
-			}
+			g.Down = !leased
 			for _, p := range own {
 				add(p.Group)
 			}
+			slices.Sort(g.Ports)
 			groups = append(groups, g)
 			continue
 		}
-		peer := target.Peer{Node: uint32(srv.ID), Down: !srv.Down.IsZero()}
-		if peer.Down {
-			g.State = scsi.ALUAUnavailable
-		}
+		peer := target.Peer{Node: uint32(srv.ID), Down: g.Down, Far: srv.Site != site}
 		for _, a := range srv.Portals {
 			if address, group, ok := parseAnnounced(a); ok {
 				add(group)

@@ -4,8 +4,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"petal/appliance/config"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -42,4 +45,26 @@ func TestPortTag(t *testing.T) {
 			seen[tag] = true
 		}
 	}
+}
+
+// TestWhoStepsBack: a node that lives and is in sync nowhere, as a slow one, and one that is drained.
+func TestWhoStepsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agree := agreeing(t)
+		want := func(s *meta.State, back ...placement.Server) {
+			t.Helper()
+			for _, srv := range s.Servers() {
+				groups, _ := nodePorts(s, srv.ID, []config.Portal{{Group: 1}}, true)
+				if len(groups) != 1 || groups[0].StepsBack != slices.Contains(back, srv.ID) {
+					t.Errorf("%s: %+v; those that step back should be %v", srv.Name, groups, back)
+				}
+			}
+		}
+		want(agree(start(1), join("n2"), start(2), join("n3"), start(3)))
+		s := agree(create("two", 1, "mirror"))
+		want(s)
+		want(agree(exclude(s, 2)), 2)
+		want(agree(create("one", 2, "stripe")), 2)
+		want(agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}), 2, 3)
+	})
 }

@@ -207,6 +207,7 @@ func (a *appliance) introduce(ctx context.Context) bool {
 	conf := a.live.Load()
 	news := map[string]cluster.Introduction{
 		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: announce(conf.Portals)},
+		"list of hosts": {Hosts: &conf.Cluster.Hosts},
 	}
 	if conf.Node.Named {
 		news[fmt.Sprintf("name %q", conf.Node.Name)] = cluster.Introduction{Name: conf.Node.Name}

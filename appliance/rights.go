@@ -8,7 +8,6 @@ import (
 	"petal/placement"
 	"petal/target"
 	"petal/target/lun"
-	"petal/target/scsi"
 )
 
 // Groups of initiators and names of nodes exist only in the agreed state. The functions here turn
@@ -50,17 +49,19 @@ func offeredAt(t *meta.Target, tag uint16) bool {
 
 // offered returns the target port groups of all nodes without the ports that do not offer the
 // target, and without groups that have no other. It does not modify them.
-func (x *exportedTarget) offered(groups []scsi.PortGroup) (out []scsi.PortGroup) {
+func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 	if len(x.target.Servers)+len(x.target.PortalGroups) == 0 {
-		return groups // most targets share them
+		return all // most targets share them
 	}
-	for _, g := range groups {
+	out := *all
+	out.Groups = nil
+	for _, g := range all.Groups {
 		g.Ports = slices.DeleteFunc(slices.Clone(g.Ports), func(tag uint16) bool { return !offeredAt(x.target, tag) })
 		if len(g.Ports) > 0 {
-			out = append(out, g)
+			out.Groups = append(out.Groups, g)
 		}
 	}
-	return out
+	return &out
 }
 
 // portalsOf returns the addresses, at all nodes, at which a target is offered.

@@ -137,13 +137,14 @@ func (a *appliance) start(ctx context.Context) error {
 	a.onRelease(remove)
 	a.metrics = newMetrics(a)
 	a.server = target.New(target.Config{Log: a.log, NopInterval: a.conf.ISCSI.NopInterval, NopTimeout: a.conf.ISCSI.NopTimeout,
-		LoginTimeout: a.conf.ISCSI.LoginTimeout, Observe: a.metrics.session, Current: a.upToDate,
+		LoginTimeout: a.conf.ISCSI.LoginTimeout, Observe: a.metrics.session, Current: a.upToDate, Moving: a.moving(),
 		Refused: func(r target.Refusal) { a.node.LoginRefused(r.Host, r.Text) }})
 	a.onRelease(func() { a.server.Close() })
 	a.node.ServeSessions(a.sessionsOf, a.loginsTo)
 	a.exports = newExports(a.node, a.server, a.conf.Portals, a.log)
-	a.exports.forget = a.metrics.forget
+	a.exports.forget, a.exports.takeover = a.metrics.forget, takeoverLeases*Times(a.conf.Time).Lease
 	a.server.Suspend() // until the node has a lease
+	a.node.ServeTarget(a.answerTarget)
 	for i, l := range a.portals {
 		p := a.conf.Portals[i]
 		a.server.Serve(l, a.portal(p))
@@ -330,7 +331,7 @@ func (a *appliance) portalsMissing() bool {
 	return a.serves() && slices.ContainsFunc(a.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
 }
 
-// stop ends the commands in flight and closes the node. It ends the sessions first, so that
+// stop ends the commands in flight and closes the node. It ends or moves the sessions first, so that
 // running commands get their answers from a working node.
 func (a *appliance) stop() error {
 	close(a.draining)

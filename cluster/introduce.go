@@ -12,9 +12,10 @@ import (
 // Introduction is what a server tells the cluster about itself and may change while it is a
 // member.
 type Introduction struct {
-	Name    string   // that no other server has; empty: as it is
-	Site    *string  // nil: as it is
-	Portals []string // none: as they are
+	Name    string    // that no other server has; empty: as it is
+	Site    *string   // nil: as it is
+	Portals []string  // none: as they are
+	Hosts   *[]string // the initiators that stand in its site; nil: as they are
 }
 
 // releaseOfNames is the first release whose servers may change their names.
@@ -40,6 +41,9 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	}
 	if len(i.Portals) > 0 && !slices.Equal(i.Portals, srv.Portals) {
 		cmd.Portals, news = i.Portals, true
+	}
+	if i.Hosts != nil && !slices.Equal(*i.Hosts, srv.Hosts) {
+		cmd.Hosts, news = &metapb.Hosts{Names: *i.Hosts}, true
 	}
 	if key := n.publicKey(s); key != nil {
 		cmd.PublicKey, news = key, true

@@ -85,6 +85,8 @@ func (n *Node) answerAsk(from placement.Server, m *wire.Message) {
 		if !wait {
 			n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askServed, Index: m.Index})
 		}
+	case m.Code == askTarget:
+		n.answerTarget(from, m)
 	case m.Code == askLogins:
 		if _, own := n.sessions.get(); own != nil {
 			if body, ok := appendNames(nil, own(string(m.Body))); ok {

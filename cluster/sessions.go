@@ -31,6 +31,7 @@ type localSessions struct {
 	mu     sync.Mutex
 	count  func() map[string]int
 	logins func(target string) []string
+	target atomic.Pointer[func(from placement.Server, question []byte) []byte] // see ServeTarget
 }
 
 func (h *localSessions) get() (count func() map[string]int, logins func(string) []string) {

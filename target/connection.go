@@ -24,6 +24,7 @@ type connection struct {
 	in     *iscsi.Reader
 	out    iscsi.Writer
 	who    *authority
+	desk   reception // who, for the login
 }
 
 // serve runs a connection, in a goroutine of its own.
@@ -38,6 +39,7 @@ func (s *Server) serve(c net.Conn, p *portal) {
 	}()
 	x := &connection{server: s, portal: p, conn: c, in: iscsi.NewReader(source(c), iscsi.LoginBuffer)}
 	x.who = &authority{server: s, portal: p, local: addrPort(c.LocalAddr()), source: addressOf(c.RemoteAddr())}
+	x.desk.authority = x.who
 	t := s.halfOpen.enter(c)
 	if s.isSuspended() { // Suspend may have missed this connection
 		c.Close()
@@ -64,7 +66,7 @@ func source(c net.Conn) io.Reader {
 // returns the last response, which has not been sent yet.
 func (x *connection) login() (*login.Result, login.Output) {
 	m := login.New(login.Config{
-		Authority: x.who, Sessions: x.who, Random: rand.Reader, StatSN: 1, Window: x.server.window(),
+		Authority: &x.desk, Sessions: x.who, Random: rand.Reader, StatSN: 1, Window: x.server.window(),
 	})
 	var stage iscsi.Stage
 	for first := true; ; first = false {
@@ -80,7 +82,7 @@ func (x *connection) login() (*login.Result, login.Output) {
 			x.limitStage()
 			stage = csg
 		} else if first {
-			stage = csg
+			stage, x.desk.isid = csg, h.LoginRequest().ISID()
 		}
 		request := *h
 		data, err := x.in.Data()
@@ -189,6 +191,26 @@ func (x *connection) session(r *login.Result, last login.Output) {
 		x.send(last)
 		return
 	}
+	// Whatever happens, the nexus becomes free again afterwards.
+	defer s.depart(e)
+	defer s.sessions.remove(e)
+	portal, err := "", errAccessLost
+	if x.stillAllowed(e) { // or it must not recall a session either
+		portal, err = s.route(e)
+	}
+	if portal != "" || err != nil {
+		attached()
+		x.turnAway(e, last, portal, err)
+		return
+	}
+	x.run(e, r, last, attached)
+}
+
+// run answers the login of a session that stays here, and runs it. It calls attached when the
+// session has its nexus.
+func (x *connection) run(e *entry, r *login.Result, last login.Output, attached func()) {
+	s := x.server
+	e.begun.Store(true)
 	var observer SessionObserver
 	if s.cfg.Observe != nil && !r.Discovery {
 		observer = s.cfg.Observe(r.Target, r.Initiator)
@@ -196,8 +218,6 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	if observer != nil {
 		defer observer.Closed()
 	}
-	// Whatever happens, the nexus becomes free again afterwards.
-	defer s.sessions.remove(e)
 	x.prepare(e, r, observer)
 	attached()
 	if !x.stillAllowed(e) {
@@ -210,7 +230,10 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	log.Info("session begins", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
 	s.cutOff.returned(r.Target, r.Initiator)
 	if err := e.session.Serve(); err != nil {
-		if !r.Discovery {
+		if errors.Is(err, session.ErrUnreachable) {
+			s.unsettle()
+		}
+		if !r.Discovery && !errors.Is(err, errRecalled) {
 			s.cutOff.lost(r.Target, r.Initiator)
 		}
 		log.Info("session ended", "why", err)
@@ -247,6 +270,9 @@ func (x *connection) entry(r *login.Result) *entry {
 			HeaderDigest: r.Params.HeaderDigest, DataDigest: r.Params.DataDigest, Params: r.Params, Since: time.Now(),
 		},
 	}
+	if e.who, e.guest = x.who, x.desk.guest; e.guest != nil {
+		e.nexus.TPGT, e.info.TPGT = e.guest.TPGT, e.guest.TPGT
+	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if t := s.targets[r.Target]; t != nil {
@@ -272,8 +298,12 @@ func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 		return
 	}
 	x.in.Grow(iscsi.ReadBuffer)
-	e.session.SetNexus(e.device.Attach(lun.NexusConfig{
+	cfg := lun.NexusConfig{
 		Initiator: r.Initiator, ISID: r.ISID, TargetPort: x.portal.Port, TPGT: x.portal.TPGT,
 		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) },
-	}))
+	}
+	if g := e.guest; g != nil {
+		cfg.TargetPort, cfg.TPGT, cfg.Origin, cfg.LocalPort = g.Port, g.TPGT, uint16(g.origin), x.portal.Port
+	}
+	e.session.SetNexus(e.device.Attach(cfg))
 }

@@ -23,6 +23,10 @@ const (
 	reinstateTimeout = 4 * time.Second
 	// drainGrace is how long initiators have to log out by themselves.
 	drainGrace = 2 * time.Second
+	// guestTimeout is how long a host that another node sends here may take to log in.
+	guestTimeout = 30 * time.Second
+	// asksPerPatience is how many questions to nodes that do not answer fit into Moving.Patience.
+	asksPerPatience = 5
 
 	// A refused login is answered at once if the initiator was not refused within the last
 	// refusalPause. Otherwise the answer waits until that time is over. If that would take longer

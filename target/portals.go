@@ -13,13 +13,15 @@ import (
 
 // Peer is another node that serves the same targets.
 type Peer struct {
-	// Node is the node's number in the cluster.
+	// Node is the node's number in the cluster, and that of its target port group.
 	Node uint32
 	// Portals are the addresses where the node listens. Only Advertise and TPGT are used.
 	Portals []Portal
 	// Down says that the node can't serve at present. Its portals are reported all the same, after
 	// the others: an initiator that forgot them would never come back.
 	Down bool
+	// Far says that the node is in another site. Sessions are moved to other nodes first.
+	Far bool
 }
 
 // SetPeers sets the other nodes. SendTargets reports their portals beside those of this node. The

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petal/target/login"
@@ -30,9 +31,12 @@ type entry struct {
 	account   string // login.Result.Account
 	source    netip.Addr
 	portal    *portal // the portal that it uses
+	who       *authority
+	guest     *guest // nil if the session is at its origin
 	device    *lun.Device
 	session   *session.Session
 	info      SessionInfo
+	begun     atomic.Bool   // it is served here; until then it may yet be sent elsewhere
 	gone      chan struct{} // closed when the entry has left the registry
 }
 

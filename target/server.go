@@ -40,6 +40,8 @@ type Config struct {
 	// Observe is called once for each session. It returns the observer of the session's commands, or
 	// nil if there is none. Observe itself may be nil.
 	Observe func(target, initiator string) SessionObserver
+	// Moving lets the server move sessions to other nodes before it stops.
+	Moving Moving
 }
 
 // SessionObserver observes one session. Command is called when the response to a command has been
@@ -111,6 +113,7 @@ type Server struct {
 	halfOpen halfOpen
 	refusals refusals
 	cutOff   lostHosts
+	moves    moves
 	shared   *session.Shared
 	busy     sync.WaitGroup // accept loops and connections
 
@@ -153,6 +156,10 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, log: cfg.Log, targets: map[string]*served{}, shared: session.NewShared(cfg.TotalBudget)}
 	s.sessions.init()
 	s.halfOpen.limit = maxHalfOpen
+	s.moves.guests = map[login.Nexus]*guest{}
+	if err := s.moves.redirections.open(cfg.Moving); err != nil {
+		s.log.Warn("it is not known any more which sessions were sent to other nodes", "err", err)
+	}
 	return s
 }
 
@@ -227,7 +234,7 @@ func (s *Server) accept(p *portal, l net.Listener) {
 
 // Sessions describes all sessions, including discovery sessions, in no particular order.
 func (s *Server) Sessions() []SessionInfo {
-	es := s.sessions.all(func(*entry) bool { return true })
+	es := s.sessions.all(func(e *entry) bool { return e.begun.Load() })
 	infos := make([]SessionInfo, 0, len(es))
 	for _, e := range es {
 		i, stats := e.info, e.session.Stats()
@@ -257,20 +264,29 @@ func (s *Server) endSessions(match func(*entry) bool, why error) []*entry {
 	return es
 }
 
-// Drain accepts no more connections, asks all initiators to log out, completes the commands in
-// flight and closes the connections. It returns nil when all sessions have ended. If ctx ends
-// first, it drops the remaining sessions and returns the error of ctx.
+// Drain begins no more sessions, asks all initiators to log out, completes the commands in flight
+// and closes the connections. It keeps the portals open until it has sent those hosts to other
+// nodes that have no other path, for Moving.Patience at most. It returns nil when all sessions have
+// ended. If ctx ends first, it drops the remaining sessions and returns the error of ctx.
 func (s *Server) Drain(ctx context.Context) error {
-	s.stop(draining)
-	var all sync.WaitGroup
+	s.moves.take(stopping)
+	var ended, moved sync.WaitGroup
 	for _, e := range s.sessions.all(func(*entry) bool { return true }) {
-		all.Go(func() {
+		moved.Go(func() { s.awaitMove(ctx, e) })
+		ended.Go(func() {
 			e.session.Drain(ctx, drainGrace)
 			<-e.gone
 		})
 	}
-	all.Wait()
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		moved.Wait()
+		s.stop(draining)
+	}()
+	ended.Wait()
 	err := ctx.Err()
+	<-closed
 	s.Close()
 	return err
 }

@@ -22,6 +22,7 @@ func (s *Server) isSuspended() bool {
 // commands that the disks are carrying out; their results are discarded. Portals that are added
 // later stay closed until Resume. It is safe to call Suspend again.
 func (s *Server) Suspend() {
+	s.unsettle()
 	s.mu.Lock()
 	s.suspended = true
 	var open []net.Listener

@@ -117,6 +117,7 @@ type Cluster struct {
 	Advertise string   // host:port at which they reach this node; if empty, Listen
 	Peers     []string // host:port where other nodes may be, in addition to the addresses that the cluster knows
 	Site      string   // copies of the same data are placed in different sites if possible
+	Hosts     []string // names of the initiators that stand in Site; one may end with *
 	Plain     bool     // connect to the other nodes without TLS
 	Witness   bool     // the node votes and stores no data
 

@@ -113,6 +113,9 @@ func (r *reader) unknown(key, groupName string, value any) {
 // checkCluster checks the combination of the values in [cluster].
 func (r *reader) checkCluster(c *Config) {
 	k := c.Cluster
+	if len(k.Hosts) > 0 && k.Site == "" {
+		r.fail("cluster.hosts", nil, bad("add site = \"NAME\" to [cluster]", "these are the hosts of the node's site, and it has none"))
+	}
 	if k.Listen == "" {
 		for key, said := range map[string]bool{"advertise": k.Advertise != "", "plain": k.Plain, "witness": k.Witness, "peers": len(k.Peers) > 0} {
 			if said {

@@ -40,6 +40,7 @@ var groups = []group{
 		text("advertise", func(c *Config) *string { return &c.Cluster.Advertise }, checkPeer),
 		peers,
 		text("site", func(c *Config) *string { return &c.Cluster.Site }, checkSite),
+		hosts,
 		toggle("plain", func(c *Config) *bool { return &c.Cluster.Plain }),
 		toggle("witness", func(c *Config) *bool { return &c.Cluster.Witness }),
 		duration("certificate_life", func(c *Config) *time.Duration { return &c.Cluster.CertificateLife }, shortestCertificate, longestCertificate),

@@ -349,6 +349,9 @@ func (n *State) updateServer(c *metapb.UpdateServer) error {
 	if len(c.PublicKey) > maxPublicKey {
 		return refuse(ErrInvalid, serverThing(srv.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
 	}
+	if err := srv.setHosts(c.Hosts); err != nil {
+		return err
+	}
 	if err := n.rename(srv, c.Name); err != nil {
 		return err
 	}

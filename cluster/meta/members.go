@@ -36,6 +36,7 @@ type Server struct {
 	Bricks      []ID     // the first of its bricks, as it has opened it last
 	Addresses   []string // host:port of the peer protocol
 	Portals     []string // host:port of iSCSI
+	Hosts       []string // the initiators that stand in its site; a name may end with *
 	Release     uint32   // of its latest process
 	Joined      time.Time
 	Down        time.Time // since when it has had no lease; zero: it has one, or nobody has noticed yet

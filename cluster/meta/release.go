@@ -44,7 +44,12 @@ func since(cmd *metapb.Command) uint32 {
 		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil {
 			return 3
 		}
-	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_UpdateServer, *metapb.Command_Reopen,
+	case *metapb.Command_UpdateServer:
+		if k.UpdateServer.Hosts != nil {
+			return 3
+		}
+		return 2
+	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_Reopen,
 		*metapb.Command_Reconfigure, *metapb.Command_Fence, *metapb.Command_FenceConfirm, *metapb.Command_Rejoined, *metapb.Command_Filled,
 		*metapb.Command_ForceLink, *metapb.Command_BumpVver, *metapb.Command_CompleteBarrier, *metapb.Command_CreateToken,
 		*metapb.Command_DeleteToken, *metapb.Command_SetCa, *metapb.Command_BrickFailed:
@@ -95,7 +100,7 @@ func (n *State) needsRelease3() bool {
 		}
 	}
 	for _, v := range n.servers {
-		if len(v.Further) > 0 || v.FirstDraining {
+		if len(v.Further)+len(v.Hosts) > 0 || v.FirstDraining {
 			return true
 		}
 	}

@@ -58,7 +58,7 @@ func (c *Command) allowedBy(s *reservationState) bool {
 	case s.closed != nil:
 		return c.allowed(underExclusiveAccess)
 	case s.reserved != (NexusID{}):
-		return s.reserved == p.nexus.id || c.allowed(underReserve)
+		return s.reserved == p.nexus.local || c.allowed(underReserve)
 	case s.typ == scsi.NoReservation:
 		return true
 	}

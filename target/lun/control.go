@@ -173,10 +173,6 @@ func beginReceiveDiagnostic(c *Command) {
 	c.answer([]byte{0, 0, 0, 1, 0}, allocationOfInquiry(c.CDB))
 }
 
-// transitionSeconds is the implicit transition time in REPORT TARGET PORT GROUPS. A failover ends
-// within it (docs/target.md).
-const transitionSeconds = 6
-
 func beginReportTPG(c *Command) {
 	format := c.CDB[1] >> 5
 	if format > 1 {
@@ -184,7 +180,7 @@ func beginReportTPG(c *Command) {
 		return
 	}
 	_, groups := c.nexus.portGroups()
-	data := scsi.AppendPortGroups(nil, format == 1, transitionSeconds, groups)
+	data := scsi.AppendPortGroups(nil, format == 1, c.nexus.device.ports.Load().transitionSeconds(), groups)
 	c.answer(data, binary.BigEndian.Uint32(c.CDB[6:]))
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"strings"
 	"testing"
+	"time"
 
 	"petal/target/scsi"
 )
@@ -249,15 +250,15 @@ func TestSmallCommands(t *testing.T) {
 
 func TestTargetPortGroups(t *testing.T) {
 	r := newRig(t, 512)
-	state := func(other uint8) []scsi.PortGroup {
-		return []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: 9, Ports: []uint16{3, 4}}, {State: other, Group: 0x102, Ports: []uint16{0x102}}}
+	state := func(down bool) *Ports {
+		return &Ports{Local: 9, Transition: 5500 * time.Millisecond, Groups: []Group{{ID: 9, Ports: []uint16{3, 4}}, {ID: 0x102, Ports: []uint16{0x102}, Down: down}}}
 	}
 	gone := r.attach("iqn.gone", 1)
 	gone.Detach(true)
-	r.device.SetPorts(9, state(scsi.ALUAUnavailable))
+	r.device.SetPorts(state(true))
 	r.check(r.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
 	got := r.good(r.nexus, cdb("a3 2a 00000000 00000100 00 00"), nil)
-	want := []byte{0, 0, 0, 32, 0x10, transitionSeconds, 0, 0, 0, 0x8f, 0, 9, 0, 2, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 3, 0x8f, 1, 2, 0, 2, 0, 1, 0, 0, 1, 2}
+	want := []byte{0, 0, 0, 32, 0x10, 6, 0, 0, 0, 0x8f, 0, 9, 0, 2, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 3, 0x8f, 1, 2, 0, 2, 0, 1, 0, 0, 1, 2}
 	if !bytes.Equal(got, want) {
 		t.Errorf("% x\nwant % x", got, want)
 	}
@@ -270,9 +271,9 @@ func TestTargetPortGroups(t *testing.T) {
 	r.good(r.nexus, cdb("a4 0a 00000000 0000000c 00 00"), []byte{0, 0, 0, 0, 0, 0, 0, 9, 3, 0, 1, 2})
 	r.check(r.nexus, cdb("a4 0a 00000000 00000008 00 00"), []byte{0, 0, 0, 0, 2, 0, 0, 9}, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInParams)
 
-	r.device.SetPorts(9, state(scsi.ALUAUnavailable)) // nothing new
+	r.device.SetPorts(state(true)) // nothing new
 	r.good(r.nexus, testUnitReady, nil)
-	r.device.SetPorts(9, state(scsi.ALUAActiveOptimized))
+	r.device.SetPorts(state(false))
 	r.check(r.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
 
 	// A nexus that was away during the change is told too.

@@ -1,12 +1,10 @@
 package lun
 
 import (
+	"cmp"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
-
-	"petal/target/scsi"
 )
 
 // Device is the SCSI target device behind one iSCSI target. It maps LUNs to Units and knows the
@@ -18,15 +16,8 @@ type Device struct {
 	units   atomic.Pointer[map[uint16]*Unit]
 	masks   Masks
 	nexuses map[*Nexus]struct{}
-	lost    map[NexusID]uint64 // nexuses that were lost and have not returned -> the value of changes at that time
-	ports   atomic.Pointer[ports]
-	changes uint64 // how often ports has changed
-}
-
-// ports is what a device knows of the target ports of all nodes. It is replaced, never modified.
-type ports struct {
-	local  uint16           // the group of this node
-	groups []scsi.PortGroup // of all nodes, ascending
+	lost    map[NexusID]*Ports // nexuses that were lost and have not returned -> ports at that time
+	ports   atomic.Pointer[Ports]
 }
 
 // lostMax limits how many lost nexuses a device remembers. A forgotten nexus is told POWER ON
@@ -36,34 +27,13 @@ const lostMax = 1024
 // NewDevice makes a device without logical units. name is the iSCSI name of
 // the target.
 func NewDevice(name string) *Device {
-	d := &Device{name: name, nexuses: map[*Nexus]struct{}{}, lost: map[NexusID]uint64{}}
+	d := &Device{name: name, nexuses: map[*Nexus]struct{}{}, lost: map[NexusID]*Ports{}}
 	d.units.Store(&map[uint16]*Unit{})
 	return d
 }
 
 // Name returns the iSCSI name of the target.
 func (d *Device) Name() string { return d.name }
-
-// SetPorts sets the target port groups of all nodes, which REPORT TARGET PORT GROUPS reports, and
-// says which of them is this node's. The device keeps the slices. If anything has changed, all
-// nexuses get the unit attention ASYMMETRIC ACCESS STATE CHANGED; nexuses that were lost before
-// get it when they return. Until SetPorts is called, there is only group 1, with just the port of
-// the nexus that asks.
-func (d *Device) SetPorts(local uint16, groups []scsi.PortGroup) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	old := d.ports.Load()
-	if old != nil && old.local == local && slices.EqualFunc(old.groups, groups, scsi.PortGroup.Equal) {
-		return
-	}
-	d.ports.Store(&ports{local, groups})
-	d.changes++
-	for n := range d.nexuses {
-		for _, p := range *n.paths.Load() {
-			p.attention.establish(attentionALUAChanged)
-		}
-	}
-}
 
 // SetUnit makes u the logical unit of lun, which is at most scsi.LUNMax, and replaces any other
 // unit there. All nexuses that see the LUN get the unit attention REPORTED LUNS DATA HAS CHANGED.
@@ -100,12 +70,13 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 		device: d,
 		cfg:    cfg,
 		id:     NexusID{Initiator: cfg.Initiator, ISID: cfg.ISID, Port: cfg.TargetPort},
+		local:  NexusID{Initiator: cfg.Initiator, ISID: cfg.ISID, Port: cmp.Or(cfg.LocalPort, cfg.TargetPort)},
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	first, moved := attentionPowerOn, false
 	if then, ok := d.lost[n.id]; ok {
-		first, moved = attentionNexusLoss, then != d.changes
+		first, moved = attentionNexusLoss, d.ports.Load().differ(then, &cfg)
 		delete(d.lost, n.id)
 	}
 	paths := map[uint16]*path{}
@@ -136,6 +107,6 @@ func (d *Device) detach(n *Nexus, lost bool) {
 		n.setUnit(lun, nil)
 	}
 	if lost && len(d.lost) < lostMax {
-		d.lost[n.id] = d.changes
+		d.lost[n.id] = d.ports.Load()
 	}
 }

@@ -120,14 +120,6 @@ func (u *Unit) limits() scsi.BlockLimits {
 	}
 }
 
-// portGroups returns the target port groups, and the number of the group that the nexus uses.
-func (n *Nexus) portGroups() (local uint16, groups []scsi.PortGroup) {
-	if p := n.device.ports.Load(); p != nil {
-		return p.local, p.groups
-	}
-	return 1, []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: 1, Ports: []uint16{n.cfg.TargetPort}}}
-}
-
 func beginReportLUNs(c *Command) {
 	sel, allocation := c.CDB[2], scsi.CDB(c.CDB).Length()
 	var luns []uint16

@@ -62,7 +62,7 @@ func beginReserve(c *Command) {
 }
 
 func runReserve(c *Command) {
-	if _, down := c.path.unit.cfg.Ports(c.nexus.id.Port); down {
+	if _, down := c.path.unit.cfg.Ports(c.nexus.local.Port); down {
 		// The other nodes do not know yet that this node is back, and would release the reservation.
 		c.finish(scsi.StatusBusy)
 		return
@@ -73,7 +73,7 @@ func runReserve(c *Command) {
 			c.drop()
 			return
 		}
-		u.clearLost(c.nexus.id) // a reservation made after this is not one of an earlier session
+		u.clearLost(c.nexus.local) // a reservation made after this is not one of an earlier session
 		c.changeReservations((*reservationState).reserveUnit)
 	}()
 }
@@ -84,7 +84,11 @@ func runRelease(c *Command) { go c.changeReservations((*reservationState).releas
 func (c *Command) changeReservations(f func(*reservationState, NexusID) (*reservationState, outcome)) {
 	var out outcome
 	_, _, err := c.path.unit.reservations.change(func(s *reservationState) (next *reservationState) {
-		next, out = f(s, c.nexus.id)
+		id := c.nexus.local
+		if len(s.registrations) > 0 { // then only they count
+			id = c.nexus.id
+		}
+		next, out = f(s, id)
 		return next
 	})
 	if err != nil {
@@ -162,7 +166,7 @@ func (u *Unit) clearLost(id NexusID) {
 // another one. The caller holds mu.
 func (u *Unit) hasSession(id NexusID) bool {
 	for p := range u.paths {
-		if p.nexus.id == id {
+		if p.nexus.local == id {
 			return true
 		}
 	}

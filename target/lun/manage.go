@@ -136,7 +136,7 @@ func (u *Unit) resetState(by *Nexus, cold bool, done func(error)) {
 	f := (*reservationState).afterReset
 	if cold {
 		f = func(s *reservationState) *reservationState {
-			next := s.changed(NexusID{Initiator: by.device.name, Port: by.id.Port}, actionColdReset)
+			next := s.changed(NexusID{Initiator: by.device.name, Port: by.local.Port}, actionColdReset)
 			next.modes, next.reserved = 0, NexusID{}
 			return next
 		}

@@ -27,6 +27,10 @@ type NexusConfig struct {
 	TargetPort uint16 // relative target port identifier, unique in the cluster
 	TPGT       uint16 // target portal group tag
 
+	// Origin and LocalPort are zero unless the session has brought its target port from another node.
+	// Then they are that node's target port group, and this node's port through which it comes.
+	Origin, LocalPort uint16
+
 	// AbortAll is called by the device server when a task management function or a reservation
 	// command must end all tasks of this nexus on a logical unit (the 8-byte LUN field). It aborts
 	// them and calls done, from any goroutine, when none can have an effect any more. It must not
@@ -47,6 +51,9 @@ type Nexus struct {
 	device *Device
 	cfg    NexusConfig
 	id     NexusID
+	// local is id with a port of this node. It is who holds a unit by RESERVE, because the node of
+	// that port watches whether the holder is lost.
+	local NexusID
 	// paths is replaced under device.mu, never modified.
 	paths atomic.Pointer[map[uint16]*path]
 }

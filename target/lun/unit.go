@@ -183,7 +183,7 @@ func (u *Unit) remember(p *path) {
 func (u *Unit) forget(p *path) {
 	u.mu.Lock()
 	delete(u.paths, p)
-	u.recordLost(p.nexus.id)
+	u.recordLost(p.nexus.local)
 	u.mu.Unlock()
 	u.releaseLost()
 }

@@ -1372,6 +1372,7 @@ type Server struct {
 	Maintenance   bool                   `protobuf:"varint,92,opt,name=maintenance,proto3" json:"maintenance,omitempty"`                          // it will be back: its copies are not made anew elsewhere
 	FirstDraining bool                   `protobuf:"varint,93,opt,name=first_draining,json=firstDraining,proto3" json:"first_draining,omitempty"` // the first one's data moves to others
 	Numbered      uint32                 `protobuf:"varint,94,opt,name=numbered,proto3" json:"numbered,omitempty"`                                // the greatest number that a brick had which was removed
+	Hosts         []string               `protobuf:"bytes,110,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // the initiators that stand in its site
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1558,6 +1559,13 @@ func (x *Server) GetNumbered() uint32 {
 		return x.Numbered
 	}
 	return 0
+}
+
+func (x *Server) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
 }
 
 // Brick is a further disk of a server.
@@ -8055,6 +8063,7 @@ type UpdateServer struct {
 	Site          *string                `protobuf:"bytes,4,opt,name=site,proto3,oneof" json:"site,omitempty"`
 	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`                            // that no other server has; empty: as before
 	PublicKey     []byte                 `protobuf:"bytes,6,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // of its certificates; empty: as before
+	Hosts         *Hosts                 `protobuf:"bytes,110,opt,name=hosts,proto3" json:"hosts,omitempty"`                        // absent: as before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8131,6 +8140,58 @@ func (x *UpdateServer) GetPublicKey() []byte {
 	return nil
 }
 
+func (x *UpdateServer) GetHosts() *Hosts {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+// Hosts are names of initiators. One that ends with * stands for all that begin like it.
+type Hosts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Hosts) Reset() {
+	*x = Hosts{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Hosts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Hosts) ProtoMessage() {}
+
+func (x *Hosts) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
+func (*Hosts) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *Hosts) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // BrickFailed says that a server process serves its brick no more.
 type BrickFailed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8144,7 +8205,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8156,7 +8217,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8169,7 +8230,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -8215,7 +8276,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8227,7 +8288,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8240,7 +8301,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -8298,7 +8359,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8310,7 +8371,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8323,7 +8384,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Note) GetKind() string {
@@ -8381,7 +8442,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8393,7 +8454,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8406,7 +8467,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -8559,7 +8620,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8632,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8645,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -8653,7 +8714,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8726,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8739,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -8704,7 +8765,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8716,7 +8777,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8729,7 +8790,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -8783,7 +8844,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8795,7 +8856,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8808,7 +8869,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -8877,7 +8938,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8889,7 +8950,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8902,7 +8963,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -8928,7 +8989,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8940,7 +9001,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8953,7 +9014,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -8972,7 +9033,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8984,7 +9045,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8997,7 +9058,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -9019,7 +9080,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9031,7 +9092,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9044,7 +9105,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -9081,7 +9142,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9093,7 +9154,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9106,7 +9167,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -9140,7 +9201,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9152,7 +9213,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9165,7 +9226,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -9199,7 +9260,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9211,7 +9272,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9224,7 +9285,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -9301,7 +9362,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9313,7 +9374,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9326,7 +9387,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -9361,7 +9422,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9373,7 +9434,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9386,7 +9447,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -9419,7 +9480,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9431,7 +9492,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9444,7 +9505,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -9464,7 +9525,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9476,7 +9537,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9489,7 +9550,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -9522,7 +9583,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9534,7 +9595,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9547,7 +9608,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -9617,7 +9678,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9629,7 +9690,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9642,7 +9703,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -9677,7 +9738,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9689,7 +9750,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9702,7 +9763,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -9737,7 +9798,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9749,7 +9810,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9762,7 +9823,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -9791,7 +9852,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9864,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9877,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -9870,7 +9931,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9882,7 +9943,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9895,7 +9956,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -10084,7 +10145,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10096,7 +10157,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10109,7 +10170,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -10133,7 +10194,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10145,7 +10206,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10158,7 +10219,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -10211,7 +10272,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10223,7 +10284,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10236,7 +10297,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -10291,7 +10352,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10364,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10377,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -10341,7 +10402,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10414,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10427,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -10426,7 +10487,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10438,7 +10499,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10451,7 +10512,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -10506,7 +10567,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10518,7 +10579,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10531,7 +10592,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -10563,7 +10624,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10575,7 +10636,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10588,7 +10649,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -10643,7 +10704,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10655,7 +10716,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10668,7 +10729,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -10689,7 +10750,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10701,7 +10762,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10714,7 +10775,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -10740,7 +10801,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10752,7 +10813,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10784,7 +10845,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10796,7 +10857,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10928,7 +10989,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06server\x18\x01 \x01(\rR\x06server\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\x9f\x05\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb5\x05\n" +
 	"\x06Server\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -10954,7 +11015,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"brick_path\x18[ \x01(\tR\tbrickPath\x12 \n" +
 	"\vmaintenance\x18\\ \x01(\bR\vmaintenance\x12%\n" +
 	"\x0efirst_draining\x18] \x01(\bR\rfirstDraining\x12\x1a\n" +
-	"\bnumbered\x18^ \x01(\rR\bnumbered\"\xd3\x01\n" +
+	"\bnumbered\x18^ \x01(\rR\bnumbered\x12\x14\n" +
+	"\x05hosts\x18n \x03(\tR\x05hosts\"\xd3\x01\n" +
 	"\x05Brick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -11504,7 +11566,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\breplaces\x18\x03 \x01(\fR\breplaces\x12)\n" +
 	"\x04keys\x18\x04 \x03(\v2\x15.petal.meta.ServerKeyR\x04keys\x12\x1f\n" +
 	"\vformer_keys\x18\x05 \x01(\fR\n" +
-	"formerKeys\"\xb3\x01\n" +
+	"formerKeys\"\xdc\x01\n" +
 	"\fUpdateServer\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\rR\x06server\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12\x18\n" +
@@ -11512,8 +11574,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04site\x18\x04 \x01(\tH\x00R\x04site\x88\x01\x01\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\x06 \x01(\fR\tpublicKeyB\a\n" +
-	"\x05_site\"o\n" +
+	"public_key\x18\x06 \x01(\fR\tpublicKey\x12'\n" +
+	"\x05hosts\x18n \x01(\v2\x11.petal.meta.HostsR\x05hostsB\a\n" +
+	"\x05_site\"\x1d\n" +
+	"\x05Hosts\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"o\n" +
 	"\vBrickFailed\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
@@ -11752,7 +11817,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ServerKind)(0),             // 0: petal.meta.ServerKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -11844,43 +11909,44 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*RemoveAccess)(nil),        // 87: petal.meta.RemoveAccess
 	(*SetCA)(nil),               // 88: petal.meta.SetCA
 	(*UpdateServer)(nil),        // 89: petal.meta.UpdateServer
-	(*BrickFailed)(nil),         // 90: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 91: petal.meta.BrickSpace
-	(*Note)(nil),                // 92: petal.meta.Note
-	(*CreateDisk)(nil),          // 93: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 94: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 95: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 96: petal.meta.Cut
-	(*CutDisk)(nil),             // 97: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 98: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 99: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 100: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 101: petal.meta.NoteReplicated
-	(*FoldNode)(nil),            // 102: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),      // 103: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 104: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 105: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 106: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 107: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 108: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 109: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 110: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 111: petal.meta.SetAcl
-	(*SetChap)(nil),             // 112: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 113: petal.meta.SwapReservation
-	(*Message)(nil),             // 114: petal.meta.Message
-	(*Forgot)(nil),              // 115: petal.meta.Forgot
-	(*Renew)(nil),               // 116: petal.meta.Renew
-	(*Grant)(nil),               // 117: petal.meta.Grant
-	(*Propose)(nil),             // 118: petal.meta.Propose
-	(*Refused)(nil),             // 119: petal.meta.Refused
-	(*Piece)(nil),               // 120: petal.meta.Piece
-	(*PieceAck)(nil),            // 121: petal.meta.PieceAck
-	(*Complaint)(nil),           // 122: petal.meta.Complaint
-	(*Release)(nil),             // 123: petal.meta.Release
-	(*Death)(nil),               // 124: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 125: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 126: petal.meta.LimitTarget.Numbers
+	(*Hosts)(nil),               // 90: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 91: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 92: petal.meta.BrickSpace
+	(*Note)(nil),                // 93: petal.meta.Note
+	(*CreateDisk)(nil),          // 94: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 95: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 96: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 97: petal.meta.Cut
+	(*CutDisk)(nil),             // 98: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 99: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 100: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 101: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 102: petal.meta.NoteReplicated
+	(*FoldNode)(nil),            // 103: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),      // 104: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 105: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 106: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 107: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 108: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 109: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 110: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 111: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 112: petal.meta.SetAcl
+	(*SetChap)(nil),             // 113: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 114: petal.meta.SwapReservation
+	(*Message)(nil),             // 115: petal.meta.Message
+	(*Forgot)(nil),              // 116: petal.meta.Forgot
+	(*Renew)(nil),               // 117: petal.meta.Renew
+	(*Grant)(nil),               // 118: petal.meta.Grant
+	(*Propose)(nil),             // 119: petal.meta.Propose
+	(*Refused)(nil),             // 120: petal.meta.Refused
+	(*Piece)(nil),               // 121: petal.meta.Piece
+	(*PieceAck)(nil),            // 122: petal.meta.PieceAck
+	(*Complaint)(nil),           // 123: petal.meta.Complaint
+	(*Release)(nil),             // 124: petal.meta.Release
+	(*Death)(nil),               // 125: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 126: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 127: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
@@ -11930,25 +11996,25 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	40,  // 44: petal.meta.Target.chap:type_name -> petal.meta.Chap
 	43,  // 45: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	40,  // 46: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	125, // 47: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	126, // 48: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
-	126, // 49: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	126, // 47: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	127, // 48: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	127, // 49: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	43,  // 50: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
 	50,  // 51: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
 	50,  // 52: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
 	54,  // 53: petal.meta.Command.init:type_name -> petal.meta.Init
 	55,  // 54: petal.meta.Command.start:type_name -> petal.meta.Start
-	93,  // 55: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	104, // 56: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	105, // 57: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	106, // 58: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	107, // 59: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	108, // 60: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	109, // 61: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	110, // 62: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	111, // 63: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	112, // 64: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	113, // 65: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	94,  // 55: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	105, // 56: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	106, // 57: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	107, // 58: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	108, // 59: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	109, // 60: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	110, // 61: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	111, // 62: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	112, // 63: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	113, // 64: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	114, // 65: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
 	57,  // 66: petal.meta.Command.join:type_name -> petal.meta.Join
 	58,  // 67: petal.meta.Command.leave:type_name -> petal.meta.Leave
 	59,  // 68: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
@@ -11965,9 +12031,9 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	86,  // 79: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
 	88,  // 80: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
 	89,  // 81: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	92,  // 82: petal.meta.Command.note:type_name -> petal.meta.Note
-	90,  // 83: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	91,  // 84: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	93,  // 82: petal.meta.Command.note:type_name -> petal.meta.Note
+	91,  // 83: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	92,  // 84: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
 	70,  // 85: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
 	71,  // 86: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
 	78,  // 87: petal.meta.Command.drain:type_name -> petal.meta.Drain
@@ -11979,16 +12045,16 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	26,  // 93: petal.meta.Command.create_access:type_name -> petal.meta.Access
 	87,  // 94: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
 	35,  // 95: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	95,  // 96: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	96,  // 97: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	103, // 98: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	102, // 99: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	96,  // 96: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	97,  // 97: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	104, // 98: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	103, // 99: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
 	32,  // 100: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	99,  // 101: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	100, // 101: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
 	33,  // 102: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	100, // 103: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	101, // 104: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	94,  // 105: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	101, // 103: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	102, // 104: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	95,  // 105: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
 	72,  // 106: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
 	73,  // 107: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
 	74,  // 108: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
@@ -12019,30 +12085,31 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	1,   // 133: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
 	84,  // 134: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
 	14,  // 135: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	56,  // 136: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 137: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	97,  // 138: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	98,  // 139: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 140: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	34,  // 141: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	37,  // 142: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 143: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	40,  // 144: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	116, // 145: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	117, // 146: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	118, // 147: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	119, // 148: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	120, // 149: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	121, // 150: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	122, // 151: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	123, // 152: petal.meta.Message.release:type_name -> petal.meta.Release
-	124, // 153: petal.meta.Message.death:type_name -> petal.meta.Death
-	115, // 154: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	155, // [155:155] is the sub-list for method output_type
-	155, // [155:155] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	90,  // 136: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
+	56,  // 137: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 138: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	98,  // 139: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	99,  // 140: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 141: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	34,  // 142: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	37,  // 143: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 144: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	40,  // 145: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	117, // 146: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	118, // 147: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	119, // 148: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	120, // 149: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	121, // 150: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	122, // 151: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	123, // 152: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	124, // 153: petal.meta.Message.release:type_name -> petal.meta.Release
+	125, // 154: petal.meta.Message.death:type_name -> petal.meta.Death
+	116, // 155: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	156, // [156:156] is the sub-list for method output_type
+	156, // [156:156] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -12121,8 +12188,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	file_cluster_meta_metapb_meta_proto_msgTypes[67].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[71].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[100].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[110].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -12141,7 +12208,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   123,
+			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,28 @@
+package appliance
+
+import (
+	"context"
+
+	"petal/cluster/meta"
+	"petal/placement"
+	"petal/target"
+)
+
+// moving connects the target with those of the other nodes, so that they can move sessions.
+func (a *appliance) moving() target.Moving {
+	stored, err := a.node.MovedSessions()
+	if err != nil {
+		a.log.Warn("it is not known any more which sessions were sent to other nodes", "err", err)
+	}
+	return target.Moving{Stored: stored, Store: a.node.StoreMovedSessions, Patience: HostPatience(a.conf.Time),
+		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
+			return a.node.AskTarget(ctx, placement.Server(node), question)
+		}}
+}
+
+func (a *appliance) answerTarget(from placement.Server, question []byte) []byte {
+	return a.server.Answer(uint32(from), question)
+}
+
+// willStop reports whether an administrator has said that a node is going to be off.
+func willStop(srv *meta.Server) bool { return srv.Maintenance || srv.Draining || srv.Leaving }

@@ -1,0 +1,57 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// MaxHosts limits the names in Server.Hosts.
+const MaxHosts = 256
+
+// setHosts replaces the server's Hosts, unless list is nil.
+func (v *Server) setHosts(list *metapb.Hosts) error {
+	if list == nil {
+		return nil
+	}
+	if len(list.Names) > MaxHosts {
+		return refuse(ErrInvalid, fmt.Sprintf("node %q", v.Name), fmt.Sprintf("%d hosts", len(list.Names)), fmt.Sprintf("at most %d; a name may end with *", MaxHosts))
+	}
+	for _, name := range list.Names {
+		if name == "" || !printable(name, MaxTargetName) {
+			return refuse(ErrInvalid, fmt.Sprintf("host %q", name), "", "use an initiator's name")
+		}
+	}
+	v.Hosts = slices.Clone(list.Names)
+	return nil
+}
+
+// HostsAt returns the initiators that any server of a site names as standing there. A server
+// without a site is in none.
+func (s *State) HostsAt(site string) (names []string) {
+	for _, v := range s.servers {
+		if site != "" && v.Site == site {
+			names = append(names, v.Hosts...)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Sidelined reports whether a server shares links with others and is in sync in none of them, as
+// after a rest for being slow, or when its disks have failed.
+func (s *State) Sidelined(id placement.Server) (sidelined bool) {
+	for _, link := range s.LinksOf(id) {
+		l := s.LinkInfo(link)
+		if !slices.ContainsFunc(s.LinkServers(link), func(o placement.Server) bool { return o != id }) {
+			continue
+		}
+		if l.InSync&l.On(id) != 0 {
+			return false
+		}
+		sidelined = true
+	}
+	return sidelined
+}

@@ -1,0 +1,149 @@
+package lun
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"petal/target/scsi"
+)
+
+// Ports describes the target ports of all nodes. What an initiator is told of them depends only on
+// its name, which is all that is the same on each of its paths. A Ports is never modified.
+type Ports struct {
+	Local      uint16        // the group of this node
+	Groups     []Group       // of all nodes, ascending
+	Transition time.Duration // the longest that a failover takes; it is reported in seconds, 255 at most
+}
+
+// Group is the target port group of one node.
+type Group struct {
+	ID        uint16
+	Ports     []uint16 // relative target port identifiers
+	Down      bool     // it is unavailable
+	StepsBack bool     // other groups should be used if there are any
+	// Hosts are the names of the initiators that are near to the node. One that ends with * stands for
+	// all that begin like it.
+	Hosts []string
+}
+
+// Equal reports whether p and o say the same. o may be nil.
+func (p *Ports) Equal(o *Ports) bool {
+	return o != nil && p.Local == o.Local && p.Transition == o.Transition && slices.EqualFunc(p.Groups, o.Groups, func(x, y Group) bool {
+		return x.ID == y.ID && x.Down == y.Down && x.StepsBack == y.StepsBack && slices.Equal(x.Ports, y.Ports) && slices.Equal(x.Hosts, y.Hosts)
+	})
+}
+
+// The ranks of a group for an initiator, the best first.
+const (
+	rankNear = iota
+	rankFar
+	rankNearStepsBack
+	rankFarStepsBack
+	rankDown
+)
+
+func (g *Group) rank(initiator string) int {
+	near := slices.ContainsFunc(g.Hosts, func(h string) bool {
+		prefix, wild := strings.CutSuffix(h, "*")
+		return h == initiator || wild && strings.HasPrefix(initiator, prefix)
+	})
+	switch {
+	case g.Down:
+		return rankDown
+	case g.StepsBack && near:
+		return rankNearStepsBack
+	case g.StepsBack:
+		return rankFarStepsBack
+	case near:
+		return rankNear
+	}
+	return rankFar
+}
+
+// seenBy returns the groups as a nexus is told them. Those of the best rank that there is are
+// active/optimized, and the others that are up active/non-optimized.
+//
+// To a nexus that has brought its port from another node, that port's group is in the state of
+// this node's. Initiators remember the group of a path, and fail all its commands while they find
+// that group unavailable.
+func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
+	if p == nil {
+		return []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: p.groupOf(n), Ports: []uint16{n.TargetPort}}}
+	}
+	best := rankDown
+	for _, g := range p.Groups {
+		best = min(best, g.rank(n.Initiator))
+	}
+	var out []scsi.PortGroup
+	origin := scsi.PortGroup{Group: n.Origin, Ports: []uint16{n.TargetPort}}
+	for _, g := range p.Groups {
+		seen := scsi.PortGroup{State: scsi.ALUAActiveNonOptimized, Group: g.ID, Ports: g.Ports}
+		if g.Down {
+			seen.State = scsi.ALUAUnavailable
+		} else if g.rank(n.Initiator) == best {
+			seen.State = scsi.ALUAActiveOptimized
+		}
+		if g.ID == p.Local {
+			origin.State = seen.State
+		}
+		out = append(out, seen)
+	}
+	if n.Origin == 0 {
+		return out
+	}
+	at, there := slices.BinarySearchFunc(out, n.Origin, func(g scsi.PortGroup, id uint16) int { return int(g.Group) - int(id) })
+	if !there { // its node has left the cluster
+		return slices.Insert(out, at, origin)
+	}
+	out[at].State = origin.State
+	return out
+}
+
+// groupOf returns the group of a nexus' target port. p may be nil.
+func (p *Ports) groupOf(n *NexusConfig) uint16 {
+	switch {
+	case n.Origin != 0:
+		return n.Origin
+	case p == nil:
+		return 1
+	}
+	return p.Local
+}
+
+// differ reports whether a nexus is told other groups by p than by o. Either may be nil.
+func (p *Ports) differ(o *Ports, n *NexusConfig) bool {
+	return p != o && !slices.EqualFunc(p.seenBy(n), o.seenBy(n), scsi.PortGroup.Equal)
+}
+
+// transitionSeconds returns the implicit transition time; 0 says that there is none. p may be nil.
+func (p *Ports) transitionSeconds() uint8 {
+	if p == nil {
+		return 0
+	}
+	return uint8(min((p.Transition+time.Second-1)/time.Second, 255))
+}
+
+// SetPorts sets the target port groups of all nodes, which REPORT TARGET PORT GROUPS reports. The
+// nexuses for which that changes get the unit attention ASYMMETRIC ACCESS STATE CHANGED; those that
+// were lost before get it when they return. Until SetPorts is called, there is only group 1, with
+// just the port of the nexus that asks.
+func (d *Device) SetPorts(p *Ports) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	old := d.ports.Swap(p)
+	for n := range d.nexuses {
+		if !p.differ(old, &n.cfg) {
+			continue
+		}
+		for _, path := range *n.paths.Load() {
+			path.attention.establish(attentionALUAChanged)
+		}
+	}
+}
+
+// portGroups returns the target port groups, and the number of the group that the nexus uses.
+func (n *Nexus) portGroups() (own uint16, groups []scsi.PortGroup) {
+	p := n.device.ports.Load()
+	return p.groupOf(&n.cfg), p.seenBy(&n.cfg)
+}

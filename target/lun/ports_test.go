@@ -1,0 +1,87 @@
+package lun
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"petal/target/scsi"
+)
+
+// portsOf makes the groups 1, 2, ... of words: a site, which is a letter, and then - if the node
+// steps back, or ! if it is down. The hosts of site a are iqn.a and iqn.a-*.
+func portsOf(local uint16, words string) *Ports {
+	p := &Ports{Local: local}
+	for i, w := range strings.Fields(words) {
+		id, site := uint16(i+1), "iqn."+w[:1]
+		p.Groups = append(p.Groups, Group{ID: id, Ports: []uint16{id}, Hosts: []string{site, site + "-*"}, StepsBack: w[1:] == "-", Down: w[1:] == "!"})
+	}
+	return p
+}
+
+func states(groups []scsi.PortGroup) (text string) {
+	for _, g := range groups {
+		text += fmt.Sprint(g.State)
+	}
+	return text
+}
+
+func TestAccessStates(t *testing.T) {
+	for _, c := range []struct{ nodes, host, want string }{ // 0 optimized, 1 non-optimized, 3 unavailable
+		{"a a b b", "iqn.a", "0011"},
+		{"a a b b", "iqn.b-7", "1100"},
+		{"a a b b", "iqn.ab", "0000"},
+		{"a- a b b!", "iqn.a", "1013"},
+		{"a- a! b b", "iqn.a", "1300"},
+		{"a- a b b", "iqn.c", "1000"},
+		{"a- a! b- b-", "iqn.a", "0311"},
+		{"a! a!", "iqn.a", "33"},
+	} {
+		for local := range uint16(len(c.want)) {
+			if got := states(portsOf(local+1, c.nodes).seenBy(&NexusConfig{Initiator: c.host})); got != c.want {
+				t.Errorf("%s at node %d of %q: %s, want %s", c.host, local+1, c.nodes, got, c.want)
+			}
+		}
+	}
+}
+
+// TestOnlyWhoSeesAChangeIsTold: a far node that steps back was non-optimized already.
+func TestOnlyWhoSeesAChangeIsTold(t *testing.T) {
+	r := newRig(t, 512)
+	r.device.SetPorts(portsOf(1, "a b b"))
+	a, b := r.attach("iqn.a", 1), r.attach("iqn.b", 1)
+	r.device.SetPorts(portsOf(1, "a b b-"))
+	r.good(a, testUnitReady, nil)
+	r.check(b, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
+}
+
+// TestPortOfAnotherNode: a nexus has brought port 1 to node 2, and node 1 is down.
+func TestPortOfAnotherNode(t *testing.T) {
+	r := newRig(t, 512)
+	r.unit.cfg.Ports = func(port uint16) (here, down bool) { return port == 2, port == 1 }
+	r.device.SetPorts(portsOf(2, "a! a"))
+	guest := r.quiet(r.device.Attach(NexusConfig{Initiator: "iqn.a", TargetPort: 1, TPGT: 1, Origin: 1, LocalPort: 2}))
+	other := r.quiet(r.device.Attach(NexusConfig{Initiator: "iqn.b", TargetPort: 2, TPGT: 2}))
+	if id := r.good(guest, cdb("12 01 83 01 00 00"), nil); !bytes.Contains(id, []byte{0x51, 0x95, 0, 4, 0, 0, 0, 1}) {
+		t.Errorf("page 83h does not name the group 1: % x", id)
+	}
+	for n, want := range map[*Nexus]string{guest: "00", other: "30"} {
+		if _, groups := n.portGroups(); states(groups) != want {
+			t.Errorf("%v is told %s, want %s", n.ID(), states(groups), want)
+		}
+	}
+	removed := &Ports{Local: 2, Groups: portsOf(2, "a a").Groups[1:]}
+	if got := removed.seenBy(&guest.cfg); states(got) != "00" || got[0].Group != 1 {
+		t.Errorf("after node 1 has left: %+v", got)
+	}
+
+	reserve, write := cdb("16 00 00 00 00 00"), cdb("2a 00 00000000 00 0001 00")
+	r.good(guest, reserve, nil)
+	r.good(guest, write, make([]byte, 512))
+	if got := r.do(other, reserve, nil); got.status != scsi.StatusReservationConflict {
+		t.Errorf("RESERVE of a reserved unit: %v", got.status)
+	}
+	guest.Detach(true)
+	r.good(other, reserve, nil)
+}

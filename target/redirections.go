@@ -1,0 +1,141 @@
+package target
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petal/target/login"
+)
+
+// redirection says that a session of this node was sent to another one, and may still be there.
+type redirection struct {
+	Nexus  login.Nexus
+	TPGT   uint16
+	Node   uint32
+	Ticket uint64
+	Sent   time.Time
+
+	back time.Time // when its host first logged in here again; zero if it has not
+}
+
+func (n *redirection) nexus() nexus { return nexus{Nexus: n.Nexus, TPGT: n.TPGT} }
+
+// redirections are the sessions that a server has sent away. They outlive its process. One that is
+// dropped stays in the store until the next one is added, which costs no more than a needless
+// recall. It is safe for concurrent use.
+type redirections struct {
+	store   func([]byte) error
+	storing sync.Mutex // one store at a time; taken before mu
+	stored  uint64     // the version that was stored last; storing guards it
+
+	mu      sync.Mutex // guards all below
+	all     map[nexus]*redirection
+	version uint64        // counts the redirections that were added
+	added   chan struct{} // closed and replaced when one has been stored
+}
+
+// open begins with what was stored. After an error there are no redirections.
+func (rs *redirections) open(m Moving) error {
+	rs.store, rs.all, rs.added = m.Store, map[nexus]*redirection{}, make(chan struct{})
+	if len(m.Stored) == 0 {
+		return nil
+	}
+	var list []redirection
+	if err := json.Unmarshal(m.Stored, &list); err != nil {
+		return err
+	}
+	for _, n := range list {
+		rs.all[n.nexus()] = &n
+	}
+	return nil
+}
+
+// add returns nil when a new redirection is durable. Calls at the same time share a write. If there
+// are as many as there may be sessions, the oldest goes: its host has hardly stayed so long.
+func (rs *redirections) add(n redirection) error {
+	n.Sent = time.Now()
+	rs.mu.Lock()
+	if len(rs.all) >= maxSessions {
+		oldest := slices.MinFunc(slices.Collect(maps.Values(rs.all)), func(x, y *redirection) int { return x.Sent.Compare(y.Sent) })
+		delete(rs.all, oldest.nexus())
+	}
+	rs.all[n.nexus()] = &n
+	rs.version++
+	version := rs.version
+	rs.mu.Unlock()
+	err := rs.storeUpTo(version)
+	if err != nil {
+		rs.drop(n.nexus(), n.Ticket)
+	}
+	return err
+}
+
+func (rs *redirections) storeUpTo(version uint64) error {
+	rs.storing.Lock()
+	defer rs.storing.Unlock()
+	if rs.stored >= version {
+		return nil
+	}
+	rs.mu.Lock()
+	version = rs.version
+	text, err := json.Marshal(slices.Collect(maps.Values(rs.all)))
+	rs.mu.Unlock()
+	if err == nil {
+		err = rs.store(text)
+	}
+	if err != nil {
+		return err
+	}
+	rs.stored = version
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	close(rs.added)
+	rs.added = make(chan struct{})
+	return nil
+}
+
+// comeBack returns the redirection of a nexus whose host logs in here, if there is one.
+func (rs *redirections) comeBack(id nexus) (redirection, bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	n := rs.all[id]
+	if n == nil {
+		return redirection{}, false
+	}
+	if n.back.IsZero() {
+		n.back = time.Now()
+	}
+	return *n, true
+}
+
+// drop forgets the redirection of a nexus, unless it is of another move.
+func (rs *redirections) drop(id nexus, ticket uint64) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if n := rs.all[id]; n != nil && n.Ticket == ticket {
+		delete(rs.all, id)
+	}
+}
+
+// await returns true when a nexus has been sent away and has not come back, and false if ctx ends
+// first.
+func (rs *redirections) await(ctx context.Context, id nexus) bool {
+	for {
+		rs.mu.Lock()
+		n := rs.all[id]
+		there, added := n != nil && n.back.IsZero(), rs.added
+		rs.mu.Unlock()
+		if there {
+			return true
+		}
+		select {
+		case <-added:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
