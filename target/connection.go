@@ -229,10 +229,11 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	log := s.log.With("initiator", r.Initiator, "target", r.Target, "tsih", r.TSIH, "peer", e.info.Remote)
 	log.Info("session begins", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
 	s.cutOff.returned(r.Target, r.Initiator)
-	if err := e.session.Serve(); err != nil {
-		if errors.Is(err, session.ErrUnreachable) {
-			s.unsettle()
-		}
+	err := e.session.Serve()
+	if e.session.InDoubt() {
+		s.unsettle()
+	}
+	if err != nil {
 		if !r.Discovery && !errors.Is(err, errRecalled) {
 			s.cutOff.lost(r.Target, r.Initiator)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/target/iscsi"
+	"petal/target/lun"
 )
 
 // nodes are servers that move sessions to each other. Node n has one portal, whose tag is n.
@@ -282,6 +283,35 @@ func TestNoMoveWithOpenCommands(t *testing.T) {
 	}
 	origin.StepBack(true)
 	c.served(1, 1).goesOn()
+}
+
+// doubtfulDisk leaves it to the test to end its writes.
+type doubtfulDisk struct {
+	*lun.MemoryDisk
+	writes chan func(error)
+}
+
+func (d doubtfulDisk) Write(loan any, _ bool, done func(error)) {
+	d.Release(loan)
+	d.writes <- done
+}
+
+// TestNoMoveAfterAbortedWriteInDoubt: a write whose outcome stays open counts also if its session
+// has ended for another reason before.
+func TestNoMoveAfterAbortedWriteInDoubt(t *testing.T) {
+	c := newNodes(t, 2, forever)
+	origin := c.at[1]
+	disk := doubtfulDisk{origin.disk, make(chan func(error), 1)}
+	origin.useUnit(disk)
+	host := c.served(1, 1)
+	host.send(host.command(0, 512, true), make([]byte, 512))
+	done := <-disk.writes
+	old := origin.server.endSessions(func(*entry) bool { return true }, errKilled)
+	host.wantGone()
+	done(errors.New("the outcome is open"))
+	<-old[0].gone
+	origin.server.StepBack(true)
+	c.served(1, 1)
 }
 
 // TestOldRedirectionIsNoMove: a stop that finds a login waiting for its recall waits for the next move.

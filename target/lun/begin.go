@@ -77,7 +77,7 @@ func (c *Command) reset(n *Nexus) {
 	c.Status = uint8(undecided)
 	c.Out, c.In, c.Sense = nil, nil, nil
 	c.OutLen, c.InLen, c.OutGot = 0, 0, 0
-	c.Drop = false
+	c.Drop, c.InDoubt = false, false
 	c.nexus, c.path, c.row = n, nil, nil
 	c.lba, c.off, c.n, c.moved = 0, 0, 0, 0
 	c.loan, c.fua, c.seen, c.sure, c.param = nil, false, nil, false, nil

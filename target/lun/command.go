@@ -41,6 +41,8 @@ type Command struct {
 	// Drop says that no SCSI status may be sent. The session must be dropped, because the data can't
 	// be reached (docs/target.md).
 	Drop bool
+	// InDoubt says that the disk has left the outcome open, even if the command was aborted.
+	InDoubt bool
 
 	// OutGot is the number of bytes of Out that were received. The session sets it before Run.
 	OutGot int

@@ -50,17 +50,16 @@ func senseOf(err error, block uint64) (s scsi.Sense, final bool) {
 
 // diskError ends a running command after an error of its disk.
 func (c *Command) diskError(err error) {
-	if errors.Is(err, context.Canceled) || c.aborted.Load() {
-		c.finish(scsi.StatusTaskAborted)
-		return
-	}
-	if s, final := senseOf(err, c.path.unit.block); final {
-		c.finishCheck(s)
-		return
-	}
+	s, final := senseOf(err, c.path.unit.block)
 	var busy Busy
+	canceled := errors.Is(err, context.Canceled)
+	c.InDoubt = !canceled && !final && (!errors.As(err, &busy) || !busy.Busy())
 	switch {
-	case !errors.As(err, &busy) || !busy.Busy():
+	case canceled || c.aborted.Load():
+		c.finish(scsi.StatusTaskAborted)
+	case final:
+		c.finishCheck(s)
+	case c.InDoubt:
 		c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 	case !c.stillAllowed():
 		// The data may have been unreachable because of a preemption.

@@ -247,6 +247,9 @@ func (s *Session) launch(t *task) {
 
 // complete handles the end of a task in the device server.
 func (s *Session) complete(t *task) {
+	if t.Drop || t.InDoubt {
+		s.inDoubt.Store(true)
+	}
 	switch {
 	case t.aborted || s.dead:
 		s.end(t)

@@ -93,6 +93,7 @@ type Session struct {
 	bursts   atomic.Uint32 // bursts received
 	taken    atomic.Uint32 // counts whenever a connection whose buffer was full takes more
 	broken   atomic.Bool   // after a panic the state can't be trusted
+	inDoubt  atomic.Bool   // see InDoubt
 	ended    chan struct{}
 	endOnce  sync.Once
 
@@ -199,6 +200,10 @@ func (s *Session) Serve() (err error) {
 
 // Done returns a channel that is closed when Serve is about to return.
 func (s *Session) Done() <-chan struct{} { return s.ended }
+
+// InDoubt reports whether a task has ended whose outcome is open, so that it may yet take effect.
+// That can be so whatever has ended the session, even a logout. It is safe for concurrent use.
+func (s *Session) InDoubt() bool { return s.inDoubt.Load() || s.broken.Load() }
 
 // Stats returns the counters.
 func (s *Session) Stats() Stats {
