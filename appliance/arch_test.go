@@ -102,6 +102,7 @@ var purity = map[string][]string{
 var modules = map[string]string{
 	"github.com/BurntSushi/toml":          "petal.toml",
 	"github.com/anishathalye/porcupine":   "judges histories in tests; not in the binary petal",
+	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
 	"github.com/coreos/go-systemd/v22":    "sd_notify, watchdog",
 	"github.com/danielgtaylor/huma/v2":    "the admin API and its OpenAPI document",

@@ -47,6 +47,7 @@ type exports struct {
 	log    *slog.Logger
 	own    []config.Portal    // the portals of this node
 	forget func([]*meta.Disk) // called with the disks whose names are gone; may be nil
+	copier *lun.Copier
 
 	takeover time.Duration // the longest that other nodes need to serve in place of one that has died
 
@@ -252,7 +253,7 @@ func (e *exports) newUnit(d *meta.Disk) (*unit, error) {
 	u.Unit, err = lun.NewUnit(lun.UnitConfig{Disk: volume, Reservations: reservations{e.node.Reservations(d.ID)}, UUID: d.ID, Name: d.Name,
 		Pacer: e.node.Pacer(d.ID),
 		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
-		Reset: func(done func(error)) { e.reset(u, d.ID, done) }})
+		Reset: func(done func(error)) { e.reset(u, d.ID, done) }, Copier: e.copier})
 	return u, err
 }
 

@@ -31,11 +31,12 @@ const (
 	opWrite
 	opUnmap // UNMAP, WRITE SAME
 	opSync
+	opCopy // EXTENDED COPY, POPULATE TOKEN, WRITE USING TOKEN
 	opOther
 	operations
 )
 
-var operationNames = [operations]string{"read", "write", "unmap", "sync", "other"}
+var operationNames = [operations]string{"read", "write", "unmap", "sync", "copy", "other"}
 
 // operationOf returns the class of a command by its operation code.
 func operationOf(opcode byte) operation {
@@ -49,6 +50,8 @@ func operationOf(opcode byte) operation {
 		return opUnmap
 	case scsi.OpSyncCache10, scsi.OpSyncCache16:
 		return opSync
+	case scsi.OpCopyOut:
+		return opCopy
 	}
 	return opOther
 }

@@ -142,6 +142,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.onRelease(func() { a.server.Close() })
 	a.node.ServeSessions(a.sessionsOf, a.loginsTo)
 	a.exports = newExports(a.node, a.server, a.conf.Portals, a.log)
+	a.exports.copier = newCopier(a.node, Times(a.conf.Time))
 	a.exports.forget, a.exports.takeover = a.metrics.forget, takeoverLeases*Times(a.conf.Time).Lease
 	a.server.Suspend() // until the node has a lease
 	a.node.ServeTarget(a.answerTarget)

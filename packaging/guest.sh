@@ -5,8 +5,8 @@
 # Debian's packages, unpacked and not installed: none of their services ever runs on this
 # machine, and what this machine has set up is not in the guest. About 80 MB are fetched, once.
 set -euo pipefail
-packages="user-mode-linux open-iscsi multipath-tools sg3-utils xfsprogs e2fsprogs util-linux mount
-	udev busybox-static base-files bash coreutils diffutils findutils grep"
+packages="user-mode-linux open-iscsi multipath-tools sg3-utils ddpt xfsprogs e2fsprogs util-linux mount
+	ocfs2-tools sanlock lvm2-lockd udev busybox-static base-files bash coreutils diffutils findutils grep sed mawk"
 unneeded='^(perl|libperl|python|libpython|media-types|initramfs|linux-base)' # for scripts that only an installation runs
 
 release=$(. /etc/os-release && echo "$ID-${VERSION_ID:-}")
@@ -26,7 +26,7 @@ if [ ! -d "$root" ]; then
 	echo "fetching" $packages >&2
 	new=$(mktemp -d "$root.XXXXXX")
 	trap 'rm -rf "$new"' EXIT
-	mkdir -p "$new"/root/usr/{bin,sbin,lib,lib64} "$new/debs"
+	mkdir -p "$new"/root/{dlm,usr/{bin,sbin,lib,lib64}} "$new/debs" # OCFS2 mounts its locks at /dlm
 	for dir in bin sbin lib lib64; do ln -s "usr/$dir" "$new/root/$dir"; done
 	: >"$new/nothing-installed"
 	list=$(apt-get -qs install --no-install-recommends -o Dir::State::status="$new/nothing-installed" $packages |
@@ -36,6 +36,7 @@ if [ ! -d "$root" ]; then
 		dpkg-deb --fsys-tarfile "$deb" | tar -x --keep-directory-symlink --exclude=./usr/share/{doc,man,locale,info} -C "$new/root"
 	done
 	ln -s uml/modules "$new/root/usr/lib/modules"
+	ln -s mawk "$new/root/usr/bin/awk"
 	ln -s /proc/self/mounts "$new/root/etc/mtab"
 	echo root:x:0:0::/root:/bin/bash >"$new/root/etc/passwd"
 	echo root:x:0: >"$new/root/etc/group"

@@ -302,6 +302,7 @@ func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 	cfg := lun.NexusConfig{
 		Initiator: r.Initiator, ISID: r.ISID, TargetPort: x.portal.Port, TPGT: x.portal.TPGT,
 		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) },
+		Host: lun.Origin{Address: e.source, Credentials: r.Proof},
 	}
 	if g := e.guest; g != nil {
 		cfg.TargetPort, cfg.TPGT, cfg.Origin, cfg.LocalPort = g.Port, g.TPGT, uint16(g.origin), x.portal.Port

@@ -146,6 +146,18 @@ func GetLBAStatus(lba uint64, length int) CDB {
 // Unmap unmaps blocks. Out is the result of UnmapList.
 func Unmap(length uint16) CDB { return cdb10(scsi.OpUnmap, 0, length) }
 
+// CopyOut is a third-party copy command that sends a parameter list of length bytes: EXTENDED COPY,
+// POPULATE TOKEN or WRITE USING TOKEN. The list identifier of EXTENDED COPY is in the list, so id
+// must be 0 for it.
+func CopyOut(action uint8, id uint32, length int) CDB {
+	return service(cdb16(scsi.OpCopyOut, uint64(id), uint32(length)), action)
+}
+
+// TokenInfo is RECEIVE ROD TOKEN INFORMATION for a list identifier.
+func TokenInfo(id uint32, length int) CDB {
+	return service(cdb16(scsi.OpCopyIn, uint64(id)<<32, uint32(length)), scsi.SATokenInfo)
+}
+
 // Extent is a run of logical blocks.
 type Extent struct {
 	LBA    uint64

@@ -36,6 +36,9 @@ type Result struct {
 	CmdSN      serial.CmdSN  // of the first command: ExpCmdSN
 	StatSN     serial.StatSN // of the next response
 	Params     Params
+
+	// Proof is a hash of the CHAP user and secret that the initiator has used; zero without CHAP.
+	Proof [32]byte
 }
 
 // Nexus returns the session's identity.
@@ -289,6 +292,7 @@ func (m *Machine) finish(tsih uint16) {
 	}
 	m.result.CmdSN = m.first.LoginRequest().CmdSN()
 	m.result.Params = m.keys.params()
+	m.result.Proof = m.auth.proven.proof()
 	m.become(done)
 }
 

@@ -21,6 +21,7 @@ type commandState struct {
 	sure  bool              // that state is the one that all nodes have agreed on
 
 	aborted atomic.Bool
+	job     atomic.Pointer[copyJob] // of a copy command, unless it goes on in the background
 
 	param []byte // parameter data-out, for commands that have some
 	one   [1][]byte
@@ -187,6 +188,9 @@ func (n *Nexus) Abort(c *Command) {
 	if p != nil {
 		p.unit.cfg.Pacer.Aborted()
 	}
+	if j := c.job.Load(); j != nil {
+		j.stop()
+	}
 }
 
 // Finish returns the memory that was lent to a command. The session calls it after the response
@@ -198,6 +202,9 @@ func (n *Nexus) Finish(c *Command) {
 	}
 	c.Out, c.In, c.Sense, c.param = nil, nil, nil, nil
 	c.one[0] = nil
+	if c.job.Load() != nil {
+		c.job.Store(nil)
+	}
 	c.path, c.row, c.seen = nil, nil, nil
 }
 

@@ -53,23 +53,35 @@ func (c *Command) reservationAllows() bool {
 }
 
 func (c *Command) allowedBy(s *reservationState) bool {
-	p := c.path
+	under, restricted := c.path.restriction(s)
+	return !restricted || c.allowed(under)
+}
+
+// allows reports whether the present reservations let the path read (ConflictRead) or write
+// (ConflictWrite).
+func (p *path) allows(class scsi.Conflict) bool {
+	under, restricted := p.restriction(p.unit.reservations.state.Load())
+	return !restricted || conflictMatrix[class][under]
+}
+
+// restriction returns the column of conflictMatrix that applies to the path, if any does.
+func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	switch {
 	case s.closed != nil:
-		return c.allowed(underExclusiveAccess)
+		return underExclusiveAccess, true
 	case s.reserved != (NexusID{}):
-		return s.reserved == p.nexus.local || c.allowed(underReserve)
+		return underReserve, s.reserved != p.nexus.local
 	case s.typ == scsi.NoReservation:
-		return true
+		return 0, false
 	}
 	a := p.accessUnder(s)
 	if a.holder || a.registered && s.typ.Registrants() {
-		return true
+		return 0, false
 	}
 	if s.typ.Exclusive() {
-		return c.allowed(underExclusiveAccess)
+		return underExclusiveAccess, true
 	}
-	return c.allowed(underWriteExclusive)
+	return underWriteExclusive, true
 }
 
 // allowed looks the command up in the matrix. Two commands have a form that is allowed more

@@ -82,7 +82,7 @@ func TestSupportedPagesAreThere(t *testing.T) {
 				t.Errorf("page %02x: % x", page, data)
 			}
 		}
-		s := r.check(r.nexus, cdb("12 01 8f 00 ff 00"), nil, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInCDB)
+		s := r.check(r.nexus, cdb("12 01 8e 00 ff 00"), nil, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInCDB)
 		if s.Field.Byte != 2 {
 			t.Errorf("field %+v", s.Field)
 		}
@@ -103,7 +103,7 @@ func TestBlockLimits(t *testing.T) {
 		{"optimal transfer length granularity", uint64(be.Uint16(page[6:])), 8},
 		{"maximum transfer length", uint64(be.Uint32(page[8:])), 65536},
 		{"optimal transfer length", uint64(be.Uint32(page[12:])), 0},
-		{"maximum unmap LBA count", uint64(be.Uint32(page[20:])), 1 << 22},
+		{"maximum unmap LBA count", uint64(be.Uint32(page[20:])), 1 << 20},
 		{"maximum unmap descriptors", uint64(be.Uint32(page[24:])), 255},
 		{"optimal unmap granularity", uint64(be.Uint32(page[28:])), 128},
 		{"unmap granularity alignment, valid", uint64(be.Uint32(page[32:])), 0x80000000},

@@ -15,6 +15,8 @@
 //	Run     the handler of the row's Kind; ends with Done, on any goroutine
 //	Finish  lent memory goes back
 //
+// Copy commands use several units, and may go on in the background; copier.go introduces them.
+//
 // Unit attentions are a set of bits for each I_T_L nexus, reported in the order of their
 // precedence (SAM-5 5.14), so they need no queue and no bound. Reservations and mode parameters
 // are a pure state machine (reserve.go) whose encoded state lives in a Reservations store; each

@@ -43,5 +43,11 @@ func init() {
 		scsi.KindPersistentOut:     {begin: beginPersistentOut, run: runPersistentOut},
 		scsi.KindReserve:           {begin: beginReserve, run: runReserve},
 		scsi.KindRelease:           {begin: beginReserve, run: runRelease},
+		scsi.KindExtendedCopy:      {begin: beginCopy, run: runExtendedCopy},
+		scsi.KindPopulateToken:     {begin: beginCopy, run: runPopulateToken},
+		scsi.KindWriteUsingToken:   {begin: beginCopy, run: runWriteUsingToken},
+		scsi.KindCopyAbort:         {run: runCopyAbort},
+		scsi.KindCopyResult:        {run: runCopyResult},
+		scsi.KindCopyParameters:    {begin: beginCopyParameters},
 	}
 }

@@ -17,6 +17,11 @@ const (
 // the command must end within the 30 s that Linux gives it.
 const unmapMax = 2 << 30
 
+// unmapBlocksTold limits the length of an UNMAP that initiators are told, in logical blocks:
+// libiscsi takes more for a mistake. Hosts that have logged in to an earlier release still send up
+// to unmapMax.
+const unmapBlocksTold = 1 << 20
+
 // writeSameBlocksMax is the greatest number of logical blocks of one WRITE SAME. If the pattern
 // is not zero, each of them is written, so the limit keeps the command well within an initiator's
 // timeout.
@@ -80,6 +85,8 @@ func (c *Command) vpd(page uint8) []byte {
 		}.AppendVPDIdentification(nil)
 	case scsi.VPDExtended:
 		return scsi.AppendVPDExtended(nil, u.disk.WriteCache())
+	case scsi.VPDThirdPartyCopy:
+		return copyLimits.AppendVPD(nil, u.blockExp())
 	case scsi.VPDBlockLimits:
 		return u.limits().Append(nil)
 	case scsi.VPDBlockChars:
@@ -107,7 +114,7 @@ func (u *Unit) limits() scsi.BlockLimits {
 		MaxTransfer:         MaxTransfer / b,
 		OptimalTransfer:     0, // zero, because Linux would split every request to this length
 		MaxPrefetch:         prefetchMax / b,
-		MaxUnmap:            uint32(unmapMax / u.block),
+		MaxUnmap:            min(unmapMax/b, unmapBlocksTold),
 		MaxUnmapDescriptors: unmapDescriptorsMax,
 		UnmapGranularity:    chunk / b, // UNMAP of a whole chunk always gives space back
 		MaxWriteSame:        writeSameBlocksMax,

@@ -38,8 +38,8 @@ const (
 //
 // LOGICAL UNIT RESET and the two target resets end the tasks of every nexus by its AbortAll, the
 // caller's included. The session itself carries out ABORT TASK, ABORT TASK SET and CLEAR TASK
-// SET, because each nexus has its own task set (TST 001b). For these, Manage only answers whether
-// the unit exists.
+// SET, because each nexus has its own task set (TST 001b). For these, Manage answers whether the
+// unit exists, and the last two also end the copies that use the path.
 func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 	switch f {
 	case TargetWarmReset, TargetColdReset:
@@ -55,8 +55,10 @@ func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 		done(LUNDoesNotExist)
 	case f == LogicalUnitReset:
 		p.unit.reset(n, attentionLUReset, false, func(err error) { done(outcomeOf(err)) })
-	case f == AbortTask || f == AbortTaskSet || f == ClearTaskSet:
+	case f == AbortTask:
 		done(FunctionComplete)
+	case f == AbortTaskSet || f == ClearTaskSet:
+		n.copies.abort(p, func() { done(FunctionComplete) })
 	default:
 		done(FunctionNotSupported)
 	}
@@ -189,13 +191,17 @@ func (u *Unit) resetHere(by *Nexus, k attention, done func()) {
 	})
 }
 
-// abortAll ends all tasks of the path. If tell is set, they end with TASK ABORTED.
+// abortAll ends all tasks of the path, and all copies that use it. If tell is set, the tasks end
+// with TASK ABORTED.
 func (p *path) abortAll(tell bool, done func()) {
+	// Copies stop at once. But until its end, a task may start another one in the background.
+	p.nexus.copies.abort(p, func() {})
+	tasksEnded := func() { p.nexus.copies.abort(p, done) }
 	if p.nexus.cfg.AbortAll == nil {
-		done()
+		tasksEnded()
 		return
 	}
-	p.nexus.cfg.AbortAll(p.lun, tell, done)
+	p.nexus.cfg.AbortAll(p.lun, tell, tasksEnded)
 }
 
 // whenAll calls start with a function that must be called n times. The last of these calls calls

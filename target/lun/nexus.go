@@ -31,6 +31,10 @@ type NexusConfig struct {
 	// Then they are that node's target port group, and this node's port through which it comes.
 	Origin, LocalPort uint16
 
+	// Host decides whether copy commands may use the units of the initiator's other sessions.
+	// Without it they may not.
+	Host Origin
+
 	// AbortAll is called by the device server when a task management function or a reservation
 	// command must end all tasks of this nexus on a logical unit (the 8-byte LUN field). It aborts
 	// them and calls done, from any goroutine, when none can have an effect any more. It must not
@@ -54,6 +58,8 @@ type Nexus struct {
 	// local is id with a port of this node. It is who holds a unit by RESERVE, because the node of
 	// that port watches whether the holder is lost.
 	local NexusID
+
+	copies copies
 	// paths is replaced under device.mu, never modified.
 	paths atomic.Pointer[map[uint16]*path]
 }
@@ -109,7 +115,8 @@ func (n *Nexus) ID() NexusID { return n.id }
 // Detach ends the nexus, after the session is over and its last command has ended. lost says that
 // the session ended without a logout. That is an I_T nexus loss event (SAM-5 6.3.4), and the
 // initiator is told of it when it returns. In either case, what the nexus held by RESERVE is
-// released.
+// released. Detach first stops the copies that use the nexus, and waits for their end.
 func (n *Nexus) Detach(lost bool) {
+	n.copies.close()
 	n.device.detach(n, lost)
 }

@@ -36,6 +36,10 @@ type UnitConfig struct {
 	// Pacer may hold answers back. nil means that none is.
 	Pacer Pacer
 
+	// Copier is shared by the units between which initiators may copy. If it is nil, they can copy
+	// only within this unit.
+	Copier *Copier
+
 	// AfterFunc starts timers. The default is that of package time.
 	AfterFunc func(time.Duration, func())
 }
@@ -82,6 +86,9 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	if cfg.Ports == nil {
 		cfg.Ports = func(uint16) (here, down bool) { return true, false }
 	}
+	if cfg.Copier == nil {
+		cfg.Copier = NewCopier(CopierConfig{})
+	}
 	u := &Unit{
 		cfg:       cfg,
 		disk:      cfg.Disk,
@@ -97,9 +104,10 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	if cfg.Revision == "" {
 		cfg.Revision = "1"
 	}
-	u.inquiry = scsi.Inquiry{Vendor: Vendor, Product: cfg.Product, Revision: cfg.Revision}
+	u.inquiry = scsi.Inquiry{Vendor: Vendor, Product: cfg.Product, Revision: cfg.Revision, ThirdPty: true}
 	u.reservations.open(u, cfg.Reservations)
 	u.releaseLost() // for sessions of an earlier process
+	cfg.Copier.units.Store(u.naa, u)
 	return u, nil
 }
 
@@ -126,9 +134,10 @@ func (u *Unit) Serial() string { return u.serial }
 // LUN, because initiators consider a disk whose LUN is gone as lost for ever.
 func (u *Unit) Trouble() error { return u.reservations.state.Load().closed }
 
-// Close stops the unit from watching its reservations.
+// Close stops the unit from watching its reservations, and other units from naming it in copies.
 func (u *Unit) Close() {
 	u.closed.Store(true)
+	u.cfg.Copier.units.CompareAndDelete(u.naa, u)
 	u.cfg.Reservations.Watch(nil)
 }
 

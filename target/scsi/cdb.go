@@ -64,6 +64,17 @@ func (c CDB) Blocks() uint32 {
 	return c.Length()
 }
 
+// ListID is the LIST IDENTIFIER of a third-party copy command that has one in its CDB.
+func (c CDB) ListID() uint32 {
+	switch action := c.ServiceAction(); {
+	case c.Opcode() == OpCopyIn && action == SACopyStatus:
+		return uint32(c[2])
+	case c.Opcode() == OpCopyOut && action != SACopyAbort:
+		return binary.BigEndian.Uint32(c[6:])
+	}
+	return binary.BigEndian.Uint32(c[2:])
+}
+
 // Protect is the RDPROTECT, WRPROTECT or VRPROTECT field, byte 1 bits 7 to 5.
 func (c CDB) Protect() uint8 { return c[1] >> 5 }
 

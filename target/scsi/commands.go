@@ -37,6 +37,8 @@ const (
 	OpModeSense10       Opcode = 0x5A
 	OpPersistentIn      Opcode = 0x5E
 	OpPersistentOut     Opcode = 0x5F
+	OpCopyOut           Opcode = 0x83 // THIRD-PARTY COPY OUT
+	OpCopyIn            Opcode = 0x84 // THIRD-PARTY COPY IN
 	OpATAPassThrough16  Opcode = 0x85
 	OpRead16            Opcode = 0x88
 	OpCompareAndWrite   Opcode = 0x89
@@ -87,6 +89,13 @@ const (
 	SAPreemptAbort     uint8 = 0x05
 	SARegisterIgnore   uint8 = 0x06
 	SARegisterMove     uint8 = 0x07
+	SAExtendedCopy     uint8 = 0x00 // of THIRD-PARTY COPY OUT
+	SAPopulateToken    uint8 = 0x10
+	SAWriteUsingToken  uint8 = 0x11
+	SACopyAbort        uint8 = 0x1C
+	SACopyStatus       uint8 = 0x00 // of THIRD-PARTY COPY IN
+	SACopyParameters   uint8 = 0x03
+	SATokenInfo        uint8 = 0x07
 )
 
 // Kind selects the handler of the device server that runs a command. Commands that differ only in
@@ -129,6 +138,12 @@ const (
 	KindPersistentOut
 	KindReserve
 	KindRelease
+	KindExtendedCopy
+	KindPopulateToken
+	KindWriteUsingToken
+	KindCopyAbort
+	KindCopyResult
+	KindCopyParameters
 	KindCount // the number of kinds
 )
 
@@ -246,6 +261,13 @@ var Commands = []Command{
 	{OpPersistentOut, 0x05, "PERSISTENT RESERVE OUT, PREEMPT AND ABORT", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 05 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x06, "PERSISTENT RESERVE OUT, REGISTER AND IGNORE EXISTING KEY", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 06 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x07, "PERSISTENT RESERVE OUT, REGISTER AND MOVE", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 07 ff 00 00 ff ff ff ff 04")},
+	{OpCopyOut, 0x00, "EXTENDED COPY (LID1)", 16, DirOut, KindExtendedCopy, ConflictWrite, 30, usage("83 00 00 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
+	{OpCopyOut, 0x10, "POPULATE TOKEN", 16, DirOut, KindPopulateToken, ConflictRead, 30, usage("83 10 00 00 00 00 ff ff ff ff ff ff ff ff 00 04")},
+	{OpCopyOut, 0x11, "WRITE USING TOKEN", 16, DirOut, KindWriteUsingToken, ConflictWrite, 30, usage("83 11 00 00 00 00 ff ff ff ff ff ff ff ff 00 04")},
+	{OpCopyOut, 0x1C, "COPY OPERATION ABORT", 16, DirNone, KindCopyAbort, ConflictNever, 30, usage("83 1c ff ff ff ff 00 00 00 00 00 00 00 00 00 04")},
+	{OpCopyIn, 0x00, "RECEIVE COPY STATUS (LID1)", 16, DirIn, KindCopyResult, ConflictRead, 10, usage("84 00 ff 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
+	{OpCopyIn, 0x03, "RECEIVE COPY OPERATING PARAMETERS", 16, DirIn, KindCopyParameters, ConflictRead, 10, usage("84 03 00 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
+	{OpCopyIn, 0x07, "RECEIVE ROD TOKEN INFORMATION", 16, DirIn, KindCopyResult, ConflictRead, 10, usage("84 07 ff ff ff ff 00 00 00 00 ff ff ff ff 00 04")},
 	{OpRead16, noSA, "READ (16)", 16, DirIn, KindRead, ConflictRead, 30, usage("88 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpCompareAndWrite, noSA, "COMPARE AND WRITE", 16, DirOut, KindCompareAndWrite, ConflictWrite, 30, usage("89 18 ff ff ff ff ff ff ff ff 00 00 00 ff 00 04")},
 	{OpWrite16, noSA, "WRITE (16)", 16, DirOut, KindWrite, ConflictWrite, 30, usage("8a 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},

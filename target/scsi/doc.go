@@ -1,8 +1,8 @@
 // Package scsi holds the formats of SCSI block storage as pure functions:
 // CDBs and the table of supported commands, sense data, INQUIRY and vital
 // product data, mode and log pages, persistent reservation data, TransportIDs,
-// and the parameter lists of UNMAP, GET LBA STATUS and REPORT TARGET PORT
-// GROUPS. References are to SPC-4 (revision 37), SBC-3 (revision 36), SAM-5
+// and the parameter lists of UNMAP, GET LBA STATUS, REPORT TARGET PORT GROUPS
+// and the copy commands. References are to SPC-4 (revision 37), SBC-3 (revision 36), SAM-5
 // and, for WRITE ATOMIC, SBC-4.
 //
 // It keeps no state, does no I/O and decides nothing about a logical unit; package lun does that.

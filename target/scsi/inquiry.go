@@ -18,6 +18,7 @@ const (
 	VPDSerial         uint8 = 0x80
 	VPDIdentification uint8 = 0x83
 	VPDExtended       uint8 = 0x86
+	VPDThirdPartyCopy uint8 = 0x8F
 	VPDBlockLimits    uint8 = 0xB0
 	VPDBlockChars     uint8 = 0xB1
 	VPDProvisioning   uint8 = 0xB2
@@ -25,7 +26,7 @@ const (
 
 // VPDPages lists the pages that a logical unit has, in ascending order.
 var VPDPages = []uint8{VPDSupported, VPDSerial, VPDIdentification, VPDExtended,
-	VPDBlockLimits, VPDBlockChars, VPDProvisioning}
+	VPDThirdPartyCopy, VPDBlockLimits, VPDBlockChars, VPDProvisioning}
 
 // versions lists the version descriptors of standard INQUIRY data (SPC-4 6.4.2).
 var versions = []uint16{

@@ -17,6 +17,7 @@ const (
 	KeyIllegalRequest SenseKey = 0x5
 	KeyUnitAttention  SenseKey = 0x6
 	KeyDataProtect    SenseKey = 0x7
+	KeyCopyAborted    SenseKey = 0xA
 	KeyAbortedCommand SenseKey = 0xB
 	KeyMiscompare     SenseKey = 0xE
 )
@@ -30,6 +31,7 @@ var senseKeyNames = [16]string{
 	KeyIllegalRequest: "ILLEGAL REQUEST",
 	KeyUnitAttention:  "UNIT ATTENTION",
 	KeyDataProtect:    "DATA PROTECT",
+	KeyCopyAborted:    "COPY ABORTED",
 	KeyAbortedCommand: "ABORTED COMMAND",
 	KeyMiscompare:     "MISCOMPARE",
 }
@@ -81,6 +83,27 @@ const (
 	CodeInternalTargetFailure   Code = 0x4400
 	CodeInsufficientRegResource Code = 0x5504 // INSUFFICIENT REGISTRATION RESOURCES
 	CodeMediumRemovalPrevented  Code = 0x5302
+)
+
+// These are the codes of the copy commands.
+const (
+	CodeOperationInProgress    Code = 0x0016
+	CodeUnreachableCopyTarget  Code = 0x0804
+	CodeThirdPartyFailure      Code = 0x0D01 // THIRD PARTY DEVICE FAILURE
+	CodeCopyTargetNotReachable Code = 0x0D02 // COPY TARGET DEVICE NOT REACHABLE
+	CodeTokenUnusable          Code = 0x2300 // INVALID TOKEN OPERATION, CAUSE NOT REPORTABLE
+	CodeTokenType              Code = 0x2301 // ..., UNSUPPORTED TOKEN TYPE
+	CodeTokenUnknown           Code = 0x2304
+	CodeTokenRevoked           Code = 0x2306
+	CodeTokenExpired           Code = 0x2307
+	CodeTokenLength            Code = 0x230A // ..., INVALID TOKEN LENGTH
+	CodeTooManyCSCDs           Code = 0x2606 // TOO MANY TARGET DESCRIPTORS
+	CodeUnsupportedCSCD        Code = 0x2607 // UNSUPPORTED TARGET DESCRIPTOR TYPE CODE
+	CodeTooManySegments        Code = 0x2608 // TOO MANY SEGMENT DESCRIPTORS
+	CodeUnsupportedSegment     Code = 0x2609 // UNSUPPORTED SEGMENT DESCRIPTOR TYPE CODE
+	CodeInexactSegment         Code = 0x260A // UNEXPECTED INEXACT SEGMENT
+	CodeInlineDataTooLong      Code = 0x260B // INLINE DATA LENGTH EXCEEDED
+	CodeInsufficientResources  Code = 0x5503
 )
 
 // ASC is the additional sense code.

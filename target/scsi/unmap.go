@@ -27,10 +27,14 @@ func ParseUnmap(out []UnmapBlock, list []byte) ([]UnmapBlock, *ParamError) {
 		return out, &ParamError{Length: true}
 	}
 	n := min(int(binary.BigEndian.Uint16(list[2:])), len(list)-unmapHeaderLen)
-	for d := list[unmapHeaderLen:][:n]; len(d) >= unmapDescriptorLen; d = d[unmapDescriptorLen:] {
+	return parseBlockRanges(out, list[unmapHeaderLen:][:n]), nil
+}
+
+func parseBlockRanges(out []UnmapBlock, d []byte) []UnmapBlock {
+	for ; len(d) >= unmapDescriptorLen; d = d[unmapDescriptorLen:] {
 		out = append(out, UnmapBlock{LBA: binary.BigEndian.Uint64(d), Blocks: binary.BigEndian.Uint32(d[8:])})
 	}
-	return out, nil
+	return out
 }
 
 // AppendUnmap appends an UNMAP parameter list.
@@ -38,7 +42,10 @@ func AppendUnmap(b []byte, blocks []UnmapBlock) []byte {
 	n := unmapDescriptorLen * len(blocks)
 	b = binary.BigEndian.AppendUint16(b, uint16(n+6))
 	b = binary.BigEndian.AppendUint16(b, uint16(n))
-	b = append(b, 0, 0, 0, 0)
+	return appendBlockRanges(append(b, 0, 0, 0, 0), blocks)
+}
+
+func appendBlockRanges(b []byte, blocks []UnmapBlock) []byte {
 	for _, k := range blocks {
 		b = binary.BigEndian.AppendUint64(b, k.LBA)
 		b = binary.BigEndian.AppendUint32(b, k.Blocks)

@@ -1,0 +1,321 @@
+package integration
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/target/initiator"
+	"petal/target/scsi"
+)
+
+// TestOffload: hosts have the nodes of a cluster copy between disks, each of which has a target of its own.
+func TestOffload(t *testing.T) {
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // libiscsi would not survive a lapse
+	d.well("disk", "create", "copy", "--size", "64MiB")
+	d.awaitHealthy()
+	t.Run("qemu-img", func(t *testing.T) { offloadQEMU(t, d) })
+	t.Run("nodes", func(t *testing.T) { offloadAcrossNodes(t, d) })
+	t.Run("kernel", func(t *testing.T) { offloadKernel(t, d) })
+	t.Run("CHAP", func(t *testing.T) { offloadCHAP(t, d) })
+}
+
+// offloadQEMU reads QEMU's trace, because QEMU silently copies by itself if EXTENDED COPY fails.
+func offloadQEMU(t *testing.T, d *demo) {
+	need(t, "qemu-img", "qemu-utils")
+	image, from, to := filepath.Join(t.TempDir(), "image"), d.urlAt(1), "iscsi://"+d.portal(1)+"/iqn.2026-11.petal:copy/0"
+	makeImage(t, image, 64<<20)
+	awaitLogin(t, to)
+	must(t, runLimit, "qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", image, from)
+	o := run(t, runLimit, "qemu-img", "--trace", "iscsi_xcopy", "convert", "-C", "-n", "-f", "raw", "-O", "raw", from, to)
+	copied := 0
+	for line := range strings.Lines(o.stderr) {
+		var n int
+		if _, rest, ok := strings.Cut(line, " bytes "); ok {
+			if _, err := fmt.Sscanf(rest, "%d ret 0", &n); err == nil {
+				copied += n
+			}
+		}
+	}
+	if o.status != 0 || copied != 32<<20 {
+		t.Errorf("status %d, and %d bytes went by EXTENDED COPY, not all 32 MiB of data:\n%s", o.status, copied, o.stderr)
+	}
+	must(t, runLimit, "qemu-img", "compare", "-f", "raw", "-F", "raw", image, to)
+}
+
+// offloader sends copy commands to a disk.
+type offloader struct {
+	*initiator.Disk
+	t *testing.T
+}
+
+func (o offloader) send(action uint8, id uint32, list []byte) error {
+	_, err := o.Command(o.t.Context(), initiator.CopyOut(action, id, len(list)), list, nil)
+	return err
+}
+
+// byToken sends a token command and asks for its result.
+func (o offloader) byToken(action uint8, id uint32, list []byte) (scsi.TokenInfo, error) {
+	data := make([]byte, 1024)
+	err := o.send(action, id, list)
+	if err == nil {
+		_, err = o.Command(o.t.Context(), initiator.TokenInfo(id, len(data)), nil, data)
+	}
+	info, _ := scsi.ParseTokenInfo(data)
+	return info, err
+}
+
+func (o offloader) populate(id uint32, r scsi.BlockRange) (scsi.TokenInfo, error) {
+	return o.byToken(scsi.SAPopulateToken, id, scsi.PopulateToken{Timeout: 3600, Ranges: []scsi.BlockRange{r}}.Append(nil))
+}
+
+func (o offloader) writeToken(id uint32, token *scsi.Token, r scsi.BlockRange) (scsi.TokenInfo, error) {
+	return o.byToken(scsi.SAWriteUsingToken, id, scsi.WriteUsingToken{Token: *token, Ranges: []scsi.BlockRange{r}}.Append(nil))
+}
+
+// device returns the name by which EXTENDED COPY knows the disk: the first one of VPD page 83h.
+func (o offloader) device() scsi.CopyDevice {
+	page := make([]byte, 255)
+	patiently(o.t, func() error {
+		_, err := o.Command(o.t.Context(), initiator.InquiryVPD(scsi.VPDIdentification, 255), nil, page)
+		return err
+	})
+	return scsi.CopyDevice{NAA: [16]byte(page[8:])}
+}
+
+func (o offloader) xcopy(from, to scsi.CopyDevice, fromLBA, toLBA uint64, blocks uint16) error {
+	return o.send(scsi.SAExtendedCopy, 0, scsi.CopyList{Devices: []scsi.CopyDevice{from, to},
+		Segments: []scsi.CopySegment{{To: 1, FromLBA: fromLBA, ToLBA: toLBA, Blocks: blocks}}}.Append(nil))
+}
+
+func wantCode(t *testing.T, what string, err error, code scsi.Code) {
+	t.Helper()
+	if e, ok := errors.AsType[*initiator.StatusError](err); !ok || e.Sense.Code != code {
+		t.Errorf("%s: %v, want %v", what, err, code)
+	}
+}
+
+// offloadAcrossNodes makes a token at one node, uses it at a second, and changes its data through a
+// third.
+func offloadAcrossNodes(t *testing.T, d *demo) {
+	const lba = 7
+	from, to, data := offloader{d.disk(2), t}, offloader{d.diskNamed(3, "copy"), t}, make([]byte, 1<<20)
+	rand.Read(data)
+	patiently(t, func() error { return from.Write(t.Context(), lba, data) })
+	var made scsi.TokenInfo
+	patiently(t, func() (err error) {
+		made, err = from.populate(1, scsi.BlockRange{LBA: lba, Blocks: 2048})
+		return err
+	})
+	write := func() error {
+		_, err := to.writeToken(1, made.Token, scsi.BlockRange{LBA: 1, Blocks: 2048})
+		return err
+	}
+	wantCode(t, "without a session to the source at that node", write(), scsi.CodeTokenUnusable)
+	d.disk(3)
+	patiently(t, write)
+	holds := func() {
+		t.Helper()
+		got := make([]byte, len(data))
+		if patiently(t, func() error { return to.Read(t.Context(), 1, got) }); !bytes.Equal(got, data) {
+			t.Error("the destination does not have the token's data")
+		}
+	}
+	holds()
+	third := d.disk(4)
+	patiently(t, func() error { return third.Write(t.Context(), 1024, blockOf("changed")) })
+	wantCode(t, "after a change of the source", write(), scsi.CodeTokenRevoked)
+	holds()
+}
+
+// tokenCommands are ODX commands for the first 8 MiB of a disk. sg_raw sends them, because ddpt 0.97
+// puts its range descriptors one byte too early. ddptctl waits for their results and reads them.
+const tokenCommands = `
+bytes() { local i; for ((i = 0; i < ${#1}; i += 2)); do printf "\x${1:i:2}"; done; }
+ended() { timeout 120 ddptctl --poll --list_id=7 /dev/$1 >/tmp/result 2>&1; cat /tmp/result; grep -q 'completed without errors' /tmp/result; }
+# populate FLAGS: makes /tmp/token of the disk demo
+populate() {
+	bytes 001e${1}0000000e10000000000000001000000000000000000000400000000000 >/tmp/list &&
+	sg_raw -s 32 -i /tmp/list /dev/demo 83 10 00 00 00 00 00 00 00 07 00 00 00 20 00 00 && ended demo &&
+	sg_raw -r 550 -o /tmp/info /dev/demo 84 07 00 00 00 07 00 00 00 00 00 00 02 26 00 00 && tail -c 512 /tmp/info >/tmp/token
+}
+# write_token DISK FLAGS BLOCKS
+write_token() {
+	{ bytes 0226${2}; head -c 13 /dev/zero; cat /tmp/token; bytes 00000000000000100000000000000000${3}00000000; } >/tmp/list &&
+	sg_raw -s 552 -i /tmp/list /dev/$1 83 11 00 00 00 00 00 00 00 07 00 00 02 28 00 00 && ended $1
+}`
+
+// offloadKernel copies with programs that never fall back to reads and writes.
+func offloadKernel(t *testing.T, d *demo) {
+	g := startGuest(t, needGuests(t), 1)
+	d.well("disk", "create", "wide", "--size", "64MiB", "--block-size", "4096")
+	g.must(t, tokenCommands)
+	g.must(t, "portal="+d.portal(2)+`
+		iscsiadm -m discovery -t sendtargets -p $portal && login demo $portal && login copy $portal && login wide $portal &&
+		blkdiscard -f /dev/demo && head -c 3M /dev/urandom >/tmp/data && dd if=/tmp/data of=/dev/demo bs=1M seek=2 oflag=direct &&
+		dd if=/dev/demo of=/tmp/data bs=1M count=8 iflag=direct && head -c 8M /dev/urandom >/tmp/old && head -c 8M /dev/zero >/tmp/zeros
+		# gives FILE DISK COMMAND: the command replaces the first 8 MiB of the disk by the file's
+		gives() {
+			dd if=/tmp/old of=/dev/$2 bs=1M oflag=direct && "${@:3}" && dd if=/dev/$2 bs=1M count=8 iflag=direct | cmp - /tmp/$1
+		}`)
+	for _, script := range []string{
+		"gives data copy sg_xcopy if=/dev/demo of=/dev/copy bs=512 count=16384 --on_dst",
+		"gives data copy sg_xcopy if=/dev/demo of=/dev/copy bs=512 count=16384 --on_src id_usage=hold list_id=1",
+		"sg_copy_results --params /dev/copy && sg_copy_results --status --list_id=1 /dev/demo | grep 'without errors'",
+		"populate 00 && ddptctl --info --rtf=/tmp/token 2>&1 | grep -i 'change vulnerable'",
+		"gives data copy write_token copy 00 00004000",
+		`sg_get_lba_status --maxlen=56 --brief /dev/copy >/tmp/map && cat /tmp/map && grep -E '^0x0+ +0x1000 +1' /tmp/map && grep -E '^0x0+1000 +0x1800 +0' /tmp/map`, // holes stay
+		"populate 01 && gives data wide write_token wide 01 00000800",
+		"{ bytes ffff0001000001f8; head -c 504 /dev/zero; } >/tmp/token && gives zeros copy write_token copy 00 00004000",
+		"sg_vpd --page=tpc /dev/demo | grep -i 'maximum token transfer size: 131072'",
+	} {
+		if status, out := g.run(t, script); status != 0 {
+			t.Errorf("%s: status %d\n%s", script, status, out)
+		}
+	}
+	g.must(t, "logout")
+}
+
+// offloadCHAP: a session to a target without CHAP has not shown the secret of another target, even
+// if a host of that name and address is logged in there.
+func offloadCHAP(t *testing.T, d *demo) {
+	login := func(disk, secret string) offloader {
+		target, o := "iqn.2026-11.petal:"+disk, initiator.Options{Reconnect: healLimit}
+		d.well("disk", "create", disk, "--size", "1MiB")
+		if secret != "" {
+			file := filepath.Join(t.TempDir(), "secret")
+			if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			d.well("target", "chap", target, "--user", "host", "--secret-file", file)
+			o.User, o.Secret = "host", secret
+		}
+		var s *initiator.Session
+		eventually(t, healLimit, "a login to "+target, func() bool {
+			var err error
+			s, err = initiator.Dial(t.Context(), initiator.URL{Host: d.portal(1), Target: target}, o)
+			return err == nil
+		})
+		t.Cleanup(func() { s.Close() })
+		return offloader{&initiator.Disk{Session: s, LUN: s.LUN()}, t}
+	}
+	guarded := login("guarded", "the-first-secret").device()
+	for disk, secret := range map[string]string{"open": "", "other": "the-second-secret"} {
+		o := login(disk, secret)
+		wantCode(t, "from "+disk, o.xcopy(guarded, o.device(), 0, 0, 8), scsi.CodeCopyTargetNotReachable)
+	}
+	o := login("alike", "the-first-secret")
+	patiently(t, func() error { return o.xcopy(guarded, o.device(), 0, 0, 8) })
+}
+
+var offloadMiB = flag.Int("offload-mib", 1024, "how much TestOffloadFigures copies, a multiple of 64; the nodes need four times that")
+
+// TestOffloadFigures logs how long a copy inside a mirrored disk takes in each way, when all of the
+// source holds data and when none does. It judges only that the copies are right.
+func TestOffloadFigures(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("it measures for minutes: make soak")
+	}
+	g, size := startGauged(t), uint64(*offloadMiB)<<20
+	g.well("disk", "create", "large", "--size", fmt.Sprint(2*size, "B"))
+	c := gaugedCopy{offloader{g.diskNamed(1, "large"), t}, size / 512}
+	c.compareWays("holes")
+	c.each(2048, 16, func(_ uint32, lba uint64, buffer []byte) error {
+		rand.Read(buffer)
+		return c.Write(t.Context(), lba, buffer)
+	})
+	c.compareWays("data")
+}
+
+// gaugedCopy copies the first half of a disk to the second.
+type gaugedCopy struct {
+	offloader
+	half uint64 // blocks
+}
+
+// each calls do for every step of blocks of the first half, from several workers, and again as long
+// as it fails for lack of time. Each worker has a number, and a buffer of 1 MiB.
+func (c gaugedCopy) each(step uint64, workers uint32, do func(worker uint32, lba uint64, buffer []byte) error) {
+	var next atomic.Uint64
+	var all sync.WaitGroup
+	for worker := range workers {
+		all.Go(func() {
+			buffer := make([]byte, 1<<20)
+			for lba := next.Add(step) - step; lba < c.half && !c.t.Failed(); {
+				err := do(worker, lba, buffer)
+				e, answered := errors.AsType[*initiator.StatusError](err)
+				switch {
+				case err == nil:
+					lba = next.Add(step) - step
+				case !answered || e.Status != scsi.StatusBusy && e.Sense != scsi.Sense{Key: scsi.KeyCopyAborted}:
+					c.t.Error(err)
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+func (c gaugedCopy) compareWays(source string) {
+	ctx, self := c.t.Context(), c.device()
+	var host time.Duration
+	for _, way := range []struct {
+		name    string
+		step    uint64
+		workers uint32
+		do      func(worker uint32, lba uint64, buffer []byte) error
+	}{
+		{"through the host", 2048, 16, func(_ uint32, lba uint64, buffer []byte) error {
+			if err := c.Read(ctx, lba, buffer); err != nil {
+				return err
+			}
+			return c.Write(ctx, c.half+lba, buffer)
+		}},
+		{"by EXTENDED COPY", 8192, 8, func(_ uint32, lba uint64, _ []byte) error { return c.xcopy(self, self, lba, c.half+lba, 8192) }},
+		{"by ODX", 131072, 2, func(worker uint32, lba uint64, _ []byte) error { return c.byODX(worker, lba, lba+131072) }},
+	} {
+		c.each(131072, 4, func(_ uint32, lba uint64, _ []byte) error {
+			return c.Unmap(ctx, initiator.Extent{LBA: c.half + lba, Blocks: 131072})
+		})
+		start := time.Now()
+		c.each(way.step, way.workers, way.do)
+		took := time.Since(start)
+		if host == 0 {
+			host = took
+		}
+		c.t.Logf("%d MiB of %s %s: %v, %.0f MiB/s, %.1f times the speed through the host", c.half>>11, source, way.name,
+			took.Round(time.Millisecond), float64(c.half>>11)/took.Seconds(), host.Seconds()/took.Seconds())
+		c.each(1024, 4, func(_ uint32, lba uint64, buffer []byte) error {
+			a, b := buffer[:512<<10], buffer[512<<10:]
+			err := errors.Join(c.Read(ctx, lba, a), c.Read(ctx, c.half+lba, b))
+			if err == nil && !bytes.Equal(a, b) {
+				return fmt.Errorf("the copy %s differs near block %d", way.name, lba)
+			}
+			return err
+		})
+	}
+}
+
+// byODX copies blocks as Windows does: it goes on from where a short command has ended.
+func (c gaugedCopy) byODX(id uint32, lba, end uint64) error {
+	for lba < end {
+		info, err := c.populate(id, scsi.BlockRange{LBA: lba, Blocks: uint32(end - lba)})
+		if err == nil {
+			info, err = c.writeToken(id, info.Token, scsi.BlockRange{LBA: c.half + lba, Blocks: uint32(info.Blocks)})
+		}
+		if err != nil {
+			return err
+		}
+		lba += info.Blocks
+	}
+	return nil
+}

@@ -1,0 +1,387 @@
+package lun
+
+import (
+	"encoding/binary"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"petal/target/scsi"
+)
+
+// span is n bytes at off.
+type span struct{ off, n uint64 }
+
+func (s span) end() uint64 { return s.off + s.n }
+
+// clip returns the part of s that lies in o. Its length may be 0.
+func (s span) clip(o span) span {
+	from := max(s.off, o.off)
+	return span{from, max(from, min(s.end(), o.end())) - from}
+}
+
+// stream is ranges of a unit, taken as one sequence of bytes. It is the source or the destination
+// of a copy.
+type stream struct {
+	path  *path
+	spans []span
+}
+
+// streamOf returns the stream of ranges of blocks. ok is false if one leaves the unit.
+func streamOf(p *path, ranges ...scsi.BlockRange) (s stream, ok bool) {
+	capacity := p.unit.blocks()
+	s.path = p
+	for _, r := range ranges {
+		if r.LBA > capacity || uint64(r.Blocks) > capacity-r.LBA {
+			return s, false
+		}
+		s.spans = append(s.spans, span{r.LBA * p.unit.block, uint64(r.Blocks) * p.unit.block})
+	}
+	return s, true
+}
+
+func (s stream) length() (n uint64) {
+	for _, r := range s.spans {
+		n += r.n
+	}
+	return n
+}
+
+// part returns the stream that is a part of s.
+func (s stream) part(of span) stream {
+	part, at := stream{path: s.path}, uint64(0)
+	for _, r := range s.spans {
+		if in := of.clip(span{at, r.n}); in.n > 0 {
+			part.spans = append(part.spans, span{r.off + in.off - at, in.n})
+		}
+		at += r.n
+	}
+	return part
+}
+
+// overlaps reports whether two streams have a block in common.
+func (s stream) overlaps(o stream) bool {
+	if s.path.unit != o.path.unit {
+		return false
+	}
+	for _, a := range s.spans {
+		for _, b := range o.spans {
+			if a.clip(b).n > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// overlapsItself reports whether a stream has a block twice.
+func (s stream) overlapsItself() bool {
+	for i := range s.spans {
+		if (stream{s.path, s.spans[:i]}).overlaps(stream{s.path, s.spans[i : i+1]}) {
+			return true
+		}
+	}
+	return false
+}
+
+// inPieces cuts whole at the multiples of copyPiece and calls do for the pieces, several at a
+// time. It begins none after a failure, and returns when all calls have. It adds to the job's bytes
+// what was done without a gap.
+func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure) {
+	type flight struct {
+		n     uint64
+		ended chan *failure
+	}
+	var flights []flight
+	land := func() {
+		if f = f.worse(<-flights[0].ended); f == nil {
+			j.update(func() { j.bytes += flights[0].n })
+		}
+		flights = flights[1:]
+	}
+	var refused *failure
+	for at := whole.off; at < whole.end() && f == nil; {
+		if refused = j.takeSlot(); refused != nil {
+			break
+		}
+		piece, ended := whole.clip(span{at, copyPiece - at%copyPiece}), make(chan *failure, 1)
+		go func() {
+			result := do(piece)
+			<-j.copier.slots
+			j.pay()
+			ended <- result
+		}()
+		if at, flights = piece.end(), append(flights, flight{piece.n, ended}); len(flights) == copyWidth {
+			land()
+		}
+	}
+	for len(flights) > 0 {
+		land()
+	}
+	return f.worse(refused)
+}
+
+// takeSlot waits until the node has room for one more piece. Copies get their turns in order.
+func (j *copyJob) takeSlot() *failure {
+	for left := j.left(); left > 0; left = j.left() {
+		select {
+		case j.copier.slots <- struct{}{}:
+			return nil
+		case <-j.stopped.Done():
+			return failedStopped
+		case <-time.After(left):
+		}
+	}
+	return failedLate
+}
+
+// debt is reads or writes of a job that their unit's pacer has not counted yet.
+type debt struct {
+	pacer Pacer
+	bytes int
+}
+
+// pay waits for the pacers as the answers to READ and WRITE commands do, so that the limits of both
+// disks hold for copies too. The caller has no slot, because other copies need not wait.
+func (j *copyJob) pay() {
+	var debts []debt
+	j.update(func() { debts, j.debts = j.debts, nil })
+	for _, d := range debts {
+		var aborted atomic.Bool
+		paid := make(chan struct{})
+		d.pacer.Hold(d.bytes, &aborted, func() { close(paid) })
+		select {
+		case <-paid:
+		case <-j.stopped.Done():
+			aborted.Store(true)
+			d.pacer.Aborted()
+		}
+	}
+}
+
+// admit decides whether the job may begin a read (ConflictRead) or a write (ConflictWrite) by a
+// path at this moment.
+func (j *copyJob) admit(p *path, class scsi.Conflict) *failure {
+	switch {
+	case j.stopped.Err() != nil || !p.present() || !j.home.present():
+		return failedStopped
+	case !p.allows(class):
+		return j.failureAt(p, errConflict)
+	case class == scsi.ConflictWrite && p.unit.writeProtected():
+		return j.failureAt(p, syscall.EROFS)
+	case j.left() <= 0:
+		return failedLate
+	}
+	return nil
+}
+
+// batch is disk operations of one piece that are under way together, all reads or all writes.
+type batch struct {
+	job   *copyJob
+	path  *path
+	class scsi.Conflict
+	ops   sync.WaitGroup
+	used  bool // an operation was started
+	moved int  // bytes
+
+	mu      sync.Mutex
+	failure *failure
+}
+
+// fail records f, and reports whether the batch has failed.
+func (b *batch) fail(f *failure) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.failure = b.failure.worse(f)
+	return b.failure != nil
+}
+
+// start hands an operation that moves n bytes to the disk, unless the batch has failed or the job
+// may not go on.
+func (b *batch) start(n int, op func(done func(error))) bool {
+	judged := &b.path.unit.judged
+	defer judged.leave(judged.enter())
+	if b.fail(b.job.admit(b.path, b.class)) {
+		return false
+	}
+	pacer := b.path.unit.cfg.Pacer
+	b.used, b.moved = true, b.moved+n
+	b.ops.Add(1)
+	pacer.Begin(n)
+	op(func(err error) {
+		pacer.End(n)
+		b.fail(b.job.failureAt(b.path, err))
+		b.ops.Done()
+	})
+	return true
+}
+
+// wait returns when all operations have ended.
+func (b *batch) wait() *failure {
+	b.ops.Wait()
+	if j := b.job; b.used {
+		j.update(func() { j.debts = append(j.debts, debt{b.path.unit.cfg.Pacer, b.moved}) })
+	}
+	return b.failure
+}
+
+// mapped returns the parts of r that are mapped, each as long as possible. The result means
+// nothing if the batch has failed.
+func (b *batch) mapped(r span) (runs []span) {
+	u := b.path.unit
+	for at := r.off; at < r.end() && !b.fail(b.job.admit(b.path, b.class)); {
+		mapped, n, err := u.disk.Provisioned(at, r.end()-at)
+		if b.fail(b.job.failureAt(b.path, err)) {
+			break
+		}
+		if mapped {
+			runs = join(runs, span{at, n})
+		}
+		at += n
+	}
+	return runs
+}
+
+// join appends s to a list in ascending order, or extends the last element if s touches it.
+func join(list []span, s span) []span {
+	if last := len(list) - 1; last >= 0 && list[last].end() >= s.off {
+		list[last].n = s.end() - list[last].off
+		return list
+	}
+	return append(list, s)
+}
+
+// contents is a piece of a source in memory: its mapped parts in ascending order. Everything
+// between them is a hole. The zero value is a hole without end.
+type contents struct {
+	disk Disk
+	runs []*mappedRun
+}
+
+type mappedRun struct {
+	span // in the source's stream
+	vec  [][]byte
+	loan any
+}
+
+// read reads the mapped parts of a piece. After success, the caller must release the result.
+func (j *copyJob) read(from stream, piece span) (contents, *failure) {
+	b := &batch{job: j, path: from.path, class: scsi.ConflictRead}
+	data, at := contents{disk: from.path.unit.disk}, piece.off
+	for _, r := range from.part(piece).spans {
+		for _, m := range b.mapped(r) {
+			run := &mappedRun{span: span{at + m.off - r.off, m.n}}
+			data.runs = append(data.runs, run)
+			b.start(int(m.n), func(done func(error)) {
+				data.disk.Read(m.off, int(m.n), func(vec [][]byte, loan any, err error) {
+					run.vec, run.loan = vec, loan
+					done(err)
+				})
+			})
+		}
+		at += r.n
+	}
+	if f := b.wait(); f != nil {
+		data.release()
+		return contents{}, f
+	}
+	return data, nil
+}
+
+func (c contents) release() {
+	for _, run := range c.runs {
+		if run.loan != nil {
+			c.disk.Release(run.loan)
+		}
+	}
+}
+
+// digest returns a hash of the data and of where they lie.
+func (c contents) digest(seed uint64) uint64 {
+	h := xxhash.NewWithSeed(seed)
+	var place [16]byte
+	for _, run := range c.runs {
+		binary.BigEndian.PutUint64(place[0:], run.off)
+		binary.BigEndian.PutUint64(place[8:], run.n)
+		h.Write(place[:])
+		for _, v := range run.vec {
+			h.Write(v)
+		}
+	}
+	return h.Sum64()
+}
+
+// fill fills b with the bytes of the source from off on.
+func (c contents) fill(b []byte, off uint64) {
+	want, filled := span{off, uint64(len(b))}, uint64(0)
+	for _, run := range c.runs {
+		if want.clip(run.span).n == 0 {
+			continue
+		}
+		at := run.off
+		for _, v := range run.vec {
+			if in := want.clip(span{at, uint64(len(v))}); in.n > 0 {
+				clear(b[filled : in.off-off])
+				copy(b[in.off-off:], v[in.off-at:][:in.n])
+				filled = in.end() - off
+			}
+			at += uint64(len(v))
+		}
+	}
+	clear(b[filled:])
+}
+
+// write writes the bytes of the source from off on to all of a stream, and releases data. Holes
+// are unmapped, except in physical blocks of the destination that also get data.
+func (j *copyJob) write(to stream, data contents, off uint64) *failure {
+	b := &batch{job: j, path: to.path, class: scsi.ConflictWrite}
+	for _, r := range to.spans {
+		var writes []span
+		for _, run := range data.runs {
+			if in := run.clip(span{off, r.n}); in.n > 0 {
+				first := r.off + in.off - off
+				from, end := first/physical*physical, (first+in.n+physical-1)/physical*physical
+				writes = join(writes, r.clip(span{from, end - from}))
+			}
+		}
+		at := r.off
+		for _, w := range writes {
+			b.unmap(span{at, w.off - at})
+			b.write(w, data, off+w.off-r.off)
+			at = w.end()
+		}
+		b.unmap(span{at, r.end() - at})
+		off += r.n
+	}
+	data.release()
+	return b.wait()
+}
+
+// write begins to write the bytes of the source from off on to w.
+func (b *batch) write(w span, data contents, off uint64) {
+	disk := b.path.unit.disk
+	vec, loan, err := disk.Reserve(w.off, int(w.n))
+	if err != nil {
+		b.fail(b.job.failureAt(b.path, err))
+		return
+	}
+	for _, v := range vec {
+		data.fill(v, off)
+		off += uint64(len(v))
+	}
+	if !b.start(int(w.n), func(done func(error)) { disk.Write(loan, false, done) }) {
+		disk.Release(loan)
+	}
+}
+
+// unmap begins to unmap r. If r is long, it first looks whether that is needed, because most copies
+// go to space that was never written, and looking costs no durable write.
+func (b *batch) unmap(r span) {
+	if r.n == 0 || r.n > chunk && len(b.mapped(r)) == 0 {
+		return
+	}
+	b.start(0, func(done func(error)) { b.path.unit.disk.Zero(r.off, r.n, true, done) })
+}

@@ -1,0 +1,229 @@
+package lun
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"math/rand/v2"
+	"time"
+
+	"petal/target/scsi"
+)
+
+// A token stands for the data that its ranges had when it was made. No node keeps anything for
+// it, and no write has to look for tokens. Instead, POPULATE TOKEN reads the data and puts a digest
+// of each piece into the token. WRITE USING TOKEN reads a piece again and writes it only if it
+// still has that digest. So a token works at every node, and notices a change through any node.
+//
+// The private part of a token:
+//
+//	136  expiry, Unix milliseconds
+//	144  tokenRanges times: offset (8 bytes) and length (4 bytes) of a range, in bytes
+//	240  tokenPieces digests of 8 bytes
+//	496  HMAC-SHA-256 of all bytes before, truncated
+const (
+	tokenRanges = 8
+	tokenPieces = 32
+
+	tokenExpiryAt  = scsi.TokenPrivate
+	tokenRangesAt  = tokenExpiryAt + 8
+	tokenDigestsAt = tokenRangesAt + 12*tokenRanges
+	tokenMACAt     = tokenDigestsAt + 8*tokenPieces
+	tokenMACLen    = len(scsi.Token{}) - tokenMACAt
+)
+
+// rod is what a token represents. Without a path it is zeros without end.
+type rod struct {
+	stream
+	seed    uint64 // of the digests; it is the token's identifier
+	digests [tokenPieces]uint64
+}
+
+func (c *Copier) mac(t *scsi.Token) []byte {
+	key := c.cfg.Key()
+	h := hmac.New(sha256.New, key[:])
+	h.Write(t[:tokenMACAt])
+	return h.Sum(nil)[:tokenMACLen]
+}
+
+// issue makes the token of r.
+func (c *Copier) issue(r *rod, expiry time.Time) *scsi.Token {
+	u, be := r.path.unit, binary.BigEndian
+	t := scsi.NewToken(scsi.RODChangeVulnerable, r.seed, scsi.CopyDevice{NAA: u.naa, BlockLength: uint32(u.block)}, r.length())
+	be.PutUint64(t[tokenExpiryAt:], uint64(expiry.UnixMilli()))
+	for i, s := range r.spans {
+		be.PutUint64(t[tokenRangesAt+12*i:], s.off)
+		be.PutUint32(t[tokenRangesAt+12*i+8:], uint32(s.n))
+	}
+	for i, d := range r.digests {
+		be.PutUint64(t[tokenDigestsAt+8*i:], d)
+	}
+	copy(t[tokenMACAt:], c.mac(t))
+	return t
+}
+
+// redeem returns what a token represents, and makes the path to its source one of the job's.
+// Having a token gives no rights: the initiator must be able to read the source itself.
+func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
+	be := binary.BigEndian
+	switch {
+	case !t.LengthValid():
+		return nil, copyRefused(scsi.CodeTokenLength)
+	case t.Type() == scsi.RODZero:
+		return &rod{}, nil
+	case t.Type() != scsi.RODChangeVulnerable:
+		return nil, copyRefused(scsi.CodeTokenType)
+	case !hmac.Equal(t[tokenMACAt:], j.copier.mac(t)):
+		return nil, copyRefused(scsi.CodeTokenUnknown)
+	case time.Now().UnixMilli() > int64(be.Uint64(t[tokenExpiryAt:])):
+		return nil, copyRefused(scsi.CodeTokenExpired)
+	}
+	r := &rod{stream: stream{path: j.home.reach(t.Source(), scsi.ConflictRead)}, seed: t.ID()}
+	if r.path == nil {
+		return nil, copyRefused(scsi.CodeTokenUnusable)
+	}
+	for i := range tokenRanges {
+		r.spans = append(r.spans, span{be.Uint64(t[tokenRangesAt+12*i:]), uint64(be.Uint32(t[tokenRangesAt+12*i+8:]))})
+	}
+	for i := range r.digests {
+		r.digests[i] = be.Uint64(t[tokenDigestsAt+8*i:])
+	}
+	j.paths = append(j.paths, r.path)
+	return r, j.admit(r.path, scsi.ConflictRead)
+}
+
+// nameByCDB gives the job of a token command its list identifier. It returns the failure of that,
+// or that of a parameter list which was refused with code.
+func (c *Command) nameByCDB(code scsi.Code) *failure {
+	f := c.nexus.copies.name(c.job.Load(), scsi.CDB(c.CDB).ListID())
+	if f == nil && code != scsi.CodeNone {
+		return copyRefused(code)
+	}
+	return f
+}
+
+// ownRanges returns the stream of the ranges of a token command.
+func (j *copyJob) ownRanges(ranges []scsi.BlockRange) (stream, *failure) {
+	s, ok := streamOf(j.home, ranges...)
+	switch {
+	case !ok:
+		return s, copyRefused(scsi.CodeLBAOutOfRange)
+	case s.overlapsItself():
+		return s, copyRefused(scsi.CodeInvalidFieldInParams)
+	}
+	return s, nil
+}
+
+func runPopulateToken(c *Command) {
+	if !c.gotAll() {
+		return
+	}
+	j := c.job.Load()
+	list, code := scsi.ParsePopulateToken(c.param, copyLimits)
+	var from stream
+	f := c.nameByCDB(code)
+	if f == nil {
+		from, f = j.planPopulate(list)
+	}
+	life := time.Duration(cmp.Or(list.Timeout, copyLimits.TimeoutDefault)) * time.Second
+	c.startCopy(f, list.Immediate, func() *failure { return j.populate(from, life) })
+}
+
+func (j *copyJob) planPopulate(list scsi.PopulateToken) (stream, *failure) {
+	from, f := j.ownRanges(list.Ranges)
+	if f != nil {
+		return from, f
+	}
+	switch list.Type {
+	case 0, scsi.RODPointInTime, scsi.RODChangeVulnerable, scsi.RODPointInTimeAny:
+		if list.Timeout <= copyLimits.TimeoutMax && from.length() <= copyLimits.TokenBytes {
+			return from, nil
+		}
+	}
+	return from, copyRefused(scsi.CodeInvalidFieldInParams)
+}
+
+// populate makes a token of as much of a stream as it can read in the job's window.
+func (j *copyJob) populate(from stream, life time.Duration) *failure {
+	r := &rod{seed: rand.Uint64()}
+	f := j.inPieces(span{0, from.length()}, func(piece span) *failure {
+		data, f := j.read(from, piece)
+		r.digests[piece.off/copyPiece] = data.digest(r.seed)
+		data.release()
+		return f
+	})
+	j.update(func() {
+		r.stream = from.part(span{0, j.bytes})
+		j.token = j.copier.issue(r, time.Now().Add(life))
+	})
+	return f
+}
+
+// tokenWrite is the work of a WRITE USING TOKEN.
+type tokenWrite struct {
+	from *rod
+	used span // the part of from that is written
+	to   stream
+}
+
+func runWriteUsingToken(c *Command) {
+	if !c.gotAll() {
+		return
+	}
+	j := c.job.Load()
+	list, code := scsi.ParseWriteUsingToken(c.param, copyLimits)
+	var w tokenWrite
+	f := c.nameByCDB(code)
+	if f == nil {
+		w, f = j.planTokenWrite(&list)
+	}
+	c.startCopy(f, list.Immediate, func() *failure {
+		f := j.inPieces(w.used, func(piece span) *failure { return j.writePiece(w, piece) })
+		if f == nil && w.used.n < w.to.length() {
+			return failedLate // the token has less than was asked for, so the job ends as a short one
+		}
+		return f
+	})
+}
+
+// planTokenWrite checks a WRITE USING TOKEN. It refuses to write over the source, for the reason
+// that planSegment gives.
+func (j *copyJob) planTokenWrite(list *scsi.WriteUsingToken) (w tokenWrite, f *failure) {
+	if f = j.admit(j.home, scsi.ConflictWrite); f != nil {
+		return w, f
+	}
+	if w.to, f = j.ownRanges(list.Ranges); f != nil {
+		return w, f
+	}
+	if w.from, f = j.redeem(&list.Token); f != nil {
+		return w, f
+	}
+	if w.used.n = w.to.length(); w.from.path == nil {
+		return w, nil
+	}
+	block := j.home.unit.block
+	blocks := w.from.length() / block
+	if list.Offset >= blocks || w.from.overlaps(w.to) {
+		return w, copyRefused(scsi.CodeInvalidFieldInParams)
+	}
+	w.used = span{list.Offset * block, min(w.used.n, (blocks-list.Offset)*block)}
+	return w, nil
+}
+
+// writePiece writes a piece of a token's data. A digest covers a whole piece, so that is read even
+// if only a part of it is written.
+func (j *copyJob) writePiece(w tokenWrite, piece span) (f *failure) {
+	var data contents
+	if w.from.path != nil {
+		index := piece.off / copyPiece
+		if data, f = j.read(w.from.stream, span{index * copyPiece, copyPiece}); f != nil {
+			return f
+		}
+		if data.digest(w.from.seed) != w.from.digests[index] {
+			data.release()
+			return copyRefused(scsi.CodeTokenRevoked)
+		}
+	}
+	return j.write(w.to.part(span{piece.off - w.used.off, piece.n}), data, piece.off)
+}

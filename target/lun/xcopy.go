@@ -1,0 +1,112 @@
+package lun
+
+import (
+	"math/bits"
+
+	"petal/target/scsi"
+)
+
+// segment is one copy of an EXTENDED COPY. Its streams are equally long.
+type segment struct{ from, to stream }
+
+// runExtendedCopy checks all segments before it copies the first, so that an initiator whose list
+// is refused finds the disks as they were. Segments are copied one after the other, because one
+// may read what an earlier one writes.
+func runExtendedCopy(c *Command) {
+	if !c.gotAll() {
+		return
+	}
+	j := c.job.Load()
+	segments, f := j.planSegments(c.param)
+	c.startCopy(f, false, func() *failure {
+		for _, s := range segments {
+			if f := j.copySegment(s); f != nil {
+				return f
+			}
+			j.update(func() { j.segments++ })
+		}
+		return nil
+	})
+}
+
+func (j *copyJob) planSegments(param []byte) ([]segment, *failure) {
+	list, code := scsi.ParseCopyList(param, copyLimits)
+	if list.Hold {
+		if f := j.home.nexus.copies.name(j, uint32(list.ID)); f != nil {
+			return nil, f
+		}
+	}
+	if code != scsi.CodeNone {
+		return nil, copyRefused(code)
+	}
+	segments := make([]segment, len(list.Segments))
+	for i, d := range list.Segments {
+		from, f := j.use(list.Devices, d.From, scsi.ConflictRead)
+		if f != nil {
+			return nil, f
+		}
+		to, f := j.use(list.Devices, d.To, scsi.ConflictWrite)
+		if f != nil {
+			return nil, f
+		}
+		if segments[i], f = planSegment(d, from, to); f != nil {
+			return nil, f
+		}
+	}
+	return segments, nil
+}
+
+// use returns the path to the unit that a segment names, and makes it one of the job's. A unit that
+// the initiator may not use is refused like one that does not exist.
+func (j *copyJob) use(devices []scsi.CopyDevice, index uint16, class scsi.Conflict) (*path, *failure) {
+	if int(index) >= len(devices) {
+		return nil, copyAborted(scsi.CodeUnreachableCopyTarget)
+	}
+	d := devices[index]
+	p := j.home.reach(d.NAA, class)
+	switch {
+	case p == nil:
+		return nil, copyAborted(scsi.CodeCopyTargetNotReachable)
+	case d.BlockLength != 0 && uint64(d.BlockLength) != p.unit.block:
+		return nil, copyRefused(scsi.CodeInvalidFieldInParams)
+	}
+	j.paths = append(j.paths, p)
+	return p, j.admit(p, class)
+}
+
+// planSegment checks the ranges of a segment. It refuses ranges that overlap: an initiator sends a
+// command again when its path fails, and the second attempt would copy what the first has moved.
+func planSegment(d scsi.CopySegment, from, to *path) (segment, *failure) {
+	n := uint64(d.Blocks) * from.unit.block
+	if d.CountsTo {
+		n = uint64(d.Blocks) * to.unit.block
+	}
+	source, sourceFits := streamOf(from, scsi.BlockRange{LBA: d.FromLBA, Blocks: uint32(n / from.unit.block)})
+	target, targetFits := streamOf(to, scsi.BlockRange{LBA: d.ToLBA, Blocks: uint32(n / to.unit.block)})
+	switch {
+	case n%from.unit.block != 0 || n%to.unit.block != 0:
+		return segment{}, copyAborted(scsi.CodeInexactSegment)
+	case !sourceFits || !targetFits:
+		return segment{}, copyAborted(scsi.CodeNone)
+	case n > uint64(copyLimits.SegmentBytes) || source.overlaps(target):
+		return segment{}, copyRefused(scsi.CodeInvalidFieldInParams)
+	}
+	return segment{source, target}, nil
+}
+
+func (j *copyJob) copySegment(s segment) *failure {
+	return j.inPieces(span{0, s.from.length()}, func(piece span) *failure {
+		data, f := j.read(s.from, piece)
+		if f != nil {
+			return f
+		}
+		return j.write(s.to.part(piece), data, piece.off)
+	})
+}
+
+func beginCopyParameters(c *Command) {
+	c.answer(copyLimits.AppendParameters(nil, c.path.unit.blockExp()), scsi.CDB(c.CDB).Length())
+}
+
+// blockExp returns the logical block length as a power of two.
+func (u *Unit) blockExp() uint8 { return uint8(bits.TrailingZeros64(u.block)) }
