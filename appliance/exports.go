@@ -3,6 +3,7 @@ package appliance
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -359,6 +360,7 @@ func (e *exports) applyDiscovery(state *meta.State) {
 	}
 	if err != nil {
 		e.problem("discovery", exportError{why: err.Error()})
+		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // a valid account that nobody has is safer than none
 	}
 }
 
