@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -23,7 +24,8 @@ import (
 // behind. The nodes' portals at 127.0.0.0/8 are the same addresses in there.
 type guest struct {
 	shell
-	cmd *exec.Cmd
+	cmd     *exec.Cmd
+	address net.IP // at which other guests reach it
 }
 
 // shell is one that takes commands as long as the test lasts.
@@ -114,8 +116,9 @@ func makeTap(name string, address net.IP) error {
 	if err := linkUp(name, address); err != nil {
 		return err
 	}
-	// Guests speak to the nodes' loopback addresses.
-	return os.WriteFile("/proc/sys/net/ipv4/conf/"+name+"/route_localnet", []byte("1"), 0)
+	// Guests speak to the nodes' loopback addresses, and to each other.
+	conf := "/proc/sys/net/ipv4/conf/" + name
+	return errors.Join(os.WriteFile(conf+"/route_localnet", []byte("1"), 0), os.WriteFile(conf+"/forwarding", []byte("1"), 0))
 }
 
 // needGuests skips the test, loudly, where no guest can run, and returns the
@@ -150,6 +153,7 @@ ip() { busybox ip "$@"; }
 ip addr add $address/24 dev eth0; ip link set eth0 up
 echo 1 >/proc/sys/net/ipv4/conf/eth0/route_localnet
 ip route add 127.0.0.0/8 via $gateway # the guest has no loopback of its own
+ip route add 10.77.0.0/16 via $gateway # other guests
 /usr/lib/systemd/systemd-udevd --daemon
 modprobe -a iscsi_tcp sd_mod sg
 echo "InitiatorName=$initiator" >/etc/iscsi/initiatorname.iscsi
@@ -171,9 +175,9 @@ setting() { iscsiadm -m node -o update -n "$1" -v "$2"; }
 // startGuest boots a guest, number 1 to 200.
 func startGuest(t *testing.T, root string, number int) *guest {
 	t.Helper()
-	g := &guest{shell: shell{name: fmt.Sprintf("iqn.2026-11.petal.test:host%d", number)}}
-	tap := fmt.Sprintf("guest%d", number)
 	gateway, address := net.IPv4(10, 77, byte(number), 1), net.IPv4(10, 77, byte(number), 2)
+	g := &guest{shell: shell{name: fmt.Sprintf("iqn.2026-11.petal.test:host%d", number)}, address: address}
+	tap := fmt.Sprintf("guest%d", number)
 	if err := makeTap(tap, gateway); err != nil {
 		t.Fatal(err)
 	}
@@ -222,10 +226,23 @@ func (g *guest) started(t *testing.T) {
 	}
 }
 
+// startMultipath starts multipathd with the settings that petal comes with.
+func (g *guest) startMultipath(t *testing.T) {
+	t.Helper()
+	conf, err := os.ReadFile("../../packaging/multipath/petal.conf")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.must(t, "mkdir -p /etc/multipath/conf.d && cat >/etc/multipath/conf.d/petal.conf <<'END'\n"+string(conf)+"\nEND")
+	g.must(t, "modprobe -a dm-multipath dm-service-time && multipathd")
+}
+
 // kill is a power cut.
 func (g *guest) kill() {
-	syscall.Kill(-g.cmd.Process.Pid, syscall.SIGKILL)
-	g.cmd.Wait()
+	if g.cmd.ProcessState == nil { // after the first time, its id may be another's
+		syscall.Kill(-g.cmd.Process.Pid, syscall.SIGKILL)
+		g.cmd.Wait()
+	}
 }
 
 // memoryDir is where a guest's memory is: a file that is mapped.

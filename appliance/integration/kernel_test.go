@@ -146,6 +146,7 @@ func TestKernelCluster(t *testing.T) {
 	d.awaitHealthy()
 	a, b := startGuest(t, root, 1), startGuest(t, root, 2)
 	t.Run("reservations", func(t *testing.T) { kernelReservations(t, d, a, b) })
+	t.Run("sg3-utils", func(t *testing.T) { kernelSG(t, d, a, b) })
 	t.Run("snapshots", func(t *testing.T) { kernelSnapshots(t, d, a, b) })
 	t.Run("multipath", func(t *testing.T) { kernelMultipath(t, d, a) })
 	t.Run("manual", func(t *testing.T) { kernelManual(t, d, a) })
@@ -154,16 +155,10 @@ func TestKernelCluster(t *testing.T) {
 // kernelManual does what docs/hosts.md says, at a host where multipathd runs already.
 func kernelManual(t *testing.T, d *demo, g *guest) {
 	need(t, "qemu-img", "qemu-utils")
-	r := newReader(t)
+	r := newReaderAt(t, d)
 	r.at["the host"] = &g.shell
 	g.must(t, `cd /tmp && cp /etc/multipath/conf.d/petal.conf . && mkdir /run/srv || return
 		systemctl() { [ "$*" = "enable --now multipathd" ] && multipathd reconfigure && await eval '[ $(ls /dev/mapper/3* | wc -l) = 2 ]'; }`)
-	r.at["petal-1"] = startShell(t, "petal-1", "bash")
-	r.at["petal-1"].must(t, fmt.Sprintf("export PETAL_ADMIN=%s/n1/admin.sock PATH=%s:$PATH", d.dir, filepath.Dir(binary)))
-	r.words["/srv/"] = "/run/srv/" // which a guest does not have
-	for i := 1; i <= 4; i++ {
-		r.words[fmt.Sprintf("192.0.2.1%d", i)] = d.portal(i)
-	}
 	r.read("hosts.md")
 }
 
@@ -237,11 +232,7 @@ func kernelReservations(t *testing.T, d *demo, a, b *guest) {
 // kernelMultipath: a node is killed while a host writes over paths to all nodes; the host
 // sees no error and reads what it wrote.
 func kernelMultipath(t *testing.T, d *demo, g *guest) {
-	conf, err := os.ReadFile("../../packaging/multipath/petal.conf")
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.must(t, "mkdir -p /etc/multipath/conf.d && cat >/etc/multipath/conf.d/petal.conf <<'END'\n"+string(conf)+"\nEND")
+	g.startMultipath(t)
 	t.Cleanup(func() {
 		if t.Failed() {
 			_, out := g.run(t, "multipath -ll; multipathd show paths; cat /tmp/writer")
@@ -250,7 +241,6 @@ func kernelMultipath(t *testing.T, d *demo, g *guest) {
 	})
 	g.must(t, `
 		iscsiadm -m discovery -t sendtargets -p `+d.portal(1)+` && iscsiadm -m node --login || return
-		modprobe -a dm-multipath dm-service-time && multipathd || return
 		paths() { [ "$(multipathd show paths format %t | grep -c active)" = "$1" ]; }
 		await eval 'disk=$(echo /dev/mapper/3*); [ -b "$disk" ]' && await paths 4
 		head -c 8M /dev/urandom >/tmp/data

@@ -105,10 +105,24 @@ func newReader(t *testing.T) *reader {
 	return &reader{t: t, at: map[string]*shell{}, words: map[string]string{}}
 }
 
+// newReaderAt is a reader for whom petal-1 is the first node of a demo, and whose hosts are guests.
+func newReaderAt(t *testing.T, d *demo) *reader {
+	t.Helper()
+	r := newReader(t)
+	r.at["petal-1"] = startShell(t, "petal-1", "bash")
+	r.at["petal-1"].must(t, fmt.Sprintf("export PETAL_ADMIN=%s/n1/admin.sock PATH=%s:$PATH", d.dir, filepath.Dir(binary)))
+	r.words["/srv/"] = "/run/srv/" // which a guest does not have
+	for i := 1; i <= 4; i++ {
+		r.words[fmt.Sprintf("192.0.2.1%d", i)] = d.portal(i)
+	}
+	return r
+}
+
 var (
 	shellBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```$")
-	// place begins the lines for a machine: "# on petal-2, likewise on petal-3".
-	place = regexp.MustCompile(`(?m)^# on (petal-\d|the host)(?:, likewise on (petal-\d))?$\n`)
+	// place begins the lines for a machine: "# on petal-2, likewise on petal-3", or for
+	// two that get the same: "# on host1 and host2".
+	place = regexp.MustCompile(`(?m)^# on (petal-\d|the host|host\d(?: and host\d)?)(?:, likewise on (petal-\d))?$\n`)
 	// learned are words that a reader replaces by what an earlier command has printed.
 	learned = map[string]*regexp.Regexp{
 		"TOKEN":  regexp.MustCompile(`(?m)^ *(petal-[\w-]{40,})$`),
@@ -117,34 +131,49 @@ var (
 	}
 )
 
-func (r *reader) read(page string) {
-	r.t.Helper()
-	text, err := os.ReadFile(filepath.Join("../../docs", page))
+// readPage returns the text of a page of the manual.
+func readPage(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("../../docs", name))
 	if err != nil {
-		r.t.Fatal(err)
+		t.Fatal(err)
 	}
-	blocks := shellBlock.FindAllStringSubmatch(string(text), -1)
-	if len(blocks) == 0 {
-		r.t.Errorf("%s has no blocks of commands: does the pattern still fit?", page)
+	return string(text)
+}
+
+// read follows a whole page.
+func (r *reader) read(name string) {
+	r.t.Helper()
+	if r.follow(readPage(r.t, name)) == 0 {
+		r.t.Errorf("%s has no blocks of commands: does the pattern still fit?", name)
 	}
+}
+
+// follow types the blocks of a text, and returns their number.
+func (r *reader) follow(text string) int {
+	r.t.Helper()
+	blocks := shellBlock.FindAllStringSubmatch(text, -1)
 	for _, b := range blocks {
 		places := place.FindAllStringSubmatchIndex(b[1], -1)
 		if len(places) == 0 || places[0][0] != 0 {
-			r.t.Fatalf("%s does not say where to type this:\n%s", page, b[1])
+			r.t.Fatalf("the page does not say where to type this:\n%s", b[1])
 		}
 		for i, p := range places {
 			end := len(b[1])
 			if i+1 < len(places) {
 				end = places[i+1][0]
 			}
-			name, lines := b[1][p[2]:p[3]], b[1][p[1]:end]
-			r.do(name, lines)
+			names, lines := b[1][p[2]:p[3]], b[1][p[1]:end]
+			for name := range strings.SplitSeq(names, " and ") {
+				r.do(name, lines)
+			}
 			if p[4] >= 0 {
 				other := b[1][p[4]:p[5]]
-				r.do(other, strings.NewReplacer(name, other, "192.0.2.1"+name[6:], "192.0.2.1"+other[6:]).Replace(lines))
+				r.do(other, strings.NewReplacer(names, other, "192.0.2.1"+names[6:], "192.0.2.1"+other[6:]).Replace(lines))
 			}
 		}
 	}
+	return len(blocks)
 }
 
 // do types lines. Each has to succeed, but for a status, which fails if it has something
