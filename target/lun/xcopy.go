@@ -2,6 +2,7 @@ package lun
 
 import (
 	"math/bits"
+	"slices"
 
 	"petal/target/scsi"
 )
@@ -51,6 +52,10 @@ func (j *copyJob) planSegments(param []byte) ([]segment, *failure) {
 		}
 		if segments[i], f = planSegment(d, from, to); f != nil {
 			return nil, f
+		}
+		// Nor may it write what an earlier one reads, for the reason that planSegment gives.
+		if slices.ContainsFunc(segments[:i], func(s segment) bool { return s.from.overlaps(segments[i].to) }) {
+			return nil, copyRefused(scsi.CodeInvalidFieldInParams)
 		}
 	}
 	return segments, nil

@@ -393,3 +393,14 @@ func TestCopyWithAnOpenOutcome(t *testing.T) {
 		}
 	})
 }
+
+// TestCopyDoesNotOverwriteAnEarlierSource: if the host sent this list again, the first segment would
+// copy what the second has written.
+func TestCopyDoesNotOverwriteAnEarlierSource(t *testing.T) {
+	r := newCopyRigs(t, 512)[0]
+	r.put(0, fill(2*mib, 1))
+	list := xcopyOf(r, mib, r, 2*mib, mib)
+	list.Segments = append(list.Segments, xcopyOf(r, 0, r, mib, mib).Segments...)
+	r.xcopy(list).fails(t, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInParams)
+	r.untouched()
+}
