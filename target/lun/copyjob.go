@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petal/target/scsi"
@@ -165,6 +166,11 @@ func (j *copyJob) enter() *failure {
 // of a job that has done a part, a token command succeeds with that part. EXTENDED COPY can't say
 // that, and fails.
 func (j *copyJob) end(f *failure) *failure {
+	if f == failedOpen {
+		for _, p := range j.paths {
+			p.nexus.copies.inDoubt.Store(true)
+		}
+	}
 	j.mu.Lock()
 	short := f.passing() && j.bytes > 0
 	switch {
@@ -214,6 +220,8 @@ func (j *copyJob) abort(done func()) {
 // copies holds the jobs that concern a nexus. It is safe for concurrent use; the zero value is
 // ready.
 type copies struct {
+	inDoubt atomic.Bool // a job that used the nexus has ended with an open outcome
+
 	mu     sync.Mutex
 	using  []*copyJob // running jobs that use a path of the nexus, whichever nexus began them
 	named  []*copyJob // jobs of the nexus that have a list identifier, oldest first

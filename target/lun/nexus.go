@@ -115,8 +115,10 @@ func (n *Nexus) ID() NexusID { return n.id }
 // Detach ends the nexus, after the session is over and its last command has ended. lost says that
 // the session ended without a logout. That is an I_T nexus loss event (SAM-5 6.3.4), and the
 // initiator is told of it when it returns. In either case, what the nexus held by RESERVE is
-// released. Detach first stops the copies that use the nexus, and waits for their end.
-func (n *Nexus) Detach(lost bool) {
+// released. Detach first stops the copies that use the nexus, and waits for their end. It reports
+// whether the outcome of any such copy was left open, which no Command may have been there to say.
+func (n *Nexus) Detach(lost bool) (inDoubt bool) {
 	n.copies.close()
 	n.device.detach(n, lost)
+	return n.copies.inDoubt.Load()
 }

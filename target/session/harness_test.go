@@ -158,7 +158,7 @@ func (f *fakeNexus) Manage(fn lun.Function, lu uint64, done func(lun.Response)) 
 	done(lun.FunctionComplete)
 }
 
-func (f *fakeNexus) Detach(lost bool) { f.detached <- lost }
+func (f *fakeNexus) Detach(lost bool) bool { f.detached <- lost; return false }
 
 // pattern returns n bytes that depend on their position.
 func pattern(n int) []byte {

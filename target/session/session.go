@@ -23,7 +23,7 @@ type Nexus interface {
 	Finish(*lun.Command)
 	Abort(*lun.Command)
 	Manage(f lun.Function, lu uint64, done func(lun.Response))
-	Detach(lost bool)
+	Detach(lost bool) (inDoubt bool)
 }
 
 // Observer is called for every command when its response has been queued. It gets the LUN field,
@@ -379,8 +379,8 @@ func (s *Session) finish(err error) {
 	}
 	s.busy.Store(false)
 	s.sessionLock.Unlock()
-	if s.nexus != nil {
-		s.nexus.Detach(s.lost)
+	if s.nexus != nil && s.nexus.Detach(s.lost) {
+		s.inDoubt.Store(true)
 	}
 	if !s.lost { // the host may have closed the connection before this side did
 		s.err = nil
