@@ -256,14 +256,12 @@ func (cs *copies) abort(p *path, done func()) {
 	})
 }
 
-// close stops all jobs, lets no more enter, and returns when all have ended.
-func (cs *copies) close() {
+// close stops all jobs, lets no more enter, and calls done when all have ended. It does not block.
+func (cs *copies) close(done func()) {
 	cs.mu.Lock()
 	cs.closed = true
 	cs.mu.Unlock()
-	ended := make(chan struct{})
-	cs.abort(nil, func() { close(ended) })
-	<-ended
+	cs.abort(nil, done)
 }
 
 // name gives a job its list identifier. The job replaces an earlier one of that identifier or,

@@ -112,13 +112,19 @@ func (n *Nexus) knowsLUNs() {
 // ID returns the identity of the nexus.
 func (n *Nexus) ID() NexusID { return n.id }
 
+// EndCopies stops the copies that use the nexus, whichever session began them, and allows no more.
+// It calls done, from any goroutine, when they have ended. It does not block.
+func (n *Nexus) EndCopies(done func()) { n.copies.close(done) }
+
 // Detach ends the nexus, after the session is over and its last command has ended. lost says that
 // the session ended without a logout. That is an I_T nexus loss event (SAM-5 6.3.4), and the
 // initiator is told of it when it returns. In either case, what the nexus held by RESERVE is
 // released. Detach first stops the copies that use the nexus, and waits for their end. It reports
 // whether the outcome of any such copy was left open, which no Command may have been there to say.
 func (n *Nexus) Detach(lost bool) (inDoubt bool) {
-	n.copies.close()
+	ended := make(chan struct{})
+	n.EndCopies(func() { close(ended) })
+	<-ended
 	n.device.detach(n, lost)
 	return n.copies.inDoubt.Load()
 }

@@ -60,9 +60,16 @@ func (s *Session) logout(l iscsi.LogoutRequest) error {
 	s.leave = loggingOut
 	// Section 11.14: tasks in flight are ended, and the logout does not wait for their responses.
 	s.abortAll(func(*task) bool { return true }, false, func() {
-		s.logoutReply(itt, iscsi.LogoutDone)
 		s.lost = false
-		s.closeWhenSent(errLoggedOut)
+		answer := func() {
+			s.logoutReply(itt, iscsi.LogoutDone)
+			s.closeWhenSent(errLoggedOut)
+		}
+		if s.nexus == nil {
+			answer()
+			return
+		}
+		s.nexus.EndCopies(func() { s.post(answer) })
 	})
 	return nil
 }

@@ -352,6 +352,20 @@ func TestLogout(t *testing.T) {
 	})
 }
 
+// TestLogoutWaitsForCopies: a copy in the background is no task, but must not write after the answer.
+func TestLogoutWaitsForCopies(t *testing.T) {
+	inBubble(t, nil, func(r *rig) {
+		r.nexus.copies = make(chan func(), 1)
+		r.send(r.request(iscsi.OpLogoutReq), nil)
+		r.wantNothing()
+		(<-r.nexus.copies)()
+		r.want(iscsi.OpLogoutResp)
+		if err := r.wantClosed(); err != nil {
+			t.Errorf("ended with %v", err)
+		}
+	})
+}
+
 // TestLogoutHungUp checks that a host which closes the connection first, as hosts do, has logged out all
 // the same.
 func TestLogoutHungUp(t *testing.T) {

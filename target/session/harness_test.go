@@ -43,6 +43,7 @@ type fakeNexus struct {
 	aborted  int
 	managed  []lun.Function
 	detached chan bool
+	copies   chan func() // if set, the test ends the copies
 }
 
 func (f *fakeNexus) length(c *lun.Command) int { return int(binary.BigEndian.Uint32(c.CDB[2:])) }
@@ -156,6 +157,14 @@ func (f *fakeNexus) Manage(fn lun.Function, lu uint64, done func(lun.Response)) 
 		return
 	}
 	done(lun.FunctionComplete)
+}
+
+func (f *fakeNexus) EndCopies(done func()) {
+	if f.copies != nil {
+		f.copies <- done
+		return
+	}
+	done()
 }
 
 func (f *fakeNexus) Detach(lost bool) bool { f.detached <- lost; return false }

@@ -23,6 +23,7 @@ type Nexus interface {
 	Finish(*lun.Command)
 	Abort(*lun.Command)
 	Manage(f lun.Function, lu uint64, done func(lun.Response))
+	EndCopies(done func())
 	Detach(lost bool) (inDoubt bool)
 }
 
