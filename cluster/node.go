@@ -194,6 +194,7 @@ func (n *Node) openGroup() (err error) {
 	n.group, err = meta.OpenGroup(meta.Config{
 		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Transport: raftTransport{n}, Rand: n.random(), Wall: n.env.Wall,
 		Manual: n.env.Manual, Healthy: n.healthy, OnLease: n.leaseChanged, Unreached: n.isolatedServers, Held: n.dataBytes.Load, OnLive: n.leasesChanged, OnFail: n.fail, Log: n.opt.Log,
+		OnReservation: n.reservationChanged,
 	})
 	if err != nil {
 		return fmt.Errorf("agreed state: %w", err)

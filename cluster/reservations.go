@@ -15,6 +15,8 @@ type Reservations struct {
 	disk    meta.ID
 	watcher atomic.Pointer[func()]
 	version atomic.Uint64 // of the value that the watcher was last told of
+	// ahead is a value that has been agreed on and is not in Node.State yet, or nil.
+	ahead atomic.Pointer[meta.Reservation]
 
 	barriers    sharedQuery
 	barrierDone atomic.Uint64 // the latest meta.Disk.Revoked whose barrier is known to be complete
@@ -22,6 +24,9 @@ type Reservations struct {
 
 // Load returns the present value as far as this node knows it, and its version.
 func (r *Reservations) Load() ([]byte, uint64) {
+	if v := r.ahead.Load(); v != nil {
+		return v.Value, v.Version
+	}
 	v := r.node.State().Reservation(r.disk)
 	return v.Value, v.Version
 }
@@ -85,6 +90,15 @@ func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, do
 	})
 }
 
+// Announce returns when all nodes serve initiators the present state, or when ctx ends. It gives
+// up on a silent node as AwaitServed does.
+func (r *Reservations) Announce(ctx context.Context) {
+	r.node.AwaitServed(ctx, r.node.State().Index())
+}
+
+// Upgraded reports whether all servers run this release.
+func (r *Reservations) Upgraded() bool { return r.node.State().Release() >= meta.Release }
+
 // Watch registers f to be called after every change.
 func (r *Reservations) Watch(f func()) {
 	if f == nil {
@@ -94,9 +108,26 @@ func (r *Reservations) Watch(f func()) {
 	r.watcher.Store(&f)
 }
 
-// notifyWatcher calls the watcher if the value has changed.
+// reservationChanged shows the watcher each value by itself, also if several come with one state.
+// Initiators are told what each change has done, and a later value does not say that.
+func (n *Node) reservationChanged(disk meta.ID, v meta.Reservation) {
+	n.mu.Lock()
+	r := n.reservations[disk]
+	n.mu.Unlock()
+	if r != nil {
+		r.ahead.Store(&v)
+		r.tellVersion(v.Version)
+	}
+}
+
+// notifyWatcher is called when Node.State has a new value.
 func (r *Reservations) notifyWatcher(s *meta.State) {
-	now := s.Reservation(r.disk).Version
+	r.ahead.Store(nil)
+	r.tellVersion(s.Reservation(r.disk).Version)
+}
+
+// tellVersion calls the watcher if the value has changed.
+func (r *Reservations) tellVersion(now uint64) {
 	if r.version.Swap(now) == now {
 		return
 	}

@@ -211,3 +211,35 @@ func storeWithoutMajority(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestWatcherSeesEachValue checks that values of a reservation which reach a node with one state
+// are shown one by one.
+func TestWatcherSeesEachValue(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, 1)
+		if _, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 4096}); err != nil {
+			t.Fatal(err)
+		}
+		id := c.nodes[0].State().Disk("data").ID
+		c.volume(1, "data")
+		const values = 8
+		r, seen := c.nodes[1].Reservations(id), make(chan uint64, values)
+		r.Watch(func() {
+			_, version := r.Load()
+			seen <- version
+		})
+		cut := func(on bool) { c.net.cut(2, 1, on); c.net.cut(2, 3, on) }
+		cut(true)
+		for i := range uint64(values) {
+			if err := c.nodes[0].Reservations(id).Store(t.Context(), []byte{1}, i, false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cut(false)
+		for want := uint64(1); want <= values; want++ {
+			if got := <-seen; got != want {
+				t.Fatalf("the watcher sees version %d in place of %d", got, want)
+			}
+		}
+	})
+}

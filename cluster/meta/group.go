@@ -68,6 +68,9 @@ type Config struct {
 	// them reaches all the others and has data, while this server does not reach all.
 	// That is a hint: any of them may have died since.
 	OnLive func(servers []placement.Server, betterConnected bool)
+	// OnReservation is called with each value of a disk's reservations that an entry of the log
+	// brings, in order, before the watchers see it. They get only the last of several states.
+	OnReservation func(disk ID, r Reservation)
 	// OnFail is called once if the group fails for good: its log, or what it was
 	// told by others makes no sense.
 	OnFail func(error)

@@ -237,7 +237,9 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 		}
 		switch e.GetType() {
 		case raftpb.EntryNormal:
+			before := g.view
 			g.applyNormal(e)
+			g.tellReservations(before)
 		case raftpb.EntryConfChange:
 			var cc raftpb.ConfChange
 			if err := proto.Unmarshal(e.GetData(), &cc); err != nil {
@@ -253,6 +255,13 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 			}
 			g.applyConf(e, &cc)
 		}
+	}
+}
+
+// tellReservations calls OnReservation for what has changed since another state.
+func (g *Group) tellReservations(before *State) {
+	if f, s := g.cfg.OnReservation, g.view; f != nil {
+		s.ReservationsSince(before, func(disk ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 
