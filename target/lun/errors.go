@@ -55,6 +55,8 @@ func (c *Command) diskError(err error) {
 	canceled := errors.Is(err, context.Canceled)
 	c.InDoubt = !canceled && !final && (!errors.As(err, &busy) || !busy.Busy())
 	switch {
+	case c.InDoubt && c.aborted.Load():
+		c.drop() // an answer to the abort would promise that the command has no effect any more
 	case canceled || c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
 	case final:

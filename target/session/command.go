@@ -251,10 +251,10 @@ func (s *Session) complete(t *task) {
 		s.inDoubt.Store(true)
 	}
 	switch {
-	case t.aborted || s.dead:
-		s.end(t)
-	case t.Drop:
+	case t.Drop: // also if it was aborted: it may still take effect, so the abort gets no answer
 		s.fail(ErrUnreachable)
+		s.end(t)
+	case t.aborted || s.dead:
 		s.end(t)
 	default:
 		s.answer(t)
