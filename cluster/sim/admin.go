@@ -52,8 +52,11 @@ func (s *Sim) revoke(rng *rand.Rand) {
 		w.node.ResetAsync(d.ID, done)
 	} else {
 		r := w.node.Reservations(d.ID)
-		_, version := r.Load()
-		r.StoreAsync([]byte(fmt.Sprint("held through ", m.id)), version, true, done)
+		value, version := r.Load()
+		if s.cfg.Faults&Hosts == 0 { // else the value is theirs
+			value = []byte(fmt.Sprint("held through ", m.id))
+		}
+		r.StoreAsync(value, version, true, done)
 	}
 	m.kick()
 }

@@ -52,6 +52,9 @@ var mutations = []mutation{
 	{"exclusion-before-the-lease-ends", "R6", "cluster/meta/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
+	{"preempted-keeps-vver", "Hosts", "cluster/meta/apply.go", "	if c.Revokes {\n", "	if false {\n"},
+	{"repeated-without-barrier", "Hosts", "cluster/reservations.go", "return d == nil || r.barrierDone.Load() >= d.Revoked", "return true || d == nil"},
+	{"busy-without-cancel", "Hosts", "cluster/volume/retry.go", "	if !p.inDoubt {\n		p.end(err)", "	if true {\n		p.end(err)"},
 	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case false:\n"},
 	{"copied-while-read", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case t.d.held && op.Kind != Read:\n"},
 	{"reads-while-behind-a-cut", "Cuts", "cluster/replica/view.go", "return f.seen.Load() >= uint32(f.next) }", "return false }"},
@@ -130,6 +133,9 @@ func TestMutations(t *testing.T) {
 			cmd := exec.Command(bin, "-test.run="+test, "-test.timeout=0", "-simtime="+mutationTime.String())
 			if m.rule == "Parity" || m.rule == "Scrub" {
 				cmd.Args = append(cmd.Args, "-parity")
+			}
+			if m.rule == "Hosts" { // without Revoke, whose promise the clients check
+				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())
 			}
 			out, err := cmd.CombinedOutput()
 			switch seed := strings.Index(string(out), "seed"); {

@@ -139,8 +139,11 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	if s.cfg.Seed >= snapshotsFrom && s.e.rng("snapshots").IntN(2) == 0 {
 		s.cfg.Faults |= Snapshots
 	}
+	if s.cfg.Seed >= hostsFrom && s.e.rng("hosts").IntN(2) == 0 {
+		s.cfg.Faults |= Hosts
+	}
 	if s.cfg.Bare {
-		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots
+		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots | Hosts
 	}
 }
 
@@ -302,6 +305,9 @@ func (s *Sim) work1() {
 	if s.cfg.Faults&Scrubs != 0 {
 		s.upkeep.scrubAlways()
 	}
+	if s.cfg.Faults&Hosts != 0 {
+		s.startHosts(end)
+	}
 	s.until(s.cfg.Faulty, func() bool { return false })
 }
 
@@ -321,10 +327,11 @@ func (s *Sim) quiet() {
 			return
 		}
 	}
+	s.failf("%d hosts wait for a command %v after the faults\n%s", s.hostsBusy, endWithin, s.status())
 }
 
 func (s *Sim) idle() bool {
-	return !slices.ContainsFunc(s.clients, func(c *client) bool { return c.op != nil })
+	return s.hostsBusy == 0 && !slices.ContainsFunc(s.clients, func(c *client) bool { return c.op != nil })
 }
 
 // heal waits until all links have the members that they should have, in sync and

@@ -47,14 +47,15 @@ type Report struct {
 
 // Counts is how often what happened.
 type Counts struct {
-	Crashes, Kills, Pauses, Cuts, Resets, PowerCuts, Rots, DeadDisks int
-	Refusals, MapErrors, Barriers, Resizes, Churns                   int
-	Joins, Leaves, JournalRots, Replaced, Checks                     int
-	Drains, Balances, Losses, Moves, Bricks, LostBricks, Snapshots   int
-	Switches                                                         int
-	Sealed, Resealed, Rebuilt, Collected, Scrubbed                   int // chunks
-	Mended, DegradedReads                                            int
-	Sent, Delivered, Lost                                            uint64
+	Crashes, Kills, Pauses, Cuts, Resets, PowerCuts, Rots, DeadDisks     int
+	Refusals, MapErrors, Barriers, Resizes, Churns                       int
+	Joins, Leaves, JournalRots, Replaced, Checks                         int
+	Drains, Balances, Losses, Moves, Bricks, LostBricks, Snapshots       int
+	Switches                                                             int
+	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
+	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
+	Mended, DegradedReads                                                int
+	Sent, Delivered, Lost                                                uint64
 }
 
 // Err returns an error that names the seed and the first failure, nil after a
@@ -79,6 +80,8 @@ type Sim struct {
 	guests   *membership
 	upkeep   *upkeep
 	report   Report
+
+	hostsBusy int // commands of hosts that are under way
 
 	snapshots []*snapshot
 	copier    *copier // the last one
@@ -196,6 +199,13 @@ func (c *Counts) add(o *Counts) {
 	c.LostBricks += o.LostBricks
 	c.Snapshots += o.Snapshots
 	c.Switches += o.Switches
+	c.Takeovers += o.Takeovers
+	c.Repeated += o.Repeated
+	c.Releases += o.Releases
+	c.Barred += o.Barred
+	c.Heartbeats += o.Heartbeats
+	c.Aborts += o.Aborts
+	c.Recovered += o.Recovered
 	c.Sealed += o.Sealed
 	c.Resealed += o.Resealed
 	c.Rebuilt += o.Rebuilt

@@ -127,7 +127,7 @@ func tellRun(t *testing.T, r *Report) {
 	for _, f := range r.Failures {
 		t.Errorf("seed %d: %s", r.Seed, f)
 	}
-	t.Logf("seed %d: %v simulated, %d events, %d commands, mark %x, longest command %v, %+v", r.Seed, r.Virtual, r.Events, r.Commands, r.Mark, r.Worst, r.Counts)
+	t.Logf("seed %d: %v simulated, %d events, %d commands, %d blocks not judged, mark %x, longest command %v, %+v", r.Seed, r.Virtual, r.Events, r.Commands, r.Unjudged, r.Mark, r.Worst, r.Counts)
 }
 
 // TestPastFailures runs the seeds that have found something once.

@@ -1,0 +1,136 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/placement"
+)
+
+// hostsFrom is the first seed for which there may be hosts.
+const hostsFrom = 8_400_000
+
+// host is a member of a cluster of hosts that share the disk. Unlike a client, it acts on what it
+// has been promised: see fencing.go and heartbeat.go. Its commands are part of the history.
+type host struct {
+	client
+	until time.Duration // then it begins nothing new
+}
+
+// startHosts starts the hosts. They work in a chunk that clients leave alone, on the link that
+// faults prefer if there is one.
+func (s *Sim) startHosts(until time.Duration) {
+	var chunk uint64
+	for c := range uint64(diskChunks) {
+		if !slices.Contains(s.work.hot, c) {
+			if chunk = c; s.work.link == nil || s.linkOf(c*placement.BlocksPerChunk) == *s.work.link {
+				break
+			}
+		}
+	}
+	off, id := chunk*placement.ChunkSize, s.cfg.Clients+len(s.machines)
+	newHost := func() host {
+		id++
+		rng := s.e.rng(fmt.Sprint("host ", id))
+		return host{client{s: s, id: id, rng: rng, node: s.otherNode(0, rng)}, until}
+	}
+	disk := &guarded{}
+	for i := range 3 {
+		f := &fencer{host: newHost(), disk: disk, off: off + uint64(i)*placement.BlockSize}
+		disk.blocks = append(disk.blocks, f.off)
+		f.write()
+		f.rest()
+		// With small logical blocks, the heartbeats lie side by side in one block, as those of VMFS do.
+		b := &heartbeat{host: newHost(), off: off + 3*placement.BlockSize + uint64(i*s.work.unit)}
+		b.beat()
+	}
+}
+
+func (h *host) over() bool { return h.s.e.now >= h.until || h.s.failed() }
+
+// connected calls f when the host has a session, with its node if that can be reached.
+func (h *host) connected(f func(m *machine, w *fullNode)) {
+	m := h.s.reach(h.node)
+	if m == nil {
+		m = h.s.reachAny(h.rng)
+	}
+	switch {
+	case h.over():
+	case m == nil:
+		h.later(busyWait, func() { h.connected(f) })
+	default:
+		h.node = m.id
+		f(m, m.proc.(*fullNode))
+		m.kick()
+	}
+}
+
+// failOver has the host go on through another node.
+func (h *host) failOver() { h.node = h.s.otherNode(h.node, h.rng) }
+
+// errSilent ends a request to which the node gives no answer.
+var errSilent = errors.New("sim: no answer")
+
+// await returns a function that passes the first result on to then. If none comes in time, the
+// result is errSilent.
+func (h *host) await(then func(error)) func(error) {
+	ended := false
+	end := func(err error) {
+		if !ended {
+			ended = true
+			h.later(0, func() { then(err) }) // not inside the node
+		}
+	}
+	h.later(h.s.scaled(hostTimeout), func() { end(errSilent) })
+	return end
+}
+
+// issue sends a command of one logical block through a machine, and returns its attempt. then is
+// called when the command has ended, or when the path counts as lost. In that case the outcome is
+// unknown, and the attempt stays open until the caller ends it.
+func (h *host) issue(m *machine, k kind, off uint64, expect value, then func(*attempt)) *attempt {
+	s := h.s
+	op, v := &command{kind: k, off: off, n: s.work.unit, expect: make([]byte, s.work.unit)}, s.work.value()
+	writeSectors(op.expect, expect, off)
+	h.begin(m, op, v)
+	a := op.tries[0]
+	a.node = m.id
+	s.tracef("host %d: %v at %d, value %d, through %d", h.id, k, off, v, m.id)
+	s.hostsBusy++
+	silent := false
+	end := h.await(func(err error) {
+		s.hostsBusy--
+		silent, a.until = true, s.e.now
+		s.tracef("host %d: %v of value %d: %v %v", h.id, k, v, outcomeNames[a.outcome], err)
+		then(a)
+	})
+	h.send(m.proc.volume(), op, v, func(o outcome, seen []byte, err error) {
+		if silent {
+			return
+		}
+		if a.outcome = o; o != unknown {
+			a.ret = s.history.now()
+		}
+		if k == opRead && o == done {
+			a.seen = s.contentOf(seen, off)
+		}
+		end(err)
+	})
+	return a
+}
+
+// read reads a logical block, through one node after another until that succeeds.
+func (h *host) read(off uint64, then func(value)) {
+	h.connected(func(m *machine, _ *fullNode) {
+		h.issue(m, opRead, off, 0, func(a *attempt) {
+			if a.outcome == done {
+				then(a.seen[off%placement.BlockSize/sectorBytes])
+				return
+			}
+			h.failOver()
+			h.later(busyWait, func() { h.read(off, then) })
+		})
+	})
+}
