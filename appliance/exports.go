@@ -25,6 +25,7 @@ import (
 var (
 	_ lun.Disk         = (*volume.Volume)(nil)
 	_ lun.Reservations = reservations{}
+	_ lun.Shared       = reservations{}
 )
 
 // reservations adapts cluster.Reservations to lun.Reservations.
@@ -57,7 +58,6 @@ type exports struct {
 	groups   *lun.Ports  // the target port groups of all nodes
 	state    *meta.State // the state that was applied last
 	units    map[meta.ID]*unit
-	soft     bool // the pool is beyond its soft threshold
 	targets  map[string]*exportedTarget
 	problems map[string]exportError // keyed by the thing that is not served
 
@@ -253,30 +253,10 @@ func (e *exports) newUnit(d *meta.Disk) (*unit, error) {
 	u := &unit{disk: d, volume: volume}
 	u.Unit, err = lun.NewUnit(lun.UnitConfig{Disk: volume, Reservations: reservations{e.node.Reservations(d.ID)}, UUID: d.ID, Name: d.Name,
 		Pacer: e.node.Pacer(d.ID),
+		Space: func(done func(lun.Space)) { e.space(d.ID, done) },
 		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
 		Reset: func(done func(error)) { e.reset(u, d.ID, done) }, Copier: e.copier})
 	return u, err
-}
-
-// watchSpace tells initiators, once per session, that the pool is nearly full.
-func (e *exports) watchSpace() {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	was := e.soft
-	for _, u := range e.units { // all units use the same bricks
-		_, _, _, e.soft = u.volume.Usage()
-		break
-	}
-	if !e.soft && !was {
-		return
-	}
-	for _, u := range e.units {
-		if e.soft {
-			u.ThresholdReached()
-		} else {
-			u.ThresholdCleared()
-		}
-	}
 }
 
 // resetLimit is how long the other nodes may take to abort the commands that came before a reset.
@@ -292,6 +272,9 @@ func (e *exports) reset(u *unit, id meta.ID, done func(error)) {
 		// The state that contains the reset has been applied already, or is applied here.
 		e.apply(e.node.State())
 		u.resets.Add(-1)
+		if err == nil { // the other nodes know of the reset before it is answered
+			e.node.Reservations(id).Announce(ctx)
+		}
 		done(err)
 	}()
 }

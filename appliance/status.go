@@ -109,7 +109,7 @@ func brickProblems(b cluster.BrickStatus) (out []string) {
 // usage returns the space that a disk occupies, in bytes.
 func (a *appliance) usage(d *meta.Disk) (used uint64) {
 	if v, err := a.node.Volume(d.ID); err == nil {
-		used, _, _, _ = v.Usage()
+		used = v.Used()
 	}
 	return used
 }

@@ -90,15 +90,6 @@ func (l localBricks) Usage(f placement.Family, n placement.Node) (sum int64) {
 	return sum
 }
 
-// Space implements volume.Brick.
-func (l localBricks) Space() (used, avail, total uint64) {
-	for _, b := range l.n.storage.Load().bricks {
-		u, a, t := b.Space()
-		used, avail, total = used+u, avail+a, total+t
-	}
-	return used, avail, total
-}
-
 // furtherBrick is a brick other than the first one that is being opened.
 type furtherBrick struct {
 	*configuredBrick

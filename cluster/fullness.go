@@ -30,6 +30,32 @@ func fullness(used, total uint64, was int) int {
 	return now
 }
 
+// space returns how full the brick is for writes.
+func (b openBrick) space(s *meta.State) brickSpace {
+	used, _, total := b.Space()
+	if len(s.DataServers()) > 1 {
+		total = replica.Shared(total)
+	}
+	return brickSpace{b.number, used, total}
+}
+
+// Fullest returns for each placement the threshold, in percent, that the fullest of its bricks is
+// beyond. Placements whose bricks are below all thresholds are left out.
+func Fullest(s *meta.State) map[uint32]int {
+	out := map[uint32]int{}
+	for _, srv := range s.Servers() {
+		for _, b := range srv.AllBricks() {
+			if b.Full == 0 {
+				continue
+			}
+			for _, link := range s.PartsOn(srv.ID, b.Number) {
+				out[link.GMap] = max(out[link.GMap], b.Full)
+			}
+		}
+	}
+	return out
+}
+
 // watchSpace has the cluster told when one of this server's bricks fills up. Writes to new
 // places fail at all nodes when it is full, however empty the others are.
 func (n *Node) watchSpace() {
@@ -45,17 +71,14 @@ func (n *Node) watchSpace() {
 	}
 	known, held := srv.AllBricks(), uint64(0)
 	for _, b := range st.bricks {
-		used, _, total := b.Space()
-		held += used
+		space := b.space(s)
+		held += space.Used
 		at := slices.IndexFunc(known, func(k meta.Brick) bool { return k.Number == b.number })
 		switch {
 		case at < 0:
 			n.closeRemoved(b)
 		case b.Failed() == nil:
-			if len(s.DataServers()) > 1 {
-				total = replica.Shared(total)
-			}
-			n.reportSpace(b, &known[at], used, total)
+			n.reportSpace(b, &known[at], space.Used, space.Total)
 		}
 	}
 	n.dataBytes.Store(held)

@@ -59,7 +59,7 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 
 // counted returns how many copies and places of each link of a placement the answers cover, on
 // average. Neither is zero. One that is being filled counts as half.
-func counted(s *meta.State, g *placement.GMap, answers map[placement.Server][]byte) (copies, places float64) {
+func counted[T any](s *meta.State, g *placement.GMap, answers map[placement.Server]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {
 		case !answered || !s.Serves(b):
@@ -73,6 +73,9 @@ func counted(s *meta.State, g *placement.GMap, answers map[placement.Server][]by
 		l := s.LinkInfo(id)
 		for m, b := range s.LinkBricks(id) {
 			copies += weight(b, (l.Blank | l.Coming).Has(placement.Member(m)))
+		}
+		if !g.Scheme.Seals() {
+			continue
 		}
 		for _, p := range s.Shards(id).Places {
 			places += weight(p.At, p.Lacks) + weight(p.To, true)

@@ -16,7 +16,10 @@ func TestParitySpace(t *testing.T) {
 			if all, one := n.ParitySpace(t.Context(), 0)[d.family], n.ParitySpace(t.Context(), d.family)[d.family]; all != want || one != want {
 				t.Errorf("it holds %+v, asked alone %+v; want %+v", all, one, want)
 			}
-			if used, _, _, _ := d.volume(0, "data").Usage(); used != size || n.Stored(d.family, 1) != size {
+			if got := spaceAt(t, n, d.family); got.Used != size {
+				t.Errorf("hosts are told %+v", got)
+			}
+			if used := d.volume(0, "data").Used(); used != size || n.Stored(d.family, 1) != size {
 				t.Errorf("it uses %d bytes, and %d at its epoch node", used, n.Stored(d.family, 1))
 			}
 		}

@@ -21,6 +21,7 @@ const (
 	askCopying     = 3  // answer: what the server copies, and its space
 	askParitySpace = 4  // body: a family or 0, u32; answer: a list of familyUsage
 	askSealed      = 5  // body: a family, u32, and when it was frozen, unix ms in u64; answer: SealedLinks, u32
+	askSpace       = 9  // body: a family, u32; answer: serverSpace
 	askBudget      = 16 // see budget.take
 	releaseOfAsk   = 3
 )
@@ -99,6 +100,8 @@ func (n *Node) answerAsk(from placement.Server, m *wire.Message) {
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.sealedAnswer(m.Body)})
 	case m.Code == askBudget && len(m.Body) == budgetQuestion:
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.answerBudget(m.Body)})
+	case m.Code == askSpace && len(m.Body) == 4:
+		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: m.Code, Index: m.Index, Body: n.ownSpace(placement.Family(binary.LittleEndian.Uint32(m.Body))).encode()})
 	case m.Code == askCopying:
 		c := n.copying()
 		n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askCopying, Index: m.Index, Body: appendCopying(nil, &c)})

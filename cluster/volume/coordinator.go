@@ -29,7 +29,6 @@ type Brick interface {
 	// Missing returns why that disk could not be opened, nil if it was or is on its way.
 	Missing(placement.LinkID) error
 	Usage(placement.Family, placement.Node) int64 // of the whole family, if the node is 0
-	Space() (used, avail, total uint64)
 }
 
 // Sender sends messages to other servers.

@@ -336,8 +336,6 @@ func (f *fakeMember) Usage(placement.Family, placement.Node) int64 {
 	return int64(len(f.blocks)) * placement.BlockSize
 }
 
-func (f *fakeMember) Space() (used, avail, total uint64) { return 80, 20, 100 }
-
 func (f *fakeMember) Missing(placement.LinkID) error { return nil }
 
 func (f *fakeMember) Failed(placement.LinkID) error {

@@ -526,15 +526,15 @@ func TestUsage(t *testing.T) {
 	f := newFake(t)
 	v := testVolume(f, 1<<20, 512, false)
 	<-volumetest.Write(v, 0, volumetest.Pattern(1, 8192), false)
-	if used, avail, total, soft := v.Usage(); used != 8192 || avail != 20 || total != 100 || !soft {
-		t.Errorf("Usage = %d %d %d %t", used, avail, total, soft)
+	if used := v.Used(); used != 8192 {
+		t.Errorf("it uses %d bytes", used)
 	}
 	// This server has one link of four: the disk has four times as much as is here.
 	st := *v.state.Load()
 	st.routes = routesOf(st.routes.gmap, []route{{servers: []placement.Server{2, 1}}, {servers: []placement.Server{2, 3}}, {servers: []placement.Server{3, 2}}, {servers: []placement.Server{2, 3}}})
 	v.state.Store(&st)
-	if used, _, total, _ := v.Usage(); used != 4*8192 || total != 150 {
-		t.Errorf("with one link of four: %d, %d in all", used, total)
+	if used := v.Used(); used != 4*8192 {
+		t.Errorf("with one link of four: %d", used)
 	}
 }
 

@@ -46,8 +46,18 @@ func (r *reservations) change(f func(*reservationState) *reservationState) (old,
 			return nil, nil, err
 		}
 		r.refresh()
+		if shared, ok := r.store.(Shared); ok && (s.modes != next.modes || next.action == actionColdReset) {
+			// Commands go by the mode parameters that their node knows, without asking the others.
+			shared.Announce(ctx)
+		}
 		return s, next, nil
 	}
+}
+
+// upgraded reports whether all nodes can read every format of the state.
+func (r *reservations) upgraded() bool {
+	shared, ok := r.store.(Shared)
+	return !ok || shared.Upgraded()
 }
 
 // isCurrent reports whether the state that this node knows is certainly the one that all nodes

@@ -18,7 +18,7 @@ func beginModeSense(c *Command) {
 	}
 	values := u.modeValues()
 	if control == scsi.PageDefault {
-		values = scsi.ModeValues{WriteCache: values.WriteCache}
+		values = new(modes).values(values.WriteCache)
 	}
 	const dbd, llbaa = 0x08, 0x10
 	descriptor := 8
@@ -65,32 +65,26 @@ func beginModeSelect(c *Command) {
 	}
 }
 
+func firstLogParameter(cdb []byte) uint16 { return binary.BigEndian.Uint16(cdb[5:]) }
+
 func beginLogSense(c *Command) {
 	page, subpage := c.CDB[2]&0x3F, c.CDB[3]
-	first := binary.BigEndian.Uint16(c.CDB[5:])
-	allocation := scsi.CDB(c.CDB).Length()
-	switch {
+	var pages []uint8
+	if c.path.unit.cfg.Space != nil {
+		pages = append(pages, scsi.LogProvisioning)
+	}
+	switch first := firstLogParameter(c.CDB); {
 	case c.CDB[1]&1 != 0:
 		c.badField(1, 0) // SP: nothing is saved
 	case subpage != scsi.SubpageNone:
 		c.badField(3, -1)
-	case page == scsi.LogSupported && first == 0:
-		c.answer(scsi.AppendLogSupported(nil), allocation)
-	case page == scsi.LogProvisioning && first <= 2:
-		c.answer(c.path.unit.logProvisioning(first), allocation)
-	case page == scsi.LogSupported || page == scsi.LogProvisioning:
-		c.badField(5, -1)
-	default:
+	case page != scsi.LogSupported && !slices.Contains(pages, page):
 		c.badField(2, 5)
+	case page == scsi.LogSupported && first == 0:
+		c.answer(scsi.AppendLogSupported(nil, pages...), scsi.CDB(c.CDB).Length())
+	case page == scsi.LogSupported || first > scsi.LogProvisioningLast:
+		c.badField(5, -1)
 	}
-}
-
-// logProvisioning returns log page 0Ch. Its counts are threshold sets of 1 MiB.
-func (u *Unit) logProvisioning(first uint16) []byte {
-	used, available, _, _ := u.disk.Usage()
-	set := u.block << thresholdExp(u.block)
-	return scsi.AppendLogProvisioning(nil, first,
-		uint32(min(available/set, 0xFFFFFFFF)), uint32(min((used+set-1)/set, 0xFFFFFFFF)))
 }
 
 // beginStartStop accepts the forms that leave a disk ready: start, and the power conditions that

@@ -218,10 +218,10 @@ func TestLogSense(t *testing.T) {
 	if available, used := binary.BigEndian.Uint32(got[8:]), binary.BigEndian.Uint32(got[20:]); available != 3 || used != 2 {
 		t.Errorf("available %d, used %d, want 3 and 2 MiB", available, used)
 	}
-	if got := r.good(r.nexus, cdb("4d 00 4c 00 00 0002 00ff 00"), nil); len(got) != 16 {
-		t.Errorf("from parameter 2: % x", got)
+	if got := r.good(r.nexus, cdb("4d 00 4c 00 00 0003 00ff 00"), nil); !bytes.Equal(got, cdb("0c 00 000c 0003 03 08 003c 0000 02 000000")) {
+		t.Errorf("from parameter 3: % x", got)
 	}
-	for _, bad := range []string{"4d 01 4c 00 00 0000 00ff 00", "4d 00 4c 01 00 0000 00ff 00", "4d 00 4c 00 00 0003 00ff 00", "4d 00 4d 00 00 0000 00ff 00"} {
+	for _, bad := range []string{"4d 01 4c 00 00 0000 00ff 00", "4d 00 4c 01 00 0000 00ff 00", "4d 00 4c 00 00 0004 00ff 00", "4d 00 4d 00 00 0000 00ff 00"} {
 		r.check(r.nexus, cdb(bad), nil, scsi.KeyIllegalRequest, scsi.CodeInvalidFieldInCDB)
 	}
 }

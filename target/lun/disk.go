@@ -82,10 +82,6 @@ type Disk interface {
 	// Provisioned reports whether the block at off is mapped to space. run is the number of bytes
 	// from off, at least one block and at most limit, for which the answer is the same.
 	Provisioned(off, limit uint64) (mapped bool, run uint64, err error)
-
-	// Usage returns the space of the pool that the disk allocates from, and the space that the disk
-	// itself occupies, in bytes. soft reports whether the pool is beyond its soft threshold.
-	Usage() (used, poolAvailable, poolTotal uint64, soft bool)
 }
 
 // MaxTransfer is the greatest length of one Read or Reserve, in bytes. The device server refuses
@@ -132,4 +128,15 @@ type Syncer interface {
 	// any more, even if the Store that took the right away has failed. If that can't be ensured at
 	// present, it calls done with the reason. Sync does not block.
 	Sync(done func(error))
+}
+
+// Shared is implemented by Reservations that several nodes serve, which may learn of a change at
+// different times and may run different releases.
+type Shared interface {
+	// Announce returns when the watchers of all nodes that serve the unit have seen the present
+	// value, or when ctx ends. It does not wait long for a node that is silent.
+	Announce(ctx context.Context)
+
+	// Upgraded reports whether all nodes can read every format of the value. It does not block.
+	Upgraded() bool
 }

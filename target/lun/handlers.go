@@ -28,7 +28,7 @@ func init() {
 		scsi.KindGetLBAStatus:      {begin: beginGetLBAStatus, run: runGetLBAStatus},
 		scsi.KindModeSense:         {begin: beginModeSense},
 		scsi.KindModeSelect:        {begin: beginModeSelect, run: runModeSelect},
-		scsi.KindLogSense:          {begin: beginLogSense},
+		scsi.KindLogSense:          {begin: beginLogSense, run: runLogSense},
 		scsi.KindStartStop:         {begin: beginStartStop},
 		scsi.KindReassign:          {begin: beginReassign, run: runReassign},
 		scsi.KindPreventAllow:      {begin: beginPreventAllow},

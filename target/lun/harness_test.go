@@ -24,7 +24,7 @@ const rigSize = 8 << 20
 func newRig(t testing.TB, block int) *rig {
 	t.Helper()
 	r := &rig{t: t, disk: NewMemoryDisk(rigSize, block), store: NewMemoryReservations(), device: NewDevice("iqn.2026-11.example:disk")}
-	u, err := NewUnit(UnitConfig{Disk: r.disk, Reservations: r.store, Name: "test",
+	u, err := NewUnit(UnitConfig{Disk: r.disk, Reservations: r.store, Space: r.disk.Space, Name: "test",
 		UUID: [16]byte{0x01, 0x23, 0x45, 0x67, 0x89, 0xab, 0xcd, 0xef, 0x10, 0x32, 0x54, 0x76, 0x98, 0xba, 0xdc, 0xfe}})
 	if err != nil {
 		t.Fatal(err)

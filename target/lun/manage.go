@@ -139,7 +139,7 @@ func (u *Unit) resetState(by *Nexus, cold bool, done func(error)) {
 	if cold {
 		f = func(s *reservationState) *reservationState {
 			next := s.changed(NexusID{Initiator: by.device.name, Port: by.local.Port}, actionColdReset)
-			next.modes, next.reserved = 0, NexusID{}
+			next.modes, next.reserved = modes{}, NexusID{}
 			return next
 		}
 	}
@@ -167,11 +167,11 @@ func (u *Unit) dropReset(s *reservationState) {
 
 // afterReset returns the state after a reset.
 func (s *reservationState) afterReset() *reservationState {
-	if s.modes == 0 && s.reserved == (NexusID{}) {
+	if s.modes == (modes{}) && s.reserved == (NexusID{}) {
 		return s
 	}
 	next := s.changed(NexusID{}, actionReset)
-	next.modes, next.reserved = 0, NexusID{}
+	next.modes, next.reserved = modes{}, NexusID{}
 	return next
 }
 

@@ -318,14 +318,16 @@ func (d *MemoryDisk) Provisioned(off, limit uint64) (mapped bool, run uint64, er
 	return mapped, min(run, d.size-off), nil
 }
 
-func (d *MemoryDisk) Usage() (used, poolAvailable, poolTotal uint64, soft bool) {
+// Space is a UnitConfig.Space. The pool is what SetSpace says, or else as large as the disk.
+func (d *MemoryDisk) Space(done func(Space)) {
 	d.mu.RLock()
-	defer d.mu.RUnlock()
-	used, poolTotal = uint64(len(d.pages))*memoryPage, d.size
+	used, total := uint64(len(d.pages))*memoryPage, d.size
 	if d.limit > 0 {
-		poolTotal = uint64(d.limit) * memoryPage
+		total = uint64(d.limit) * memoryPage
 	}
-	return used, poolTotal - min(used, poolTotal), poolTotal, used > poolTotal/10*9
+	d.mu.RUnlock()
+	free := total - min(used, total)
+	done(Space{Used: used, Available: free, Percent: uint8(free * 100 / total)})
 }
 
 // MemoryReservations is a Reservations store in memory, for tests.

@@ -1,39 +1,55 @@
 package lun
 
-import "petal/target/scsi"
+import (
+	"cmp"
+
+	"petal/target/scsi"
+)
 
 // modes holds the mode parameters of a unit that can be changed. They are the same at all nodes
-// and for all I_T nexuses. They stay until they are changed or the unit is reset.
-type modes uint8
+// and for all I_T nexuses. They stay until they are changed or the unit is reset. The zero value
+// holds the defaults.
+type modes struct {
+	flags      modeFlags
+	thresholds scsi.Thresholds // zero stands for defaultThresholds
+}
+
+// modeFlags are the parameters of the control mode page.
+type modeFlags uint8
 
 const (
-	modeDescriptorSense modes = 1 << iota // D_SENSE
-	modeSoftwareProtect                   // SWP
-	modeTaskAborted                       // TAS
+	modeDescriptorSense modeFlags = 1 << iota // D_SENSE
+	modeSoftwareProtect                       // SWP
+	modeTaskAborted                           // TAS
 	modesAll            = modeDescriptorSense | modeSoftwareProtect | modeTaskAborted
 )
 
-func (m modes) descriptorSense() bool { return m&modeDescriptorSense != 0 }
-func (m modes) softwareProtect() bool { return m&modeSoftwareProtect != 0 }
-func (m modes) taskAborted() bool     { return m&modeTaskAborted != 0 }
+func (m *modes) descriptorSense() bool { return m.flags&modeDescriptorSense != 0 }
+func (m *modes) softwareProtect() bool { return m.flags&modeSoftwareProtect != 0 }
+func (m *modes) taskAborted() bool     { return m.flags&modeTaskAborted != 0 }
 
-// modes returns the present mode parameters of the unit.
-func (u *Unit) modes() modes { return u.reservations.state.Load().modes }
+func (m *modes) thresholdValues() scsi.Thresholds { return cmp.Or(m.thresholds, defaultThresholds) }
 
-func (m modes) values(writeCache bool) scsi.ModeValues {
+// modes returns the present mode parameters of the unit. Callers must not modify them.
+func (u *Unit) modes() *modes { return &u.reservations.state.Load().modes }
+
+func (m *modes) values(writeCache bool) scsi.ModeValues {
 	return scsi.ModeValues{WriteCache: writeCache, DescriptorSense: m.descriptorSense(),
-		SoftwareProtect: m.softwareProtect(), TaskAborted: m.taskAborted()}
+		SoftwareProtect: m.softwareProtect(), TaskAborted: m.taskAborted(), Thresholds: m.thresholdValues()}
 }
 
 func modesOf(v scsi.ModeValues) (m modes) {
 	if v.DescriptorSense {
-		m |= modeDescriptorSense
+		m.flags |= modeDescriptorSense
 	}
 	if v.SoftwareProtect {
-		m |= modeSoftwareProtect
+		m.flags |= modeSoftwareProtect
 	}
 	if v.TaskAborted {
-		m |= modeTaskAborted
+		m.flags |= modeTaskAborted
+	}
+	if v.Thresholds != defaultThresholds {
+		m.thresholds = v.Thresholds
 	}
 	return m
 }
@@ -52,8 +68,11 @@ func runModeSelect(c *Command) {
 		// Parameters that the list does not contain stay as they are.
 		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(u.disk.WriteCache()), u.capacity())
 		m := modesOf(values)
-		if m == s.modes {
+		switch {
+		case m == s.modes:
 			return s, good
+		case m.thresholds != s.modes.thresholds && !u.reservations.upgraded():
+			return s, illegalOutcome(scsi.CodeInvalidFieldInParams) // older nodes would stop serving the unit
 		}
 		next := s.changed(id, actionModeSelect)
 		next.modes = m

@@ -72,7 +72,7 @@ type path struct {
 	attention attentions
 	access    atomic.Pointer[access]
 	prevented atomic.Bool // PREVENT ALLOW MEDIUM REMOVAL
-	threshold atomic.Bool // the initiator has been told of the soft threshold
+	threshold toldThresholds
 }
 
 // setUnit replaces the path of lun. The caller holds device.mu.
@@ -98,6 +98,8 @@ func (n *Nexus) setUnit(lun uint16, u *Unit) {
 func (p *path) takeAttention() (s scsi.Sense, ok bool) {
 	if s, ok = p.attention.take(); s.Code == scsi.CodeReportedLUNsChanged {
 		p.nexus.knowsLUNs()
+	} else if s.Code == scsi.CodeSoftThreshold {
+		s.Info, s.HasInfo = uint64(p.threshold.offset.Load()), true
 	}
 	return s, ok
 }

@@ -19,6 +19,7 @@ type agreement struct {
 	views   []*view
 	revoked int  // stores that have taken rights away
 	unsure  bool // nobody can tell whether commands of before have ended
+	older   bool // some node runs an older release
 }
 
 // view is one node's view of the agreement: its state when the node last learnt of a change.
@@ -69,6 +70,14 @@ var (
 	errNoMajority = errors.New("no majority")
 	errUnsure     = errors.New("not all nodes have answered")
 )
+
+func (v *view) Upgraded() bool { return !v.older }
+
+func (v *view) Announce(context.Context) {
+	for _, w := range v.views {
+		w.catchUp()
+	}
+}
 
 func (v *view) Watch(f func()) {
 	v.mu.Lock()
@@ -133,7 +142,7 @@ func newNodes(t *testing.T, n int) *nodes {
 // start creates the node's unit again, as if its process had just started.
 func (ns *nodes) start(i int) {
 	r, port := ns.rigs[i], uint16(i+1)
-	u, err := NewUnit(UnitConfig{Disk: r.disk, Reservations: ns.views[i], Name: "test", Ports: func(p uint16) (here, down bool) {
+	u, err := NewUnit(UnitConfig{Disk: r.disk, Reservations: ns.views[i], Space: r.disk.Space, Name: "test", Ports: func(p uint16) (here, down bool) {
 		ns.mu.Lock()
 		defer ns.mu.Unlock()
 		return p == port, ns.down[p]

@@ -380,7 +380,7 @@ func (s *reservationState) revokes(next *reservationState) bool {
 	case actionReserveUnit:
 		return s.reserved != next.reserved
 	case actionModeSelect:
-		return next.modes&^s.modes&modeSoftwareProtect != 0
+		return next.modes.softwareProtect() && !s.modes.softwareProtect()
 	}
 	return len(next.registrations) < len(s.registrations)
 }

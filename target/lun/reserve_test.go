@@ -514,7 +514,7 @@ func TestDecodeReservations(t *testing.T) {
 		t.Error("a byte too many:", err)
 	}
 	newer := slices.Clone(value)
-	newer[0] = formatReserve + 1
+	newer[0] = formatThresholds + 1
 	if _, err := decodeReservations(newer); !errors.Is(err, errReservationsNewer) {
 		t.Error("a newer version:", err)
 	}
@@ -543,7 +543,7 @@ func TestFirstFormat(t *testing.T) {
 	if again := got.encode(); !bytes.Equal(again, stored) {
 		t.Errorf("written again: %x", again)
 	}
-	got.modes = modeSoftwareProtect // in bits that the first release passes over
+	got.modes.flags = modeSoftwareProtect // in bits that the first release passes over
 	if again := got.encode(); again[0] != formatFirst || again[1] != 1|4 || !bytes.Equal(again[2:], stored[2:]) {
 		t.Errorf("with SWP: %x", again)
 	}
@@ -555,7 +555,8 @@ func FuzzDecodeReservations(f *testing.F) {
 	s := &reservationState{typ: scsi.WriteExclusive, holder: nexusA,
 		registrations: []registration{{nexus: nexusA, key: 1}, {nexus: NexusID{Initiator: "iqn.b"}, allPorts: true, key: 2}}}
 	f.Add(s.encode())
-	f.Add((&reservationState{reserved: nexusA, modes: modesAll}).encode())
+	f.Add((&reservationState{reserved: nexusA, modes: modes{flags: modesAll}}).encode())
+	f.Add((&reservationState{modes: modes{thresholds: defaultThresholds}}).encode())
 	f.Fuzz(func(t *testing.T, value []byte) {
 		s, err := decodeReservations(value)
 		if err != nil {

@@ -21,6 +21,8 @@ import (
 //	        2      number of registrations, at most registrationsMax
 //	        ...    registrations: key (8), flags (1: 1 ALL_TG_PT), nexus
 //	        n      nexus that has reserved the unit by RESERVE; not in version 1
+//	        1      LBPERE; this and the rest from version 3 on
+//	        5      each of the four thresholds: enabled (1), count (4)
 //
 // A nexus is the length of the iSCSI name (1), the name, the ISID (6) and the
 // relative target port identifier (2). No value at all is the empty state.
@@ -32,9 +34,11 @@ import (
 //
 //	1  the first
 //	2  RESERVE
+//	3  thresholds other than the default ones; written only when all nodes know it
 const (
-	formatFirst   = 1
-	formatReserve = 2
+	formatFirst      = 1
+	formatReserve    = 2
+	formatThresholds = 3
 )
 
 // Errors of decoding. They differ because a newer version needs a newer petal, and a corrupt
@@ -47,12 +51,15 @@ var (
 // encode returns the stored form.
 func (s *reservationState) encode() []byte {
 	b := make([]byte, 0, 64+len(s.registrations)*64)
-	flags := uint8(s.modes) << 1
+	flags := uint8(s.modes.flags) << 1
 	if s.aptpl {
 		flags |= 1
 	}
 	format := uint8(formatFirst)
-	if s.reserved != (NexusID{}) {
+	switch {
+	case s.modes.thresholds != (scsi.Thresholds{}):
+		format = formatThresholds
+	case s.reserved != (NexusID{}):
 		format = formatReserve
 	}
 	b = append(b, format, flags)
@@ -70,8 +77,11 @@ func (s *reservationState) encode() []byte {
 		b = append(b, flags)
 		b = appendNexus(b, r.nexus)
 	}
-	if format == formatReserve {
+	if format >= formatReserve {
 		b = appendNexus(b, s.reserved)
+	}
+	if format >= formatThresholds {
+		b, _ = binary.Append(b, binary.BigEndian, &s.modes.thresholds) // its size is fixed
 	}
 	return b
 }
@@ -113,12 +123,12 @@ func decodeReservations(value []byte) (*reservationState, error) {
 	if len(value) == 0 {
 		return s, nil
 	}
-	if value[0] > formatReserve {
+	if value[0] > formatThresholds {
 		return nil, fmt.Errorf("%w (%d)", errReservationsNewer, value[0])
 	}
 	r := &reader{b: value[1:]}
 	flags := r.take(1)[0]
-	s.aptpl, s.modes = flags&1 != 0, modes(flags>>1)&modesAll
+	s.aptpl, s.modes.flags = flags&1 != 0, modeFlags(flags>>1)&modesAll
 	s.generation = binary.BigEndian.Uint32(r.take(4))
 	s.typ = scsi.ReservationType(r.take(1)[0])
 	s.action = r.take(1)[0]
@@ -136,8 +146,11 @@ func decodeReservations(value []byte) (*reservationState, error) {
 			break
 		}
 	}
-	if value[0] == formatReserve {
+	if value[0] >= formatReserve {
 		s.reserved = r.nexus()
+	}
+	if t := &s.modes.thresholds; value[0] >= formatThresholds {
+		binary.Decode(r.take(binary.Size(t)), binary.BigEndian, t) // it is long enough
 	}
 	if r.bad || len(r.b) != 0 || value[0] == 0 {
 		return nil, errReservationsCorrupt

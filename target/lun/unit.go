@@ -40,6 +40,10 @@ type UnitConfig struct {
 	// only within this unit.
 	Copier *Copier
 
+	// Space calls done once, from any goroutine, with the space of the disk. Every node gets the
+	// same figures. It does not block. If it is nil, the unit has no log page 0Ch.
+	Space func(done func(Space))
+
 	// AfterFunc starts timers. The default is that of package time.
 	AfterFunc func(time.Duration, func())
 }
@@ -60,6 +64,7 @@ type Unit struct {
 	reservations reservations
 	judged       judgedCommands // counts the commands on their way to the disk
 	closed       atomic.Bool
+	measuring    atomic.Bool // WatchSpace waits for UnitConfig.Space
 
 	mu        sync.Mutex // guards all below
 	paths     map[*path]struct{}
@@ -151,24 +156,6 @@ func (u *Unit) CapacityChanged() { u.attend(attentionCapacityChanged) }
 // ModeChanged establishes the unit attention MODE PARAMETERS CHANGED for every nexus. The caller
 // calls it when the disk's WriteCache or ReadOnly has changed.
 func (u *Unit) ModeChanged() { u.attend(attentionModeChanged) }
-
-// ThresholdReached establishes the unit attention THIN PROVISIONING SOFT THRESHOLD REACHED. Each
-// nexus gets it once, until ThresholdCleared is called.
-func (u *Unit) ThresholdReached() {
-	for _, p := range u.allPaths() {
-		if p.threshold.CompareAndSwap(false, true) {
-			p.attention.establish(attentionSoftThreshold)
-		}
-	}
-}
-
-// ThresholdCleared says that the pool is below its soft threshold again. The next
-// ThresholdReached is then reported again.
-func (u *Unit) ThresholdCleared() {
-	for _, p := range u.allPaths() {
-		p.threshold.Store(false)
-	}
-}
 
 // attend establishes a unit attention on all paths.
 func (u *Unit) attend(k attention) {

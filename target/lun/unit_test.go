@@ -97,8 +97,7 @@ func TestUnitAttentionsByPrecedence(t *testing.T) {
 	r := newRig(t, 512)
 	r.unit.CapacityChanged()
 	r.unit.CapacityChanged()
-	r.unit.ThresholdReached()
-	r.unit.ThresholdReached()
+	r.unit.WatchSpace(80)
 	r.unit.ModeChanged()
 	// INQUIRY is not affected.
 	r.good(r.nexus, cdb("12 00 00 00 60 00"), nil)
@@ -106,15 +105,6 @@ func TestUnitAttentionsByPrecedence(t *testing.T) {
 		if got := r.attentionOf(r.nexus); got != want {
 			t.Errorf("%v, want %v", got, want)
 		}
-	}
-	r.unit.ThresholdReached()
-	if got := r.attentionOf(r.nexus); got != scsi.CodeNone {
-		t.Errorf("the soft threshold once more: %v", got)
-	}
-	r.unit.ThresholdCleared()
-	r.unit.ThresholdReached()
-	if got := r.attentionOf(r.nexus); got != scsi.CodeSoftThreshold {
-		t.Errorf("the soft threshold crossed again: %v", got)
 	}
 }
 

@@ -214,13 +214,14 @@ var modeCapacity = Capacity{Blocks: 1000, BlockLength: 512}
 
 func modeList(long bool, descriptor int, v ModeValues) []byte {
 	b := AppendModeHeader(nil, long, 0, descriptor, modeCapacity)
-	b, _ = AppendModePages(b, ModeAll, 0, PageCurrent, v)
+	b, _ = AppendModePages(b, ModeAll, SubpageAll, PageCurrent, v)
 	return b
 }
 
 func TestModeSelectTakesWhatModeSenseGave(t *testing.T) {
 	cur := ModeValues{WriteCache: true}
 	want := ModeValues{WriteCache: true, DescriptorSense: true, SoftwareProtect: true, TaskAborted: true}
+	want.Thresholds = Thresholds{true, [...]Threshold{{true, 1 << 31}, {false, 7}, {true, 0}, {}}}
 	for _, long := range []bool{false, true} {
 		for _, descriptor := range []int{0, 8, 16} {
 			if descriptor == 16 && !long {
@@ -265,7 +266,7 @@ func FuzzModeSelect(f *testing.F) {
 
 func TestModePagesHaveTheirLength(t *testing.T) {
 	for _, p := range modePages {
-		if b := p.make(ModeValues{}); len(b) != len(p.changeable) || int(b[1]) != len(b)-2 || b[0] != p.code {
+		if b := p.make(ModeValues{}); len(b) != len(p.changeable) || int(b[pageHeader(b[0])-1]) != len(b)-pageHeader(b[0]) || b[0]&^modeSPF != p.code {
 			t.Errorf("page %02x: % x, changeable % x", p.code, b, p.changeable)
 		}
 	}

@@ -250,6 +250,6 @@ func AppendVPDProvisioning(b []byte, thresholdExp uint8) []byte {
 	start := len(b)
 	b = append(vpd(b, VPDProvisioning), thresholdExp,
 		0x80|0x40|0x20|0x04, // LBPU, LBPWS, LBPWS10, LBPRZ 001b
-		0x02, 0)             // PROVISIONING TYPE: thin
+		0x02, 1)             // PROVISIONING TYPE: thin; THRESHOLD PERCENTAGE
 	return closePage(b, start)
 }

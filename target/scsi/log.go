@@ -8,15 +8,18 @@ const (
 	LogProvisioning uint8 = 0x0C // Logical Block Provisioning, SBC-3 6.3.4
 )
 
-// AppendLogSupported appends log page 00h.
-func AppendLogSupported(b []byte) []byte {
-	return append(b, LogSupported, 0, 0, 2, LogSupported, LogProvisioning)
+// AppendLogSupported appends log page 00h, which lists itself and these pages.
+func AppendLogSupported(b []byte, pages ...uint8) []byte {
+	return append(append(b, LogSupported, 0, 0, uint8(1+len(pages)), LogSupported), pages...)
 }
 
 // Parameters of the Logical Block Provisioning log page.
 const (
 	logAvailable = 0x0001 // available LBA mapping resource count
 	logUsed      = 0x0002 // used LBA mapping resource count
+	logPercent   = 0x0003 // available provisioning resource percentage
+
+	LogProvisioningLast = logPercent // the greatest parameter code
 )
 
 // The scope of a resource count says which units share the resource.
@@ -25,10 +28,15 @@ const (
 	scopeShared    = 0x02
 )
 
-// AppendLogProvisioning appends log page 0Ch, with the parameters from first on. Counts are in
-// threshold sets (VPD page B2h). The available space is shared with other units; the used space
-// is this unit's own.
-func AppendLogProvisioning(b []byte, first uint16, available, used uint32) []byte {
+// Resources are the figures of log page 0Ch. Counts are in threshold sets (VPD page B2h). The
+// available space is shared with other units; the used space is this unit's own.
+type Resources struct {
+	Available, Used uint32
+	Percent         uint8 // that are available
+}
+
+// AppendLogProvisioning appends log page 0Ch, with the parameters from first on.
+func AppendLogProvisioning(b []byte, first uint16, r Resources) []byte {
 	start := len(b)
 	b = append(b, LogProvisioning, 0, 0, 0)
 	add := func(code uint16, count uint32, scope uint8) {
@@ -40,7 +48,8 @@ func AppendLogProvisioning(b []byte, first uint16, available, used uint32) []byt
 		b = binary.BigEndian.AppendUint32(b, count)
 		b = append(b, scope, 0, 0, 0)
 	}
-	add(logAvailable, available, scopeShared)
-	add(logUsed, used, scopeDedicated)
+	add(logAvailable, r.Available, scopeShared)
+	add(logUsed, r.Used, scopeDedicated)
+	add(logPercent, uint32(r.Percent)<<16, scopeShared) // this count has two bytes
 	return closePage(b, start)
 }

@@ -1,6 +1,9 @@
 package scsi
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // PageControl is the PC field of MODE SENSE (SPC-4 table 145).
 type PageControl uint8
@@ -24,8 +27,9 @@ const (
 
 // Subpage codes.
 const (
-	SubpageNone uint8 = 0x00
-	SubpageAll  uint8 = 0xFF
+	SubpageNone         uint8 = 0x00
+	SubpageProvisioning uint8 = 0x02 // of ModeExceptions
+	SubpageAll          uint8 = 0xFF
 )
 
 // ModeValues holds the mode parameters that can be changed or that differ from unit to unit.
@@ -34,35 +38,54 @@ type ModeValues struct {
 	DescriptorSense bool // D_SENSE
 	SoftwareProtect bool // SWP
 	TaskAborted     bool // TAS
+	Thresholds      Thresholds
 }
 
 // modePage is a mode page of a disk: its values and which of its bits can be changed.
 type modePage struct {
-	code       uint8
-	make       func(ModeValues) []byte // returns the whole page with its two-byte header
-	changeable []byte                  // a mask of the same length
+	code, subpage uint8
+	make          func(ModeValues) []byte          // returns the whole page with its header
+	changeable    []byte                           // a mask of the same length
+	take          func(page []byte, v *ModeValues) // reads the values that can be changed; nil if there are none
 }
 
 // modePages is in ascending order, in which all pages must be returned (SPC-4 6.11.1).
 var modePages = []modePage{
-	{ModeErrorRecovery, errorRecoveryPage, []byte{11: 0}},
-	{ModeCaching, cachingPage, []byte{19: 0}},
-	{ModeControl, controlPage, []byte{2: modeDSense, 4: modeSWP, 5: modeTAS, 11: 0}},
-	{ModePower, powerPage, []byte{39: 0}},
-	{ModeExceptions, exceptionsPage, []byte{11: 0}},
+	{ModeErrorRecovery, SubpageNone, errorRecoveryPage, []byte{7: modeLBPERE, 11: 0}, takeErrorRecovery},
+	{ModeCaching, SubpageNone, cachingPage, []byte{19: 0}, nil},
+	{ModeControl, SubpageNone, controlPage, []byte{2: modeDSense, 4: modeSWP, 5: modeTAS, 11: 0}, takeControl},
+	{ModePower, SubpageNone, powerPage, []byte{39: 0}, nil},
+	{ModeExceptions, SubpageNone, exceptionsPage, []byte{11: 0}, nil},
+	{ModeExceptions, SubpageProvisioning, provisioningPage, provisioningChangeable(), takeProvisioning},
 }
 
 const (
+	modeSPF    = 0x40 // byte 0 of a page: it is a subpage
+	modeLBPERE = 0x80 // byte 7 of the error recovery page
 	modeDSense = 0x04 // byte 2 of the control page
 	modeSWP    = 0x08 // byte 4
 	modeTAS    = 0x40 // byte 5
 	modeWCE    = 0x04 // byte 2 of the caching page
 )
 
-// errorRecoveryPage sets AWRE and ARRE, because bad blocks are repaired from another copy.
-func errorRecoveryPage(ModeValues) []byte {
-	return []byte{ModeErrorRecovery, 10, 0xC0, 11: 0}
+// pageHeader returns the length of the header of a page that begins with this byte (SPC-4 7.5.7).
+func pageHeader(first byte) int {
+	if first&modeSPF != 0 {
+		return 4
+	}
+	return 2
 }
+
+// errorRecoveryPage sets AWRE and ARRE, because bad blocks are repaired from another copy.
+func errorRecoveryPage(v ModeValues) []byte {
+	p := []byte{ModeErrorRecovery, 10, 0xC0, 11: 0}
+	if v.Thresholds.Report {
+		p[7] |= modeLBPERE
+	}
+	return p
+}
+
+func takeErrorRecovery(p []byte, v *ModeValues) { v.Thresholds.Report = p[7]&modeLBPERE != 0 }
 
 func cachingPage(v ModeValues) []byte {
 	p := []byte{ModeCaching, 18, 19: 0}
@@ -88,6 +111,12 @@ func controlPage(v ModeValues) []byte {
 	return p
 }
 
+func takeControl(p []byte, v *ModeValues) {
+	v.DescriptorSense = p[2]&modeDSense != 0
+	v.SoftwareProtect = p[4]&modeSWP != 0
+	v.TaskAborted = p[5]&modeTAS != 0
+}
+
 // powerPage enables no timer, so the unit never enters a low-power state.
 func powerPage(ModeValues) []byte {
 	return []byte{ModePower, 38, 39: 0}
@@ -101,22 +130,20 @@ func exceptionsPage(ModeValues) []byte {
 // AppendModePages appends one mode page, or all for ModeAll. For PageDefault the caller passes
 // the default values. ok is false if the page or subpage does not exist.
 func AppendModePages(b []byte, page, subpage uint8, control PageControl, v ModeValues) (out []byte, ok bool) {
-	// Only page_0 formats exist, so a request for all subpages returns those.
-	if subpage != SubpageNone && subpage != SubpageAll {
+	if page == ModeAll && subpage != SubpageNone && subpage != SubpageAll {
 		return b, false
 	}
 	for i := range modePages {
 		p := &modePages[i]
-		if page != p.code && page != ModeAll {
+		if page != p.code && page != ModeAll || subpage != p.subpage && subpage != SubpageAll {
 			continue
 		}
 		ok = true
-		if control == PageChangeable {
-			b = append(b, p.code, uint8(len(p.changeable)-2))
-			b = append(b, p.changeable[2:]...)
-			continue
+		data := p.make(v)
+		if head := pageHeader(data[0]); control == PageChangeable {
+			copy(data[head:], p.changeable[head:])
 		}
-		b = append(b, p.make(v)...)
+		b = append(b, data...)
 	}
 	return b, ok
 }
@@ -241,36 +268,34 @@ func checkDescriptor(d []byte, at int, longLBA bool, c Capacity) *ParamError {
 // selectPage applies one page of the list to v and returns its length. at is
 // its offset in the list.
 func selectPage(d []byte, at int, cur ModeValues, v *ModeValues) (int, *ParamError) {
-	if len(d) < 2 {
+	head := pageHeader(d[0])
+	if len(d) < head {
 		return 0, &ParamError{Length: true}
 	}
-	code := d[0] & 0x3F
-	if d[0]&0x40 != 0 { // SPF: there are no subpages
-		return 0, &ParamError{Byte: at, Bit: 6}
+	i := slices.IndexFunc(modePages, func(p modePage) bool {
+		return p.code == d[0]&0x3F && (head == 2 && p.subpage == SubpageNone || head == 4 && p.subpage != SubpageNone && p.subpage == d[1])
+	})
+	switch {
+	case i < 0 && head == 4:
+		return 0, &ParamError{Byte: at + 1, Bit: -1}
+	case i < 0:
+		return 0, &ParamError{Byte: at, Bit: 5}
 	}
-	for i := range modePages {
-		p := &modePages[i]
-		if p.code != code {
-			continue
-		}
-		now := p.make(cur)
-		if int(d[1]) != len(now)-2 {
-			return 0, &ParamError{Byte: at + 1, Bit: -1}
-		}
-		if len(d) < len(now) {
-			return 0, &ParamError{Length: true}
-		}
-		for j := 2; j < len(now); j++ {
-			if (d[j]^now[j])&^p.changeable[j] != 0 {
-				return 0, &ParamError{Byte: at + j, Bit: -1}
-			}
-		}
-		if code == ModeControl {
-			v.DescriptorSense = d[2]&modeDSense != 0
-			v.SoftwareProtect = d[4]&modeSWP != 0
-			v.TaskAborted = d[5]&modeTAS != 0
-		}
-		return len(now), nil
+	p := &modePages[i]
+	now := p.make(cur)
+	if length := head / 2; !slices.Equal(d[length:head], now[length:head]) { // the second half of the header
+		return 0, &ParamError{Byte: at + length, Bit: -1}
 	}
-	return 0, &ParamError{Byte: at, Bit: 5}
+	if len(d) < len(now) {
+		return 0, &ParamError{Length: true}
+	}
+	for j := head; j < len(now); j++ {
+		if (d[j]^now[j])&^p.changeable[j] != 0 {
+			return 0, &ParamError{Byte: at + j, Bit: -1}
+		}
+	}
+	if p.take != nil {
+		p.take(d, v)
+	}
+	return len(now), nil
 }
