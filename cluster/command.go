@@ -98,6 +98,8 @@ func command(kind any) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: k}}
 	case *metapb.FoldNode:
 		return &metapb.Command{Kind: &metapb.Command_FoldNode{FoldNode: k}}
+	case *metapb.AddReference:
+		return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: k}}
 	case *metapb.Cut:
 		return &metapb.Command{Kind: &metapb.Command_Cut{Cut: k}}
 	case *metapb.Schedule:

@@ -19,6 +19,7 @@ func (n *Node) watchFolds() {
 	if n.ctx.Err() != nil {
 		return
 	}
+	n.tendSources()
 	n.foldNext()
 	n.env.Clock.AfterFunc(n.opt.Times.Lease, func() { n.run(n.watchFolds) })
 }
@@ -34,7 +35,7 @@ func (n *Node) foldNext() {
 	next := slices.IndexFunc(all, func(f *meta.Family) bool { return f.ID > n.lastFold.Family })
 	for _, f := range slices.Concat(all[max(next, 0):], all[:max(next, 0)]) { // each has its turn
 		for _, x := range s.Folds(f) {
-			if now < n.foldPauses[x] {
+			if now < n.foldPauses[x] || x.Itself() && s.FullHolder(x.AsDisk()) != nil { // that takes space, and the last is the hosts'
 				continue
 			}
 			if v, err := n.coord.Fold(s, x); err == nil {
@@ -84,7 +85,11 @@ func (x *fold) list() {
 	if x.reader != nil {
 		since = 0
 	}
-	x.v.ChangedAsync(since, x.at, func(found []replica.MappedChunk, next placement.Chunk, err error) {
+	changed := x.v.ChangedAsync
+	if x.Itself() {
+		changed = x.ending
+	}
+	changed(since, x.at, func(found []replica.MappedChunk, next placement.Chunk, err error) {
 		if err != nil {
 			x.n.folding.Store(false) // the next look goes on
 			return
@@ -102,12 +107,31 @@ func (x *fold) list() {
 			x.pause()
 			return
 		case end:
-			x.n.ProposeAsync(command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}), x.agreed)
+			x.n.ProposeAsync(command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}), x.agreed)
 			return
 		}
 		x.work()
 	})
 }
+
+// ending lists the chunks of the references that end, as ChangedAsync would.
+func (x *fold) ending(_ placement.Node, from placement.Chunk, done func([]replica.MappedChunk, placement.Chunk, error)) {
+	s := x.n.State()
+	if !slices.Contains(s.Folds(s.Family(x.Family)), x.Fold) {
+		done(nil, 0, volume.ErrClosed)
+		return
+	}
+	var found []replica.MappedChunk
+	for _, r := range s.Family(x.Family).Node(x.Into).References.From(from) {
+		for c := max(from, r.At); r.Ending && c < r.End && len(found) < endingAtOnce; c++ {
+			found, from = append(found, replica.MappedChunk{Chunk: c, Mask: placement.Full}), c+1
+		}
+	}
+	done(found, from, nil)
+}
+
+// endingAtOnce is how many chunks of references are listed at a time, and written again after a failure.
+const endingAtOnce = 1024
 
 // agreed goes on with the next fold, or if the end of this one was refused, looks again later.
 func (x *fold) agreed(_ *meta.State, err error) {
@@ -148,6 +172,8 @@ func (x *fold) work() {
 		do = func(done func(error)) { x.several(x.move, done) }
 	} else if x.Stays {
 		do = func(done func(error)) { x.several(x.erase, done) }
+	} else if x.Itself() {
+		do = func(done func(error)) { x.several(x.rewrite, done) }
 	}
 	do(func(err error) {
 		if err != nil && x.reader == nil {
@@ -160,7 +186,7 @@ func (x *fold) work() {
 	})
 }
 
-// foldedAtOnce is how many runs of blocks are erased or moved at a time.
+// foldedAtOnce is how many runs of blocks are erased, moved or written again at a time.
 const foldedAtOnce = 32
 
 // several does something with the next runs at the same time.
@@ -175,6 +201,17 @@ func (x *fold) several(do func(r blockRun, done func(error)), done func(error)) 
 
 // erase erases blocks that are covered.
 func (x *fold) erase(r blockRun, done func(error)) { x.v.Zero(r.off, uint64(r.len), true, done) }
+
+// rewrite writes blocks to the node as it reads them.
+func (x *fold) rewrite(r blockRun, done func(error)) {
+	copyRun(x.v, x.v, &r, func(err error) {
+		if err != nil || r.len == 0 {
+			done(err)
+			return
+		}
+		x.rewrite(r, done)
+	})
+}
 
 // move has the disk write what it reads. If a host writes the block at the same time, that counts.
 func (x *fold) move(r blockRun, done func(error)) {

@@ -53,6 +53,7 @@ type Node struct {
 	foldPauses     map[meta.Fold]time.Duration // until when each that has no end rests; likewise
 	scheduleFailed atomic.Int64                // when a scheduled snapshot could not be made, by the clock; 0: never
 	diskCopies     diskCopies
+	sourceCuts     sourceCuts
 	readyGroup     atomic.Pointer[meta.Group] // group, once messages may be taken: the transport is there before
 
 	resizing sync.Mutex // one UpdateDisk at a time; never taken under mu

@@ -95,6 +95,7 @@ type DiskChange struct {
 	ReadOnly  *bool
 	ClearLoss bool // what it has lost for good is dealt with
 	Limits    *LimitsChange
+	ByMap     *bool // hosts' copies may be references
 }
 
 // LimitsChange says which limits of a disk to change; nil fields stay.
@@ -113,7 +114,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 			return nil, err
 		}
 	}
-	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink, ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits}
+	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink, ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap}
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // else it may have shrunk since, and grow over what is not trimmed yet
 	}

@@ -15,6 +15,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
+	"petal/placement"
 )
 
 // treeModel is a family of disks and snapshots beside what each must hold, by DISK or DISK@SNAPSHOT.
@@ -23,9 +24,11 @@ type treeModel struct {
 	rng   *rand.Rand
 	all   map[string][]byte
 	count int
+
+	references int // that were made
 }
 
-// TestTreeWhileLinksMove: disks are written, unmapped, resized, snapshotted, cloned, rolled back and deleted
+// TestTreeWhileLinksMove: disks are written, unmapped, copied by map, resized, snapshotted, cloned, rolled back and deleted
 // at random, while one node after the other is drained and the power fails. All hold what they should, and
 // in the end not a byte is left.
 func TestTreeWhileLinksMove(t *testing.T) {
@@ -41,6 +44,7 @@ func TestTreeWhileLinksMove(t *testing.T) {
 func treeWhileLinksMove(t *testing.T, seed int) {
 	d := newModelled(t, 4, []string{"mirror", "parity:2+1"}[seed%2], 2<<20, 5*time.Second)
 	m := &treeModel{modelled: d, rng: rand.New(rand.NewPCG(uint64(seed), 0)), all: map[string][]byte{"data": d.want}}
+	d.byMap("data")
 	for _, drained := range d.nodes {
 		for _, s := range d.nodes {
 			s.storage.Load().replica.SetFillRate(256 << 10)
@@ -57,6 +61,14 @@ func treeWhileLinksMove(t *testing.T, seed int) {
 		}
 		m.check()
 	}
+	if m.references == 0 {
+		t.Error("no copy went by map")
+	}
+	for len(m.sources()) > 0 {
+		m.deleteSource(m.sources()[0])
+		<-time.After(time.Second)
+	}
+	m.check()
 	for _, disk := range d.nodes[0].State().Disks() {
 		d.propose(&metapb.DeleteDisk{Name: disk.Name, Snapshots: true})
 	}
@@ -77,12 +89,16 @@ func (m *treeModel) act() {
 	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
 	cut := func(c CutDisk) bool { // it may be refused while links open, and has changed nothing then
 		_, err := n.Cut(ctx, []CutDisk{c}, nil)
-		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) {
+		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) && !errors.Is(err, meta.ErrNotYet) {
 			m.must(err)
 		}
 		return err == nil
 	}
-	switch x := m.rng.IntN(12); {
+	switch x := m.rng.IntN(16); {
+	case x >= 13:
+		m.copyByMap(disk, names[m.rng.IntN(len(names))])
+	case x == 12 && len(m.sources()) > 2:
+		m.deleteSource(m.sources()[m.rng.IntN(2)])
 	case x < 2 && len(names) < 8 && cut(CutDisk{Disk: disk, Snapshot: fresh}):
 		m.all[disk+"@"+fresh] = slices.Clone(data)
 	case x == 2 && isSnapshot && cut(CutDisk{Disk: disk, BackTo: snapshot}):
@@ -91,12 +107,17 @@ func (m *treeModel) act() {
 		m.all[disk], m.all[disk+"@"+fresh] = slices.Clone(m.all[name]), data
 	case x == 3 && isSnapshot:
 		m.propose(&metapb.CreateDisk{Id: fmt.Appendf(nil, "%16d", m.count), Name: fresh, FromDisk: disk, FromSnapshot: snapshot})
+		m.byMap(fresh)
 		m.all[fresh] = slices.Clone(m.all[name])
 	case x == 4 && isSnapshot:
 		m.must(n.DeleteSnapshot(ctx, disk, snapshot))
 		delete(m.all, name)
 	case x == 4 && len(n.State().Disks()) > 1:
-		m.propose(&metapb.DeleteDisk{Name: disk, Snapshots: true})
+		err := n.DeleteDisk(ctx, disk, false, true)
+		if errors.Is(err, meta.ErrInUse) { // others refer to it
+			return
+		}
+		m.must(err)
 		maps.DeleteFunc(m.all, func(other string, _ []byte) bool { return strings.HasPrefix(other+"@", disk+"@") })
 	case x == 5:
 		size := uint64(2048+m.rng.IntN(2048)) * 512
@@ -109,6 +130,38 @@ func (m *treeModel) act() {
 	default:
 		copy(part, volumetest.Pattern(uint64(m.count), len(part)))
 		m.must(<-volumetest.Write(m.volume(0, disk), uint64(off), part, false))
+	}
+}
+
+// copyByMap copies some chunks from one disk to that of another name, by data if it must.
+func (m *treeModel) copyByMap(from, name string) {
+	to, _, _ := strings.Cut(name, "@")
+	length := (1 + m.rng.IntN(6)) * placement.ChunkSize
+	off, at := m.rng.IntN((len(m.all[from])-length)/512)*512, m.rng.IntN((len(m.all[to])-length)/placement.ChunkSize)*placement.ChunkSize
+	data := slices.Clone(m.all[from][off:][:length])
+	if m.rng.IntN(4) == 0 {
+		<-time.After(10 * time.Second) // so that there may be another source
+	}
+	ok, err := m.refer(m.nodes[0], m.source(m.nodes[0], from, off, length), off, to, at, length)
+	if m.must(err); ok {
+		m.references++
+	} else {
+		m.must(<-volumetest.Write(m.volume(0, to), uint64(at), data, false))
+	}
+	copy(m.all[to][at:], data)
+}
+
+func (m *treeModel) sources() (all []*meta.Snapshot) {
+	s := m.nodes[0].State()
+	for _, d := range s.Disks() {
+		all = append(all, s.Sources(d.ID)...)
+	}
+	return all
+}
+
+func (m *treeModel) deleteSource(x *meta.Snapshot) {
+	if err := m.nodes[0].DeleteSnapshot(m.t.Context(), m.nodes[0].State().DiskByID(x.Disk).Name, x.Name); !errors.Is(err, meta.ErrNotFound) {
+		m.must(err)
 	}
 }
 

@@ -25,7 +25,7 @@ type ReadOp struct {
 	// Owner is the caller's.
 	Owner any
 	// Raw reads past the cache and sets Zero and Absent. It serves to copy a chunk as it is at one
-	// node, which must then be the only one in Lineage.
+	// node, and to read only the youngest nodes of a disk.
 	Raw bool
 
 	// These are the results. If Err is nil, Bufs has the blocks in order, with a reference for each

@@ -63,6 +63,8 @@ func (n *State) apply(cmd *metapb.Command) error {
 		return n.releaseHold(k.ReleaseHold)
 	case *metapb.Command_FoldNode:
 		return n.foldNode(k.FoldNode)
+	case *metapb.Command_AddReference:
+		return n.addReference(k.AddReference)
 	case *metapb.Command_Cut:
 		return n.cut(k.Cut)
 	case *metapb.Command_SetSchedule:
@@ -269,6 +271,9 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	if c.ClearLoss {
 		n.clearLoss(d)
 	}
+	if c.ByMap != nil {
+		n.setByMap(d, *c.ByMap)
+	}
 	if c.Limits != nil {
 		if err := n.setLimits(d, c.Limits); err != nil {
 			return err
@@ -321,11 +326,14 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 		return beingCopied(diskThing(c.Name), x)
 	}
 	snaps := n.Snapshots(d.ID)
-	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.ForCopy() }) {
+	if !c.Snapshots && slices.ContainsFunc(snaps, func(x *Snapshot) bool { return !x.Internal() }) {
 		return refuse(ErrInUse, diskThing(c.Name), "it has snapshots", "to delete them with it, add --snapshots")
 	}
 	n.unexport(d, c.InUse)
 	n.dropSnapshots(append(snaps, d.asSnapshot())...)
+	if err := n.checkUnreferenced(d, snaps); err != nil {
+		return err
+	}
 	n.forgetDisk(d)
 	if !n.isQuiet(d.Name) {
 		n.event("disk", 0, "disk %s of %s is deleted", d.Name, exactSize(d.Size))

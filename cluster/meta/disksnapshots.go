@@ -36,7 +36,8 @@ type Snapshot struct {
 	Cut       ID       // the same for all that were made at one moment
 
 	Loss
-	First placement.Node // the node at which it was made, if it was folded into another one; else 0
+	Ending bool           // of a source: it is deleted when nothing refers to it any more
+	First  placement.Node // the node at which it was made, if it was folded into another one; else 0
 }
 
 // Hold has the new writes to some disks wait.
@@ -262,7 +263,7 @@ const ScheduleLabel = "schedule="
 
 // IsAutomatic reports whether a label is that of a schedule or a copy, which delete their snapshots.
 func IsAutomatic(label string) bool {
-	return strings.HasPrefix(label, ScheduleLabel) || strings.HasPrefix(label, copyLabel)
+	return strings.HasPrefix(label, ScheduleLabel) || strings.HasPrefix(label, copyLabel) || strings.HasPrefix(label, sourceKey)
 }
 
 func isNext(c *metapb.CutDisk) bool { return c.Replica == metapb.ReplicaRule_NEXT }
@@ -435,6 +436,9 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	if x := n.CopyOf(d.ID); x != nil && x.reads(c.Name) {
 		return beingCopied(snapshotThing(d.Name, c.Name), x)
 	}
+	if n.endReferences(snap) {
+		return nil
+	}
 	n.dropSnapshots(snap)
 	if !slices.ContainsFunc(snap.Labels, IsAutomatic) {
 		n.event("snapshot", 0, "snapshot %s of disk %s is deleted", c.Name, d.Name)
@@ -463,7 +467,7 @@ func (n *State) pruned(f *Family) *Family {
 		for i := range f.Nodes {
 			x := &f.Nodes[i]
 			if x.Unnamed && !x.Dropped && !slices.ContainsFunc(f.Nodes, func(c EpochNode) bool { return c.Parent == x.ID && !c.Dropped }) {
-				x.Dropped, x.Frozen, more = true, true, true
+				x.Dropped, x.Frozen, x.References, more = true, true, nil, true
 			}
 		}
 	}
@@ -509,7 +513,7 @@ func holdOf(p *metapb.Hold) (h Hold, err error) {
 func (s *State) encodeSnapshots(p *metapb.State) {
 	for _, x := range s.snapshots.all() {
 		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Node), Size: x.Size,
-			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First)}
+			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
 			snap.Family = uint32(x.Family)
@@ -554,7 +558,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 			return err
 		}
 		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Node: placement.Node(x.Node), Size: x.Size,
-			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Node(x.First)})
+			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Node(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {
 		x, err := scheduleOf(m)

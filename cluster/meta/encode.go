@@ -20,14 +20,14 @@ func (s *State) encode() *metapb.State {
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextNode), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
 		for _, n := range f.Nodes {
-			fam.Nodes = append(fam.Nodes, &metapb.EpochNode{Id: uint32(n.ID), Parent: uint32(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: numbers(n.Freed)})
+			fam.Nodes = append(fam.Nodes, n.encode())
 		}
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
 			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Node: uint32(d.Node), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, CreatedUnix: d.Created.Unix(),
-			FirstNode: firstNodeOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode()}
+			FirstNode: firstNodeOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		p.Disks = append(p.Disks, disk)
 	}
@@ -82,7 +82,11 @@ func decode(p *metapb.State) (*State, error) {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
 		for _, n := range f.Nodes {
-			fam.Nodes = append(fam.Nodes, EpochNode{ID: placement.Node(n.Id), Parent: placement.Node(n.Parent), Frozen: n.Frozen, Unnamed: n.Unnamed, Dropped: n.Dropped, Freed: servers(n.Freed)})
+			x, err := epochNodeOf(n)
+			if err != nil {
+				return nil, err
+			}
+			fam.Nodes = append(fam.Nodes, x)
 		}
 		s.setFamily(fam)
 	}
@@ -99,7 +103,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			return err
 		}
 		disk := &Disk{ID: id, Name: d.Name, Size: d.Size, BlockSize: int(d.BlockSize), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-			Family: placement.Family(d.Family), Node: placement.Node(d.Node), FirstNode: max(1, placement.Node(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits)}
+			Family: placement.Family(d.Family), Node: placement.Node(d.Node), FirstNode: max(1, placement.Node(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}

@@ -19,21 +19,30 @@ import (
 //	into -> from -> others         into -> others
 //	     unnamed   s2                   s2
 //
-// Other children stay: those to which a disk writes, those by which operations name a disk, and more
-// than one. Then the blocks that are covered are erased from the node, again and again.
+// Other children stay: those to which a disk writes, those by which operations name a disk, those with
+// references, and more than one. Then the blocks that are covered are erased from the node, again and again.
+//
+// A node whose references end is folded into itself: what it reads through them is written to it.
 type Fold struct {
 	Family     placement.Family
 	Into, From placement.Node // From is the youngest child
 	Stays      bool           // all children stay
+	Round      uint32         // of a node that is folded into itself
 }
 
-// Folds returns what is to be done in a family: the first fold whose child goes, or else all whose
-// children stay.
+// Itself reports whether the fold is to end references.
+func (x Fold) Itself() bool { return x.Into == x.From }
+
+// Folds returns what is to be done in a family: the first fold whose child goes, or else all of nodes into
+// themselves and all whose children stay.
 func (s *State) Folds(f *Family) (stay []Fold) {
 	if f == nil || f.Dropped {
 		return nil
 	}
 	for _, x := range f.Nodes {
+		if x.Frozen && slices.ContainsFunc(x.References, isEnding) {
+			stay = append(stay, Fold{Family: f.ID, Into: x.ID, From: x.ID, Round: x.Round})
+		}
 		if !x.Unnamed || x.Dropped {
 			continue
 		}
@@ -44,10 +53,10 @@ func (s *State) Folds(f *Family) (stay []Fold) {
 			}
 		}
 		switch {
-		case n == 1 && youngest.Frozen && !s.isFirst(f.ID, youngest.ID):
-			return []Fold{{f.ID, x.ID, youngest.ID, false}}
+		case n == 1 && youngest.Frozen && len(youngest.References) == 0 && !s.isFirst(f.ID, youngest.ID):
+			return []Fold{{Family: f.ID, Into: x.ID, From: youngest.ID}}
 		case n > 0:
-			stay = append(stay, Fold{f.ID, x.ID, youngest.ID, true})
+			stay = append(stay, Fold{Family: f.ID, Into: x.ID, From: youngest.ID, Stays: true})
 		}
 	}
 	return stay
@@ -88,12 +97,14 @@ func (s *State) isFirst(f placement.Family, node placement.Node) bool {
 const (
 	foldedNode  placement.Node = 1 << 30
 	coveredNode placement.Node = 1 << 29 // if the children stay
+	ownNode     placement.Node = 1 << 28 // if it is folded into itself
 )
 
 // AsDisk returns a fold as a disk: it reads what the child does, and what is written to it goes to
 // the node. Its version rises when the node of a child is another one, so that no write goes to the
 // node before. While the children stay it is another disk than later, when the last of them is written
-// into the node: what was covered until then must not be erased any more.
+// into the node: what was covered until then must not be erased any more. A fold of a node into itself
+// has a version for each round, so that it never writes what it has read before a child was folded in.
 func (x Fold) AsDisk() *Disk {
 	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Node: x.From, FirstNode: x.From | foldedNode, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
@@ -104,18 +115,31 @@ func (x Fold) AsDisk() *Disk {
 	binary.BigEndian.PutUint32(d.ID[4:], uint32(x.Family))
 	binary.BigEndian.PutUint32(d.ID[8:], uint32(x.Into))
 	binary.BigEndian.PutUint32(d.ID[12:], uint32(x.From))
+	if x.Itself() {
+		d.FirstNode, d.VVer = x.From|ownNode, uint64(x.Round)
+		copy(d.ID[:], "self")
+		binary.BigEndian.PutUint32(d.ID[12:], x.Round)
+	}
 	return d
 }
 
 // foldNode ends a fold: every member in sync has in the node what the child has.
 func (n *State) foldNode(c *metapb.FoldNode) error {
 	f := n.families.get(placement.Family(c.Family))
-	x := Fold{placement.Family(c.Family), placement.Node(c.Into), placement.Node(c.From), false}
+	x := Fold{placement.Family(c.Family), placement.Node(c.Into), placement.Node(c.From), false, c.Round}
 	if !slices.Contains(n.Folds(f), x) {
 		return refuse(ErrStale, "fold", "the nodes are not as they were", "")
 	}
 	f = f.clone()
 	into, from := &f.Nodes[f.at(x.Into)], &f.Nodes[f.at(x.From)]
+	if x.Itself() {
+		into.References = append(References(nil), slices.DeleteFunc(slices.Clone(into.References), isEnding)...)
+		n.setFamily(f)
+		return nil
+	}
+	if len(into.References) > 0 {
+		into.Round++
+	}
 	for i := range f.Nodes {
 		if f.Nodes[i].Parent == x.From {
 			f.Nodes[i].Parent = x.Into

@@ -19,13 +19,13 @@ func TestFolds(t *testing.T) {
 	}{
 		{"a disk without snapshots", []placement.Node{0}, []string{live}, 0, nil},
 		{"a snapshot", []placement.Node{0, 1}, []string{named, live}, 0, nil},
-		{"the only one is deleted", []placement.Node{0, 1}, []string{unnamed, live}, 0, []Fold{{1, 1, 2, true}}},
-		{"the older one is deleted", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 0, []Fold{{1, 1, 2, false}}},
-		{"both are deleted", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 0, []Fold{{1, 1, 2, false}}},
-		{"a clone is built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, live}, 3, []Fold{{1, 1, 3, true}}},
-		{"a clone was built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, dropped}, 0, []Fold{{1, 1, 2, true}}},
-		{"a clone with a snapshot", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 2, []Fold{{1, 1, 2, true}}},
-		{"a clone without its snapshot", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 2, []Fold{{1, 1, 2, true}, {1, 2, 3, true}}},
+		{"the only one is deleted", []placement.Node{0, 1}, []string{unnamed, live}, 0, []Fold{{1, 1, 2, true, 0}}},
+		{"the older one is deleted", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 0, []Fold{{1, 1, 2, false, 0}}},
+		{"both are deleted", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 0, []Fold{{1, 1, 2, false, 0}}},
+		{"a clone is built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, live}, 3, []Fold{{1, 1, 3, true, 0}}},
+		{"a clone was built upon it", []placement.Node{0, 1, 1}, []string{unnamed, live, dropped}, 0, []Fold{{1, 1, 2, true, 0}}},
+		{"a clone with a snapshot", []placement.Node{0, 1, 2}, []string{unnamed, named, live}, 2, []Fold{{1, 1, 2, true, 0}}},
+		{"a clone without its snapshot", []placement.Node{0, 1, 2}, []string{unnamed, unnamed, live}, 2, []Fold{{1, 1, 2, true, 0}, {1, 2, 3, true, 0}}},
 	} {
 		s, f := &State{}, &Family{ID: 1}
 		for i, parent := range x.parents {

@@ -303,6 +303,10 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 			return false, err
 		}
 		return true, nil
+	case *metapb.Command_AddReference: // as R13: its host may have given it up
+		if g.unixMs()-p.Command.UnixMs > g.cfg.Times.Lease.Milliseconds() {
+			return false, refuse(ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
+		}
 	case *metapb.Command_ForceLink:
 		k.ForceLink.Over = numbers(g.expiredServers())
 		g.block(p, g.expiredServers())

@@ -41,7 +41,7 @@ func since(cmd *metapb.Command) uint32 {
 	case *metapb.Command_ChangeGroup, *metapb.Command_LimitTarget, *metapb.Command_MaskLun, *metapb.Command_SetChapUser, *metapb.Command_RenameTarget, *metapb.Command_Reseal:
 		return 3
 	case *metapb.Command_UpdateDisk:
-		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil {
+		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil || k.UpdateDisk.ByMap != nil {
 			return 3
 		}
 	case *metapb.Command_UpdateServer:
@@ -57,7 +57,7 @@ func since(cmd *metapb.Command) uint32 {
 	case *metapb.Command_BrickSpace, *metapb.Command_AddMember, *metapb.Command_DropMember, *metapb.Command_Drain, *metapb.Command_Rebalance,
 		*metapb.Command_OpenBrick, *metapb.Command_Maintain, *metapb.Command_DrainBrick, *metapb.Command_RemoveBrick,
 		*metapb.Command_CreateAccess, *metapb.Command_RemoveAccess,
-		*metapb.Command_Hold, *metapb.Command_ReleaseHold, *metapb.Command_Cut, *metapb.Command_DeleteSnapshot, *metapb.Command_FoldNode, *metapb.Command_SetSchedule, *metapb.Command_RemoveSchedule,
+		*metapb.Command_Hold, *metapb.Command_ReleaseHold, *metapb.Command_Cut, *metapb.Command_DeleteSnapshot, *metapb.Command_FoldNode, *metapb.Command_AddReference, *metapb.Command_SetSchedule, *metapb.Command_RemoveSchedule,
 		*metapb.Command_SetReplication, *metapb.Command_RemoveReplication, *metapb.Command_NoteReplicated, *metapb.Command_StepCopy,
 		*metapb.Command_MoveShards, *metapb.Command_ShardsChecked, *metapb.Command_Freeze, *metapb.Command_SetScrub, *metapb.Command_Scrubbed:
 		return 3
@@ -91,7 +91,7 @@ func (n *State) needsRelease3() bool {
 	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Draining || v.Maintenance }) {
 		return true
 	}
-	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} }) {
+	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap }) {
 		return true
 	}
 	for _, g := range n.gmaps {

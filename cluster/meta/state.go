@@ -101,6 +101,8 @@ type EpochNode struct {
 	Unnamed    bool               // neither a disk nor a snapshot is at it
 	Dropped    bool               // nobody reads it; its space is being freed
 	Freed      []placement.Server // of a dropped one: who has nothing of it left, ascending
+	References References
+	Round      uint32 // rises when references of it begin to end, and when a child is folded into one that has some
 }
 
 // Lineage returns the nodes that a read at node sees, newest first: node and
@@ -139,6 +141,7 @@ type Disk struct {
 	Slowed    time.Duration // how long each write waits, since the disk is written faster than it is copied
 	Copy      *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
 	Limits    Limits
+	ByMap     bool // hosts' copies from and to it may be references
 	Loss
 }
 

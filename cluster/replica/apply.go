@@ -104,6 +104,7 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 // descend finds the nodes that a disk reads.
 func (d *diskView) descend(f *meta.Family, node, first placement.Node) {
 	d.lineage = f.Lineage(node)
+	d.layers = layersOf(f, d.lineage)
 	d.own = slices.Index(d.lineage, first) + 1
 }
 

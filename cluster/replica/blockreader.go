@@ -6,6 +6,7 @@ import (
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/link"
+	"petal/cluster/meta"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -14,11 +15,11 @@ import (
 // blockReader reads whole blocks of a task's chunk: for a Read, or the rest of the blocks that a
 // small write changes in part. If blocks are missing here or can't be read, the head gets them from
 // another member in sync, and any other member sends the reader to the head. Sealed blocks any member
-// reads from their shards.
+// reads from their shards, and referenced ones from their source.
 //
 //	MayRead -> brick -> StillMayRead -> then
 //	   ^         |            |
-//	   |         '-- lacking: fetch from others, one after another; then shards
+//	   |         '-- lacking: fetch from others, one after another; then shards; then the source
 //	   '----------------------' no: the link has changed during the read
 type blockReader struct {
 	t        *task
@@ -34,6 +35,7 @@ type blockReader struct {
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
 	fetched    shard.Blocks      // from other members, and from shards
+	reference  *meta.Reference   // of the chunk, or nil
 	failed     *placement.Seals  // whose shards could not be read the last time
 }
 
@@ -45,7 +47,7 @@ func (x *blockReader) init(t *task) {
 func (x *blockReader) reset() {
 	x.rd.Bufs.Release()
 	x.dropFetched()
-	x.rd.Lineage, x.rd.Err, x.then, x.gate, x.failed = nil, nil, nil, nil, nil
+	x.rd.Lineage, x.rd.Err, x.then, x.gate, x.failed, x.reference = nil, nil, nil, nil, nil, nil
 }
 
 // start reads count blocks from first on. It calls then with the blocks in rd.Bufs, unless the task
@@ -73,7 +75,8 @@ func (x *blockReader) enterGate() bool {
 // issue starts the read of the brick.
 func (x *blockReader) issue() {
 	t := x.t
-	x.rd.Family, x.rd.Lineage, x.rd.Chunk = t.op.Key.Family, t.d.lineage, t.op.Key.Chunk
+	x.reference, x.rd.Lineage = t.d.referenceAt(t.op.Key.Chunk)
+	x.rd.Family, x.rd.Chunk, x.rd.Raw = t.op.Key.Family, t.op.Key.Chunk, x.reference != nil
 	t.s.meter.begin()
 	t.l.store.Read(&x.rd)
 }
@@ -136,7 +139,7 @@ func (x *blockReader) read() {
 	t.s.meter.end()
 	err := x.rd.Err
 	if err == nil {
-		x.finish()
+		x.readSource()
 		return
 	}
 	bad, err := x.rd.Bad()
@@ -170,8 +173,11 @@ func (x *blockReader) fetch() {
 	}
 	m := x.toAsk.First()
 	x.toAsk = x.toAsk.Without(m)
-	t.l.fetch(m, t.op.Key, x.lacking, false, func(f *fetch) {
+	t.l.fetch(&fetch{to: m, key: t.op.Key, mask: x.lacking, floor: x.floor(), done: func(f *fetch) {
 		x.lacking &^= f.takeBlocks(&x.fetched, &x.rd.Seals)
+		if f.floor != 0 && f.status == wire.OK {
+			x.rd.Absent |= f.mask &^ (f.data | f.zeros | f.bad | f.seals.Mask)
+		}
 		x.unanswered = x.unanswered || f.status != wire.OK
 		if f.status != wire.NotReady {
 			x.fetch()
@@ -187,7 +193,7 @@ func (x *blockReader) fetch() {
 		if st != admitted {
 			t.reply(st)
 		}
-	})
+	}})
 }
 
 // readShards gets the blocks that are sealed, and ends the read.
@@ -229,7 +235,7 @@ func (x *blockReader) complete(lost placement.Mask) {
 		return
 	}
 	x.merge()
-	x.finish()
+	x.readSource()
 }
 
 // endIncomplete ends a read when some blocks can't be had. They are bad only if every member that

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"petal/cluster/brick"
@@ -18,7 +19,8 @@ type fetch struct {
 	tag   uint64
 	key   placement.Key
 	mask  placement.Mask
-	raw   bool // only what the chunk has at this epoch node, not what a reader would see
+	raw   bool           // only what the chunk has at this epoch node, not what a reader would see
+	floor placement.Node // the reader looks no further than this node; 0: it does
 	until time.Duration
 	done  func(*fetch)
 
@@ -32,14 +34,15 @@ type fetch struct {
 	refs   cache.Refs // of data, in order: whole blocks
 }
 
-// codeRaw in a Fetch asks for one node only.
+// codeRaw in a Fetch asks for one node only. In place of a vver, a Fetch has the floor.
 const codeRaw = 1
 
-// fetch asks a member for blocks. done is called once, without the mutex: the
+// fetch asks a member for blocks. f.done is called once, without the mutex: the
 // references are released when it returns.
-func (l *linkMember) fetch(to placement.Member, key placement.Key, mask placement.Mask, bare bool, done func(*fetch)) {
+func (l *linkMember) fetch(f *fetch) {
+	f.l = l
 	l.lock()
-	l.sendFetch(&fetch{l: l, to: to, key: key, mask: mask, raw: bare, done: done})
+	l.sendFetch(f)
 	l.unlockAndRun()
 }
 
@@ -53,7 +56,7 @@ func (l *linkMember) sendFetch(f *fetch) {
 		return
 	}
 	m := &l.msg
-	*m = wire.Message{Kind: wire.Fetch, Link: l.id, Ver: l.ver, Key: f.key, Mask: f.mask, Index: f.tag, Data: m.Data[:0]}
+	*m = wire.Message{Kind: wire.Fetch, Link: l.id, Ver: l.ver, VVer: uint64(f.floor), Key: f.key, Mask: f.mask, Index: f.tag, Data: m.Data[:0]}
 	if f.raw {
 		m.Code = codeRaw
 	}
@@ -155,18 +158,24 @@ type fetchReply struct {
 	to placement.Member
 	m  wire.Message
 	rd brick.ReadOp
+
+	copies bool // it is for a member that copies one node
+	floor  placement.Node
 }
 
 // answerFetch answers the request of another member. It gives no block with a record in doubt: the
 // other member may already know that the record is committed (R4).
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
-	x := &fetchReply{l: l, to: from}
+	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Node(m.VVer)}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}
 	lineage, known := []placement.Node{m.Key.Node}, true
-	if m.Code&codeRaw == 0 {
+	if !x.copies {
 		d := l.s.view.Load().disk(m.Key)
 		if known = d != nil && !d.family.behind(); known {
 			lineage = d.lineage
+		}
+		if i := slices.Index(lineage, x.floor); i >= 0 {
+			lineage = lineage[:i+1]
 		}
 	}
 	l.lock()
@@ -177,7 +186,7 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 		return
 	}
 	x.m.Mask = m.Mask
-	x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw = m.Key.Family, lineage, m.Key.Chunk, m.Code&codeRaw != 0
+	x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw = m.Key.Family, lineage, m.Key.Chunk, x.copies || x.floor != 0
 	x.rd.First = firstBlock(m.Mask)
 	x.rd.Count = lastBlock(m.Mask) - x.rd.First + 1
 	x.rd.Done = func(*brick.ReadOp) { x.read() }
@@ -187,7 +196,7 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 // begin reads the blocks. Reads for copying wait for their turn.
 func (x *fetchReply) begin() {
 	s := x.l.s
-	if x.rd.Raw {
+	if x.copies {
 		if !s.copyOut.room(s.copyLimit(), 0, x.begin) {
 			return
 		}
@@ -211,10 +220,15 @@ func (x *fetchReply) send() {
 func (x *fetchReply) read() {
 	s := x.l.s
 	s.meter.end()
-	if x.rd.Raw {
+	if x.copies {
 		for _, f := range s.copyOut.leave(s.copyLimit()) {
 			f()
 		}
+	}
+	if x.floor != 0 && (x.floor != x.rd.Lineage[len(x.rd.Lineage)-1] || !s.reads(x.m.Key, x.floor)) {
+		x.fail(wire.NotReady)
+		x.rd.Bufs.Release()
+		return
 	}
 	want := x.m.Mask
 	x.m.Mask = 0

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"sync/atomic"
 
@@ -13,13 +14,13 @@ import (
 // key, or miss some. It lists only chunks of the given links, which are positions in the disk's
 // gmap. The list is in ascending order and has at most most chunks; more says that there may be
 // others. With since, a node of the disk's lineage, it lists the chunks that have been written to
-// or zeroed after that node, and these blocks. Of a fold whose children stay it lists the blocks of the
+// or zeroed after that node, or got a reference, and these blocks. Of a fold whose children stay it lists the blocks of the
 // node that are covered, and without since those that should move into the youngest child. This server has to be the head of all these links, otherwise the status is
 // NotReady. Mapped reads the map before it returns, so it may wait for the disk.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Node, last placement.Chunk, most int, done func(list []MappedChunk, more bool, st wire.Status)) {
 	d := s.view.Load().disk(key)
 	ver, bricks := s.leads(d, links)
-	nodes, ok := d.since(since)
+	q, ok := d.since(since)
 	if !ok {
 		done(nil, false, wire.Invalid)
 		return
@@ -27,7 +28,7 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 	var list []MappedChunk
 	more := false
 	for _, st := range bricks {
-		part, rest, err := st.mapped(d, links, key, nodes, last, most)
+		part, rest, err := st.mapped(d, links, key, q, last, most)
 		if err != nil {
 			done(nil, false, s.statusOf(err))
 			return
@@ -44,7 +45,7 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 }
 
 // mapped lists the chunks of those of links that lie on the brick.
-func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, nodes []placement.Node, last placement.Chunk, most int) (list []MappedChunk, more bool, err error) {
+func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q question, last placement.Chunk, most int) (list []MappedChunk, more bool, err error) {
 	ours := func(c placement.Chunk) bool {
 		b := placement.BucketOf(key.Family, c)
 		l := d.member(b)
@@ -52,7 +53,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 	}
 	if len(d.over) > 0 {
 		key.Node = d.into
-		err = st.Covered(key, d.over, last, len(nodes) == len(d.lineage), func(c placement.Chunk, m placement.Mask) bool {
+		err = st.Covered(key, d.over, last, !q.zeros, func(c placement.Chunk, m placement.Mask) bool {
 			if !ours(c) {
 				return true
 			}
@@ -63,15 +64,10 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 		})
 		return list, more, err
 	}
-	if len(nodes) == 0 { // nothing comes after the node itself
+	if len(q.nodes) == 0 { // nothing comes after the node itself
 		return nil, false, nil
 	}
-	zeros := len(nodes) < len(d.lineage)
-	var only []placement.Node
-	if zeros {
-		only = nodes
-	}
-	for c, err := range st.Mapped(key.Family, key.Chunk, last, only) {
+	for c, err := range st.candidates(d, key, q, last) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -81,7 +77,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 		if len(list) == most {
 			return list, true, nil
 		}
-		mask, err := st.Provisioned(key.Family, nodes, c, zeros)
+		mask, err := st.maskOf(d, key.Family, q, c)
 		if err != nil {
 			return nil, false, err
 		}
@@ -92,17 +88,76 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 	return list, false, nil
 }
 
-// since returns the nodes that a disk reads before it comes to a node: all of them if that is 0. It
-// returns false if the disk does not read that node.
-func (d *diskView) since(node placement.Node) ([]placement.Node, bool) {
+// candidates yields, in order, the chunks from the key's to last that may have what is asked for. An
+// error is the last element.
+func (st *store) candidates(d *diskView, key placement.Key, q question, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
+	var only []placement.Node
+	if q.zeros {
+		only = q.nodes
+	}
+	return func(yield func(placement.Chunk, error) bool) {
+		at := key.Chunk
+		referencedBefore := func(end placement.Chunk) bool {
+			for c := d.nextReferenced(q.layers, at); c < end; c = d.nextReferenced(q.layers, c+1) {
+				if !yield(c, nil) {
+					return false
+				}
+			}
+			return true
+		}
+		for c, err := range st.Mapped(key.Family, key.Chunk, last, only) {
+			if err == nil && !referencedBefore(c) || !yield(c, err) {
+				return
+			}
+			at = c + 1
+		}
+		referencedBefore(min(last, maxChunk) + 1)
+	}
+}
+
+// maskOf returns the blocks of a chunk that are asked for. A block that is read from a source counts as
+// holding data, although the source may have a hole there.
+func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement.Chunk) (placement.Mask, error) {
+	r, above := d.referenceAt(c)
+	switch {
+	case r == nil || len(above) > q.layers:
+		return st.Provisioned(f, q.nodes, c, q.zeros)
+	case q.zeros:
+		return placement.Full, nil
+	}
+	written, err := st.Provisioned(f, above, c, true)
+	if err != nil || written == 0 {
+		return ^written, err
+	}
+	data, err := st.Provisioned(f, above, c, false)
+	return data | ^written, err
+}
+
+// Written, added to the node after which Mapped lists changes, leaves references out.
+const Written placement.Node = 1 << 31
+
+// question is what Mapped is asked about a disk.
+type question struct {
+	nodes  []placement.Node // the youngest of its lineage
+	layers int              // of how many of them references count
+	zeros  bool             // blocks count that were zeroed there
+}
+
+// since returns the question about the nodes that a disk reads before it comes to a node: all of them if
+// that is 0. It returns false if the disk does not read that node.
+func (d *diskView) since(node placement.Node) (question, bool) {
 	switch {
 	case d == nil:
-		return nil, true
+		return question{}, true
 	case node == 0:
-		return d.lineage, true
+		return question{nodes: d.lineage, layers: len(d.lineage)}, true
 	}
-	i := slices.Index(d.lineage, node)
-	return d.lineage[:max(i, 0)], i >= 0
+	i := slices.Index(d.lineage, node&^Written)
+	q := question{nodes: d.lineage[:max(i, 0)], layers: i, zeros: true}
+	if node&Written != 0 {
+		q.layers = 0
+	}
+	return q, i >= 0
 }
 
 // leads returns the bricks on which links lie, and the sum of the versions under which this server

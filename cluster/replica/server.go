@@ -78,7 +78,8 @@ type Config struct {
 	Clock       times.Clock
 	Times       times.Times
 	Transport   Transport
-	Shards      Shards // required if there are parity disks
+	Shards      Shards     // required if there are parity disks
+	ReadSource  ReadSource // required if there are references
 	// Propose asks for a change of the agreed state (package meta). The server repeats the call until
 	// Apply brings the change, so an attempt may fail without a report. Propose must not block or call
 	// back.

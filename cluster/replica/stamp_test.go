@@ -132,7 +132,7 @@ func TestFetchUnderAnotherVersion(t *testing.T) {
 	ask := func() wire.Status {
 		st := wire.Status(0xff)
 		key := placement.Key{Family: testFamily, Node: testNode, Chunk: c}
-		w.nodes[0].s.member(placement.LinkID{GMap: 1}).fetch(1, key, 1, false, func(f *fetch) { st = f.status })
+		w.nodes[0].s.member(placement.LinkID{GMap: 1}).fetch(&fetch{to: 1, key: key, mask: 1, done: func(f *fetch) { st = f.status }})
 		w.until("an answer", 3*time.Second, func() bool { return st != 0xff })
 		return st
 	}

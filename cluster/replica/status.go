@@ -100,6 +100,9 @@ func (s *Server) Prefetch(key placement.Key) {
 	if d == nil {
 		return
 	}
+	if r, _ := d.referenceAt(key.Chunk); r != nil {
+		return // the cache knows no references
+	}
 	if l := d.member(placement.BucketOf(key.Family, key.Chunk)); l != nil {
 		l.store.Prefetch(key.Family, d.lineage, key.Chunk)
 	}

@@ -92,6 +92,7 @@ type diskView struct {
 	held      bool             // new writes wait for a cut
 	readsHeld bool             // and so do reads
 	lineage   []placement.Node // where it is now, and the ancestors, newest first
+	layers    []layer          // the references along the lineage, youngest first
 	own       int              // how many of them only this disk has written to
 	into      placement.Node   // where its writes go, if it is a fold (meta.Fold); else 0
 	over      []brick.Over     // of a fold whose children stay: the nodes through which the node is read

@@ -64,6 +64,8 @@ type mapQuery struct {
 	after      placement.Node                                                     // only what was written after this node counts; 0: all
 	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // instead of done: all that the answers have
 
+	any bool // list needs only to know whether there is anything
+
 	step   int  // in querySteps
 	mapped bool // what the last one has found
 
@@ -97,7 +99,9 @@ func (l *mapQuery) begin() {
 	}
 	l.at = now
 	heads, last, most := l.at.routes.heads(), l.last(), querySteps[l.step]
-	if l.list != nil {
+	if l.any {
+		most = queryHole
+	} else if l.list != nil {
 		most = 0
 	} else if l.step == 0 {
 		heads, last = l.at.routes.adjacent(l.at.family, l.first(), last)
@@ -157,7 +161,7 @@ func (l *mapQuery) answered() {
 			return
 		}
 		l.done(mapped, run, nil)
-	case l.status == wire.Failed && l.at.routes.sole == c.self || c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
+	case l.any && l.status == wire.Invalid || l.status == wire.Failed && l.at.routes.sole == c.self || c.lapsed.Load() || c.clock.Now()-l.since >= c.times.Command*ageMax/ageTicks:
 		if err := (&unreachableError{statusError(l.status)}); l.list != nil {
 			l.list(nil, 0, err)
 		} else {
@@ -248,5 +252,22 @@ func (v *Volume) ChangedAsync(since placement.Node, from placement.Chunk, done f
 			v.commands.end()
 			done(found, next, err)
 		}}
+	q.begin()
+}
+
+// Untouched calls done with whether it is certain that nothing was written or zeroed in n > 0 bytes at
+// off since an epoch node that the disk reads. It goes by whole chunks, and knows of everything that was
+// acknowledged before the call. References count as writes, unless since has replica.Written added.
+func (v *Volume) Untouched(since placement.Node, off, n uint64, done func(bool)) {
+	st := v.state.Load()
+	if v.check(st, off, n) != nil || !v.commands.begin() {
+		done(false)
+		return
+	}
+	q := &mapQuery{v: v, st: st, off: off, limit: n, since: v.c.clock.Now(), after: since, any: true}
+	q.list = func(found []replica.MappedChunk, next placement.Chunk, err error) {
+		v.commands.end()
+		done(err == nil && len(found) == 0 && next > q.last())
+	}
 	q.begin()
 }

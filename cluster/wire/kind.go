@@ -76,7 +76,7 @@ const (
 	LinkControl Kind = 39 // tells what is committed, or asks for it; body: Progress list (R4)
 
 	// Copying in the background.
-	Fetch   Kind = 48 // asks for the blocks of Mask; Index names the question
+	Fetch   Kind = 48 // asks for the blocks of Mask; Index names the question; VVer is the oldest epoch node to look at, or 0
 	Fetched Kind = 49 // data of Mask; Zeros read as zeros; Bad can't be had
 
 	// Calls to a brick, for shards and scrubs (package shard). Op names the call, Ver is the link's, and

@@ -2544,9 +2544,11 @@ type EpochNode struct {
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Parent        uint32                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
 	Frozen        bool                   `protobuf:"varint,3,opt,name=frozen,proto3" json:"frozen,omitempty"`
-	Unnamed       bool                   `protobuf:"varint,120,opt,name=unnamed,proto3" json:"unnamed,omitempty"`    // neither a disk nor a snapshot is at it
-	Dropped       bool                   `protobuf:"varint,121,opt,name=dropped,proto3" json:"dropped,omitempty"`    // nobody reads it any more; its space is being freed
-	Freed         []uint32               `protobuf:"varint,122,rep,packed,name=freed,proto3" json:"freed,omitempty"` // servers that have freed theirs
+	Unnamed       bool                   `protobuf:"varint,120,opt,name=unnamed,proto3" json:"unnamed,omitempty"`      // neither a disk nor a snapshot is at it
+	Dropped       bool                   `protobuf:"varint,121,opt,name=dropped,proto3" json:"dropped,omitempty"`      // nobody reads it any more; its space is being freed
+	Freed         []uint32               `protobuf:"varint,122,rep,packed,name=freed,proto3" json:"freed,omitempty"`   // servers that have freed theirs
+	References    []*Reference           `protobuf:"bytes,123,rep,name=references,proto3" json:"references,omitempty"` // ascending
+	Round         uint32                 `protobuf:"varint,124,opt,name=round,proto3" json:"round,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2623,6 +2625,190 @@ func (x *EpochNode) GetFreed() []uint32 {
 	return nil
 }
 
+func (x *EpochNode) GetReferences() []*Reference {
+	if x != nil {
+		return x.References
+	}
+	return nil
+}
+
+func (x *EpochNode) GetRound() uint32 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+// Reference has chunks read as a part of a snapshot does.
+type Reference struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            uint64                 `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"` // chunks
+	End           uint64                 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	Disk          []byte                 `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`
+	Snapshot      string                 `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Off           uint64                 `protobuf:"varint,5,opt,name=off,proto3" json:"off,omitempty"` // bytes of the snapshot
+	Depth         uint32                 `protobuf:"varint,6,opt,name=depth,proto3" json:"depth,omitempty"`
+	Ending        bool                   `protobuf:"varint,7,opt,name=ending,proto3" json:"ending,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reference) Reset() {
+	*x = Reference{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reference) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reference) ProtoMessage() {}
+
+func (x *Reference) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reference.ProtoReflect.Descriptor instead.
+func (*Reference) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Reference) GetAt() uint64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *Reference) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Reference) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *Reference) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *Reference) GetOff() uint64 {
+	if x != nil {
+		return x.Off
+	}
+	return 0
+}
+
+func (x *Reference) GetDepth() uint32 {
+	if x != nil {
+		return x.Depth
+	}
+	return 0
+}
+
+func (x *Reference) GetEnding() bool {
+	if x != nil {
+		return x.Ending
+	}
+	return false
+}
+
+// AddReference is a copy by map.
+type AddReference struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Family        uint32                 `protobuf:"varint,2,opt,name=family,proto3" json:"family,omitempty"` // where the disk was found to have nothing in the range
+	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Vver          uint64                 `protobuf:"varint,4,opt,name=vver,proto3" json:"vver,omitempty"` // under which the host had the right to write
+	Reference     *Reference             `protobuf:"bytes,5,opt,name=reference,proto3" json:"reference,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddReference) Reset() {
+	*x = AddReference{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddReference) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddReference) ProtoMessage() {}
+
+func (x *AddReference) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddReference.ProtoReflect.Descriptor instead.
+func (*AddReference) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *AddReference) GetDisk() []byte {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *AddReference) GetFamily() uint32 {
+	if x != nil {
+		return x.Family
+	}
+	return 0
+}
+
+func (x *AddReference) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *AddReference) GetVver() uint64 {
+	if x != nil {
+		return x.Vver
+	}
+	return 0
+}
+
+func (x *AddReference) GetReference() *Reference {
+	if x != nil {
+		return x.Reference
+	}
+	return nil
+}
+
 // DiskSnapshot is a disk as it was at one moment.
 type DiskSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2637,13 +2823,14 @@ type DiskSnapshot struct {
 	Family        uint32                 `protobuf:"varint,9,opt,name=family,proto3" json:"family,omitempty"` // 0: the disk's
 	Lost          []byte                 `protobuf:"bytes,10,opt,name=lost,proto3" json:"lost,omitempty"`     // as of a Disk
 	LostMs        int64                  `protobuf:"varint,11,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`
+	Ending        bool                   `protobuf:"varint,12,opt,name=ending,proto3" json:"ending,omitempty"` // it is deleted when nothing refers to it any more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiskSnapshot) Reset() {
 	*x = DiskSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +2842,7 @@ func (x *DiskSnapshot) String() string {
 func (*DiskSnapshot) ProtoMessage() {}
 
 func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +2855,7 @@ func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSnapshot.ProtoReflect.Descriptor instead.
 func (*DiskSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DiskSnapshot) GetDisk() []byte {
@@ -2748,6 +2935,13 @@ func (x *DiskSnapshot) GetLostMs() int64 {
 	return 0
 }
 
+func (x *DiskSnapshot) GetEnding() bool {
+	if x != nil {
+		return x.Ending
+	}
+	return false
+}
+
 // Schedule has snapshots made by themselves, and deletes those that it does not keep.
 type Schedule struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2767,7 +2961,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2973,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2986,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Schedule) GetName() string {
@@ -2868,7 +3062,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +3074,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +3087,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Replication) GetDisks() [][]byte {
@@ -2968,7 +3162,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2980,7 +3174,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2993,7 +3187,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -3057,7 +3251,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3263,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3276,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -3127,13 +3321,14 @@ type Disk struct {
 	Copy          *DiskCopy              `protobuf:"bytes,132,opt,name=copy,proto3" json:"copy,omitempty"`                             // what it is being made of; absent: it is whole
 	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`    // how long each write waits, since the disk is written faster than it is copied
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                         // absent: none
+	ByMap         bool                   `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3" json:"by_map,omitempty"`             // hosts' copies may be references
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3340,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3353,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Disk) GetId() []byte {
@@ -3294,6 +3489,13 @@ func (x *Disk) GetLimits() *Limits {
 	return nil
 }
 
+func (x *Disk) GetByMap() bool {
+	if x != nil {
+		return x.ByMap
+	}
+	return false
+}
+
 // Limits are those of a disk, over all nodes. In a command, those that are absent stay.
 type Limits struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3306,7 +3508,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3318,7 +3520,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3331,7 +3533,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -3372,7 +3574,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3384,7 +3586,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3397,7 +3599,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -3467,7 +3669,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3681,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3694,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -3530,7 +3732,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3744,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3757,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Chap) GetUser() string {
@@ -3603,7 +3805,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3817,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3830,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Target) GetName() string {
@@ -3704,7 +3906,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +3918,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +3931,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -3757,7 +3959,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3971,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3984,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -3812,7 +4014,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3824,7 +4026,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3837,7 +4039,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -3881,7 +4083,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3893,7 +4095,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +4108,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -3949,7 +4151,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3961,7 +4163,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3974,7 +4176,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -4016,7 +4218,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4028,7 +4230,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4041,7 +4243,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -4078,7 +4280,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4292,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4305,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -4151,7 +4353,7 @@ type Reseal struct {
 
 func (x *Reseal) Reset() {
 	*x = Reseal{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4365,7 @@ func (x *Reseal) String() string {
 func (*Reseal) ProtoMessage() {}
 
 func (x *Reseal) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4378,7 @@ func (x *Reseal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
 func (*Reseal) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Reseal) GetSecrets() []*Resealed {
@@ -4197,7 +4399,7 @@ type Resealed struct {
 
 func (x *Resealed) Reset() {
 	*x = Resealed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +4411,7 @@ func (x *Resealed) String() string {
 func (*Resealed) ProtoMessage() {}
 
 func (x *Resealed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4222,7 +4424,7 @@ func (x *Resealed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resealed.ProtoReflect.Descriptor instead.
 func (*Resealed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Resealed) GetTarget() string {
@@ -4257,7 +4459,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4471,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4484,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -4319,7 +4521,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4533,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4546,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Retired) GetTarget() string {
@@ -4419,6 +4621,7 @@ type Command struct {
 	//	*Command_Cut
 	//	*Command_DeleteSnapshot
 	//	*Command_FoldNode
+	//	*Command_AddReference
 	//	*Command_SetSchedule
 	//	*Command_RemoveSchedule
 	//	*Command_SetReplication
@@ -4444,7 +4647,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4456,7 +4659,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4469,7 +4672,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -4902,6 +5105,15 @@ func (x *Command) GetFoldNode() *FoldNode {
 	return nil
 }
 
+func (x *Command) GetAddReference() *AddReference {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_AddReference); ok {
+			return x.AddReference
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetSchedule() *Schedule {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_SetSchedule); ok {
@@ -5254,6 +5466,10 @@ type Command_FoldNode struct {
 	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=foldNode,proto3,oneof"`
 }
 
+type Command_AddReference struct {
+	AddReference *AddReference `protobuf:"bytes,125,opt,name=add_reference,json=addReference,proto3,oneof"`
+}
+
 type Command_SetSchedule struct {
 	SetSchedule *Schedule `protobuf:"bytes,130,opt,name=set_schedule,json=setSchedule,proto3,oneof"`
 }
@@ -5416,6 +5632,8 @@ func (*Command_DeleteSnapshot) isCommand_Kind() {}
 
 func (*Command_FoldNode) isCommand_Kind() {}
 
+func (*Command_AddReference) isCommand_Kind() {}
+
 func (*Command_SetSchedule) isCommand_Kind() {}
 
 func (*Command_RemoveSchedule) isCommand_Kind() {}
@@ -5467,7 +5685,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5479,7 +5697,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5492,7 +5710,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -5577,7 +5795,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5807,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5602,7 +5820,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -5686,7 +5904,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5698,7 +5916,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5711,7 +5929,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -5753,7 +5971,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5765,7 +5983,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5778,7 +5996,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -5854,7 +6072,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5866,7 +6084,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5879,7 +6097,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Leave) GetName() string {
@@ -5901,7 +6119,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +6131,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +6144,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -5967,7 +6185,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5979,7 +6197,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5992,7 +6210,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -6056,7 +6274,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6068,7 +6286,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6299,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -6116,7 +6334,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6128,7 +6346,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6141,7 +6359,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -6174,7 +6392,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6404,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6417,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -6257,7 +6475,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6269,7 +6487,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6282,7 +6500,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -6320,7 +6538,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6332,7 +6550,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6345,7 +6563,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -6406,7 +6624,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6636,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6649,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -6497,7 +6715,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6509,7 +6727,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6522,7 +6740,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -6574,7 +6792,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6586,7 +6804,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6599,7 +6817,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -6652,7 +6870,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +6882,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +6895,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -6739,7 +6957,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6751,7 +6969,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6764,7 +6982,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -6825,7 +7043,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7055,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7068,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -6909,7 +7127,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6921,7 +7139,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6934,7 +7152,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -6988,7 +7206,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7218,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7231,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -7075,7 +7293,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7087,7 +7305,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7100,7 +7318,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -7123,7 +7341,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7135,7 +7353,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7148,7 +7366,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -7200,7 +7418,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7212,7 +7430,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7225,7 +7443,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -7326,7 +7544,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7556,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7569,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -7407,7 +7625,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7419,7 +7637,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7432,7 +7650,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Drain) GetName() string {
@@ -7460,7 +7678,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7472,7 +7690,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7485,7 +7703,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Maintain) GetName() string {
@@ -7514,7 +7732,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7526,7 +7744,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7539,7 +7757,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -7579,7 +7797,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7591,7 +7809,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7604,7 +7822,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -7659,7 +7877,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7889,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7902,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -7707,7 +7925,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7719,7 +7937,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7732,7 +7950,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -7775,7 +7993,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7787,7 +8005,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7800,7 +8018,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -7842,7 +8060,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7854,7 +8072,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7867,7 +8085,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -7900,7 +8118,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7912,7 +8130,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +8143,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -7944,7 +8162,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7956,7 +8174,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7969,7 +8187,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -7992,7 +8210,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8004,7 +8222,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8017,7 +8235,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -8070,7 +8288,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8082,7 +8300,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8095,7 +8313,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -8157,7 +8375,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8169,7 +8387,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8182,7 +8400,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -8205,7 +8423,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8217,7 +8435,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8230,7 +8448,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -8276,7 +8494,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8506,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8519,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -8359,7 +8577,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8589,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8602,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Note) GetKind() string {
@@ -8442,7 +8660,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8454,7 +8672,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8467,7 +8685,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -8620,7 +8838,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8632,7 +8850,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8645,7 +8863,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -8714,7 +8932,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8944,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8957,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -8765,7 +8983,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8777,7 +8995,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8790,7 +9008,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -8844,7 +9062,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8856,7 +9074,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8869,7 +9087,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -8938,7 +9156,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8950,7 +9168,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8963,7 +9181,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -8989,7 +9207,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9001,7 +9219,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9014,7 +9232,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -9033,7 +9251,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9045,7 +9263,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9058,7 +9276,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -9080,7 +9298,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9092,7 +9310,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9105,7 +9323,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -9135,14 +9353,15 @@ type FoldNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
 	Into          uint32                 `protobuf:"varint,2,opt,name=into,proto3" json:"into,omitempty"`
-	From          uint32                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
+	From          uint32                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`   // the same as into: its references that end are written to it
+	Round         uint32                 `protobuf:"varint,4,opt,name=round,proto3" json:"round,omitempty"` // of the node, then
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9154,7 +9373,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9167,7 +9386,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -9191,6 +9410,13 @@ func (x *FoldNode) GetFrom() uint32 {
 	return 0
 }
 
+func (x *FoldNode) GetRound() uint32 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
 type DeleteSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
@@ -9201,7 +9427,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9213,7 +9439,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9226,7 +9452,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -9254,13 +9480,14 @@ type UpdateDisk struct {
 	ClearLoss     bool                   `protobuf:"varint,130,opt,name=clear_loss,json=clearLoss,proto3" json:"clear_loss,omitempty"` // what it has lost is dealt with
 	Rename        string                 `protobuf:"bytes,120,opt,name=rename,proto3" json:"rename,omitempty"`                         // the new name; empty: it keeps its name
 	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`
+	ByMap         *bool                  `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3,oneof" json:"by_map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9272,7 +9499,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9285,7 +9512,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -9351,6 +9578,13 @@ func (x *UpdateDisk) GetLimits() *Limits {
 	return nil
 }
 
+func (x *UpdateDisk) GetByMap() bool {
+	if x != nil && x.ByMap != nil {
+		return *x.ByMap
+	}
+	return false
+}
+
 type DeleteDisk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -9362,7 +9596,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9374,7 +9608,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9387,7 +9621,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -9422,7 +9656,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9434,7 +9668,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9447,7 +9681,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -9480,7 +9714,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9726,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9505,7 +9739,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -9525,7 +9759,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9537,7 +9771,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9550,7 +9784,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -9583,7 +9817,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9595,7 +9829,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9608,7 +9842,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -9678,7 +9912,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9690,7 +9924,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9703,7 +9937,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -9738,7 +9972,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9984,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9997,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -9798,7 +10032,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9810,7 +10044,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9823,7 +10057,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -9852,7 +10086,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9864,7 +10098,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9877,7 +10111,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -9931,7 +10165,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9943,7 +10177,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9956,7 +10190,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -10145,7 +10379,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10157,7 +10391,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10170,7 +10404,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -10194,7 +10428,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10206,7 +10440,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10219,7 +10453,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -10272,7 +10506,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10284,7 +10518,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10297,7 +10531,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -10352,7 +10586,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10364,7 +10598,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10377,7 +10611,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -10402,7 +10636,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10414,7 +10648,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10427,7 +10661,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -10487,7 +10721,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10499,7 +10733,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10512,7 +10746,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -10567,7 +10801,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10579,7 +10813,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10592,7 +10826,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -10624,7 +10858,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10636,7 +10870,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10649,7 +10883,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -10704,7 +10938,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10716,7 +10950,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10729,7 +10963,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -10750,7 +10984,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10762,7 +10996,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10775,7 +11009,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -10801,7 +11035,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10813,7 +11047,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10826,7 +11060,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -10845,7 +11079,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10857,7 +11091,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10870,7 +11104,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -11103,14 +11337,32 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05nodes\x18\x04 \x03(\v2\x15.petal.meta.EpochNodeR\x05nodes\x12\x18\n" +
 	"\adropped\x18\x05 \x01(\bR\adropped\x12\x14\n" +
 	"\x05freed\x18\x06 \x03(\rR\x05freed\x12\x1c\n" +
-	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\x95\x01\n" +
+	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\xe2\x01\n" +
 	"\tEpochNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
 	"\x06frozen\x18\x03 \x01(\bR\x06frozen\x12\x18\n" +
 	"\aunnamed\x18x \x01(\bR\aunnamed\x12\x18\n" +
 	"\adropped\x18y \x01(\bR\adropped\x12\x14\n" +
-	"\x05freed\x18z \x03(\rR\x05freed\"\x82\x02\n" +
+	"\x05freed\x18z \x03(\rR\x05freed\x125\n" +
+	"\n" +
+	"references\x18{ \x03(\v2\x15.petal.meta.ReferenceR\n" +
+	"references\x12\x14\n" +
+	"\x05round\x18| \x01(\rR\x05round\"\x9d\x01\n" +
+	"\tReference\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\x04R\x02at\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x12\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\x12\x1a\n" +
+	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\x12\x10\n" +
+	"\x03off\x18\x05 \x01(\x04R\x03off\x12\x14\n" +
+	"\x05depth\x18\x06 \x01(\rR\x05depth\x12\x16\n" +
+	"\x06ending\x18\a \x01(\bR\x06ending\"\x97\x01\n" +
+	"\fAddReference\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
+	"\x06family\x18\x02 \x01(\rR\x06family\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
+	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\x9a\x02\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -11124,7 +11376,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06family\x18\t \x01(\rR\x06family\x12\x12\n" +
 	"\x04lost\x18\n" +
 	" \x01(\fR\x04lost\x12\x17\n" +
-	"\alost_ms\x18\v \x01(\x03R\x06lostMs\"\xc1\x01\n" +
+	"\alost_ms\x18\v \x01(\x03R\x06lostMs\x12\x16\n" +
+	"\x06ending\x18\f \x01(\bR\x06ending\"\xc1\x01\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x17\n" +
@@ -11155,7 +11408,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\x8d\x04\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xa5\x04\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -11179,7 +11432,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12)\n" +
 	"\x04copy\x18\x84\x01 \x01(\v2\x14.petal.meta.DiskCopyR\x04copy\x12\x1c\n" +
 	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\x12+\n" +
-	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\"\x88\x01\n" +
+	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x16\n" +
+	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -11267,7 +11521,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xcd\x1c\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8e\x1d\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -11325,7 +11579,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\frelease_hold\x18y \x01(\v2\x17.petal.meta.ReleaseHoldH\x00R\vreleaseHold\x12#\n" +
 	"\x03cut\x18z \x01(\v2\x0f.petal.meta.CutH\x00R\x03cut\x12E\n" +
 	"\x0fdelete_snapshot\x18{ \x01(\v2\x1a.petal.meta.DeleteSnapshotH\x00R\x0edeleteSnapshot\x123\n" +
-	"\tfold_node\x18| \x01(\v2\x14.petal.meta.FoldNodeH\x00R\bfoldNode\x12:\n" +
+	"\tfold_node\x18| \x01(\v2\x14.petal.meta.FoldNodeH\x00R\bfoldNode\x12?\n" +
+	"\radd_reference\x18} \x01(\v2\x18.petal.meta.AddReferenceH\x00R\faddReference\x12:\n" +
 	"\fset_schedule\x18\x82\x01 \x01(\v2\x14.petal.meta.ScheduleH\x00R\vsetSchedule\x12F\n" +
 	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12C\n" +
 	"\x0fset_replication\x18\x8c\x01 \x01(\v2\x17.petal.meta.ReplicationH\x00R\x0esetReplication\x12O\n" +
@@ -11659,14 +11914,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eNoteReplicated\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12(\n" +
 	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12!\n" +
-	"\fsealed_token\x18\x03 \x01(\fR\vsealedToken\"J\n" +
+	"\fsealed_token\x18\x03 \x01(\fR\vsealedToken\"`\n" +
 	"\bFoldNode\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
 	"\x04into\x18\x02 \x01(\rR\x04into\x12\x12\n" +
-	"\x04from\x18\x03 \x01(\rR\x04from\"8\n" +
+	"\x04from\x18\x03 \x01(\rR\x04from\x12\x14\n" +
+	"\x05round\x18\x04 \x01(\rR\x05round\"8\n" +
 	"\x0eDeleteSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xd7\x02\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xff\x02\n" +
 	"\n" +
 	"UpdateDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
@@ -11679,13 +11935,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"clear_loss\x18\x82\x01 \x01(\bR\tclearLoss\x12\x16\n" +
 	"\x06rename\x18x \x01(\tR\x06rename\x12+\n" +
-	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limitsB\a\n" +
+	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x1b\n" +
+	"\x06by_map\x18\x97\x01 \x01(\bH\x04R\x05byMap\x88\x01\x01B\a\n" +
 	"\x05_sizeB\r\n" +
 	"\v_write_backB\f\n" +
 	"\n" +
 	"_read_onlyB\n" +
 	"\n" +
-	"\b_if_size\"U\n" +
+	"\b_if_sizeB\t\n" +
+	"\a_by_map\"U\n" +
 	"\n" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
@@ -11817,7 +12075,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ServerKind)(0),             // 0: petal.meta.ServerKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -11850,118 +12108,120 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*GMap)(nil),                // 28: petal.meta.GMap
 	(*Family)(nil),              // 29: petal.meta.Family
 	(*EpochNode)(nil),           // 30: petal.meta.EpochNode
-	(*DiskSnapshot)(nil),        // 31: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 32: petal.meta.Schedule
-	(*Replication)(nil),         // 33: petal.meta.Replication
-	(*Replicated)(nil),          // 34: petal.meta.Replicated
-	(*Hold)(nil),                // 35: petal.meta.Hold
-	(*Disk)(nil),                // 36: petal.meta.Disk
-	(*Limits)(nil),              // 37: petal.meta.Limits
-	(*DiskCopy)(nil),            // 38: petal.meta.DiskCopy
-	(*Lun)(nil),                 // 39: petal.meta.Lun
-	(*Chap)(nil),                // 40: petal.meta.Chap
-	(*Target)(nil),              // 41: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 42: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 43: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 44: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 45: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 46: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 47: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 48: petal.meta.RenameTarget
-	(*Reseal)(nil),              // 49: petal.meta.Reseal
-	(*Resealed)(nil),            // 50: petal.meta.Resealed
-	(*Reservation)(nil),         // 51: petal.meta.Reservation
-	(*Retired)(nil),             // 52: petal.meta.Retired
-	(*Command)(nil),             // 53: petal.meta.Command
-	(*Init)(nil),                // 54: petal.meta.Init
-	(*Start)(nil),               // 55: petal.meta.Start
-	(*SeenLink)(nil),            // 56: petal.meta.SeenLink
-	(*Join)(nil),                // 57: petal.meta.Join
-	(*Leave)(nil),               // 58: petal.meta.Leave
-	(*Confirm)(nil),             // 59: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 60: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 61: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 62: petal.meta.RemoveBrick
-	(*Reopen)(nil),              // 63: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 64: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 65: petal.meta.LinkChange
-	(*Fence)(nil),               // 66: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 67: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 68: petal.meta.Rejoined
-	(*Filled)(nil),              // 69: petal.meta.Filled
-	(*AddMember)(nil),           // 70: petal.meta.AddMember
-	(*DropMember)(nil),          // 71: petal.meta.DropMember
-	(*MoveShards)(nil),          // 72: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 73: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 74: petal.meta.Freeze
-	(*SetScrub)(nil),            // 75: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 76: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 77: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 78: petal.meta.Drain
-	(*Maintain)(nil),            // 79: petal.meta.Maintain
-	(*Rebalance)(nil),           // 80: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 81: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 82: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 83: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 84: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 85: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 86: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 87: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 88: petal.meta.SetCA
-	(*UpdateServer)(nil),        // 89: petal.meta.UpdateServer
-	(*Hosts)(nil),               // 90: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 91: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 92: petal.meta.BrickSpace
-	(*Note)(nil),                // 93: petal.meta.Note
-	(*CreateDisk)(nil),          // 94: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 95: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 96: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 97: petal.meta.Cut
-	(*CutDisk)(nil),             // 98: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 99: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 100: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 101: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 102: petal.meta.NoteReplicated
-	(*FoldNode)(nil),            // 103: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),      // 104: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 105: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 106: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 107: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 108: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 109: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 110: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 111: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 112: petal.meta.SetAcl
-	(*SetChap)(nil),             // 113: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 114: petal.meta.SwapReservation
-	(*Message)(nil),             // 115: petal.meta.Message
-	(*Forgot)(nil),              // 116: petal.meta.Forgot
-	(*Renew)(nil),               // 117: petal.meta.Renew
-	(*Grant)(nil),               // 118: petal.meta.Grant
-	(*Propose)(nil),             // 119: petal.meta.Propose
-	(*Refused)(nil),             // 120: petal.meta.Refused
-	(*Piece)(nil),               // 121: petal.meta.Piece
-	(*PieceAck)(nil),            // 122: petal.meta.PieceAck
-	(*Complaint)(nil),           // 123: petal.meta.Complaint
-	(*Release)(nil),             // 124: petal.meta.Release
-	(*Death)(nil),               // 125: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 126: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 127: petal.meta.LimitTarget.Numbers
+	(*Reference)(nil),           // 31: petal.meta.Reference
+	(*AddReference)(nil),        // 32: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 33: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 34: petal.meta.Schedule
+	(*Replication)(nil),         // 35: petal.meta.Replication
+	(*Replicated)(nil),          // 36: petal.meta.Replicated
+	(*Hold)(nil),                // 37: petal.meta.Hold
+	(*Disk)(nil),                // 38: petal.meta.Disk
+	(*Limits)(nil),              // 39: petal.meta.Limits
+	(*DiskCopy)(nil),            // 40: petal.meta.DiskCopy
+	(*Lun)(nil),                 // 41: petal.meta.Lun
+	(*Chap)(nil),                // 42: petal.meta.Chap
+	(*Target)(nil),              // 43: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 44: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 45: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 46: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 47: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 48: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 49: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 50: petal.meta.RenameTarget
+	(*Reseal)(nil),              // 51: petal.meta.Reseal
+	(*Resealed)(nil),            // 52: petal.meta.Resealed
+	(*Reservation)(nil),         // 53: petal.meta.Reservation
+	(*Retired)(nil),             // 54: petal.meta.Retired
+	(*Command)(nil),             // 55: petal.meta.Command
+	(*Init)(nil),                // 56: petal.meta.Init
+	(*Start)(nil),               // 57: petal.meta.Start
+	(*SeenLink)(nil),            // 58: petal.meta.SeenLink
+	(*Join)(nil),                // 59: petal.meta.Join
+	(*Leave)(nil),               // 60: petal.meta.Leave
+	(*Confirm)(nil),             // 61: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 62: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 63: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 64: petal.meta.RemoveBrick
+	(*Reopen)(nil),              // 65: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 66: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 67: petal.meta.LinkChange
+	(*Fence)(nil),               // 68: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 69: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 70: petal.meta.Rejoined
+	(*Filled)(nil),              // 71: petal.meta.Filled
+	(*AddMember)(nil),           // 72: petal.meta.AddMember
+	(*DropMember)(nil),          // 73: petal.meta.DropMember
+	(*MoveShards)(nil),          // 74: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 75: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 76: petal.meta.Freeze
+	(*SetScrub)(nil),            // 77: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 78: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 79: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 80: petal.meta.Drain
+	(*Maintain)(nil),            // 81: petal.meta.Maintain
+	(*Rebalance)(nil),           // 82: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 83: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 84: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 85: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 86: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 87: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 88: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 89: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 90: petal.meta.SetCA
+	(*UpdateServer)(nil),        // 91: petal.meta.UpdateServer
+	(*Hosts)(nil),               // 92: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 93: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 94: petal.meta.BrickSpace
+	(*Note)(nil),                // 95: petal.meta.Note
+	(*CreateDisk)(nil),          // 96: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 97: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 98: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 99: petal.meta.Cut
+	(*CutDisk)(nil),             // 100: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 101: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 102: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 103: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 104: petal.meta.NoteReplicated
+	(*FoldNode)(nil),            // 105: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),      // 106: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 107: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 108: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 109: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 110: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 111: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 112: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 113: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 114: petal.meta.SetAcl
+	(*SetChap)(nil),             // 115: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 116: petal.meta.SwapReservation
+	(*Message)(nil),             // 117: petal.meta.Message
+	(*Forgot)(nil),              // 118: petal.meta.Forgot
+	(*Renew)(nil),               // 119: petal.meta.Renew
+	(*Grant)(nil),               // 120: petal.meta.Grant
+	(*Propose)(nil),             // 121: petal.meta.Propose
+	(*Refused)(nil),             // 122: petal.meta.Refused
+	(*Piece)(nil),               // 123: petal.meta.Piece
+	(*PieceAck)(nil),            // 124: petal.meta.PieceAck
+	(*Complaint)(nil),           // 125: petal.meta.Complaint
+	(*Release)(nil),             // 126: petal.meta.Release
+	(*Death)(nil),               // 127: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 128: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 129: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	53,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	55,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	17,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
 	28,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	29,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	36,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	41,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	40,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	51,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	52,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	38,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	43,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	42,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	53,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	54,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	19,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	15,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	16,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -11970,16 +12230,16 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	13,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	11,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	12,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	52,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	54,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	26,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	42,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	31,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	35,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	32,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	33,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
+	44,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	33,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	37,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	34,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	35,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	21,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	23,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	76,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	78,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	14,  // 31: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
 	0,   // 32: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
 	18,  // 33: petal.meta.Server.further:type_name -> petal.meta.Brick
@@ -11989,127 +12249,130 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	20,  // 37: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	24,  // 38: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	30,  // 39: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	34,  // 40: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	38,  // 41: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	37,  // 42: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	39,  // 43: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	40,  // 44: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	43,  // 45: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	40,  // 46: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	126, // 47: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	127, // 48: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
-	127, // 49: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	43,  // 50: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	50,  // 51: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
-	50,  // 52: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
-	54,  // 53: petal.meta.Command.init:type_name -> petal.meta.Init
-	55,  // 54: petal.meta.Command.start:type_name -> petal.meta.Start
-	94,  // 55: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	105, // 56: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	106, // 57: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	107, // 58: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	108, // 59: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	109, // 60: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	110, // 61: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	111, // 62: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	112, // 63: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	113, // 64: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	114, // 65: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	57,  // 66: petal.meta.Command.join:type_name -> petal.meta.Join
-	58,  // 67: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	59,  // 68: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	63,  // 69: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	64,  // 70: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	66,  // 71: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	67,  // 72: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	68,  // 73: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	69,  // 74: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	81,  // 75: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	82,  // 76: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	83,  // 77: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	85,  // 78: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	86,  // 79: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	88,  // 80: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	89,  // 81: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	93,  // 82: petal.meta.Command.note:type_name -> petal.meta.Note
-	91,  // 83: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	92,  // 84: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	70,  // 85: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	71,  // 86: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	78,  // 87: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	80,  // 88: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	79,  // 89: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	60,  // 90: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	61,  // 91: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	62,  // 92: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	26,  // 93: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	87,  // 94: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	35,  // 95: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	96,  // 96: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	97,  // 97: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	104, // 98: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	103, // 99: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	32,  // 100: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	100, // 101: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	33,  // 102: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	101, // 103: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	102, // 104: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	95,  // 105: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	72,  // 106: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	73,  // 107: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	74,  // 108: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	75,  // 109: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	76,  // 110: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	44,  // 111: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	45,  // 112: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	46,  // 113: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	47,  // 114: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	48,  // 115: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	49,  // 116: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
-	0,   // 117: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	56,  // 118: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 119: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	56,  // 120: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	63,  // 121: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	65,  // 122: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	66,  // 123: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	67,  // 124: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	68,  // 125: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	69,  // 126: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	70,  // 127: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	71,  // 128: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	20,  // 129: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	72,  // 130: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	24,  // 131: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	77,  // 132: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 133: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	84,  // 134: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	14,  // 135: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	90,  // 136: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
-	56,  // 137: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 138: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	98,  // 139: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	99,  // 140: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 141: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	34,  // 142: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	37,  // 143: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 144: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	40,  // 145: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	117, // 146: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	118, // 147: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	119, // 148: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	120, // 149: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	121, // 150: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	122, // 151: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	123, // 152: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	124, // 153: petal.meta.Message.release:type_name -> petal.meta.Release
-	125, // 154: petal.meta.Message.death:type_name -> petal.meta.Death
-	116, // 155: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	156, // [156:156] is the sub-list for method output_type
-	156, // [156:156] is the sub-list for method input_type
-	156, // [156:156] is the sub-list for extension type_name
-	156, // [156:156] is the sub-list for extension extendee
-	0,   // [0:156] is the sub-list for field type_name
+	31,  // 40: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
+	31,  // 41: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	36,  // 42: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	40,  // 43: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	39,  // 44: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	41,  // 45: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	42,  // 46: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	45,  // 47: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	42,  // 48: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	128, // 49: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	129, // 50: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	129, // 51: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	45,  // 52: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	52,  // 53: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
+	52,  // 54: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
+	56,  // 55: petal.meta.Command.init:type_name -> petal.meta.Init
+	57,  // 56: petal.meta.Command.start:type_name -> petal.meta.Start
+	96,  // 57: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	107, // 58: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	108, // 59: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	109, // 60: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	110, // 61: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	111, // 62: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	112, // 63: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	113, // 64: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	114, // 65: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	115, // 66: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	116, // 67: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	59,  // 68: petal.meta.Command.join:type_name -> petal.meta.Join
+	60,  // 69: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	61,  // 70: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	65,  // 71: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	66,  // 72: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	68,  // 73: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	69,  // 74: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	70,  // 75: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	71,  // 76: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	83,  // 77: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	84,  // 78: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	85,  // 79: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	87,  // 80: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	88,  // 81: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	90,  // 82: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	91,  // 83: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	95,  // 84: petal.meta.Command.note:type_name -> petal.meta.Note
+	93,  // 85: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	94,  // 86: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	72,  // 87: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	73,  // 88: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	80,  // 89: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	82,  // 90: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	81,  // 91: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	62,  // 92: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	63,  // 93: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	64,  // 94: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	26,  // 95: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	89,  // 96: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	37,  // 97: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	98,  // 98: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	99,  // 99: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	106, // 100: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	105, // 101: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	32,  // 102: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	34,  // 103: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	102, // 104: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	35,  // 105: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	103, // 106: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	104, // 107: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	97,  // 108: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	74,  // 109: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	75,  // 110: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	76,  // 111: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	77,  // 112: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	78,  // 113: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	46,  // 114: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	47,  // 115: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	48,  // 116: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	49,  // 117: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	50,  // 118: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	51,  // 119: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
+	0,   // 120: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	58,  // 121: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 122: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	58,  // 123: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	65,  // 124: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	67,  // 125: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	68,  // 126: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	69,  // 127: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	70,  // 128: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	71,  // 129: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	72,  // 130: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	73,  // 131: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	20,  // 132: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	74,  // 133: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	24,  // 134: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	79,  // 135: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 136: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	86,  // 137: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	14,  // 138: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	92,  // 139: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
+	58,  // 140: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 141: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	100, // 142: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	101, // 143: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 144: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	36,  // 145: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	39,  // 146: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 147: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	42,  // 148: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	119, // 149: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	120, // 150: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	121, // 151: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	122, // 152: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	123, // 153: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	124, // 154: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	125, // 155: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	126, // 156: petal.meta.Message.release:type_name -> petal.meta.Release
+	127, // 157: petal.meta.Message.death:type_name -> petal.meta.Death
+	118, // 158: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	159, // [159:159] is the sub-list for method output_type
+	159, // [159:159] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -12117,8 +12380,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[33].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[49].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[35].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[51].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -12166,6 +12429,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_Cut)(nil),
 		(*Command_DeleteSnapshot)(nil),
 		(*Command_FoldNode)(nil),
+		(*Command_AddReference)(nil),
 		(*Command_SetSchedule)(nil),
 		(*Command_RemoveSchedule)(nil),
 		(*Command_SetReplication)(nil),
@@ -12184,12 +12448,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_RenameTarget)(nil),
 		(*Command_Reseal)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[66].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[67].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[71].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[85].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[68].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[69].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[87].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -12208,7 +12472,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   124,
+			NumMessages:   126,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,300 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Reference says that some chunks read as a part of a snapshot does. It lies between an epoch node
+// and that node's parent: what is written at the node or later hides it, and it hides what is older.
+// A copy by map makes it (docs/protocol.md, References).
+type Reference struct {
+	At, End placement.Chunk // from At on and before End
+	Source
+	Off    uint64 // where chunk At is in the snapshot, in bytes
+	Depth  int    // how many references a read follows at most, this one included
+	Ending bool   // its snapshot is being deleted, so its data are to be written to the node
+}
+
+// Source names a snapshot that copies refer to.
+type Source struct {
+	Disk     ID
+	Snapshot string
+}
+
+// Bounds of references. A copy that would exceed one goes by data.
+const (
+	// MaxSources bounds the sources of a disk, and the epoch nodes of a family that have references. Neither
+	// are folded, and each makes reads look one step further.
+	MaxSources    = 32
+	maxReferences = 8192 // of a family: they are part of the agreed state
+	maxDepth      = 4
+)
+
+// SourceLabel labels the snapshots that are made for copies by map.
+const SourceLabel = sourceKey + "source"
+
+const sourceKey = "petal-offload="
+
+// SourceLife is how long a source stays to which nothing refers. Tokens name it meanwhile.
+const SourceLife = 2 * time.Minute
+
+// IsSource reports whether the snapshot was made for copies by map.
+func (x *Snapshot) IsSource() bool { return slices.Contains(x.Labels, SourceLabel) }
+
+// Internal reports whether petal has made the snapshot for its own work, and deletes it by itself.
+func (x *Snapshot) Internal() bool { return x.ForCopy() || x.IsSource() }
+
+// Sources returns the snapshots of a disk that were made for copies by map, oldest first.
+func (s *State) Sources(disk ID) []*Snapshot {
+	return slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !x.IsSource() })
+}
+
+// OffsetOf returns where one of the chunks is in the snapshot, in bytes.
+func (r *Reference) OffsetOf(c placement.Chunk) uint64 {
+	return r.Off + uint64(c-r.At)*placement.ChunkSize
+}
+
+// References are those of one epoch node, ascending and without overlap. They are replaced, not modified.
+type References []Reference
+
+// From returns those that end after a chunk begins.
+func (all References) From(c placement.Chunk) References {
+	i, _ := slices.BinarySearchFunc(all, c+1, func(r Reference, end placement.Chunk) int { return cmp.Compare(r.End, end) })
+	return all[i:]
+}
+
+// Within returns those that have a chunk from at on and before end.
+func (all References) Within(at, end placement.Chunk) References {
+	all = all.From(at)
+	i, _ := slices.BinarySearchFunc(all, end, func(r Reference, at placement.Chunk) int { return cmp.Compare(r.At, at) })
+	return all[:i]
+}
+
+// with returns them with one more, which overlaps none. It is joined with its neighbours if it continues them.
+func (all References) with(r Reference) References {
+	after := all.From(r.At)
+	before := all[:len(all)-len(after)]
+	if n := len(before); n > 0 && before[n-1].joins(&r) {
+		r.At, r.Off, r.Depth, before = before[n-1].At, before[n-1].Off, max(r.Depth, before[n-1].Depth), before[:n-1]
+	}
+	if len(after) > 0 && r.joins(&after[0]) {
+		r.End, r.Depth, after = after[0].End, max(r.Depth, after[0].Depth), after[1:]
+	}
+	return slices.Concat(before, References{r}, after)
+}
+
+func (r *Reference) joins(next *Reference) bool {
+	return r.End == next.At && r.Source == next.Source && r.OffsetOf(r.End) == next.Off
+}
+
+func isEnding(r Reference) bool { return r.Ending }
+
+// Node returns a node of the family, which must be there.
+func (f *Family) Node(id placement.Node) EpochNode { return f.Nodes[f.at(id)] }
+
+// Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
+// refers are left out.
+func (s *State) Referenced() map[Source]uint64 {
+	out := map[Source]uint64{}
+	for _, f := range s.families.all() {
+		for _, x := range f.Nodes {
+			for _, r := range x.References {
+				out[r.Source] += uint64(r.End-r.At) * placement.ChunkSize
+			}
+		}
+	}
+	return out
+}
+
+// NeedlessSources returns the sources to which nothing refers, and that are being deleted or are too old
+// for tokens.
+func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
+	for _, x := range s.snapshots.all() {
+		if x.IsSource() && (x.Ending || now.Sub(x.Created) >= SourceLife) {
+			out = append(out, x)
+		}
+	}
+	if len(out) == 0 {
+		return nil
+	}
+	used := s.Referenced()
+	return slices.DeleteFunc(out, func(x *Snapshot) bool { return used[Source{x.Disk, x.Name}] > 0 })
+}
+
+// AwaitsCut reports whether references are to be written to the node at which the disk is. That has to
+// wait until hosts write elsewhere.
+func (s *State) AwaitsCut(d *Disk) bool {
+	return slices.ContainsFunc(s.Family(d.Family).Node(d.Node).References, isEnding)
+}
+
+// CopiesByMap reports whether the disk may be a source or a destination of copies by map at present. One that
+// has lost data is not: a reference would hide that.
+func (s *State) CopiesByMap(d *Disk) bool {
+	return d != nil && d.ByMap && !d.Replica && d.Copy == nil && d.LostSince.IsZero() && s.CopyOf(d.ID) == nil
+}
+
+// MayRefer reports whether a disk may refer to snapshots of a family, and has room for that. Both must be
+// placed alike, so that a copy is as safe as the disk's own data.
+func (s *State) MayRefer(d *Disk, to placement.Family) bool {
+	if !s.CopiesByMap(d) || s.Family(to).GMap != s.Family(d.Family).GMap {
+		return false
+	}
+	references, others := 0, 0
+	for _, x := range s.Family(d.Family).Nodes {
+		if references += len(x.References); len(x.References) > 0 && x.ID != d.Node {
+			others++
+		}
+	}
+	return references < maxReferences && others < MaxSources
+}
+
+// depthAt returns how many references a read of n bytes of a snapshot follows at most.
+func (s *State) depthAt(x *Snapshot, off, n uint64) (depth int) {
+	f := s.Family(x.Family)
+	for _, id := range f.Lineage(x.Node) {
+		for _, r := range f.Node(id).References.Within(placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+n-1)/placement.ChunkSize+1)) {
+			depth = max(depth, r.Depth)
+		}
+	}
+	return depth
+}
+
+// addReference has chunks of a disk refer to a source. It is a write, and is refused as one would be.
+func (n *State) addReference(c *metapb.AddReference) error {
+	id, err := idOf(c.Disk, "disk id")
+	if err != nil {
+		return err
+	}
+	r, err := referenceOf(c.Reference)
+	if err != nil {
+		return err
+	}
+	old, source := n.disks.get(id), n.Snapshot(r.Disk, r.Snapshot)
+	if old == nil || source == nil || !source.IsSource() || source.Ending || !source.LostSince.IsZero() {
+		return refuse(ErrNotFound, "reference", "its disk or its source is gone", "")
+	}
+	d, f, bytes := *old, n.families.get(old.Family).clone(), uint64(r.End-r.At)*placement.ChunkSize
+	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
+		return refuse(ErrInvalid, diskThing(d.Name), "a reference leaves it or its source", "")
+	}
+	x := &f.Nodes[f.at(d.Node)]
+	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
+	switch {
+	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Node) != c.Node || len(x.References.Within(r.At, r.End)) > 0:
+		return refuse(ErrStale, diskThing(d.Name), "it is not as the copy has found it", "")
+	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first node does not keep what was zeroed
+		return refuse(ErrInUse, diskThing(d.Name), "it takes no such reference", "")
+	}
+	x.References = x.References.with(r)
+	d.VVer++
+	n.disks.set(id, &d)
+	n.setFamily(f)
+	return nil
+}
+
+// endReferences begins to delete a source if anything refers to it, and reports whether that is so.
+func (n *State) endReferences(x *Snapshot) (referenced bool) {
+	source := Source{x.Disk, x.Name}
+	if !x.IsSource() || n.Referenced()[source] == 0 {
+		return false
+	}
+	if x.Ending {
+		return true
+	}
+	for _, old := range n.Families() {
+		f := old
+		for i, node := range old.Nodes {
+			if !slices.ContainsFunc(node.References, func(r Reference) bool { return r.Source == source }) {
+				continue
+			}
+			node.References = slices.Clone(node.References)
+			for k := range node.References {
+				r := &node.References[k]
+				r.Ending = r.Ending || r.Source == source
+			}
+			node.Round++
+			f = f.clone()
+			f.Nodes[i] = node
+		}
+		if f != old {
+			n.setFamily(f)
+		}
+	}
+	ending := *x
+	ending.Ending = true
+	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &ending)
+	n.event("snapshot", 0, "snapshot %s of disk %s is deleted when the copies that refer to it have their own data", x.Name, n.disks.get(x.Disk).Name)
+	return true
+}
+
+// checkUnreferenced refuses to delete a disk if anything still refers to one of its snapshots, which have
+// been dropped.
+func (n *State) checkUnreferenced(d *Disk, snaps []*Snapshot) error {
+	if !slices.ContainsFunc(snaps, (*Snapshot).IsSource) {
+		return nil
+	}
+	var needed []string
+	used := n.Referenced()
+	for _, x := range snaps {
+		if used[Source{x.Disk, x.Name}] > 0 {
+			needed = append(needed, d.Name+"@"+x.Name)
+		}
+	}
+	if len(needed) == 0 {
+		return nil
+	}
+	return refuse(ErrInUse, diskThing(d.Name), "hosts have copied from it by map, and other disks still read these data from it",
+		fmt.Sprintf("give them their own with `petal snapshot delete %s`, and wait until `petal snapshot list` shows that no more", strings.Join(needed, " ")))
+}
+
+// setByMap changes how hosts' copies from and to a disk are made.
+func (n *State) setByMap(d *Disk, byMap bool) {
+	if byMap != d.ByMap {
+		n.event("disk", 0, "hosts' copies of disk %s go by %s now", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
+	}
+	d.ByMap = byMap
+}
+
+// Encode returns the reference as commands and the stored state have it.
+func (r Reference) Encode() *metapb.Reference {
+	return &metapb.Reference{At: uint64(r.At), End: uint64(r.End), Disk: r.Disk[:], Snapshot: r.Snapshot, Off: r.Off, Depth: uint32(r.Depth), Ending: r.Ending}
+}
+
+func referenceOf(p *metapb.Reference) (r Reference, err error) {
+	r = Reference{At: placement.Chunk(p.GetAt()), End: placement.Chunk(p.GetEnd()), Source: Source{Snapshot: p.GetSnapshot()}, Off: p.GetOff(), Depth: int(p.GetDepth()), Ending: p.GetEnding()}
+	if r.At >= r.End {
+		return r, refuse(ErrInvalid, "reference", "it has no chunks", "")
+	}
+	r.Disk, err = idOf(p.GetDisk(), "disk id")
+	return r, err
+}
+
+func (x EpochNode) encode() *metapb.EpochNode {
+	p := &metapb.EpochNode{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped, Freed: numbers(x.Freed), Round: x.Round}
+	for _, r := range x.References {
+		p.References = append(p.References, r.Encode())
+	}
+	return p
+}
+
+func epochNodeOf(p *metapb.EpochNode) (EpochNode, error) {
+	x := EpochNode{ID: placement.Node(p.Id), Parent: placement.Node(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: servers(p.Freed), Round: p.Round}
+	for _, m := range p.References {
+		r, err := referenceOf(m)
+		if err != nil {
+			return x, err
+		}
+		if len(x.References.From(r.At)) > 0 {
+			return x, fmt.Errorf("meta: the references of epoch node %d are out of order", p.Id)
+		}
+		x.References = append(x.References, r)
+	}
+	return x, nil
+}

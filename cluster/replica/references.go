@@ -1,0 +1,118 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+
+	"petal/cluster/cache"
+	"petal/cluster/meta"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// A chunk with a reference (meta.Reference) is read at the reference's node and the younger ones. The
+// blocks that none of them has are read from the source, as any snapshot is read: docs/protocol.md,
+// References.
+
+// ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. s is a
+// state that has the source. It does not block.
+type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error))
+
+// layer has the references of one node of a disk's lineage.
+type layer struct {
+	nodes int // of the lineage that lie above them
+	meta.References
+}
+
+// layersOf returns the references along a lineage, youngest first.
+func layersOf(f *meta.Family, lineage []placement.Node) (all []layer) {
+	for _, x := range slices.Backward(f.Nodes) {
+		if len(x.References) == 0 {
+			continue
+		}
+		if i := slices.Index(lineage, x.ID); i >= 0 {
+			all = append(all, layer{i + 1, x.References})
+		}
+	}
+	return all
+}
+
+// referenceAt returns the youngest reference of a chunk and the nodes above it, or nil and the whole lineage.
+func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Node) {
+	for _, l := range d.layers {
+		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
+			return &rest[0], d.lineage[:l.nodes]
+		}
+	}
+	return nil, d.lineage
+}
+
+// nextReferenced returns the first chunk from c on that has a reference at one of the youngest nodes. If there
+// is none, it returns a chunk beyond every disk.
+func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk {
+	next := placement.Chunk(maxChunk + 1)
+	for _, l := range d.layers {
+		if rest := l.From(c); len(rest) > 0 && l.nodes <= nodes {
+			next = min(next, max(c, rest[0].At))
+		}
+	}
+	return next
+}
+
+// reads reports whether the disk at a key still reads a node. If not, the node may have been erased, and a
+// block that was not found there says nothing.
+func (s *Server) reads(disk placement.Key, node placement.Node) bool {
+	d := s.view.Load().disk(disk)
+	return d != nil && slices.Contains(d.lineage, node)
+}
+
+// floor returns the node whose reference the read ends at, or 0 if it goes through the whole lineage.
+func (x *blockReader) floor() placement.Node {
+	if x.reference == nil {
+		return 0
+	}
+	return x.rd.Lineage[len(x.rd.Lineage)-1]
+}
+
+// readSource ends a read that has all blocks but those which come from a source.
+func (x *blockReader) readSource() {
+	t, absent := x.t, x.rd.Absent&x.mask()
+	if absent == 0 {
+		x.finish()
+		return
+	}
+	if !t.s.reads(t.op.Key, x.floor()) {
+		t.reply(wire.NotReady)
+		return
+	}
+	first, count := firstBlock(absent), lastBlock(absent)-firstBlock(absent)+1
+	buf, off := t.s.c.Pool.Get(count*bs), x.reference.OffsetOf(t.op.Key.Chunk)
+	t.s.c.ReadSource(t.s.view.Load().state, x.reference.Source, off+uint64(first*bs), buf.Bytes(), func(err error) {
+		defer buf.Release()
+		if err != nil {
+			t.reply(x.sourceStatus(err, off, absent))
+			return
+		}
+		var noSums [placement.BlocksPerChunk]uint32
+		for i := range absent.All() {
+			x.fetched.Add(1<<i, cache.Refs{{Buf: buf, Off: (i - first) * bs, Len: bs}}, noSums[:])
+		}
+		x.merge()
+		x.finish()
+	})
+}
+
+// sourceStatus is the status of a read whose source has failed. off is where the chunk is in the source.
+func (x *blockReader) sourceStatus(err error, off uint64, absent placement.Mask) wire.Status {
+	var lost interface{ BadRange() (off, n uint64) }
+	if !errors.As(err, &lost) {
+		return wire.NotReady
+	}
+	from, n := lost.BadRange()
+	for i := range absent.All() {
+		if at := off + uint64(i*bs); at < from+n && from < at+bs {
+			x.t.op.Bad |= 1 << i
+		}
+	}
+	return wire.Medium
+}
