@@ -12,5 +12,6 @@ func newCopier(node *cluster.Node, t times.Times) *lun.Copier {
 	return lun.NewCopier(lun.CopierConfig{
 		Key:    func() [32]byte { return node.DerivedKey("ROD tokens") },
 		Window: t.Command * 3 / 4,
+		Mapper: mapper{node},
 	})
 }

@@ -38,7 +38,7 @@ func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[s
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health, Exports: []api.Export{}, URLs: []string{},
 		From: tree.origin(state, d), Snapshots: len(slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	_, out.Clone = beginning(state, d)
-	out.Limits = describeLimits(d.Limits)
+	out.Limits, out.OffloadByMap = describeLimits(d.Limits), d.ByMap
 	var portals []string
 	if self := state.Server(a.node.Self()); self != nil {
 		portals = self.Portals
@@ -150,7 +150,7 @@ func (a *appliance) ChangeDisk(ctx context.Context, name string, c api.DiskChang
 			return api.Disk{}, err
 		}
 	}
-	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits)}
+	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap}
 	if c.Name != nil {
 		if err := meta.CheckDiskName(*c.Name); err != nil { // an empty one, too
 			return api.Disk{}, refusal(err)

@@ -64,7 +64,7 @@ func cutOf(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
 func latestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	var cut []*meta.Snapshot
 	for _, first := range pastOf(s, disks[0]) {
-		if first.ForCopy() {
+		if first.Internal() {
 			continue
 		}
 		cut = append(cut[:0], first)

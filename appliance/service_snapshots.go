@@ -46,10 +46,11 @@ func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot
 
 // tree says which disks were made of which snapshots.
 type tree struct {
-	snapshots map[epoch]string   // as DISK@NAME
-	clones    map[epoch][]string // disks that begin there
-	state     *meta.State
-	bases     map[epoch]base // of the families that baseOf was asked about
+	snapshots  map[epoch]string   // as DISK@NAME
+	clones     map[epoch][]string // disks that begin there
+	referenced map[meta.Source]uint64
+	state      *meta.State
+	bases      map[epoch]base // of the families that baseOf was asked about
 }
 
 // base is what an epoch node builds on.
@@ -79,7 +80,7 @@ type epoch struct {
 }
 
 func treeOf(s *meta.State) tree {
-	t := tree{map[epoch]string{}, map[epoch][]string{}, s, map[epoch]base{}}
+	t := tree{map[epoch]string{}, map[epoch][]string{}, s.Referenced(), s, map[epoch]base{}}
 	for _, d := range s.Disks() {
 		for _, snap := range s.Snapshots(d.ID) {
 			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
@@ -117,6 +118,7 @@ func (a *appliance) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Node), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Node}], Contents: contentsID(s)}
 	on := a.baseOf(t, epoch{s.Family, s.Node})
 	out.Parent, out.Shared = on.snapshot, on.bytes
+	out.Referenced, out.Deleting = t.referenced[meta.Source{Disk: s.Disk, Snapshot: s.Name}], s.Ending
 	if out.Clones == nil {
 		out.Clones = []string{}
 	}

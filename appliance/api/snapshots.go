@@ -21,6 +21,9 @@ type Snapshot struct {
 	Clones  []string          `json:"clones" doc:"disks that were made of this snapshot"`
 
 	Contents string `json:"contents" doc:"identity of the contents: copies of this snapshot have the same one, in other clusters, too"`
+
+	Referenced uint64 `json:"referenced,omitempty" doc:"bytes that hosts have copied from it by map, and that are read from it"`
+	Deleting   bool   `json:"deleting,omitempty" doc:"it goes when these copies have their own data"`
 }
 
 // String is the snapshot as people write it.

@@ -32,6 +32,8 @@ type Disk struct {
 	Copy     *Copy  `json:"copy,omitempty" doc:"it is still being copied from another disk; hosts find it when it is whole"`
 	CopiedTo string `json:"copied_to,omitempty" doc:"the disk that is being copied from it; deleting that gives it up"`
 	Clone    bool   `json:"clone,omitempty" doc:"it shares data with the disk that it was made of"`
+
+	OffloadByMap bool `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot"`
 }
 
 // Copy says how far a disk is that is being copied from another one.
@@ -88,7 +90,8 @@ type DiskChange struct {
 	Flatten   bool    `json:"flatten,omitempty" doc:"a clone gets data of its own, in the same way"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"the data that the disk has lost is restored, or not needed; it counts as healthy again"`
 
-	Limits *LimitsChange `json:"limits,omitempty"`
+	Limits       *LimitsChange `json:"limits,omitempty"`
+	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot, which is kept for them; false: the data are copied"`
 }
 
 // LUN is a disk in a target.

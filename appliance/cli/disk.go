@@ -36,6 +36,9 @@ func showDisk(w io.Writer, d api.Disk) {
 	if d.Limits != nil {
 		lines = append(lines, "limits", limitsText(d.Limits))
 	}
+	if d.OffloadByMap {
+		lines = append(lines, "offload", "by map")
+	}
 	if x := d.Copy; x != nil {
 		of := x.Of
 		if x.Snapshot != "" {

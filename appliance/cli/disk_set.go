@@ -17,6 +17,7 @@ func (s streams) diskSet() *cli.Command {
 			&cli.StringFlag{Name: "write", Usage: "acknowledge writes when they are durable (`through`), or before (back)"},
 			&cli.StringFlag{Name: "read-only", Usage: "refuse writes: `yes` or no"},
 			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + ": its data are copied while hosts use it"},
+			&cli.StringFlag{Name: "offload", Usage: "how copies are made that hosts leave to petal: by `data`, or by map, at once and from a snapshot that is kept for them"},
 			noWaitFlag,
 			&cli.BoolFlag{Name: "clear-loss", Usage: "status no longer says that the disk has lost data, because that is restored or not needed"},
 		}, limitFlags()...)...),
@@ -33,6 +34,9 @@ func runDiskSet(c *call) error {
 	if change.ReadOnly, err = choice(c, "read-only", "no", "yes"); err != nil {
 		return err
 	}
+	if change.OffloadByMap, err = choice(c, "offload", "data", "map"); err != nil {
+		return err
+	}
 	if change.Limits, err = limitsChange(c); err != nil {
 		return err
 	}
@@ -45,7 +49,7 @@ func runDiskSet(c *call) error {
 		change.Scheme = &scheme
 	}
 	if change == (api.DiskChange{}) {
-		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme, --iops, --bandwidth, --burst or --clear-loss"}
+		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme, --offload, --iops, --bandwidth, --burst or --clear-loss"}
 	}
 	d, err := c.node().ChangeDisk(c.Context.Context, c.Args().First(), change)
 	if err == nil {

@@ -56,7 +56,19 @@ func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string)
 	rows := make([][]string, len(list))
 	for i, s := range list {
 		moment, _, _ := strings.Cut(s.Cut, "-")
-		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own), size(s.Shared), age(s.Created), moment, labelWords(s.Labels), orDash(strings.Join(s.Clones, " "))}
+		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own), size(s.Shared), age(s.Created), moment, labelWords(s.Labels), clonesOf(s)}
 	}
 	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "moment", "labels", "clones"}, rows)
+}
+
+// clonesOf names the clones of a snapshot, and what hosts have copied from it by map.
+func clonesOf(s api.Snapshot) string {
+	words := slices.Clone(s.Clones)
+	switch {
+	case s.Deleting:
+		words = append(words, "(being deleted; "+size(s.Referenced)+" of copies get their own data)")
+	case s.Referenced > 0:
+		words = append(words, "("+size(s.Referenced)+" of copies by map)")
+	}
+	return orDash(strings.Join(words, " "))
 }

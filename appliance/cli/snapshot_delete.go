@@ -9,8 +9,10 @@ import (
 func (s streams) snapshotDelete() *cli.Command {
 	return s.command(spec{
 		name: "delete", usage: "delete snapshots", args: "DISK@NAME...",
-		description: `The disk, its other snapshots and the clones stay as they are. There is no way back.`,
-		flags:       nodeFlags(),
+		description: `The disk, its other snapshots and the clones stay as they are. There is no way back.
+A snapshot from which hosts have copied by map is listed until these copies have their
+own data, which takes space and time.`,
+		flags: nodeFlags(),
 		run: func(c *call) error {
 			all := c.Args().Slice()
 			for _, text := range all { // none is deleted if one is mistyped

@@ -45,6 +45,6 @@ func runSnapshotShow(c *call) error {
 			"created", fmt.Sprintf("%s (%s ago)", s.Created.Local().Format(time.RFC3339), age(s.Created)),
 			"labels", labelWords(s.Labels),
 			"same moment", orDash(strings.Join(with, " ")),
-			"clones", orDash(strings.Join(s.Clones, " ")))
+			"clones", clonesOf(s))
 	})
 }

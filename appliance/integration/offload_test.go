@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"flag"
@@ -26,6 +27,7 @@ func TestOffload(t *testing.T) {
 	t.Run("qemu-img", func(t *testing.T) { offloadQEMU(t, d) })
 	t.Run("nodes", func(t *testing.T) { offloadAcrossNodes(t, d) })
 	t.Run("kernel", func(t *testing.T) { offloadKernel(t, d) })
+	t.Run("map", func(t *testing.T) { offloadByMap(t, d) })
 	t.Run("CHAP", func(t *testing.T) { offloadCHAP(t, d) })
 }
 
@@ -137,6 +139,64 @@ func offloadAcrossNodes(t *testing.T, d *demo) {
 	holds()
 }
 
+// offloadByMap has QEMU copy to another disk, and a token copy inside that, without moving data. Then the
+// first disk is deleted as the refusal says.
+func offloadByMap(t *testing.T, d *demo) {
+	need(t, "qemu-img", "qemu-utils")
+	image := filepath.Join(t.TempDir(), "image")
+	urlOf := func(node int, disk string) string {
+		return "iscsi://" + d.portal(node) + "/iqn.2026-11.petal:" + disk + "/0"
+	}
+	data := make([]byte, 16<<20)
+	rand.Read(data[:8<<20])
+	if err := os.WriteFile(image, data[:8<<20], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, disk := range []string{"template", "machine"} {
+		d.well("disk", "create", disk, "--size", map[string]string{"template": "8MiB", "machine": "16MiB"}[disk])
+		d.well("disk", "set", disk, "--offload", "map")
+		awaitLogin(t, urlOf(1, disk))
+	}
+	must(t, runLimit, "qemu-img", "convert", "-n", "-f", "raw", "-O", "raw", image, urlOf(1, "template"))
+	source := d.awaitReferenced("template", 8<<20, func() { // on a busy machine a part may have gone by data
+		must(t, runLimit, "qemu-img", "convert", "-C", "-n", "-f", "raw", "-O", "raw", urlOf(1, "template"), urlOf(1, "machine"))
+	})
+	there := offloader{d.diskNamed(2, "machine"), t}
+	d.awaitReferenced("machine", 8<<20, func() {
+		patiently(t, func() error { return gaugedCopy{there, 16384}.byODX(1, 0, 16384) })
+	})
+	copy(data[8<<20:], data)
+	holds := func() {
+		t.Helper()
+		got, third := make([]byte, len(data)), d.diskNamed(3, "machine")
+		if patiently(t, func() error { return third.Read(t.Context(), 0, got) }); !bytes.Equal(got, data) {
+			t.Error("the copies do not have the template's data")
+		}
+	}
+	holds()
+	d.refuses(1, 5, []string{"petal snapshot delete " + source}, "disk", "delete", "template", "--force")
+	d.well("snapshot", "delete", source)
+	eventually(t, healLimit, "the snapshot is gone", func() bool { return !strings.Contains(d.well("snapshot", "list"), source) })
+	d.well("disk", "delete", "template", "--force")
+	holds()
+}
+
+// awaitReferenced copies again until so many bytes refer to one snapshot of a disk, and returns that.
+func (d *demo) awaitReferenced(disk string, bytes uint64, again func()) (snapshot string) {
+	d.t.Helper()
+	eventually(d.t, healLimit, "copies refer to "+disk, func() bool {
+		all, _ := d.client().Snapshots(d.t.Context(), disk)
+		for _, x := range all {
+			if snapshot = x.String(); x.Referenced >= bytes {
+				return true
+			}
+		}
+		again()
+		return false
+	})
+	return snapshot
+}
+
 // tokenCommands are ODX commands for the first 8 MiB of a disk. sg_raw sends them, because ddpt 0.97
 // puts its range descriptors one byte too early. ddptctl waits for their results and reads them.
 const tokenCommands = `
@@ -228,12 +288,12 @@ func TestOffloadFigures(t *testing.T) {
 	g, size := startGauged(t), uint64(*offloadMiB)<<20
 	g.well("disk", "create", "large", "--size", fmt.Sprint(2*size, "B"))
 	c := gaugedCopy{offloader{g.diskNamed(1, "large"), t}, size / 512}
-	c.compareWays("holes")
+	c.compareWays("holes", nil)
 	c.each(2048, 16, func(_ uint32, lba uint64, buffer []byte) error {
 		rand.Read(buffer)
 		return c.Write(t.Context(), lba, buffer)
 	})
-	c.compareWays("data")
+	c.compareWays("data", func() { g.well("disk", "set", "large", "--offload", "map") })
 }
 
 // gaugedCopy copies the first half of a disk to the second.
@@ -265,44 +325,60 @@ func (c gaugedCopy) each(step uint64, workers uint32, do func(worker uint32, lba
 	all.Wait()
 }
 
-func (c gaugedCopy) compareWays(source string) {
+// way is a way to copy, in steps of so many blocks.
+type way struct {
+	name    string
+	step    uint64
+	workers uint32
+	do      func(worker uint32, lba uint64, buffer []byte) error
+}
+
+// compareWays copies through the host and by data. If allowMap is not nil, it calls that and copies by map, too.
+func (c gaugedCopy) compareWays(source string, allowMap func()) {
 	ctx, self := c.t.Context(), c.device()
-	var host time.Duration
-	for _, way := range []struct {
-		name    string
-		step    uint64
-		workers uint32
-		do      func(worker uint32, lba uint64, buffer []byte) error
-	}{
-		{"through the host", 2048, 16, func(_ uint32, lba uint64, buffer []byte) error {
-			if err := c.Read(ctx, lba, buffer); err != nil {
-				return err
-			}
-			return c.Write(ctx, c.half+lba, buffer)
-		}},
-		{"by EXTENDED COPY", 8192, 8, func(_ uint32, lba uint64, _ []byte) error { return c.xcopy(self, self, lba, c.half+lba, 8192) }},
-		{"by ODX", 131072, 2, func(worker uint32, lba uint64, _ []byte) error { return c.byODX(worker, lba, lba+131072) }},
-	} {
-		c.each(131072, 4, func(_ uint32, lba uint64, _ []byte) error {
-			return c.Unmap(ctx, initiator.Extent{LBA: c.half + lba, Blocks: 131072})
-		})
-		start := time.Now()
-		c.each(way.step, way.workers, way.do)
-		took := time.Since(start)
-		if host == 0 {
-			host = took
-		}
-		c.t.Logf("%d MiB of %s %s: %v, %.0f MiB/s, %.1f times the speed through the host", c.half>>11, source, way.name,
-			took.Round(time.Millisecond), float64(c.half>>11)/took.Seconds(), host.Seconds()/took.Seconds())
-		c.each(1024, 4, func(_ uint32, lba uint64, buffer []byte) error {
-			a, b := buffer[:512<<10], buffer[512<<10:]
-			err := errors.Join(c.Read(ctx, lba, a), c.Read(ctx, c.half+lba, b))
-			if err == nil && !bytes.Equal(a, b) {
-				return fmt.Errorf("the copy %s differs near block %d", way.name, lba)
-			}
-			return err
-		})
+	byXCOPY := func(name string, blocks uint16) way {
+		return way{name, uint64(blocks), 8, func(_ uint32, lba uint64, _ []byte) error { return c.xcopy(self, self, lba, c.half+lba, blocks) }}
 	}
+	byODX := func(name string) way {
+		return way{name, 131072, 2, func(worker uint32, lba uint64, _ []byte) error { return c.byODX(worker, lba, lba+131072) }}
+	}
+	host := c.measure(source, 0, way{"through the host", 2048, 16, func(_ uint32, lba uint64, buffer []byte) error {
+		if err := c.Read(ctx, lba, buffer); err != nil {
+			return err
+		}
+		return c.Write(ctx, c.half+lba, buffer)
+	}})
+	c.measure(source, host, byXCOPY("by EXTENDED COPY", 8192))
+	c.measure(source, host, byODX("by ODX"))
+	if allowMap == nil {
+		return
+	}
+	allowMap()
+	c.measure(source, host, byXCOPY("by map, in EXTENDED COPYs of 4 MiB", 8192))
+	c.measure(source, host, byXCOPY("by map, in EXTENDED COPYs of 16 MiB", 32768))
+	c.measure(source, host, byODX("by map with ODX"))
+}
+
+// measure unmaps the second half, copies to it, and compares. host is how long that took through the host, if known.
+func (c gaugedCopy) measure(source string, host time.Duration, w way) time.Duration {
+	ctx := c.t.Context()
+	c.each(131072, 4, func(_ uint32, lba uint64, _ []byte) error {
+		return c.Unmap(ctx, initiator.Extent{LBA: c.half + lba, Blocks: 131072})
+	})
+	start := time.Now()
+	c.each(w.step, w.workers, w.do)
+	took := time.Since(start)
+	c.each(1024, 4, func(_ uint32, lba uint64, buffer []byte) error {
+		a, b := buffer[:512<<10], buffer[512<<10:]
+		err := errors.Join(c.Read(ctx, lba, a), c.Read(ctx, c.half+lba, b))
+		if err == nil && !bytes.Equal(a, b) {
+			return fmt.Errorf("the copy %s differs near block %d", w.name, lba)
+		}
+		return err
+	})
+	c.t.Logf("%d MiB of %s %s: %v, %.0f MiB/s, %.1f times the speed through the host; reading both halves: %v", c.half>>11, source, w.name,
+		took.Round(time.Millisecond), float64(c.half>>11)/took.Seconds(), cmp.Or(host, took).Seconds()/took.Seconds(), (time.Since(start) - took).Round(time.Millisecond))
+	return took
 }
 
 // byODX copies blocks as Windows does: it goes on from where a short command has ended.

@@ -15,6 +15,7 @@ import (
 //	copier.go    what all units of a node share; which units an initiator may name
 //	copyjob.go   the life of a copy: its start, its end, its result, and who stops it
 //	copydata.go  moving the data, piece by piece
+//	copymap.go   references in place of data
 //	xcopy.go     EXTENDED COPY
 //	token.go     POPULATE TOKEN and WRITE USING TOKEN
 
@@ -45,6 +46,9 @@ type CopierConfig struct {
 	// it. After that, the initiator may have given up this path without the node knowing. The
 	// default is 3 s, which lets a command end within the 4 s that Windows allows.
 	Window time.Duration
+
+	// Mapper copies by map. Without one, all data are copied.
+	Mapper Mapper
 }
 
 // Copier is the copy manager of a node. Copies are possible between the units that share one, and

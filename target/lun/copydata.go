@@ -230,10 +230,9 @@ func (b *batch) wait() *failure {
 
 // mapped returns the parts of r that are mapped, each as long as possible. The result means
 // nothing if the batch has failed.
-func (b *batch) mapped(r span) (runs []span) {
-	u := b.path.unit
+func (b *batch) mapped(disk Disk, r span) (runs []span) {
 	for at := r.off; at < r.end() && !b.fail(b.job.admit(b.path, b.class)); {
-		mapped, n, err := u.disk.Provisioned(at, r.end()-at)
+		mapped, n, err := disk.Provisioned(at, r.end()-at)
 		if b.fail(b.job.failureAt(b.path, err)) {
 			break
 		}
@@ -267,12 +266,13 @@ type mappedRun struct {
 	loan any
 }
 
-// read reads the mapped parts of a piece. After success, the caller must release the result.
-func (j *copyJob) read(from stream, piece span) (contents, *failure) {
+// read reads the mapped parts of a piece, from the stream's disk or from an image of it. After success,
+// the caller must release the result.
+func (j *copyJob) read(from stream, disk Disk, piece span) (contents, *failure) {
 	b := &batch{job: j, path: from.path, class: scsi.ConflictRead}
-	data, at := contents{disk: from.path.unit.disk}, piece.off
+	data, at := contents{disk: disk}, piece.off
 	for _, r := range from.part(piece).spans {
-		for _, m := range b.mapped(r) {
+		for _, m := range b.mapped(disk, r) {
 			run := &mappedRun{span: span{at + m.off - r.off, m.n}}
 			data.runs = append(data.runs, run)
 			b.start(int(m.n), func(done func(error)) {
@@ -380,7 +380,7 @@ func (b *batch) write(w span, data contents, off uint64) {
 // unmap begins to unmap r. If r is long, it first looks whether that is needed, because most copies
 // go to space that was never written, and looking costs no durable write.
 func (b *batch) unmap(r span) {
-	if r.n == 0 || r.n > chunk && len(b.mapped(r)) == 0 {
+	if r.n == 0 || r.n > chunk && len(b.mapped(b.path.unit.disk, r)) == 0 {
 		return
 	}
 	b.start(0, func(done func(error)) { b.path.unit.disk.Zero(r.off, r.n, true, done) })

@@ -16,11 +16,13 @@ import (
 // of each piece into the token. WRITE USING TOKEN reads a piece again and writes it only if it
 // still has that digest. So a token works at every node, and notices a change through any node.
 //
+// Where the unit copies by map, a token names an image instead, and holds as long as that is there.
+//
 // The private part of a token:
 //
-//	136  expiry, Unix milliseconds
+//	136  length of the image's name, or 0 (1 byte); expiry, Unix milliseconds (7 bytes)
 //	144  tokenRanges times: offset (8 bytes) and length (4 bytes) of a range, in bytes
-//	240  tokenPieces digests of 8 bytes
+//	240  tokenPieces digests of 8 bytes, or the image's name
 //	496  HMAC-SHA-256 of all bytes before, truncated
 const (
 	tokenRanges = 8
@@ -38,6 +40,7 @@ type rod struct {
 	stream
 	seed    uint64 // of the digests; it is the token's identifier
 	digests [tokenPieces]uint64
+	image   string // in place of digests
 }
 
 func (c *Copier) mac(t *scsi.Token) []byte {
@@ -59,6 +62,7 @@ func (c *Copier) issue(r *rod, expiry time.Time) *scsi.Token {
 	for i, d := range r.digests {
 		be.PutUint64(t[tokenDigestsAt+8*i:], d)
 	}
+	t[tokenExpiryAt] = byte(copy(t[tokenDigestsAt:tokenMACAt], r.image))
 	copy(t[tokenMACAt:], c.mac(t))
 	return t
 }
@@ -76,10 +80,10 @@ func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 		return nil, copyRefused(scsi.CodeTokenType)
 	case !hmac.Equal(t[tokenMACAt:], j.copier.mac(t)):
 		return nil, copyRefused(scsi.CodeTokenUnknown)
-	case time.Now().UnixMilli() > int64(be.Uint64(t[tokenExpiryAt:])):
+	case time.Now().UnixMilli() > int64(be.Uint64(t[tokenExpiryAt:])<<8>>8):
 		return nil, copyRefused(scsi.CodeTokenExpired)
 	}
-	r := &rod{stream: stream{path: j.home.reach(t.Source(), scsi.ConflictRead)}, seed: t.ID()}
+	r := &rod{stream: stream{path: j.home.reach(t.Source(), scsi.ConflictRead)}, seed: t.ID(), image: string(t[tokenDigestsAt:][:t[tokenExpiryAt]])}
 	if r.path == nil {
 		return nil, copyRefused(scsi.CodeTokenUnusable)
 	}
@@ -145,14 +149,18 @@ func (j *copyJob) planPopulate(list scsi.PopulateToken) (stream, *failure) {
 }
 
 // populate makes a token of as much of a stream as it can read in the job's window.
-func (j *copyJob) populate(from stream, life time.Duration) *failure {
-	r := &rod{seed: rand.Uint64()}
-	f := j.inPieces(span{0, from.length()}, func(piece span) *failure {
-		data, f := j.read(from, piece)
-		r.digests[piece.off/copyPiece] = data.digest(r.seed)
-		data.release()
-		return f
-	})
+func (j *copyJob) populate(from stream, life time.Duration) (f *failure) {
+	r := &rod{seed: rand.Uint64(), image: j.freeze(from, from.path.unit)}
+	if r.image != "" {
+		j.update(func() { j.bytes = from.length() })
+	} else {
+		f = j.inPieces(span{0, from.length()}, func(piece span) *failure {
+			data, f := j.read(from, from.path.unit.disk, piece)
+			r.digests[piece.off/copyPiece] = data.digest(r.seed)
+			data.release()
+			return f
+		})
+	}
 	j.update(func() {
 		r.stream = from.part(span{0, j.bytes})
 		j.token = j.copier.issue(r, time.Now().Add(life))
@@ -179,7 +187,7 @@ func runWriteUsingToken(c *Command) {
 		w, f = j.planTokenWrite(&list)
 	}
 	c.startCopy(f, list.Immediate, func() *failure {
-		f := j.inPieces(w.used, func(piece span) *failure { return j.writePiece(w, piece) })
+		f := j.transfer(w.from.stream, w.from.image, w.used, w.to, func(piece span) *failure { return j.writePiece(w, piece) })
 		if f == nil && w.used.n < w.to.length() {
 			return failedLate // the token has less than was asked for, so the job ends as a short one
 		}
@@ -211,19 +219,35 @@ func (j *copyJob) planTokenWrite(list *scsi.WriteUsingToken) (w tokenWrite, f *f
 	return w, nil
 }
 
-// writePiece writes a piece of a token's data. A digest covers a whole piece, so that is read even
-// if only a part of it is written.
-func (j *copyJob) writePiece(w tokenWrite, piece span) (f *failure) {
-	var data contents
-	if w.from.path != nil {
-		index := piece.off / copyPiece
-		if data, f = j.read(w.from.stream, span{index * copyPiece, copyPiece}); f != nil {
-			return f
-		}
-		if data.digest(w.from.seed) != w.from.digests[index] {
-			data.release()
-			return copyRefused(scsi.CodeTokenRevoked)
-		}
+// writePiece writes a piece of a token's data.
+func (j *copyJob) writePiece(w tokenWrite, piece span) *failure {
+	data, f := j.readToken(w.from, piece)
+	if f != nil {
+		return f
 	}
 	return j.write(w.to.part(span{piece.off - w.used.off, piece.n}), data, piece.off)
+}
+
+// readToken reads a piece of a token's data, if they are still to be had. A digest covers a whole piece,
+// so that is read even if only a part of it is asked for.
+func (j *copyJob) readToken(r *rod, piece span) (contents, *failure) {
+	switch {
+	case r.path == nil:
+		return contents{}, nil
+	case r.image != "":
+		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical // the source's blocks may be longer
+		if image := j.copier.cfg.Mapper.Image(r.path.unit.cfg.UUID, r.image); image != nil {
+			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedOpen { // else it has gone meanwhile
+				return data, f
+			}
+		}
+	default:
+		index := piece.off / copyPiece
+		data, f := j.read(r.stream, r.path.unit.disk, span{index * copyPiece, copyPiece})
+		if f != nil || data.digest(r.seed) == r.digests[index] {
+			return data, f
+		}
+		data.release()
+	}
+	return contents{}, copyRefused(scsi.CodeTokenRevoked)
 }

@@ -100,8 +100,12 @@ func planSegment(d scsi.CopySegment, from, to *path) (segment, *failure) {
 }
 
 func (j *copyJob) copySegment(s segment) *failure {
-	return j.inPieces(span{0, s.from.length()}, func(piece span) *failure {
-		data, f := j.read(s.from, piece)
+	image := ""
+	if len(mappable(s.from, s.to)) > 0 {
+		image = j.freeze(s.from, s.to.path.unit)
+	}
+	return j.transfer(s.from, image, span{0, s.from.length()}, s.to, func(piece span) *failure {
+		data, f := j.read(s.from, s.from.path.unit.disk, piece)
 		if f != nil {
 			return f
 		}

@@ -29,13 +29,16 @@ func (r *copyRig) sprinkle(rng *rand.Rand, n int) {
 }
 
 // TestCopiesAgainstAModel copies sparse data between both block lengths, at any alignment, by
-// EXTENDED COPY and by tokens of several ranges.
+// EXTENDED COPY and by tokens of several ranges, with and without references.
 func TestCopiesAgainstAModel(t *testing.T) {
 	const size = 12 * mib
-	for seed := range uint64(16) {
+	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		rigs := newCopyRigs(t, 512<<(seed&1*3), 512<<(seed>>1&1*3))
 		from, to := rigs[0], rigs[1]
+		if seed >= 12 {
+			withMapper(rigs).answer = func() (bool, error) { return rng.IntN(4) > 0, nil }
+		}
 		from.sprinkle(rng, size)
 		to.sprinkle(rng, size)
 		source, want := from.get(0, size), to.get(0, size)

@@ -1,0 +1,105 @@
+package lun
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+
+	"petal/target/scsi"
+)
+
+// memoryMapper gives the effect of references by copying past the counters of its rigs.
+type memoryMapper struct {
+	rigs     []*copyRig
+	images   map[string]*MemoryDisk
+	answer   func() (bool, error) // of Refer
+	referred uint64               // bytes
+}
+
+// withMapper has rigs of newCopyRigs copy by map.
+func withMapper(rigs []*copyRig) *memoryMapper {
+	m := &memoryMapper{rigs: rigs, images: map[string]*MemoryDisk{}, answer: func() (bool, error) { return true, nil }}
+	rigs[0].unit.cfg.Copier.cfg.Mapper = m
+	return m
+}
+
+func (m *memoryMapper) rig(unit [16]byte) *copyRig { return m.rigs[unit[15]-1] }
+
+func (m *memoryMapper) Maps(_, _ [16]byte) bool { return true }
+
+func (m *memoryMapper) Freeze(unit [16]byte, ranges []Range, done func(string)) {
+	r, name := m.rig(unit), fmt.Sprint("image ", len(m.images))
+	m.images[name] = NewMemoryDisk(copyDiskSize, r.disk.block)
+	for _, x := range ranges {
+		m.images[name].store(x.Off, r.get(int(x.Off), int(x.N)))
+	}
+	done(name)
+}
+
+func (m *memoryMapper) Image(_ [16]byte, image string) Disk {
+	if d := m.images[image]; d != nil {
+		return d
+	}
+	return nil
+}
+
+func (m *memoryMapper) Refer(to [16]byte, at Range, _ [16]byte, image string, off uint64, done func(bool, error)) {
+	if at.Off%chunk != 0 || at.N%chunk != 0 || at.N < leastByMap {
+		m.rig(to).t.Errorf("a reference of %d bytes at %d", at.N, at.Off)
+	}
+	ok, err := m.answer()
+	if ok = ok && m.images[image] != nil; ok {
+		m.referred += at.N
+		m.rig(to).put(int(at.Off), (&copyRig{rig: &rig{disk: m.images[image]}, read: m.rig(to).read}).get(int(off), int(at.N)))
+	}
+	done(ok, err)
+}
+
+// TestCopyByMapMovesOnlyEdges: data move only where the destination's chunks are not whole.
+func TestCopyByMapMovesOnlyEdges(t *testing.T) {
+	rigs := newCopyRigs(t, 512, 512)
+	from, to, m, data := rigs[0], rigs[1], withMapper(rigs), make([]byte, 4*mib)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	from.put(512, data)
+	from.xcopy(xcopyOf(from, 512, to, 4096, len(data))).good(t)
+	to.writeToken(2, to.onto(from.token(from.blocksAt(512, len(data))), 8*mib, len(data))).good(t)
+	if read, written := from.read.Load(), to.written.Load(); read != chunk || written != chunk || m.referred != 8*mib-chunk {
+		t.Errorf("%d bytes were read, %d written and %d referred to", read, written, m.referred)
+	}
+	to.has(4096, data)
+	to.has(8*mib, data)
+}
+
+// TestTokenOfAnImage: it gives the data that it was made of, by map or not, for as long as the image is there.
+func TestTokenOfAnImage(t *testing.T) {
+	rigs := newCopyRigs(t, 512, 512)
+	from, to, m, data := rigs[0], rigs[1], withMapper(rigs), make([]byte, 2*mib)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	from.put(0, data)
+	token := from.token(from.blocksAt(0, len(data)))
+	from.put(0, make([]byte, len(data)))
+	for i, byMap := range []bool{true, false} {
+		m.answer = func() (bool, error) { return byMap, nil }
+		to.writeToken(2, to.onto(token, i*len(data), len(data))).good(t)
+		to.has(i*len(data), data)
+	}
+	clear(m.images)
+	to.writeToken(2, to.onto(token, 0, len(data))).fails(t, scsi.KeyIllegalRequest, scsi.CodeTokenRevoked)
+}
+
+// TestReferenceWithAnOpenOutcome: the host gets no status, and the data are not copied either.
+func TestReferenceWithAnOpenOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rigs := newCopyRigs(t, 512, 512)
+		from, to := rigs[0], rigs[1]
+		from.put(0, []byte{511: 1})
+		withMapper(rigs).answer = func() (bool, error) { return false, errors.New("no quorum") }
+		c, ended := to.begin(xcopyOf(from, 0, to, 0, mib))
+		if <-ended; !c.Drop {
+			t.Errorf("status %v, and the session goes on", c.Status)
+		}
+		to.untouched()
+	})
+}
