@@ -231,7 +231,7 @@ func (e *exports) applyDisk(d *meta.Disk) {
 		e.units[d.ID] = u
 	}
 	if u.disk.Resets != d.Resets && u.resets.Load() == 0 {
-		u.ResetElsewhere()
+		u.ResetElsewhere(u.disk.HardResets != d.HardResets)
 	}
 	if u.disk.Size != d.Size {
 		u.CapacityChanged()
@@ -255,7 +255,7 @@ func (e *exports) newUnit(d *meta.Disk) (*unit, error) {
 		Pacer: e.node.Pacer(d.ID),
 		Space: func(done func(lun.Space)) { e.space(d.ID, done) },
 		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
-		Reset: func(done func(error)) { e.reset(u, d.ID, done) }, Copier: e.copier})
+		Reset: func(hard bool, done func(error)) { e.reset(u, d.ID, hard, done) }, Copier: e.copier})
 	return u, err
 }
 
@@ -263,12 +263,12 @@ func (e *exports) newUnit(d *meta.Disk) (*unit, error) {
 const resetLimit = 15 * time.Second
 
 // reset ensures that no command that any node received before it has an effect any more.
-func (e *exports) reset(u *unit, id meta.ID, done func(error)) {
+func (e *exports) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 	u.resets.Add(1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), resetLimit)
 		defer cancel()
-		err := e.node.Reset(ctx, id)
+		err := e.node.Reset(ctx, id, hard)
 		// The state that contains the reset has been applied already, or is applied here.
 		e.apply(e.node.State())
 		u.resets.Add(-1)

@@ -179,7 +179,7 @@ func TestReferenceIsAWrite(t *testing.T) {
 	for name, meanwhile := range map[string]func(*modelled){
 		"nothing":       nil,
 		"partial write": func(d *modelled) { d.write(2*mebi+512, 512) },
-		"reset":         func(d *modelled) { d.must(d.nodes[0].Reset(d.t.Context(), d.nodes[0].State().Disk("data").ID)) },
+		"reset":         func(d *modelled) { d.must(d.nodes[0].Reset(d.t.Context(), d.nodes[0].State().Disk("data").ID, false)) },
 	} {
 		t.Run(name, func(t *testing.T) { virtual(t, func(t *testing.T) { referenceIsAWrite(t, meanwhile) }) })
 	}

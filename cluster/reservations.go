@@ -137,16 +137,17 @@ func (r *Reservations) tellVersion(now uint64) {
 }
 
 // Reset returns when no command that any node admitted to the disk before the call can take
-// effect any more, except those that are done. A LOGICAL UNIT RESET asks for this.
-func (n *Node) Reset(ctx context.Context, disk meta.ID) error {
+// effect any more, except those that are done. A LOGICAL UNIT RESET asks for this. With hard, the other
+// nodes learn that a whole target is reset, unless some node runs an older release.
+func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 	done := make(chan error, 1)
-	n.ResetAsync(disk, func(err error) { done <- err })
+	n.ResetAsync(disk, hard, func(err error) { done <- err })
 	return wait(ctx, done)
 }
 
 // ResetAsync is Reset for callers that must not wait.
-func (n *Node) ResetAsync(disk meta.ID, done func(error)) {
-	n.ProposeAsync(command(&metapb.BumpVVer{Disk: disk[:]}), func(s *meta.State, err error) {
+func (n *Node) ResetAsync(disk meta.ID, hard bool, done func(error)) {
+	n.ProposeAsync(command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Release() >= 3}), func(s *meta.State, err error) {
 		if err != nil {
 			done(err)
 			return

@@ -99,7 +99,7 @@ func barrierWithDeadMembers(t *testing.T) {
 		return sum
 	}
 	c.kill(4)
-	if err := c.nodes[0].Reset(t.Context(), d.ID); err != nil {
+	if err := c.nodes[0].Reset(t.Context(), d.ID, false); err != nil {
 		t.Fatalf("one is dead: %v", err)
 	}
 	for _, id := range c.nodes[0].State().LinksOf(5) {
@@ -110,7 +110,7 @@ func barrierWithDeadMembers(t *testing.T) {
 	}
 	c.kill(3) // the link of both is without anybody
 	before := vers(c.nodes[0].State())
-	if err := c.nodes[0].Reset(t.Context(), d.ID); err != nil {
+	if err := c.nodes[0].Reset(t.Context(), d.ID, false); err != nil {
 		t.Fatalf("two are dead: %v", err)
 	}
 	if now := vers(c.nodes[0].State()); now <= before {

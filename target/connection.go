@@ -179,7 +179,7 @@ func (x *connection) session(r *login.Result, last login.Output) {
 	e := x.entry(r)
 	attached := func() {}
 	if e.device != nil { // if this session replaces another one, that one's reservations are kept
-		attached = e.device.Reinstate(lun.NexusID{Initiator: r.Initiator, ISID: r.ISID, Port: x.portal.Port})
+		attached = e.device.Reinstate(x.nexusConfig(e, r))
 	}
 	if !s.sessions.add(e) {
 		attached()
@@ -299,6 +299,10 @@ func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 		return
 	}
 	x.in.Grow(iscsi.ReadBuffer)
+	e.session.SetNexus(e.device.Attach(x.nexusConfig(e, r)))
+}
+
+func (x *connection) nexusConfig(e *entry, r *login.Result) lun.NexusConfig {
 	cfg := lun.NexusConfig{
 		Initiator: r.Initiator, ISID: r.ISID, TargetPort: x.portal.Port, TPGT: x.portal.TPGT,
 		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) },
@@ -307,5 +311,5 @@ func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 	if g := e.guest; g != nil {
 		cfg.TargetPort, cfg.TPGT, cfg.Origin, cfg.LocalPort = g.Port, g.TPGT, uint16(g.origin), x.portal.Port
 	}
-	e.session.SetNexus(e.device.Attach(cfg))
+	return cfg
 }

@@ -27,7 +27,9 @@ func (n *State) bumpVVer(c *metapb.BumpVVer) error {
 		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	nd := *d
-	nd.Resets++
+	if nd.Resets++; c.Hard {
+		nd.HardResets++
+	}
 	n.revoke(&nd)
 	return nil
 }

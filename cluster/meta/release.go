@@ -44,6 +44,11 @@ func since(cmd *metapb.Command) uint32 {
 		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil || k.UpdateDisk.ByMap != nil {
 			return 3
 		}
+	case *metapb.Command_BumpVver:
+		if k.BumpVver.Hard {
+			return 3
+		}
+		return 2
 	case *metapb.Command_UpdateServer:
 		if k.UpdateServer.Hosts != nil {
 			return 3
@@ -51,7 +56,7 @@ func since(cmd *metapb.Command) uint32 {
 		return 2
 	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_Reopen,
 		*metapb.Command_Reconfigure, *metapb.Command_Fence, *metapb.Command_FenceConfirm, *metapb.Command_Rejoined, *metapb.Command_Filled,
-		*metapb.Command_ForceLink, *metapb.Command_BumpVver, *metapb.Command_CompleteBarrier, *metapb.Command_CreateToken,
+		*metapb.Command_ForceLink, *metapb.Command_CompleteBarrier, *metapb.Command_CreateToken,
 		*metapb.Command_DeleteToken, *metapb.Command_SetCa, *metapb.Command_BrickFailed:
 		return 2
 	case *metapb.Command_BrickSpace, *metapb.Command_AddMember, *metapb.Command_DropMember, *metapb.Command_Drain, *metapb.Command_Rebalance,

@@ -143,6 +143,8 @@ type Disk struct {
 	Limits    Limits
 	ByMap     bool // hosts' copies from and to it may be references
 	Loss
+
+	HardResets uint64 // how many of the Resets were of a whole target
 }
 
 // LUN maps a number of a target to a disk.

@@ -49,7 +49,7 @@ func (s *Sim) revoke(rng *rand.Rand) {
 		}
 	}
 	if rng.IntN(2) == 0 {
-		w.node.ResetAsync(d.ID, done)
+		w.node.ResetAsync(d.ID, false, done)
 	} else {
 		r := w.node.Reservations(d.ID)
 		value, version := r.Load()

@@ -82,7 +82,7 @@ func (b *heartbeat) escalate(a *attempt) {
 		return
 	}
 	b.connected(func(_ *machine, w *fullNode) {
-		w.node.ResetAsync(w.state().Disk(diskName).ID, func(err error) {
+		w.node.ResetAsync(w.state().Disk(diskName).ID, false, func(err error) {
 			if err == nil && !w.life.over {
 				b.later(0, end)
 			}

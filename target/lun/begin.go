@@ -8,17 +8,18 @@ import (
 
 // commandState is the device server's part of a Command. It is reset by Begin.
 type commandState struct {
-	nexus *Nexus
-	path  *path
-	row   *scsi.Command
-	lba   uint64
-	off   uint64 // bytes
-	n     int    // bytes that Run moves to or from the disk
-	moved int    // bytes that the pacer is told of
-	loan  any    // memory lent by the disk, or nil
-	fua   bool
-	seen  *reservationState // the reservation state that allows it; nil: it conflicts, as far as this node knows
-	sure  bool              // that state is the one that all nodes have agreed on
+	nexus  *Nexus
+	path   *path
+	row    *scsi.Command
+	lba    uint64
+	off    uint64 // bytes
+	n      int    // bytes that Run moves to or from the disk
+	moved  int    // bytes that the pacer is told of
+	loan   any    // memory lent by the disk, or nil
+	fua    bool
+	writes bool              // it has yet to change the medium, which SWP may forbid by then
+	seen   *reservationState // the reservation state that allows it; nil: it conflicts, as far as this node knows
+	sure   bool              // that state is the one that all nodes have agreed on
 
 	aborted atomic.Bool
 	job     atomic.Pointer[copyJob] // of a copy command, unless it goes on in the background
@@ -41,6 +42,8 @@ type handler struct {
 	// run carries the command out and ends it with one of good, fail, finish and so on. It is nil if
 	// begin always ends the command.
 	run func(*Command)
+	// unpaced says that the answer never waits for the Pacer, although the command uses the medium.
+	unpaced bool
 }
 
 // The status of a command between Begin and Done.
@@ -81,7 +84,7 @@ func (c *Command) reset(n *Nexus) {
 	c.Drop, c.InDoubt = false, false
 	c.nexus, c.path, c.row = n, nil, nil
 	c.lba, c.off, c.n, c.moved = 0, 0, 0, 0
-	c.loan, c.fua, c.seen, c.sure, c.param = nil, false, nil, false, nil
+	c.loan, c.fua, c.writes, c.seen, c.sure, c.param = nil, false, false, nil, false, nil
 	c.aborted.Store(false)
 }
 
@@ -156,7 +159,7 @@ func (n *Nexus) Run(c *Command) {
 	case c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
 	case c.stillAllowed():
-		if c.decided() {
+		if c.decided() || c.writes && !c.checkWritable() {
 			c.Done(c)
 			return
 		}

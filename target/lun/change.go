@@ -46,7 +46,8 @@ func (r *reservations) change(f func(*reservationState) *reservationState) (old,
 			return nil, nil, err
 		}
 		r.refresh()
-		if shared, ok := r.store.(Shared); ok && (s.modes != next.modes || next.action == actionColdReset) {
+		_, reset := next.resetAttention()
+		if shared, ok := r.store.(Shared); ok && (reset || s.modes != next.modes) {
 			// Commands go by the mode parameters that their node knows, without asking the others.
 			shared.Announce(ctx)
 		}

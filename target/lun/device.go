@@ -1,7 +1,6 @@
 package lun
 
 import (
-	"cmp"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -70,7 +69,7 @@ func (d *Device) Attach(cfg NexusConfig) *Nexus {
 		device: d,
 		cfg:    cfg,
 		id:     NexusID{Initiator: cfg.Initiator, ISID: cfg.ISID, Port: cfg.TargetPort},
-		local:  NexusID{Initiator: cfg.Initiator, ISID: cfg.ISID, Port: cmp.Or(cfg.LocalPort, cfg.TargetPort)},
+		local:  cfg.holder(),
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -18,7 +18,7 @@ func init() {
 		scsi.KindOrWrite:           {begin: beginOrWrite, run: runOrWrite},
 		scsi.KindVerify:            {begin: beginVerify, run: runVerify},
 		scsi.KindWriteVerify:       {begin: beginWriteVerify, run: runWriteVerify},
-		scsi.KindCompareAndWrite:   {begin: beginCompareAndWrite, run: runCompareAndWrite},
+		scsi.KindCompareAndWrite:   {begin: beginCompareAndWrite, run: runCompareAndWrite, unpaced: true},
 		scsi.KindWriteSame:         {begin: beginWriteSame, run: runWriteSame},
 		scsi.KindUnmap:             {begin: beginUnmap, run: runUnmap},
 		scsi.KindSyncCache:         {begin: beginSyncCache, run: runSyncCache},

@@ -176,8 +176,8 @@ func (u *Unit) hasSession(id NexusID) bool {
 // Reinstate announces that a session of the nexus is about to replace its present one, if any.
 // The nexus keeps what it holds by RESERVE. The caller then ends the old session, and calls done
 // when the new one is attached or when there will be none.
-func (d *Device) Reinstate(id NexusID) (done func()) {
-	units := *d.units.Load()
+func (d *Device) Reinstate(cfg NexusConfig) (done func()) {
+	units, id := *d.units.Load(), cfg.holder()
 	for _, u := range units {
 		u.expectSessions(id, 1)
 	}

@@ -29,6 +29,7 @@ const (
 	TaskDoesNotExist     Response = 1
 	LUNDoesNotExist      Response = 2
 	FunctionNotSupported Response = 5
+	AuthorizationFailed  Response = 6
 	FunctionRejected     Response = 255
 )
 
@@ -43,7 +44,7 @@ const (
 func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 	switch f {
 	case TargetWarmReset, TargetColdReset:
-		n.device.reset(n, f == TargetColdReset, done)
+		n.device.reset(n, f, done)
 		return
 	case ClearACA, TaskReassign:
 		done(FunctionNotSupported) // NormACA 0; ERL 0
@@ -54,7 +55,7 @@ func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 	case p == nil:
 		done(LUNDoesNotExist)
 	case f == LogicalUnitReset:
-		p.unit.reset(n, attentionLUReset, false, func(err error) { done(outcomeOf(err)) })
+		p.unit.reset(n, f, func(err error) { done(outcomeOf(err)) })
 	case f == AbortTask:
 		done(FunctionComplete)
 	case f == AbortTaskSet || f == ClearTaskSet:
@@ -74,9 +75,14 @@ func (n *Nexus) path(lunField uint64) *path {
 }
 
 // reset carries out a hard reset of every logical unit that by sees (SAM-5 6.3.2). A cold reset also
-// ends all sessions of the target at other nodes. The server of this node ends those here.
-func (d *Device) reset(by *Nexus, cold bool, done func(Response)) {
+// ends all sessions of the target at other nodes. The server of this node ends those here. So it is
+// refused to a nexus from which a mask hides a unit (RFC 7143 11.5.1).
+func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	units := by.units()
+	if f == TargetColdReset && d.hidesFrom(by) {
+		done(AuthorizationFailed)
+		return
+	}
 	var failed atomic.Pointer[error]
 	whenAll(len(units), func() {
 		if err := failed.Load(); err != nil {
@@ -86,7 +92,7 @@ func (d *Device) reset(by *Nexus, cold bool, done func(Response)) {
 		done(FunctionComplete)
 	}, func(one func()) {
 		for _, u := range units {
-			u.reset(by, attentionHardReset, cold, func(err error) {
+			u.reset(by, f, func(err error) {
 				if err != nil {
 					failed.Store(&err)
 				}
@@ -106,16 +112,16 @@ func outcomeOf(err error) Response {
 }
 
 // ResetElsewhere says that another node has reset the logical unit. The commands of this node end
-// too, and its nexuses are told of the reset.
-func (u *Unit) ResetElsewhere() { u.resetHere(nil, attentionLUReset, func() {}) }
+// too, and its nexuses are told of the reset. hard says that it was a reset of a whole target.
+func (u *Unit) ResetElsewhere(hard bool) { u.resetHere(nil, hard, func() {}) }
 
 // reset aborts all commands of the unit and resets its mode pages, RESERVE and PREVENT (SAM-5
 // 6.3.3). Persistent reservations stay. by is the nexus that asks for it. After done(nil), no
 // earlier command of any node has an effect any more.
-func (u *Unit) reset(by *Nexus, k attention, cold bool, done func(error)) {
-	agreed := func() { u.resetState(by, cold, done) }
+func (u *Unit) reset(by *Nexus, f Function, done func(error)) {
+	hard, agreed := f != LogicalUnitReset, func() { u.resetState(by, f, done) }
 	if u.cfg.Reset == nil {
-		u.resetHere(by, k, agreed)
+		u.resetHere(by, hard, agreed)
 		return
 	}
 	// Both parts run at the same time, because a command that waits for its data may end only when
@@ -128,33 +134,48 @@ func (u *Unit) reset(by *Nexus, k attention, cold bool, done func(error)) {
 		}
 		agreed()
 	}, func(one func()) {
-		u.cfg.Reset(func(err error) { elsewhere = err; one() })
-		u.resetHere(by, k, one)
+		u.cfg.Reset(hard, func(err error) { elsewhere = err; one() })
+		u.resetHere(by, hard, one)
 	})
 }
 
 // resetState resets the state that the nodes have agreed on. It does not block.
-func (u *Unit) resetState(by *Nexus, cold bool, done func(error)) {
-	f := (*reservationState).afterReset
-	if cold {
-		f = func(s *reservationState) *reservationState {
-			next := s.changed(NexusID{Initiator: by.device.name, Port: by.local.Port}, actionColdReset)
-			next.modes, next.reserved = modes{}, NexusID{}
-			return next
+func (u *Unit) resetState(by *Nexus, f Function, done func(error)) {
+	reset := func(s *reservationState) *reservationState {
+		if f != TargetColdReset && s.modes == (modes{}) && s.reserved == (NexusID{}) {
+			return s
 		}
+		next := s.changed(NexusID{Initiator: by.device.name, Port: by.local.Port}, resetActions[f])
+		next.modes, next.reserved = modes{}, NexusID{}
+		return next
 	}
-	if s := u.reservations.state.Load(); s.closed != nil || f(s) == s {
+	if s := u.reservations.state.Load(); s.closed != nil || reset(s) == s {
 		done(nil)
 		return
 	}
 	go func() {
-		_, _, err := u.reservations.change(f)
+		_, _, err := u.reservations.change(reset)
 		done(err)
 	}()
 }
 
-// dropReset ends the sessions of a target after another node has carried out a TARGET COLD RESET.
-func (u *Unit) dropReset(s *reservationState) {
+var resetActions = [...]uint8{LogicalUnitReset: actionReset, TargetWarmReset: actionWarmReset, TargetColdReset: actionColdReset}
+
+// resetAttention returns the unit attention of the reset that led to the state, if one did.
+func (s *reservationState) resetAttention() (k attention, reset bool) {
+	if s.action == actionReset {
+		return attentionLUReset, true
+	}
+	return attentionHardReset, s.action == actionWarmReset || s.action == actionColdReset
+}
+
+// tellReset tells the nexuses if a reset has led to the state. They were told when their commands
+// were aborted, but may have reserved the unit or set its mode pages again since then. After a
+// TARGET COLD RESET through another node, it ends the sessions of that target.
+func (u *Unit) tellReset(s *reservationState) {
+	if k, reset := s.resetAttention(); reset {
+		u.attend(k)
+	}
 	if here, _ := u.cfg.Ports(s.actor.Port); here || s.action != actionColdReset {
 		return
 	}
@@ -165,19 +186,12 @@ func (u *Unit) dropReset(s *reservationState) {
 	}
 }
 
-// afterReset returns the state after a reset.
-func (s *reservationState) afterReset() *reservationState {
-	if s.modes == (modes{}) && s.reserved == (NexusID{}) {
-		return s
-	}
-	next := s.changed(NexusID{}, actionReset)
-	next.modes, next.reserved = modes{}, NexusID{}
-	return next
-}
-
 // resetHere carries out this node's part of a reset.
-func (u *Unit) resetHere(by *Nexus, k attention, done func()) {
-	paths, tell := u.allPaths(), u.modes().taskAborted()
+func (u *Unit) resetHere(by *Nexus, hard bool, done func()) {
+	paths, tell, k := u.allPaths(), u.modes().taskAborted(), attentionLUReset
+	if hard {
+		k = attentionHardReset
+	}
 	whenAll(len(paths), func() {
 		for _, p := range paths {
 			p.prevented.Store(false)

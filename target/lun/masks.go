@@ -52,6 +52,13 @@ func (d *Device) shows(n *Nexus, lun uint16) bool {
 	return !masked || slices.Contains(mask, n.cfg.Initiator)
 }
 
+// hidesFrom reports whether the device has a unit that the nexus does not see.
+func (d *Device) hidesFrom(n *Nexus) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(*n.paths.Load()) < len(*d.units.Load())
+}
+
 // lunsChanged tells the initiator, at any LUN that it has, that its LUNs have changed.
 func (n *Nexus) lunsChanged() {
 	for _, p := range *n.paths.Load() {

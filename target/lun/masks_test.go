@@ -52,6 +52,10 @@ func TestMasks(t *testing.T) {
 		t.Errorf("INQUIRY of a hidden LUN 0: %#x", got[0])
 	}
 
+	if got := r.manage(other, TargetColdReset); got != AuthorizationFailed {
+		t.Errorf("a cold reset by a host that does not see all LUNs: %d", got)
+	}
+	want(other, 1, 0)
 	if got := r.manage(other, TargetWarmReset); got != FunctionComplete {
 		t.Fatal(got)
 	}

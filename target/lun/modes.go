@@ -59,22 +59,26 @@ func runModeSelect(c *Command) {
 		return
 	}
 	u, long := c.path.unit, c.row.Len == 10
-	if _, e := scsi.ParseModeSelect(c.param, long, u.modeValues(), u.capacity()); e != nil {
+	before, capacity := u.modeValues(), u.capacity()
+	if _, e := scsi.ParseModeSelect(c.param, long, before, capacity); e != nil {
 		c.paramError(e, false)
 		c.Done(c)
 		return
 	}
-	go c.changeReservations(func(s *reservationState, id NexusID) (*reservationState, outcome) {
-		// Parameters that the list does not contain stay as they are.
-		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(u.disk.WriteCache()), u.capacity())
+	go c.changeReservations(func(s *reservationState, _ NexusID) (*reservationState, outcome) {
+		// Parameters that the list does not contain stay as they are. Those that can't be changed are
+		// the same as above, so there is no error.
+		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(before.WriteCache), capacity)
 		m := modesOf(values)
 		switch {
+		case !c.allowedBy(s): // no barrier stops this command
+			return s, conflict
 		case m == s.modes:
 			return s, good
 		case m.thresholds != s.modes.thresholds && !u.reservations.upgraded():
 			return s, illegalOutcome(scsi.CodeInvalidFieldInParams) // older nodes would stop serving the unit
 		}
-		next := s.changed(id, actionModeSelect)
+		next := s.changed(c.nexus.id, actionModeSelect)
 		next.modes = m
 		return next, good
 	})
@@ -83,7 +87,7 @@ func runModeSelect(c *Command) {
 // tellModes establishes the unit attention MODE PARAMETERS CHANGED for all nexuses except the one
 // that changed the parameters. After a reset, the unit attention for the reset includes that.
 func (u *Unit) tellModes(old, next *reservationState) {
-	if old.modes == next.modes || next.action == actionReset || next.action == actionColdReset {
+	if _, reset := next.resetAttention(); reset || old.modes == next.modes {
 		return
 	}
 	for _, p := range u.allPaths() {

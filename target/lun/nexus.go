@@ -49,15 +49,24 @@ type NexusConfig struct {
 	Drop func()
 }
 
+// holder returns the name under which the nexus holds a unit by RESERVE. Its port is one of this
+// node, because the node of that port watches whether the holder is lost. A nexus that has brought
+// its port from another node must differ from one that has this node's own, so its initiator gets
+// a suffix that no name can have.
+func (c *NexusConfig) holder() NexusID {
+	if c.LocalPort == 0 {
+		return NexusID{Initiator: c.Initiator, ISID: c.ISID, Port: c.TargetPort}
+	}
+	return NexusID{Initiator: fmt.Sprintf("%s\x00%d", c.Initiator, c.TargetPort), ISID: c.ISID, Port: c.LocalPort}
+}
+
 // Nexus is an I_T nexus: one session's view of a Device. Begin is called by one goroutine at a
 // time, in CmdSN order. The other methods may be called from any goroutine.
 type Nexus struct {
 	device *Device
 	cfg    NexusConfig
 	id     NexusID
-	// local is id with a port of this node. It is who holds a unit by RESERVE, because the node of
-	// that port watches whether the holder is lost.
-	local NexusID
+	local  NexusID // see NexusConfig.holder
 
 	copies copies
 	// paths is replaced under device.mu, never modified.

@@ -297,14 +297,14 @@ func TestReserveEndsWithTheNexus(t *testing.T) {
 		{"logout", func(ns *nodes) { ns.rigs[0].nexus.Detach(false) }, false},
 		{"logout and login", func(ns *nodes) { ns.rigs[0].nexus.Detach(false); ns.attach(0, "iqn.host") }, false},
 		{"the session is reinstated", func(ns *nodes) {
-			done := ns.rigs[0].device.Reinstate(ns.rigs[0].nexus.ID())
+			done := ns.rigs[0].device.Reinstate(ns.rigs[0].nexus.cfg)
 			ns.rigs[0].nexus.Detach(true)
 			synctest.Wait()
 			ns.attach(0, "iqn.host")
 			done()
 		}, true},
 		{"the login that was to reinstate it fails", func(ns *nodes) {
-			done := ns.rigs[0].device.Reinstate(ns.rigs[0].nexus.ID())
+			done := ns.rigs[0].device.Reinstate(ns.rigs[0].nexus.cfg)
 			ns.rigs[0].nexus.Detach(true)
 			done()
 		}, false},
@@ -423,10 +423,24 @@ func TestModePagesAreTheUnits(t *testing.T) {
 		t.Errorf("nothing has changed, and the other is told %v", got)
 	}
 	b.manage(b.nexus, LogicalUnitReset)
+	a.check(a.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeBusDeviceReset)
 	if page := a.good(a.nexus, sense, nil)[4:]; page[2]&4 != 0 || page[4]&8 != 0 {
 		t.Errorf("control page after a reset: % x", page)
 	}
 	if got := a.attentionOf(a.nexus); got != scsi.CodeNone {
 		t.Errorf("told of the reset's mode pages: %v", got)
 	}
+}
+
+// TestGuestReservesForItself: a session that has brought its port from another node is not the
+// same holder as one with the same ISID at this node's port.
+func TestGuestReservesForItself(t *testing.T) {
+	ns := newNodes(t, 2)
+	r := ns.rigs[0]
+	guest := r.quiet(r.device.Attach(NexusConfig{Initiator: "iqn.host", TargetPort: 2, Origin: 2, LocalPort: 1}))
+	r.good(guest, reserve6, nil)
+	r.good(guest, writeOne, make([]byte, 512))
+	r.conflict(r.nexus, writeOne, make([]byte, 512))
+	guest.Detach(true)
+	ns.rigs[0].good(ns.attach(0, "iqn.other"), reserve6, nil)
 }

@@ -31,7 +31,7 @@ func (unpaced) Aborted()                                  {}
 // succeed ends a running command with GOOD, when the pacer says so.
 func (c *Command) succeed(bytes int) {
 	c.Status = uint8(scsi.StatusGood)
-	if c.row.Kind == scsi.KindCompareAndWrite {
+	if handlers[c.row.Kind].unpaced {
 		c.Done(c)
 		return
 	}

@@ -58,7 +58,7 @@ func (r *reservations) refresh() {
 		}
 	}
 	r.unit.tellModes(old, next)
-	r.unit.dropReset(next)
+	r.unit.tellReset(next)
 	if next.action == scsi.SAPreemptAbort {
 		for _, p := range r.unit.pathsOf(old.removed(next)) {
 			p.abortAll(next.modes.taskAborted(), func() {})

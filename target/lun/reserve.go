@@ -71,6 +71,7 @@ const (
 	actionModeSelect
 	actionReset     // of the logical unit
 	actionColdReset // of the target that actor.Initiator names, through actor.Port
+	actionWarmReset
 )
 
 // find returns the index of the registration that covers the nexus, or -1.

@@ -58,9 +58,10 @@ func lengthField(cdbLen uint8) int {
 	}
 }
 
-// checkWritable refuses writes to a read-only disk, or under SWP.
+// checkWritable refuses writes to a read-only disk, or under SWP. Run and once check such a command
+// again, between enter and leave of Unit.judged.
 func (c *Command) checkWritable() bool {
-	if c.path.unit.writeProtected() {
+	if c.writes = true; c.path.unit.writeProtected() {
 		c.check(scsi.Sense{Key: scsi.KeyDataProtect, Code: scsi.CodeWriteProtected})
 		return false
 	}

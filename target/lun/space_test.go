@@ -106,6 +106,7 @@ func TestThresholdsOfAHost(t *testing.T) {
 	b.selectThresholds(scsi.ThresholdUsed, true, 50)
 	watch(100, 0, 16)
 	a.manage(a.nexus, LogicalUnitReset)
+	b.quiet(b.nexus)
 	watch(0, 100, 0)
 	watch(100, 0, 0)
 	if value, _ := ns.MemoryReservations.Load(); value[0] != formatFirst {

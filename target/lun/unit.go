@@ -24,9 +24,9 @@ type UnitConfig struct {
 	Revision string // product revision level, at most 4 bytes; default "1"
 
 	// Reset ensures that after done(nil) no command has an effect any more that any node gave to the
-	// disk before the call. It is needed because a reset affects the nexuses of all nodes. It does
-	// not block. It may be nil if this node is the only one.
-	Reset func(done func(error))
+	// disk before the call. It is needed because a reset affects the nexuses of all nodes. They
+	// call ResetElsewhere with hard. It does not block. It may be nil if this node is the only one.
+	Reset func(hard bool, done func(error))
 
 	// Ports reports whether a target port belongs to this node, and whether all nodes agree that the
 	// port's node is down, so that its nexuses are lost. A node that has come back counts as down

@@ -235,7 +235,7 @@ func TestResetReachesAllNodes(t *testing.T) {
 	r := newRig(t, 512)
 	var elsewhere, here func()
 	fails := error(nil)
-	r.unit.cfg.Reset = func(done func(error)) { elsewhere = func() { done(fails) } }
+	r.unit.cfg.Reset = func(_ bool, done func(error)) { elsewhere = func() { done(fails) } }
 	asks := r.quiet(r.device.Attach(NexusConfig{Initiator: "iqn.asks", TargetPort: 1, AbortAll: func(_ uint64, _ bool, done func()) { here = done }}))
 	for _, c := range []struct {
 		f    Function
@@ -254,13 +254,15 @@ func TestResetReachesAllNodes(t *testing.T) {
 			t.Errorf("%d, %v: answered %d, want %d", c.f, c.err, answer, c.want)
 		}
 	}
-	r.quiet(asks)
-	r.quiet(r.nexus)
-	r.unit.ResetElsewhere()
-	here()
-	for _, n := range []*Nexus{asks, r.nexus} {
-		if got := r.attentionOf(n); got != scsi.CodeBusDeviceReset {
-			t.Errorf("%s is told %v of a reset by another node", n.ID(), got)
+	for hard, want := range map[bool]scsi.Code{false: scsi.CodeBusDeviceReset, true: scsi.CodeBusReset} {
+		r.quiet(asks)
+		r.quiet(r.nexus)
+		r.unit.ResetElsewhere(hard)
+		here()
+		for _, n := range []*Nexus{asks, r.nexus} {
+			if got := r.attentionOf(n); got != want {
+				t.Errorf("%s is told %v of a reset by another node, want %v", n.ID(), got, want)
+			}
 		}
 	}
 }

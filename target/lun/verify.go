@@ -138,7 +138,7 @@ func runWriteVerify(c *Command) {
 		want = bytes.Join(c.Out, nil)
 	}
 	loan := c.loan
-	c.loan, c.Out = nil, nil
+	c.loan, c.Out, c.writes = nil, nil, false
 	c.path.unit.disk.Write(loan, true, func(err error) {
 		if err != nil {
 			c.diskError(err)

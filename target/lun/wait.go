@@ -3,6 +3,7 @@ package lun
 import (
 	"context"
 	"errors"
+	"syscall"
 
 	"petal/target/scsi"
 )
@@ -24,16 +25,19 @@ func (c *Command) wait(op func(done func(error))) error {
 // errConflict ends a command whose nexus has lost its rights while the command ran.
 var errConflict = errors.New("reservation conflict")
 
-// once hands one operation to the disk, if reservations still allow it, and waits until it has
-// ended.
+// once hands one operation to the disk, if reservations and SWP still allow it, and waits until
+// it has ended.
 func (c *Command) once(op func(done func(error))) error {
 	ended := make(chan error, 1)
 	unit := c.path.unit
 	phase := unit.judged.enter()
-	if c.stillAllowed() {
-		op(func(err error) { ended <- err })
-	} else {
+	switch {
+	case !c.stillAllowed():
 		ended <- errConflict
+	case c.writes && unit.writeProtected():
+		ended <- syscall.EROFS
+	default:
+		op(func(err error) { ended <- err })
 	}
 	unit.judged.leave(phase)
 	return <-ended

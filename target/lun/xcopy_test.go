@@ -228,7 +228,7 @@ func TestStoppedCopyDoesNotWriteLate(t *testing.T) {
 		"ABORT TASK SET":                 {func(_, to *copyRig) { to.manage(to.nexus, AbortTaskSet) }, true},
 		"end of the destination session": {func(_, to *copyRig) { to.nexus.Detach(true) }, true},
 		"end of the source session":      {func(from, _ *copyRig) { from.nexus.Detach(true) }, true},
-		"reset at another node":          {func(_, to *copyRig) { to.unit.ResetElsewhere() }, false},
+		"reset at another node":          {func(_, to *copyRig) { to.unit.ResetElsewhere(false) }, false},
 		"destination reserved":           {func(_, to *copyRig) { to.reserveByAnother(scsi.WriteExclusive) }, false},
 		"source reserved":                {func(from, _ *copyRig) { from.reserveByAnother(scsi.ExclusiveAccess) }, false},
 		"source taken away":              {func(from, _ *copyRig) { from.device.RemoveUnit(0) }, false},

@@ -3312,16 +3312,17 @@ type Disk struct {
 	Node          uint32                 `protobuf:"varint,8,opt,name=node,proto3" json:"node,omitempty"`
 	Vver          uint64                 `protobuf:"varint,9,opt,name=vver,proto3" json:"vver,omitempty"`
 	CreatedUnix   int64                  `protobuf:"varint,10,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
-	Revoked       uint64                 `protobuf:"varint,11,opt,name=revoked,proto3" json:"revoked,omitempty"`                       // vver at which rights were last taken away
-	Resets        uint64                 `protobuf:"varint,12,opt,name=resets,proto3" json:"resets,omitempty"`                         // of the logical unit
-	FirstNode     uint32                 `protobuf:"varint,120,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"` // by which operations name the disk; 0: 1
-	Lost          []byte                 `protobuf:"bytes,130,opt,name=lost,proto3" json:"lost,omitempty"`                             // links that have lost acknowledged writes for good: bit p % 8 of byte p / 8 is position p
-	LostMs        int64                  `protobuf:"varint,131,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`          // unix: since when; 0: none has
-	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`                      // of a disk of another cluster, whose snapshots it gets: nothing else changes it
-	Copy          *DiskCopy              `protobuf:"bytes,132,opt,name=copy,proto3" json:"copy,omitempty"`                             // what it is being made of; absent: it is whole
-	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`    // how long each write waits, since the disk is written faster than it is copied
-	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                         // absent: none
-	ByMap         bool                   `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3" json:"by_map,omitempty"`             // hosts' copies may be references
+	Revoked       uint64                 `protobuf:"varint,11,opt,name=revoked,proto3" json:"revoked,omitempty"`                          // vver at which rights were last taken away
+	Resets        uint64                 `protobuf:"varint,12,opt,name=resets,proto3" json:"resets,omitempty"`                            // of the logical unit
+	FirstNode     uint32                 `protobuf:"varint,120,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"`    // by which operations name the disk; 0: 1
+	Lost          []byte                 `protobuf:"bytes,130,opt,name=lost,proto3" json:"lost,omitempty"`                                // links that have lost acknowledged writes for good: bit p % 8 of byte p / 8 is position p
+	LostMs        int64                  `protobuf:"varint,131,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`             // unix: since when; 0: none has
+	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`                         // of a disk of another cluster, whose snapshots it gets: nothing else changes it
+	Copy          *DiskCopy              `protobuf:"bytes,132,opt,name=copy,proto3" json:"copy,omitempty"`                                // what it is being made of; absent: it is whole
+	SlowedUs      uint64                 `protobuf:"varint,133,opt,name=slowed_us,json=slowedUs,proto3" json:"slowed_us,omitempty"`       // how long each write waits, since the disk is written faster than it is copied
+	Limits        *Limits                `protobuf:"bytes,150,opt,name=limits,proto3" json:"limits,omitempty"`                            // absent: none
+	ByMap         bool                   `protobuf:"varint,151,opt,name=by_map,json=byMap,proto3" json:"by_map,omitempty"`                // hosts' copies may be references
+	HardResets    uint64                 `protobuf:"varint,160,opt,name=hard_resets,json=hardResets,proto3" json:"hard_resets,omitempty"` // those of the resets that were of a whole target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3494,6 +3495,13 @@ func (x *Disk) GetByMap() bool {
 		return x.ByMap
 	}
 	return false
+}
+
+func (x *Disk) GetHardResets() uint64 {
+	if x != nil {
+		return x.HardResets
+	}
+	return 0
 }
 
 // Limits are those of a disk, over all nodes. In a command, those that are absent stay.
@@ -4393,6 +4401,7 @@ type Resealed struct {
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"` // empty: discovery
 	Was           []byte                 `protobuf:"bytes,2,opt,name=was,proto3" json:"was,omitempty"`
 	Now           []byte                 `protobuf:"bytes,3,opt,name=now,proto3" json:"now,omitempty"`
+	Token         bool                   `protobuf:"varint,160,opt,name=token,proto3" json:"token,omitempty"` // it is that of a replication, and target means nothing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4446,6 +4455,13 @@ func (x *Resealed) GetNow() []byte {
 		return x.Now
 	}
 	return nil
+}
+
+func (x *Resealed) GetToken() bool {
+	if x != nil {
+		return x.Token
+	}
+	return false
 }
 
 type Reservation struct {
@@ -7871,6 +7887,7 @@ func (x *ForceLink) GetWho() string {
 type BumpVVer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Hard          bool                   `protobuf:"varint,160,opt,name=hard,proto3" json:"hard,omitempty"` // with the other units of a target
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7910,6 +7927,13 @@ func (x *BumpVVer) GetDisk() []byte {
 		return x.Disk
 	}
 	return nil
+}
+
+func (x *BumpVVer) GetHard() bool {
+	if x != nil {
+		return x.Hard
+	}
+	return false
 }
 
 // CompleteBarrier ends a barrier where links had no member to answer.
@@ -10498,8 +10522,9 @@ type Grant struct {
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
-	Live          []uint32               `protobuf:"varint,5,rep,packed,name=live,proto3" json:"live,omitempty"` // servers that had a lease when this round began; none: not known
-	Better        bool                   `protobuf:"varint,6,opt,name=better,proto3" json:"better,omitempty"`    // there is one among them with data that reaches all that this one does not
+	Live          []uint32               `protobuf:"varint,5,rep,packed,name=live,proto3" json:"live,omitempty"`                       // servers that had a lease when this round began; none: not known
+	Better        bool                   `protobuf:"varint,6,opt,name=better,proto3" json:"better,omitempty"`                          // there is one among them with data that reaches all that this one does not
+	RestsSoon     bool                   `protobuf:"varint,160,opt,name=rests_soon,json=restsSoon,proto3" json:"rests_soon,omitempty"` // it is slow, and will get no lease for a while
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10572,6 +10597,13 @@ func (x *Grant) GetLive() []uint32 {
 func (x *Grant) GetBetter() bool {
 	if x != nil {
 		return x.Better
+	}
+	return false
+}
+
+func (x *Grant) GetRestsSoon() bool {
+	if x != nil {
+		return x.RestsSoon
 	}
 	return false
 }
@@ -11408,7 +11440,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xa5\x04\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xc7\x04\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -11433,7 +11465,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04copy\x18\x84\x01 \x01(\v2\x14.petal.meta.DiskCopyR\x04copy\x12\x1c\n" +
 	"\tslowed_us\x18\x85\x01 \x01(\x04R\bslowedUs\x12+\n" +
 	"\x06limits\x18\x96\x01 \x01(\v2\x12.petal.meta.LimitsR\x06limits\x12\x16\n" +
-	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\"\x88\x01\n" +
+	"\x06by_map\x18\x97\x01 \x01(\bR\x05byMap\x12 \n" +
+	"\vhard_resets\x18\xa0\x01 \x01(\x04R\n" +
+	"hardResets\"\x88\x01\n" +
 	"\x06Limits\x12\x17\n" +
 	"\x04iops\x18\x01 \x01(\x04H\x00R\x04iops\x88\x01\x01\x12!\n" +
 	"\tbandwidth\x18\x02 \x01(\x04H\x01R\tbandwidth\x88\x01\x01\x12\x1e\n" +
@@ -11509,11 +11543,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x12.\n" +
 	"\asecrets\x18\x05 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"8\n" +
 	"\x06Reseal\x12.\n" +
-	"\asecrets\x18\x01 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"F\n" +
+	"\asecrets\x18\x01 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"]\n" +
 	"\bResealed\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x10\n" +
 	"\x03was\x18\x02 \x01(\fR\x03was\x12\x10\n" +
-	"\x03now\x18\x03 \x01(\fR\x03now\"Q\n" +
+	"\x03now\x18\x03 \x01(\fR\x03now\x12\x15\n" +
+	"\x05token\x18\xa0\x01 \x01(\bR\x05token\"Q\n" +
 	"\vReservation\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -11792,9 +11827,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vaccept_loss\x18\x04 \x01(\bR\n" +
 	"acceptLoss\x12\x12\n" +
 	"\x04over\x18\x05 \x03(\rR\x04over\x12\x10\n" +
-	"\x03who\x18\x06 \x01(\tR\x03who\"\x1e\n" +
+	"\x03who\x18\x06 \x01(\tR\x03who\"3\n" +
 	"\bBumpVVer\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"\x82\x01\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x13\n" +
+	"\x04hard\x18\xa0\x01 \x01(\bR\x04hard\"\x82\x01\n" +
 	"\x0fCompleteBarrier\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
 	"\x04vver\x18\x02 \x01(\x04R\x04vver\x123\n" +
@@ -12004,14 +12040,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1c\n" +
 	"\tunreached\x18\x04 \x03(\rR\tunreached\x12\x12\n" +
-	"\x04held\x18F \x01(\x04R\x04held\"\x98\x01\n" +
+	"\x04held\x18F \x01(\x04R\x04held\"\xb8\x01\n" +
 	"\x05Grant\x12\x17\n" +
 	"\asent_ns\x18\x01 \x01(\x03R\x06sentNs\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x12\n" +
 	"\x04live\x18\x05 \x03(\rR\x04live\x12\x16\n" +
-	"\x06better\x18\x06 \x01(\bR\x06better\"%\n" +
+	"\x06better\x18\x06 \x01(\bR\x06better\x12\x1e\n" +
+	"\n" +
+	"rests_soon\x18\xa0\x01 \x01(\bR\trestsSoon\"%\n" +
 	"\aPropose\x12\x1a\n" +
 	"\bproposal\x18\x01 \x01(\fR\bproposal\"\x8f\x01\n" +
 	"\aRefused\x12\x18\n" +
