@@ -11,10 +11,7 @@ import (
 // moving connects the target with those of the other nodes, so that they can move sessions.
 func (a *appliance) moving() target.Moving {
 	stored, err := a.node.MovedSessions()
-	if err != nil {
-		a.log.Warn("it is not known any more which sessions were sent to other nodes", "err", err)
-	}
-	return target.Moving{Stored: stored, Store: a.node.StoreMovedSessions, Patience: HostPatience(a.conf.Time),
+	return target.Moving{Stored: stored, Unreadable: err, Store: a.node.StoreMovedSessions, Patience: HostPatience(a.conf.Time),
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
 			return a.node.AskTarget(ctx, placement.Server(node), question)
 		}}

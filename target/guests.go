@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"petal/target/iscsi"
@@ -16,7 +17,7 @@ import (
 type question struct {
 	Kind   string
 	Nexus  login.Nexus
-	Ticket uint64 `json:",omitempty"` // tells one move of a nexus from another
+	Ticket uint64 `json:",omitempty"` // tells one move of a nexus from another; 0: any
 	TPGT   uint16 `json:",omitempty"` // of the session's portal at its origin
 	Port   uint16 `json:",omitempty"` // likewise
 	Via    uint16 `json:",omitempty"` // the tag of the portal to which the host is sent
@@ -27,6 +28,7 @@ const (
 	askWelcome = "welcome" // would the node take the session? Yes, no, or the host has a path there
 	askExpect  = "expect"  // the host is about to log in: yes or no
 	askRecall  = "recall"  // end the guest: gone or never came, but no answer before that is so
+	askThere   = "there"   // is the guest there or expected? Yes or gone. Without a nexus: any of the origin's
 	askEnded   = "ended"   // to the origin: the guest is gone, and need not be recalled; yes
 )
 
@@ -45,11 +47,15 @@ const (
 	answerNeverCame
 )
 
+// isOver reports whether the answer says that a guest has no effect any more.
+func (a answer) isOver() bool { return a == answerGone || a == answerNeverCame }
+
 // guest is a session of another node's portal that this node expects or has.
 type guest struct {
 	question           // that announced it
 	origin   uint32    // the node that has sent it
 	until    time.Time // it is not expected after that
+	forget   time.Time // when it is forgotten, unless it has arrived
 	entry    *entry    // nil until it has arrived; moves.mu guards it
 }
 
@@ -70,6 +76,17 @@ func (s *Server) ask(ctx context.Context, node uint32, q question) answer {
 	return answer(got[0])
 }
 
+// askAll asks several nodes at the same time, and returns their answers in the same order.
+func (s *Server) askAll(ctx context.Context, nodes []uint32, q question) []answer {
+	answers := make([]answer, len(nodes))
+	var all sync.WaitGroup
+	for i, node := range nodes {
+		all.Go(func() { answers[i] = s.ask(ctx, node, q) })
+	}
+	all.Wait()
+	return answers
+}
+
 // Answer answers what a peer has given to its Moving.Ask. It returns nil if there is no answer
 // yet, or if the question makes no sense. It does not block.
 func (s *Server) Answer(from uint32, text []byte) []byte {
@@ -83,8 +100,8 @@ func (s *Server) Answer(from uint32, text []byte) []byte {
 		a = s.answerWelcome(q)
 	case askExpect:
 		a = s.answerExpect(from, q)
-	case askRecall:
-		a = s.moves.answerRecall(q)
+	case askRecall, askThere:
+		a = s.moves.answerAbout(from, q)
 	case askEnded:
 		s.moves.redirections.drop(nexus{Nexus: q.Nexus, TPGT: q.TPGT}, q.Ticket)
 		a = answerYes
@@ -135,18 +152,35 @@ func (s *Server) answerExpect(from uint32, q question) answer {
 	case g != nil && !overdue(q.Nexus, g) && (g.entry != nil || g.TPGT != q.TPGT), len(m.guests) >= maxSessions:
 		return answerNo
 	}
-	m.guests[q.Nexus] = &guest{question: q, origin: from, until: now.Add(guestTimeout)}
+	m.guests[q.Nexus] = &guest{question: q, origin: from, until: now.Add(guestTimeout), forget: now.Add(guestMemory)}
 	return answerYes
 }
 
-func (m *moves) answerRecall(q question) answer {
+// find returns the guest that a question of its origin is about, or nil. The caller holds mu.
+func (m *moves) find(from uint32, q question) *guest {
+	if q.Nexus == (login.Nexus{}) {
+		for _, g := range m.guests {
+			if g.origin == from {
+				return g
+			}
+		}
+	}
+	if g := m.guests[q.Nexus]; g != nil && g.TPGT == q.TPGT && (q.Ticket == 0 || q.Ticket == g.Ticket) {
+		return g
+	}
+	return nil
+}
+
+func (m *moves) answerAbout(from uint32, q question) answer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch g := m.guests[q.Nexus]; {
-	case g == nil || g.Ticket != q.Ticket:
+	switch g := m.find(from, q); {
+	case g == nil:
 		if time.Now().After(m.settled) {
 			return answerGone
 		}
+	case q.Kind == askThere:
+		return answerYes
 	case g.entry == nil:
 		g.until = time.Time{} // it is kept, so that the question gets the same answer again
 		return answerNeverCame

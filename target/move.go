@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -40,9 +41,11 @@ type Moving struct {
 	// ctx ends. If Ask is nil, no session is moved.
 	Ask func(ctx context.Context, node uint32, question []byte) (answer []byte, err error)
 	// Store replaces the server's list of the sessions that it has sent away. The list is durable when
-	// it returns nil. One call runs at a time. Stored is what an earlier process has stored, if any.
-	Store  func(list []byte) error
-	Stored []byte
+	// it returns nil. One call runs at a time. Stored is what an earlier process has stored, or nil if
+	// none has. Unreadable says why that is not known.
+	Store      func(list []byte) error
+	Stored     []byte
+	Unreadable error
 	// Patience is how long a command may still take effect after its host has given up the session.
 	// It is also how long a server that stops waits for a host to log in again.
 	Patience time.Duration
@@ -64,7 +67,8 @@ type moves struct {
 	mu      sync.Mutex // guards all below
 	stance  stance
 	guests  map[login.Nexus]*guest
-	settled time.Time // until then, commands of sessions that have ended here may take effect
+	due     map[nexus]*entry // sessions whose hosts were asked to log in again, and have not yet
+	settled time.Time        // until then, commands of sessions that have ended here may take effect
 }
 
 var (
@@ -132,10 +136,34 @@ func (s *Server) sendAway() {
 	for _, e := range s.sessions.all(func(e *entry) bool { return e.target != "" }) {
 		s.busy.Go(func() {
 			if e.guest != nil && s.isUp(e.guest.origin) || e.guest == nil && len(s.takers(e)) > 0 {
+				s.moves.expectBack(e)
 				e.session.Drain(context.Background(), drainGrace)
+				time.AfterFunc(s.cfg.Moving.Patience, func() { s.moves.expectNoMore(e.nexus, e) })
 			}
 		})
 	}
+}
+
+// expectBack makes a stop wait for the host of a session even when that has ended.
+func (m *moves) expectBack(e *entry) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.due[e.nexus] = e
+}
+
+// expectNoMore undoes expectBack: for one session of a nexus, or for any if only is nil.
+func (m *moves) expectNoMore(n nexus, only *entry) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if only == nil || m.due[n] == only {
+		delete(m.due, n)
+	}
+}
+
+func (m *moves) expectedBack() []*entry {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.due))
 }
 
 // awaitMove returns when the host of a session that is being ended has been sent to another node,
@@ -161,6 +189,11 @@ func (s *Server) awaitMove(ctx context.Context, e *entry) {
 // must be sent, or empty if the session stays. After an error the host must get no answer, so that
 // it tries again.
 func (s *Server) route(e *entry) (portal string, err error) {
+	defer func() {
+		if err == nil {
+			s.moves.expectNoMore(e.nexus, nil)
+		}
+	}()
 	mayMove := e.target != "" && e.guest == nil
 	if e.guest != nil && !s.moves.arrive(e) {
 		return "", errRecalled
@@ -187,7 +220,8 @@ func (s *Server) route(e *entry) (portal string, err error) {
 }
 
 // recall makes sure that the session of a nexus has ended, if it was sent to another node. came is
-// false if that node says that the host never logged in there.
+// false if that node says that the host never logged in there. If it does not answer, tidy asks it
+// again.
 func (s *Server) recall(n nexus) (came bool, err error) {
 	sent, ok := s.moves.redirections.comeBack(n)
 	if !ok {
@@ -196,14 +230,13 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 	safe := sent.back.Add(s.cfg.Moving.Patience)
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
 	defer cancel()
-	got := s.ask(ctx, sent.Node, question{Kind: askRecall, Nexus: n.Nexus, Ticket: sent.Ticket})
-	if got != answerGone && got != answerNeverCame {
-		if <-ctx.Done(); time.Now().Before(safe) {
-			return false, errTooEarly
-		}
+	if got := s.askAbout(ctx, sent); got.isOver() {
+		return got != answerNeverCame, nil
 	}
-	s.moves.redirections.drop(n, sent.Ticket)
-	return got != answerNeverCame, nil
+	if <-ctx.Done(); time.Now().Before(safe) {
+		return false, errTooEarly
+	}
+	return true, nil
 }
 
 // place has another node expect a session, writes that down, and returns the node's portal.
@@ -250,12 +283,7 @@ func (s *Server) takers(e *entry) []taker {
 	}
 	ctx, cancel := s.askLimit()
 	defer cancel()
-	answers := make([]answer, len(peers))
-	var all sync.WaitGroup
-	for i, node := range peers {
-		all.Go(func() { answers[i] = s.ask(ctx, node, question{Kind: askWelcome, Nexus: e.nexus.Nexus}) })
-	}
-	all.Wait()
+	answers := s.askAll(ctx, peers, question{Kind: askWelcome, Nexus: e.nexus.Nexus})
 	if slices.Contains(answers, answerHasPath) {
 		return nil
 	}

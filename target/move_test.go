@@ -2,6 +2,7 @@ package target
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"strconv"
 	"sync"
@@ -20,8 +21,9 @@ type nodes struct {
 	mu      sync.Mutex
 	at      map[uint32]*bench
 	stored  map[uint32][]byte
-	silent  uint32 // the node that does not answer
-	noSpace bool   // redirections can't be stored
+	silent  uint32        // the node that does not answer
+	noSpace bool          // redirections can't be stored
+	asked   chan struct{} // gets a value for each question, if it has room
 }
 
 // forever is a patience that no test sees the end of.
@@ -76,7 +78,12 @@ func (c *nodes) ask(ctx context.Context, from, to uint32, question []byte) ([]by
 	for {
 		var b *bench
 		var silent bool
-		c.change(func() { b, silent = c.at[to], c.silent == to })
+		var asked chan struct{}
+		c.change(func() { b, silent, asked = c.at[to], c.silent == to, c.asked })
+		select {
+		case asked <- struct{}{}:
+		default:
+		}
 		if silent {
 			return nil, errors.New("no answer")
 		}
@@ -356,7 +363,7 @@ func TestRefusedLoginRecallsNothing(t *testing.T) {
 // FuzzMoves gives a server any text as a question, and as its stored redirections.
 func FuzzMoves(f *testing.F) {
 	const nexus = `"Nexus":{"Initiator":"a","ISID":[1,2,3,4,5,6],"Target":"` + testTarget + `"}`
-	for _, kind := range []string{askWelcome, askExpect, askRecall, askEnded, "other"} {
+	for _, kind := range []string{askWelcome, askExpect, askRecall, askThere, askEnded, "other"} {
 		f.Add([]byte(`{"Kind":"` + kind + `",` + nexus + `,"Ticket":7,"Via":1}`))
 	}
 	f.Add([]byte(`[null,{` + nexus + `,"Node":2}]`))
@@ -367,4 +374,114 @@ func FuzzMoves(f *testing.F) {
 			t.Errorf("answered % x", got)
 		}
 	})
+}
+
+// sentAway returns nodes of which the first has sent a session to the second, and that session.
+func sentAway(t *testing.T, count uint32, patience time.Duration) (*nodes, *initiator) {
+	c := newNodes(t, count, patience)
+	for n := uint32(3); n <= count; n++ {
+		c.at[n].server.StepBack(true)
+	}
+	c.at[1].server.StepBack(true)
+	c.sent(1, 2)
+	c.at[1].server.StepBack(false)
+	return c, c.served(2, 1)
+}
+
+// wantStored lets node 1 tidy up, and checks how many redirections it has stored then.
+func (c *nodes) wantStored(count int) {
+	c.t.Helper()
+	c.at[1].server.tidy(c.t.Context(), time.Now())
+	var list []redirection
+	c.change(func() {
+		if err := json.Unmarshal(c.stored[1], &list); err != nil || len(list) != count {
+			c.t.Errorf("%s is stored, want %d redirections", c.stored[1], count)
+		}
+	})
+}
+
+// TestRecallIsRepeated: a guest whose node was silent when its host came back ends later.
+func TestRecallIsRepeated(t *testing.T) {
+	c, guest := sentAway(t, 2, 50*time.Millisecond)
+	c.change(func() { c.silent = 2 })
+	host := c.served(1, 1)
+	c.change(func() { c.silent = 0 })
+	guest.wantGone()
+	host.goesOn()
+}
+
+// TestNothingStaleStays: a move is forgotten when it is over, although its host never comes back.
+func TestNothingStaleStays(t *testing.T) {
+	t.Run("the guest ends unheard", func(t *testing.T) {
+		c, guest := sentAway(t, 2, forever)
+		c.wantStored(1)
+		guest.goesOn()
+		c.change(func() { c.silent = 1 })
+		c.at[2].server.Close()
+		c.wantStored(0)
+	})
+	t.Run("the host never arrives", func(t *testing.T) {
+		c := newNodes(t, 2, forever)
+		c.at[1].server.StepBack(true)
+		c.sent(1, 2)
+		c.at[2].server.tidy(t.Context(), time.Now().Add(2*guestTimeout))
+		c.wantStored(1)
+		c.at[2].server.tidy(t.Context(), time.Now().Add(2*guestMemory))
+		c.wantStored(0)
+	})
+	t.Run("its node is removed", func(t *testing.T) {
+		c, _ := sentAway(t, 2, forever)
+		c.at[1].server.SetPeers(nil)
+		c.change(func() { c.silent = 2 })
+		c.wantStored(1) // its commands may still take effect
+		c.at[1].server.tidy(t.Context(), time.Now().Add(2*forever))
+		c.wantStored(0)
+	})
+}
+
+// TestDamagedList: an origin that does not know where its sessions are recalls them from all nodes,
+// also after another restart.
+func TestDamagedList(t *testing.T) {
+	for _, damaged := range []string{"", `[{"Nexus":`} {
+		c, guest := sentAway(t, 3, forever)
+		other := c.served(2, 2)
+		c.at[1].server.Close()
+		c.stored[1] = []byte(damaged)
+		c.start(1)
+		c.at[1].server.tidy(t.Context(), time.Now())
+		if err := c.at[1].server.moves.redirections.add(redirection{TPGT: 9, Node: 3, Ticket: 1}); err != nil {
+			t.Fatal(err)
+		}
+		c.wantStored(1)
+		guest.goesOn()
+		c.at[1].server.Close()
+		c.start(1)
+		c.served(1, 1)
+		if left := c.at[2].server.Sessions(); len(left) != 1 {
+			t.Fatalf("the host is served at its origin while the other node has %+v", left)
+		}
+		other.goesOn()
+		c.wantStored(0)
+	}
+}
+
+// TestStopBetweenTwoLogins: a stop waits for a host that a step back has just had log out.
+func TestStopBetweenTwoLogins(t *testing.T) {
+	c := newNodes(t, 2, forever)
+	origin := c.at[1].server
+	host := c.served(1, 1)
+	old := origin.sessions.all(func(*entry) bool { return true })[0]
+	origin.StepBack(true)
+	host.obey()
+	<-old.gone
+	asked := make(chan struct{}, 8)
+	c.change(func() { c.asked = asked })
+	stopped := c.stop(1)
+	select {
+	case <-stopped:
+		t.Fatal("the node has stopped without the host")
+	case <-asked: // whether another node would take it
+	}
+	c.sent(1, 2)
+	<-stopped
 }

@@ -116,6 +116,7 @@ type Server struct {
 	moves    moves
 	shared   *session.Shared
 	busy     sync.WaitGroup // accept loops and connections
+	endTidy  context.CancelFunc
 
 	mu        sync.RWMutex // guards all below
 	state     state
@@ -156,9 +157,13 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, log: cfg.Log, targets: map[string]*served{}, shared: session.NewShared(cfg.TotalBudget)}
 	s.sessions.init()
 	s.halfOpen.limit = maxHalfOpen
-	s.moves.guests = map[login.Nexus]*guest{}
+	s.moves.guests, s.moves.due = map[login.Nexus]*guest{}, map[nexus]*entry{}
 	if err := s.moves.redirections.open(cfg.Moving); err != nil {
-		s.log.Warn("it is not known any more which sessions were sent to other nodes", "err", err)
+		s.log.Warn("it is not known any more which sessions were sent to other nodes: logins wait for all nodes until none has any", "err", err)
+	}
+	var ctx context.Context
+	if ctx, s.endTidy = context.WithCancel(context.Background()); cfg.Moving.Ask != nil {
+		s.busy.Go(func() { s.keepTidy(ctx) })
 	}
 	return s
 }
@@ -278,6 +283,9 @@ func (s *Server) Drain(ctx context.Context) error {
 			<-e.gone
 		})
 	}
+	for _, e := range s.moves.expectedBack() {
+		moved.Go(func() { s.awaitMove(ctx, e) })
+	}
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -301,6 +309,7 @@ func (s *Server) Close() {
 
 // stop closes listeners and half-open connections.
 func (s *Server) stop(to state) {
+	s.endTidy()
 	s.mu.Lock()
 	s.state = max(s.state, to)
 	portals := s.portals
