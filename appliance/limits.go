@@ -37,13 +37,21 @@ var (
 
 // collectLimits tells of the disks that have limits, or have waited for others.
 func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
+	pacers := c.a.node.Pacers()
 	for _, d := range c.a.node.State().Disks() {
-		for kind, n := range map[string]float64{"iops": float64(d.Limits.IOPS), "bytes_per_second": float64(d.Limits.Bandwidth), "burst_seconds": d.Limits.Burst.Seconds()} {
+		limit := func(kind string, n float64) {
 			if n > 0 {
 				ch <- prometheus.MustNewConstMetric(descDiskLimit, prometheus.GaugeValue, n, d.Name, kind)
 			}
 		}
-		if held, waited := c.a.node.Pacer(d.ID).Stats(); held > 0 || waited > 0 || d.Limits != (meta.Limits{}) {
+		limit("iops", float64(d.Limits.IOPS))
+		limit("bytes_per_second", float64(d.Limits.Bandwidth))
+		limit("burst_seconds", d.Limits.Burst.Seconds())
+		p := pacers[d.ID]
+		if p == nil { // this node does not serve the disk
+			continue
+		}
+		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (meta.Limits{}) {
 			ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, float64(held), d.Name)
 			ch <- prometheus.MustNewConstMetric(descHeldFor, prometheus.CounterValue, waited.Seconds(), d.Name)
 		}

@@ -3,7 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"slices"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +30,13 @@ func (n *Node) Pacer(disk meta.ID) *qos.Pacer {
 		n.pacers[disk] = p
 	}
 	return p
+}
+
+// Pacers returns the pacers that Pacer has made, by disk. The map is the caller's.
+func (n *Node) Pacers() map[meta.ID]*qos.Pacer {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return maps.Clone(n.pacers)
 }
 
 // followLimits brings the pacers up to a new state.
@@ -65,7 +72,7 @@ type silentKeeper struct {
 // the answer the wait, all u64 and little-endian.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 	n := b.n
-	up := slices.DeleteFunc(n.State().DataServers(), func(v *meta.Server) bool { return !v.Down.IsZero() })
+	up := upServers(n.State())
 	parts := time.Duration(len(up))
 	alone := func() { done(b.own.Take(qos.Cost{amount[0] * parts, amount[1] * parts})) }
 	keeper := n.self

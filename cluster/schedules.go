@@ -46,10 +46,15 @@ func (n *Node) watchSchedules() {
 	}
 }
 
+// upServers returns the servers that hold data and are up, in the same order at every node.
+func upServers(s *meta.State) []*meta.Server {
+	return slices.DeleteFunc(s.DataServers(), func(v *meta.Server) bool { return !v.Down.IsZero() })
+}
+
 // isFirstUp reports whether this node is the first one that holds data and is up.
 func (n *Node) isFirstUp(s *meta.State) bool {
-	up := slices.IndexFunc(s.DataServers(), func(v *meta.Server) bool { return v.Down.IsZero() })
-	return up >= 0 && s.DataServers()[up].ID == n.self && n.Leased()
+	up := upServers(s)
+	return len(up) > 0 && up[0].ID == n.self && n.Leased()
 }
 
 // makeScheduled makes a schedule's snapshot for a time at which one is due.
