@@ -286,17 +286,17 @@ func (e *exports) applyTarget(t *meta.Target) {
 		e.targets[t.Name] = x
 	}
 	x.target = t
-	e.applyLUNs(x, t)
 	x.device.SetPorts(x.offered(e.groups)) // before any session is attached
 	rights, err := e.rights(x)
 	if err == nil {
-		err = e.server.SetTarget(t.Name, rights)
+		err = e.server.ChangeTarget(t.Name, rights, func() { e.applyLUNs(x, t) })
 	}
 	x.served = err == nil
 	if err != nil {
 		// The secret can't be read, for example. It is safer to let nobody log in than everybody.
 		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
 		e.server.RemoveTarget(t.Name)
+		e.applyLUNs(x, t)
 	}
 }
 

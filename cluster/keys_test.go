@@ -203,3 +203,26 @@ func TestRemovedWhileAway(t *testing.T) {
 		again.Close(ctx)
 	}
 }
+
+// TestTokensAreSealedAnew: a former key does not open the token of a replication.
+func TestTokensAreSealedAnew(t *testing.T) { virtual(t, tokensAreSealedAnew) }
+
+func tokensAreSealedAnew(t *testing.T) {
+	n := newMemCluster(t, 1, 1).nodes[0].Node
+	d := testDisk(t, n, "data", 1<<20)
+	if err := n.SetReplication(t.Context(), meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}, "its token"); err != nil {
+		t.Fatal(err)
+	}
+	former := n.seal.now.Load().sealers[0]
+	if err := n.seal.set(&keys{list: []sealKeyBytes{{1}, n.seal.key()}}); err != nil {
+		t.Fatal(err)
+	}
+	n.reseal()
+	eventually(t, n, func(s *meta.State) bool {
+		_, err := former.Open(tokenOwner, s.Replication(d.ID).Token)
+		return err != nil
+	})
+	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {
+		t.Errorf("under the new key: %q, %v", token, err)
+	}
+}

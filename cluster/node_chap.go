@@ -94,8 +94,8 @@ func withDiscovery(s *meta.State) []*meta.Target {
 // resealBatch is how many secrets one command replaces.
 const resealBatch = 256
 
-// reseal seals with the present key the CHAP secrets that a former one has sealed, so that a
-// removed server's key opens none in the agreed state. The leader does this.
+// reseal seals with the present key the CHAP secrets and the tokens of replications that a former
+// one has sealed, so that a removed server's key opens none in the agreed state. The leader does this.
 func (n *Node) reseal() {
 	s, keys := n.State(), n.seal.now.Load()
 	if len(keys.sealers) == 1 || n.ctx.Err() != nil || n.group.Status().Leader != n.self || !n.resealing.CompareAndSwap(false, true) {
@@ -111,6 +111,14 @@ func (n *Node) reseal() {
 				r.Target = t.Name
 				cmd.Secrets = append(cmd.Secrets, r)
 			}
+		}
+	}
+	for _, x := range s.Replications() {
+		if _, err := keys.sealers[0].Open(tokenOwner, x.Token); err == nil || len(cmd.Secrets) == resealBatch {
+			continue
+		}
+		if token, err := n.seal.Open(tokenOwner, x.Token); err == nil {
+			cmd.Secrets = append(cmd.Secrets, &metapb.Resealed{Token: true, Was: x.Token, Now: n.seal.Seal(tokenOwner, token)})
 		}
 	}
 	if len(cmd.Secrets) == 0 {

@@ -305,7 +305,7 @@ func (x *connection) prepare(e *entry, r *login.Result, o SessionObserver) {
 func (x *connection) nexusConfig(e *entry, r *login.Result) lun.NexusConfig {
 	cfg := lun.NexusConfig{
 		Initiator: r.Initiator, ISID: r.ISID, TargetPort: x.portal.Port, TPGT: x.portal.TPGT,
-		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) },
+		AbortAll: e.session.AbortAll, Drop: func() { e.session.Close(errTargetReset) }, Ending: e.session.Closing,
 		Host: lun.Origin{Address: e.source, Credentials: r.Proof},
 	}
 	if g := e.guest; g != nil {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"petal/target/iscsi"
+	"petal/target/login"
+	"petal/target/lun"
 )
 
 const hostA, hostB, hostC = "iqn.2026-11.host:a", "iqn.2026-11.host:b", "iqn.2026-11.host:c"
@@ -121,4 +123,34 @@ func TestLoginThatAChangeOvertakes(t *testing.T) {
 			i.wantGone()
 		})
 	}
+}
+
+// TestLUNsChangeWithRights: in the middle of a change, a host that loses its rights does not get the
+// new LUN, and none that gains them is let in.
+func TestLUNsChangeWithRights(t *testing.T) {
+	b := newBench(t, Config{})
+	dial(t, b.address).wantLogin(1, iscsi.LoginSuccess)
+	e := b.server.sessions.all(func(*entry) bool { return true })[0]
+	// This nexus stands for that of the session, which may be gone at any moment.
+	x := &connection{portal: e.portal}
+	nexus := b.device.Attach(x.nexusConfig(e, &login.Result{Initiator: testInitiator}))
+	unit, err := lun.NewUnit(lun.UnitConfig{Disk: b.disk, Reservations: lun.NewMemoryReservations()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = b.server.ChangeTarget(testTarget, Target{Device: b.device, ACL: []string{"iqn.2026-11.petal:other"}}, func() {
+		b.device.SetUnit(1, unit)
+		if b.server.mu.TryRLock() {
+			b.server.mu.RUnlock()
+			t.Error("logins go on")
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	nexus.Manage(lun.AbortTask, 1<<48, func(got lun.Response) {
+		if got != lun.LUNDoesNotExist {
+			t.Error("the host that is left out has the new LUN")
+		}
+	})
 }

@@ -60,7 +60,12 @@ func (c CHAP) account(name string) ([]*login.CHAP, error) {
 // go on, except those that t takes a right from: by its access list, its subnets or its portal
 // groups, or because the account with which they logged in is no longer theirs. A new secret or a
 // new account ends no session.
-func (s *Server) SetTarget(name string, t Target) error {
+func (s *Server) SetTarget(name string, t Target) error { return s.ChangeTarget(name, t, func() {}) }
+
+// ChangeTarget is SetTarget, and calls setLUNs to change the device in the same step. So nobody finds
+// the new LUNs with the old rights, or the old LUNs with the new ones. setLUNs must neither block nor
+// call the server. It is not called after an error.
+func (s *Server) ChangeTarget(name string, t Target, setLUNs func()) error {
 	if t.Device == nil {
 		return errors.New("target without a device")
 	}
@@ -72,10 +77,11 @@ func (s *Server) SetTarget(name string, t Target) error {
 	if err != nil {
 		return fmt.Errorf("target %s: %w", n, err)
 	}
-	s.mu.Lock()
+	s.mu.Lock() // no session begins meanwhile: see stillAllowed
+	defer s.mu.Unlock()
 	s.targets[n] = v
-	s.mu.Unlock()
 	s.endSessions(func(e *entry) bool { return e.target == n && !v.keeps(e) }, errAccessLost)
+	setLUNs()
 	return nil
 }
 

@@ -103,12 +103,25 @@ func (t *Target) resealed(list []*metapb.Resealed) (next *Target, replaced int) 
 
 func (n *State) reseal(c *metapb.Reseal) {
 	for i, r := range c.Secrets {
-		if r.Target == "" {
+		if r.Token {
+			n.resealToken(r)
+		} else if r.Target == "" {
 			t, _ := (&Target{CHAP: n.discovery}).resealed(c.Secrets[i : i+1])
 			n.discovery = t.CHAP
 		} else if t := n.targets.get(r.Target); t != nil {
 			t, _ = t.resealed(c.Secrets[i : i+1])
 			n.setTarget(t)
+		}
+	}
+}
+
+// resealToken replaces the token of a replication, unless it has been set again.
+func (n *State) resealToken(r *metapb.Resealed) {
+	for _, x := range n.Replications() {
+		if bytes.Equal(x.Token, r.Was) && len(r.Now) > 0 {
+			next := *x
+			next.Token = r.Now
+			n.replications.set(x.Disks[0], &next)
 		}
 	}
 }

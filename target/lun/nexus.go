@@ -47,6 +47,10 @@ type NexusConfig struct {
 	// Drop ends the session after another node has carried out a TARGET COLD RESET. It must not
 	// block. It may be nil.
 	Drop func()
+
+	// Ending reports whether the session is being ended. From then on the nexus gets no further unit,
+	// because the initiator may have lost its rights. It must not block. It may be nil.
+	Ending func() bool
 }
 
 // holder returns the name under which the nexus holds a unit by RESERVE. Its port is one of this
@@ -94,7 +98,7 @@ func (n *Nexus) setUnit(lun uint16, u *Unit) {
 		old.unit.forget(old)
 		delete(paths, lun)
 	}
-	if u != nil {
+	if u != nil && (n.cfg.Ending == nil || !n.cfg.Ending()) {
 		p := newPath(n, u, lun)
 		paths[lun] = p
 		u.remember(p)

@@ -95,6 +95,7 @@ type Session struct {
 	taken    atomic.Uint32 // counts whenever a connection whose buffer was full takes more
 	broken   atomic.Bool   // after a panic the state can't be trusted
 	inDoubt  atomic.Bool   // see InDoubt
+	closing  atomic.Bool   // Close has been called
 	ended    chan struct{}
 	endOnce  sync.Once
 
@@ -217,8 +218,13 @@ func (s *Session) Stats() Stats {
 // Close ends the session. why is what Serve returns. Close does not wait: the channel Done is
 // closed when the last task has ended.
 func (s *Session) Close(why error) {
+	s.closing.Store(true)
 	s.post(func() { s.fail(why) })
 }
+
+// Closing reports whether Close has been called. The session may still begin the commands that it
+// has received. It is safe for concurrent use.
+func (s *Session) Closing() bool { return s.closing.Load() }
 
 // AbortAll ends all tasks of the session on a logical unit. The device server calls it for a
 // reset or a preemption by another nexus. It calls done when none of the tasks can have an effect
