@@ -110,7 +110,7 @@ func (e *exports) apply(state *meta.State) {
 	e.state, e.problems = state, map[string]exportError{}
 	groups, peers := nodePorts(state, e.node.Self(), e.own, e.leased)
 	e.server.SetPeers(peers)
-	e.server.StepBack(willStop(state.Server(e.node.Self())))
+	e.stepBack()
 	e.setGroups(groups)
 	e.applyChanges(state, old)
 	e.applyAgain(state, again)

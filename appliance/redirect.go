@@ -21,5 +21,20 @@ func (a *appliance) answerTarget(from placement.Server, question []byte) []byte 
 	return a.server.Answer(uint32(from), question)
 }
 
+// watchRest makes the target send hosts away if this node is about to rest. That is not in the
+// agreed state, so it is called once a second.
+func (e *exports) watchRest() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.stepBack()
+}
+
+// stepBack tells the target whether this node is going to be off. The caller holds mu.
+func (e *exports) stepBack() {
+	if srv := e.state.Server(e.node.Self()); srv != nil {
+		e.server.StepBack(willStop(srv) || e.node.RestsSoon())
+	}
+}
+
 // willStop reports whether an administrator has said that a node is going to be off.
 func willStop(srv *meta.Server) bool { return srv.Maintenance || srv.Draining || srv.Leaving }

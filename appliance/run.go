@@ -276,6 +276,7 @@ func (a *appliance) followState() {
 		case <-retry.C:
 			a.noteDisks(a.node.State(), false)
 			a.exports.watchSpace()
+			a.exports.watchRest()
 			if !a.portalsMissing() {
 				continue
 			}

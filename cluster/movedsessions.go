@@ -61,6 +61,9 @@ func (n *Node) AskTarget(ctx context.Context, to placement.Server, question []by
 	})
 }
 
+// RestsSoon reports whether this node is so slow that it will lose its lease in a few seconds.
+func (n *Node) RestsSoon() bool { return n.group.RestsSoon() }
+
 // movedName is the file in the node's directory that says where sessions were sent.
 const movedName = "moved-sessions.json"
 

@@ -97,6 +97,8 @@ type Group struct {
 	state atomic.Pointer[State]
 	lease atomic.Pointer[leaseView] // as watchers know it
 
+	restsSoon atomic.Bool
+
 	mu           sync.Mutex
 	rn           *raft.RawNode
 	storage      *storage

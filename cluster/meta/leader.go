@@ -153,7 +153,8 @@ func (g *Group) grant(number, index uint64) {
 			continue
 		}
 		l.granted[q.server], l.process[q.server] = g.now(), q.incarnation
-		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.betterConnected(q.server, live)}
+		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.betterConnected(q.server, live),
+			RestsSoon: l.slow.warned == q.server}
 		if q.server == g.cfg.Self {
 			g.receiveGrant(g.cfg.Self, m)
 			continue

@@ -176,6 +176,7 @@ func (g *Group) receiveGrant(from placement.Server, m *metapb.Grant) {
 		return
 	}
 	l.granted, l.index = sent+g.cfg.Times.Lease, m.Index
+	g.restsSoon.Store(m.RestsSoon)
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
 		var live []placement.Server
 		for _, id := range m.Live {

@@ -11,7 +11,8 @@ import (
 // (docs/protocol.md, Exclusion). A mirrored write takes as long as its slower copy, so
 // one slow disk slows all hosts down. Such a server rests: it gets no lease for a
 // while, and so leaves its links in the usual way (R6). Then it may come back, and
-// copies what it missed.
+// copies what it missed. It is told a little earlier, with its leases, so that it can send
+// hosts that have no other path to another server.
 //
 // Redundancy is lower for that time, so there are strict conditions. Two servers call
 // it slow, of those that replicate to it and itself. No other server is called slow,
@@ -19,6 +20,7 @@ import (
 // in sync and complete. And no server has had to rest lately.
 type slowness struct {
 	complaints []complaint
+	warned     placement.Server // it is to rest at next
 	resting    placement.Server
 	until      time.Duration
 	next       time.Duration            // no server has to rest before that
@@ -100,7 +102,15 @@ func (g *Group) rests(id placement.Server) bool {
 // it is true it is said again sooner.
 const slowWindow = 8
 
-// tickSlow lets a slow server rest. A new leader does not know when that was last
+// restNotice is how many times Times.Lease a server is told ahead that it has to rest. Its
+// slow commands have to end, and Linux waits up to 3 s before it logs in again.
+const restNotice = 4
+
+// RestsSoon reports whether this server's latest lease came with the notice that it has to
+// rest. It does not block.
+func (g *Group) RestsSoon() bool { return g.restsSoon.Load() }
+
+// tickSlow gives a slow server notice, and then lets it rest. A new leader does not know when that was last
 // done, and waits.
 func (g *Group) tickSlow() {
 	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
@@ -109,12 +119,24 @@ func (g *Group) tickSlow() {
 		s.next = g.leader.elected + 2*t.Replace
 	}
 	g.complainForSilentHeads()
-	id := s.slowServer()
-	if id == 0 || now < s.next || !g.redundant(id) {
-		return
-	}
-	if id == g.cfg.Self {
+	switch id := s.slowServer(); {
+	case now < s.next:
+	case s.warned != 0:
+		g.beginRest()
+	case id == 0 || !g.redundant(id):
+	case id == g.cfg.Self:
 		g.handOver() // a leader cannot withhold its own lease; the next leader can
+	default:
+		s.warned, s.next = id, now+restNotice*t.Lease
+	}
+}
+
+// beginRest lets the server rest whose notice is over, unless that has become unsafe or
+// others are called slow by now.
+func (g *Group) beginRest() {
+	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
+	id := s.warned
+	if s.warned = 0; !g.redundant(id) || slices.ContainsFunc(s.complaints, func(c complaint) bool { return c.on != id }) {
 		return
 	}
 	if s.times == nil {

@@ -24,12 +24,14 @@ func TestSlowServerRests(t *testing.T) {
 		early  bool
 		alone  bool // its data are on no other
 		rests  bool
+		late   []voice // during the notice
 	}{
-		{"two voices", []voice{{8, 9}, {9, 9}}, false, false, true},
-		{"one voice, said twice", []voice{{8, 9}, {8, 9}}, false, false, false},
-		{"another is slow too", []voice{{8, 9}, {9, 9}, {7, 7}}, false, false, false},
-		{"too soon after the last, or an election", []voice{{8, 9}, {9, 9}}, true, false, false},
-		{"nobody else has all that it has", []voice{{8, 9}, {9, 9}}, false, true, false},
+		{"two voices", []voice{{8, 9}, {9, 9}}, false, false, true, nil},
+		{"one voice, said twice", []voice{{8, 9}, {8, 9}}, false, false, false, nil},
+		{"another is slow too", []voice{{8, 9}, {9, 9}, {7, 7}}, false, false, false, nil},
+		{"another becomes slow too", []voice{{8, 9}, {9, 9}}, false, false, false, []voice{{7, 7}}},
+		{"too soon after the last, or an election", []voice{{8, 9}, {9, 9}}, true, false, false, nil},
+		{"nobody else has all that it has", []voice{{8, 9}, {9, 9}}, false, true, false, nil},
 	} {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
 			w := clusterWorld(t, 17, 4)
@@ -71,7 +73,18 @@ func TestSlowServerRests(t *testing.T) {
 				return true
 			}
 			say()
-			w.run(4 * time.Second)
+			w.run(restNotice*w.times.Lease - time.Second)
+			for id, h := range w.hosts {
+				if told := h.group.RestsSoon(); told != (id == victim && (c.rests || c.late != nil)) || !h.serving() {
+					t.Fatalf("server %d has notice: %t; it serves: %t", id, told, h.serving())
+				}
+			}
+			c.voices = append(c.voices, c.late...)
+			say()
+			w.run(5 * time.Second)
+			if told := w.hosts[victim].group.RestsSoon(); told != c.rests {
+				t.Errorf("it has notice still: %t", told)
+			}
 			if out() != c.rests {
 				t.Fatalf("it is out: %t", out())
 			}
@@ -91,7 +104,7 @@ func TestSlowServerRests(t *testing.T) {
 			w.until(5*time.Second, "it has a lease again", func() bool { return w.hosts[victim].serving() })
 			say() // it is as slow as before
 			w.run(5 * time.Second)
-			if !w.hosts[victim].serving() || len(w.state().Conf().Voters) != voters {
+			if !w.hosts[victim].serving() || w.hosts[victim].group.RestsSoon() || len(w.state().Conf().Voters) != voters {
 				t.Error("it must rest again at once, or has lost its vote")
 			}
 		})
