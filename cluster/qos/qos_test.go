@@ -175,6 +175,19 @@ func TestShares(t *testing.T) {
 	})
 }
 
+// TestLargeCommandsFillANode: a few large commands leave their disk no room beside another one.
+func TestLargeCommandsFillANode(t *testing.T) {
+	node := NewNode(newClock())
+	large, other := node.NewPacer(nil), node.NewPacer(nil)
+	other.Begin(4096)
+	for range 4 {
+		large.Begin(4 << 20)
+	}
+	if large.room() > 0 || other.room() <= 0 {
+		t.Errorf("with 16 MiB in flight a disk has room for %d, and the other one for %d", large.room(), other.room())
+	}
+}
+
 func TestNoAllocation(t *testing.T) {
 	p, aborted := NewNode(newClock()).NewPacer(nil), new(atomic.Bool)
 	answers := 0
