@@ -356,6 +356,13 @@ func (c gaugedCopy) compareWays(source string, allowMap func()) {
 	allowMap()
 	c.measure(source, host, byXCOPY("by map, in EXTENDED COPYs of 4 MiB", 8192))
 	c.measure(source, host, byXCOPY("by map, in EXTENDED COPYs of 16 MiB", 32768))
+	c.measure(source, host, way{"by map, in EXTENDED COPYs of 4 segments of 16 MiB", 131072, 2, func(_ uint32, lba uint64, _ []byte) error {
+		list := scsi.CopyList{Devices: []scsi.CopyDevice{self}}
+		for at := lba; at < lba+131072; at += 32768 {
+			list.Segments = append(list.Segments, scsi.CopySegment{FromLBA: at, ToLBA: c.half + at, Blocks: 32768})
+		}
+		return c.send(scsi.SAExtendedCopy, 0, list.Append(nil))
+	}})
 	c.measure(source, host, byODX("by map with ODX"))
 }
 

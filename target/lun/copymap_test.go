@@ -72,6 +72,27 @@ func TestCopyByMapMovesOnlyEdges(t *testing.T) {
 	to.has(8*mib, data)
 }
 
+// TestSegmentsThatGoOnAreOneReference, unless one reads what the one before writes.
+func TestSegmentsThatGoOnAreOneReference(t *testing.T) {
+	rigs := newCopyRigs(t, 512)
+	r, m, data := rigs[0], withMapper(rigs), make([]byte, 3*mib)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	r.put(0, data)
+	for to, wantImages := range map[int]int{8 * mib: 1, 2 * mib: 2} {
+		clear(m.images)
+		l, want := xcopyOf(r, 0, r, to, mib), r.get(0, 16*mib)
+		l.Segments = nil
+		for at := 0; at < len(data); at += mib {
+			l.Segments = append(l.Segments, xcopyOf(r, at, r, to+at, mib).Segments...)
+			copy(want[to+at:], want[at:][:mib])
+		}
+		r.xcopy(l).good(t)
+		if r.has(0, want); len(m.images) != wantImages {
+			t.Errorf("to %d: %d copies by map, want %d", to, len(m.images), wantImages)
+		}
+	}
+}
+
 // TestTokenOfAnImage: it gives the data that it was made of, by map or not, for as long as the image is there.
 func TestTokenOfAnImage(t *testing.T) {
 	rigs := newCopyRigs(t, 512, 512)

@@ -8,7 +8,30 @@ import (
 )
 
 // segment is one copy of an EXTENDED COPY. Its streams are equally long.
-type segment struct{ from, to stream }
+type segment struct {
+	from, to stream
+	count    uint16 // of the list's segments that it stands for
+}
+
+// joined returns segments with those made one that go on where the one before ends. A reference costs the
+// same whatever its length.
+func joined(all []segment) (out []segment) {
+	for _, s := range all {
+		if last := len(out) - 1; last >= 0 && out[last].from.leadsTo(s.from) && out[last].to.leadsTo(s.to) && !s.from.overlaps(out[last].to) {
+			out[last].from.spans[0].n += s.from.length()
+			out[last].to.spans[0].n += s.to.length()
+			out[last].count++
+			continue
+		}
+		out = append(out, s)
+	}
+	return out
+}
+
+// leadsTo reports whether one stream of a single range ends where another begins.
+func (s stream) leadsTo(next stream) bool {
+	return s.path == next.path && s.spans[0].end() == next.spans[0].off
+}
 
 // runExtendedCopy checks all segments before it copies the first, so that an initiator whose list
 // is refused finds the disks as they were. Segments are copied one after the other, because one
@@ -20,11 +43,11 @@ func runExtendedCopy(c *Command) {
 	j := c.job.Load()
 	segments, f := j.planSegments(c.param)
 	c.startCopy(f, false, func() *failure {
-		for _, s := range segments {
+		for _, s := range joined(segments) {
 			if f := j.copySegment(s); f != nil {
 				return f
 			}
-			j.update(func() { j.segments++ })
+			j.update(func() { j.segments += s.count })
 		}
 		return nil
 	})
@@ -96,7 +119,7 @@ func planSegment(d scsi.CopySegment, from, to *path) (segment, *failure) {
 	case n > uint64(copyLimits.SegmentBytes) || source.overlaps(target):
 		return segment{}, copyRefused(scsi.CodeInvalidFieldInParams)
 	}
-	return segment{source, target}, nil
+	return segment{source, target, 1}, nil
 }
 
 func (j *copyJob) copySegment(s segment) *failure {
