@@ -15,8 +15,8 @@ import (
 func limitFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "iops", Usage: "allow all hosts together `N` reads and writes a second; none: any number"},
-		&cli.StringFlag{Name: "bandwidth", Usage: "allow all hosts together `SIZE` a second, such as 100MiB; none: any"},
-		&cli.StringFlag{Name: "burst", Usage: "save up what the limits allow in `TIME`, such as 30s, while the disk is used less; none: nothing"},
+		&cli.StringFlag{Name: "bandwidth", Usage: "allow all hosts together `SIZE` a second, in bytes, such as 100MiB; none: any"},
+		&cli.StringFlag{Name: "burst", Usage: "save up what the limits allow in `TIME`, such as 30s, while the disk is used less; needs --iops or --bandwidth; none: nothing"},
 	}
 }
 

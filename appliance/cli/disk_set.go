@@ -17,7 +17,7 @@ func (s streams) diskSet() *cli.Command {
 			&cli.StringFlag{Name: "write", Usage: "acknowledge writes when they are durable (`through`), or before (back)"},
 			&cli.StringFlag{Name: "read-only", Usage: "refuse writes: `yes` or no"},
 			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + ": its data are copied while hosts use it"},
-			&cli.StringFlag{Name: "offload", Usage: "how copies are made that hosts leave to petal: by `data`, or by map, at once and from a snapshot that is kept for them"},
+			&cli.StringFlag{Name: "offload", Usage: "`data|map`: how copies that hosts leave to petal are made; map is at once, from a snapshot that is kept for them, and needs source and destination set to it"},
 			noWaitFlag,
 			&cli.BoolFlag{Name: "clear-loss", Usage: "status no longer says that the disk has lost data, because that is restored or not needed"},
 		}, limitFlags()...)...),
@@ -74,7 +74,7 @@ func choice(c *call, flag, no, yes string) (*bool, error) {
 	}
 	value := c.String(flag) == yes
 	if !value && c.String(flag) != no {
-		return nil, usageError{fmt.Sprintf("%s: --%s %q", c.Command.HelpName, flag, c.String(flag)), fmt.Sprintf("write %s or %s", no, yes)}
+		return nil, usageError{fmt.Sprintf("%s: --%s cannot be %q", c.Command.HelpName, flag, c.String(flag)), fmt.Sprintf("write %s or %s", no, yes)}
 	}
 	return &value, nil
 }

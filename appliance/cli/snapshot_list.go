@@ -14,7 +14,9 @@ func (s streams) snapshotList() *cli.Command {
 		description: `Those of each disk are in order of time, oldest first. Snapshots with the same MOMENT
 were made together. SIZE is the disk's size at that time. OWN is the space that the
 snapshot takes by itself: what was written since the one before it and is still kept.
-SHARED is the space of the earlier ones on which it builds.`,
+SHARED is the space of the earlier ones on which it builds.
+Those with the label petal-offload were made by petal, for hosts' copies by map; CLONES
+says how much of such copies refers to each.`,
 		flags: nodeFlags(&cli.BoolFlag{Name: "tree", Usage: "put each snapshot below the one on which it builds; clones and rollbacks make branches"}), run: runSnapshotList,
 	})
 }

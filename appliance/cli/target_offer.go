@@ -17,7 +17,7 @@ multipath know only these portals, and a login at another one is redirected to o
 Sessions at other portals are ended. While all chosen nodes are down, no host reaches the target.`,
 		flags: nodeFlags(
 			&cli.StringSliceFlag{Name: "nodes", Usage: "only at `NODE`[,...], or at all"},
-			&cli.StringSliceFlag{Name: "portal-groups", Usage: "only at portals whose group in petal.toml is `N`[,...], or at all"},
+			&cli.StringSliceFlag{Name: "portal-groups", Usage: "only at portals whose group in petal.toml is `N`[,...] (not the tag that discovery prints), or at all"},
 		),
 		run: runTargetOffer,
 	})

@@ -87,7 +87,7 @@ func (w whom) token() (string, error) {
 	}
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", usageError{"there is no access token in " + path, "`petal access create` on the node makes one; write it there, or set PETAL_ACCESS_TOKEN"}
+		return "", usageError{"there is no access token in " + path, "`petal access create` on the node makes one; write it there, or set PETAL_ACCESS_TOKEN. Only --node and PETAL_NODE need one, to ask a node over the network"}
 	} else if err != nil {
 		return "", err
 	}
