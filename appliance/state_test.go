@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
@@ -142,4 +143,13 @@ func exclude(s *meta.State, who placement.Server) *metapb.Command {
 		}
 	}
 	return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
+}
+
+// TestBrickOfAClusterIsFull although it has the space left that it keeps for writes under way.
+func TestBrickOfAClusterIsFull(t *testing.T) {
+	for kept, want := range map[uint64]int{0: 0, 64 << 20: 1} {
+		if got := brickProblems(cluster.BrickStatus{Total: 200 << 20, Available: 60 << 20, Kept: kept}); len(got) != want {
+			t.Errorf("with %d bytes kept: %q", kept, got)
+		}
+	}
 }

@@ -100,7 +100,7 @@ func brickProblems(b cluster.BrickStatus) (out []string) {
 	if b.ChecksumErrors > 0 {
 		out = append(out, fmt.Sprintf("brick %s: %d blocks failed their checksum since the node started; `petal scrub now --wait` mends them or lists what is lost, and a restart ends this message", b.Path, b.ChecksumErrors))
 	}
-	if b.Total > 0 && b.Available < b.Total/50 {
+	if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
 		out = append(out, fmt.Sprintf("brick %s is full: writes to new places fail, all else goes on", b.Path))
 	}
 	return out

@@ -60,6 +60,9 @@ func fullBrickIsTold(t *testing.T) {
 		<-time.After(2 * c.nodes[0].opt.Times.Admission) // of virtual time
 	}
 	everywhere(func(full int) bool { return full == 80 })
+	if b := c.nodes[2].Status().Bricks[0]; b.Kept != 64<<20 {
+		t.Errorf("its status does not say what hosts can't fill: %+v", b)
+	}
 	if err := c.nodes[0].DeleteDisk(t.Context(), "data", false, false); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +73,7 @@ func fullBrickIsTold(t *testing.T) {
 			told = append(told, e.Text)
 		}
 	}
-	if !slices.Equal(told, []string{"the brick of node n3 is more than 80 % full", "the brick of node n3 is less than 80 % full again"}) {
+	if !slices.Equal(told, []string{"the brick of node n3 is more than 80 % full", "the brick of node n3 has room again"}) {
 		t.Errorf("%q", told)
 	}
 }

@@ -316,6 +316,7 @@ type BrickStatus struct {
 	Failed                       error // why it has failed; nil while it serves
 	Direct                       bool  // reads and writes bypass the page cache
 	Used, Available, Total       uint64
+	Kept                         uint64 // of Total, for writes that are under way to it: hosts can't fill that
 	JournalUsed, JournalCapacity uint64
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
 }

@@ -252,6 +252,8 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	switch {
 	case *full > was:
 		n.event("space", srv.ID, "%s of node %s is more than %d %% full", which, n.NameOf(srv.ID), *full)
+	case *full == 0 && was > 0:
+		n.event("space", srv.ID, "%s of node %s has room again", which, n.NameOf(srv.ID))
 	case *full < was:
 		n.event("space", srv.ID, "%s of node %s is less than %d %% full again", which, n.NameOf(srv.ID), was)
 	}

@@ -38,7 +38,7 @@ const (
 )
 
 // SourceLabel labels the snapshots that are made for copies by map.
-const SourceLabel = sourceKey + "source"
+const SourceLabel = sourceKey + "map"
 
 const sourceKey = "petal-offload="
 
