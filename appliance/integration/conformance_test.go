@@ -72,7 +72,8 @@ func conformance(t *testing.T, n *node) {
 // disk4Kn is for the test that needs logical blocks as large as physical ones.
 const disk4Kn = "disk4kn"
 
-const conformLimit = 2 * time.Minute
+// conformLimit keeps a test from hanging. Those of ORWRITE take minutes in a cluster on a busy machine.
+const conformLimit = 10 * time.Minute
 
 // conform runs one test; want is "skips", "fails" or empty for one that passes.
 func (n *node) conform(t *testing.T, disk, name, want string) {

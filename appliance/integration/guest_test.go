@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -36,11 +37,15 @@ type shell struct {
 	from   *os.File // of which output reads
 }
 
-// bootLimit and guestLimit keep a test from hanging; a quiet machine needs seconds.
+// These limits keep a test from hanging; a quiet machine needs seconds.
 const (
 	bootLimit  = 5 * time.Minute
-	guestLimit = 5 * time.Minute
+	guestLimit = 5 * time.Minute // for a script
+	awaitLimit = 3 * time.Minute // for an await in it
 )
+
+// gaveUp begins the line with which an await gives up. It fails the test, whatever the script does next.
+const gaveUp = "await gave up: "
 
 // ownNetwork is set in a process that has a network namespace for itself.
 const ownNetwork = "PETAL_TEST_NETWORK"
@@ -158,8 +163,19 @@ ip route add 10.77.0.0/16 via $gateway # other guests
 modprobe -a iscsi_tcp sd_mod sg
 echo "InitiatorName=$initiator" >/etc/iscsi/initiatorname.iscsi
 iscsid
-# await COMMAND: until what the kernel or a daemon brings about is there
-await() { until "$@" >/dev/null 2>&1; do busybox usleep 50000; done; }
+mkfifo /run/never # reading it is a pause without a process, which is dear here
+# await COMMAND: until what the kernel or a daemon brings about is there. $awaited has its output.
+await() {
+	local last=$((SECONDS + await_seconds))
+	awaited=/run/awaited.$BASHPID
+	until "$@" >"$awaited" 2>&1; do
+		if ((SECONDS > last)); then
+			echo "` + gaveUp + `$* (after $await_seconds s); it said last:" $(tail -c 400 "$awaited") >&2
+			return 1
+		fi
+		read -rt 0.1 <>/run/never || true
+	done
+}
 # login TARGET PORTAL: makes the disk of LUN 0 /dev/TARGET, for a short name of the target
 login() {
 	iscsiadm -m node -T "iqn.2026-11.petal:$1" -p "$2" --login || return
@@ -167,7 +183,7 @@ login() {
 	await test -b "$path"
 	ln -sf "$(readlink -f "$path")" "/dev/$1"
 }
-logout() { iscsiadm -m node --logoutall=all; }
+logout() { iscsiadm -m node --logoutall=all && udevadm settle; } # or the next login may find an old link
 # setting NAME VALUE: for all sessions that begin later
 setting() { iscsiadm -m node -o update -n "$1" -v "$2"; }
 `
@@ -191,7 +207,7 @@ func startGuest(t *testing.T, root string, number int) *guest {
 		}
 		g.kill()
 	})
-	g.must(t, fmt.Sprintf("address=%v gateway=%v initiator=%s\n%s", address, gateway, g.name, guestSetup))
+	g.must(t, fmt.Sprintf("address=%v gateway=%v initiator=%s await_seconds=%.0f\n%s", address, gateway, g.name, awaitLimit.Seconds(), guestSetup))
 	return g
 }
 
@@ -215,7 +231,35 @@ func (g *guest) boot(t *testing.T, root string, log io.Writer, args ...string) {
 	if err := g.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	if err := hasten(g.cmd.Process.Pid); err != nil {
+		t.Log("the guest will be slow: ", err)
+	}
 	g.started(t)
+}
+
+// guestsPinned begins at random, so that the guests of several tests spread over the processors.
+var guestsPinned = rand.IntN(1024)
+
+// hasten keeps a guest and the processes that it starts on one processor, and prefers them there.
+// Its kernel and its programs take turns at each system call and page fault. Waking another processor
+// for that takes most of their time, and on a busy machine each turn waits behind the nodes' threads.
+func hasten(pid int) error {
+	if err := unix.Setpriority(unix.PRIO_PGRP, pid, -15); err != nil {
+		return err // one processor without preference is worse than all
+	}
+	var allowed, one unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		return err
+	}
+	guestsPinned++
+	for cpu, skip := 0, guestsPinned%allowed.Count(); one.Count() == 0; cpu++ {
+		if allowed.IsSet(cpu) {
+			if skip--; skip < 0 {
+				one.Set(cpu)
+			}
+		}
+	}
+	return unix.SchedSetaffinity(pid, &one)
 }
 
 // started waits for the shell of a kernel that boots.
@@ -267,10 +311,10 @@ func (s *shell) await(word string, limit time.Duration) (string, error) {
 	}
 }
 
-// do runs a script.
+// do runs a script, as a function so that it can return.
 func (s *shell) do(script string, limit time.Duration) (status int, output string, err error) {
 	const end = "=end="
-	go fmt.Fprintf(s.input, "{\n%s\n} </dev/null 2>&1\nprintf '\\n%s %%d\\n' $?\n", script, end)
+	go fmt.Fprintf(s.input, "_do() {\n%s\n}\n_do </dev/null 2>&1\nprintf '\\n%s %%d\\n' $?\n", script, end)
 	output, err = s.await(end, limit)
 	if err != nil {
 		return 0, output, err
@@ -284,8 +328,11 @@ func (s *shell) do(script string, limit time.Duration) (status int, output strin
 func (s *shell) run(t *testing.T, script string) (status int, output string) {
 	t.Helper()
 	status, output, err := s.do(script, guestLimit)
-	if err != nil {
-		t.Fatalf("%s in %s: %v\n%s", script, s.name, err, output)
+	if _, what, ok := strings.Cut(output, gaveUp); ok {
+		what, _, _ = strings.Cut(what, "\n")
+		s.fail(t, gaveUp+what, script, output)
+	} else if err != nil {
+		s.fail(t, err.Error(), script, output)
 	}
 	return status, output
 }
@@ -295,7 +342,14 @@ func (s *shell) must(t *testing.T, script string) string {
 	t.Helper()
 	status, output := s.run(t, script)
 	if status != 0 {
-		t.Fatalf("%s in %s: status %d\n%s", script, s.name, status, output)
+		s.fail(t, fmt.Sprint("status ", status), script, output)
 	}
 	return output
+}
+
+// fail ends a test for a script. The first line says the most, since summaries show only that.
+func (s *shell) fail(t *testing.T, why, script, output string) {
+	t.Helper()
+	words := strings.Join(strings.Fields(output), " ")
+	t.Fatalf("%s: %s; the output ends with %q\n%s\n%s", s.name, why, words[max(0, len(words)-200):], strings.TrimSpace(script), output)
 }

@@ -142,7 +142,7 @@ func kernelResize(t *testing.T, d *demo, g *guest) {
 // TestKernelCluster: two hosts with real kernels at several nodes.
 func TestKernelCluster(t *testing.T) {
 	root := needGuests(t)
-	d := startCluster(t, t.TempDir(), "--size", "256MiB")
+	d := startCluster(t, t.TempDir(), "--size", "256MiB", "--scale", "3") // a lapse would end reservations, and bring unit attentions
 	d.awaitHealthy()
 	a, b := startGuest(t, root, 1), startGuest(t, root, 2)
 	t.Run("reservations", func(t *testing.T) { kernelReservations(t, d, a, b) })
@@ -202,8 +202,8 @@ func kernelSnapshots(t *testing.T, d *demo, a, b *guest) {
 	}
 	a.must(t, "touch /tmp/enough; wait; umount /run/ext /run/xfs && logout; rm /tmp/enough")
 	for _, name := range []string{"ext", "xfs"} {
-		petal("disk", "delete", name+"-s")
-		petal("disk", "delete", name, "--snapshots")
+		petal("disk", "delete", name+"-s", "--force") // a session may outlast the answer to its logout
+		petal("disk", "delete", name, "--snapshots", "--force")
 	}
 }
 
@@ -249,7 +249,7 @@ func kernelMultipath(t *testing.T, d *demo, g *guest) {
 			local n
 			for ((n = 0; ; n++)); do
 				dd if=/tmp/data of=$disk bs=1M seek=$(part $n) oflag=direct || break
-				echo $((n + 1)) >/tmp/written
+				echo $((n + 1)) >/tmp/next && mv /tmp/next /tmp/written
 				[ ! -e /tmp/enough ] || return 0
 			done
 			echo failed >/tmp/written
@@ -257,7 +257,7 @@ func kernelMultipath(t *testing.T, d *demo, g *guest) {
 		}
 		more() { # writes from now on
 			local from=$(cat /tmp/written)
-			await eval '[ "$(cat /tmp/written)" = failed ] || [ "$(cat /tmp/written)" -ge $(('$from' + '$1')) ]'
+			await eval '[ "$(</tmp/written)" = failed ] || [ "$(</tmp/written)" -ge $(('$from' + '$1')) ]'
 		}
 		echo 0 >/tmp/written
 		writer >/tmp/writer 2>&1 &
@@ -266,5 +266,5 @@ func kernelMultipath(t *testing.T, d *demo, g *guest) {
 	g.must(t, "await paths 3 && more 8")
 	d.play("start", 2)
 	g.must(t, "await paths 4 && more 2; touch /tmp/enough; wait $!")
-	g.must(t, "echo 3 >/proc/sys/vm/drop_caches; for n in {0..7}; do dd if=$disk bs=1M count=8 skip=$(part $n) iflag=direct | cmp - /tmp/data || break; done")
+	g.must(t, "echo 3 >/proc/sys/vm/drop_caches; for n in {0..7}; do dd if=$disk bs=1M count=8 skip=$(part $n) iflag=direct | cmp - /tmp/data || return; done")
 }

@@ -17,7 +17,7 @@ import (
 // made a disk, let them in, or given them a CHAP user are not refused: initiators
 // take that for final. Whoever is refused is told of in the events.
 func TestKnownEverywhere(t *testing.T) {
-	d := startCluster(t, t.TempDir(), "--size", "64MiB")
+	d := startCluster(t, t.TempDir(), "--size", "64MiB", "--scale", "3") // a node refuses logins during a lapse
 	ctx, node := context.Background(), d.clientOf(1)
 	const rounds = 20
 	logins, refused := map[string]int{}, map[string]int{}

@@ -99,10 +99,17 @@ type reader struct {
 	t     *testing.T
 	at    map[string]*shell
 	words map[string]string // that a reader replaces, such as TOKEN
+	typed strings.Builder   // with what came of it
 }
 
 func newReader(t *testing.T) *reader {
-	return &reader{t: t, at: map[string]*shell{}, words: map[string]string{}}
+	r := &reader{t: t, at: map[string]*shell{}, words: map[string]string{}}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("what the reader has typed:\n%s", &r.typed)
+		}
+	})
+	return r
 }
 
 // newReaderAt is a reader for whom petal-1 is the first node of a demo, and whose hosts are guests.
@@ -187,7 +194,7 @@ func (r *reader) do(name, lines string) {
 trap 'case $BASH_COMMAND in *" status"*) ;; *) failed=$BASH_COMMAND ;; esac' ERR
 `+lines+`trap - ERR
 [ -z "$failed" ] || { echo "failed: $failed"; false; }`)
-	r.t.Logf("on %s:\n%s\n%s", name, lines, out)
+	fmt.Fprintf(&r.typed, "on %s:\n%s\n%s\n", name, lines, out)
 	for word, is := range learned {
 		if m := is.FindStringSubmatch(out); m != nil {
 			r.words[word] = m[1]
