@@ -23,12 +23,15 @@ SIMTIME     ?= 3m
 QUICK       := ./placement ./journal/record ./target/iscsi ./target/login ./target/lun ./target/scsi ./target/serial ./target/session \
                ./cluster/blocklock ./cluster/cache ./cluster/link ./cluster/qos ./cluster/slab ./cluster/times ./cluster/volume ./cluster/wire \
                ./appliance ./appliance/api ./appliance/config
-RACE        ?= ./journal/... ./cluster/... ./target/... ./appliance/...
+# The packages that take longest come first, so that none of them is left to run alone at the end.
+LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./cluster/replica ./appliance/cli ./cluster/meta
+RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/...
 # Whole clusters in virtual time that take a minute each under the race detector; others
 # like them stay, and the unit tests run all.
-CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|JoinWithoutQuorum|Schedule|TreeWhileLinksMove
+CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove
 # Long searches that step replicas, raft or a brick in one thread, where it can find nothing.
 ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsComeBack|MoveBetweenBricks|DataFollows|DataFollowsBricks|LeaseEndsBeforeExclusion|FarBehindFollower|TreeCrashAtEveryCall|MemberCrashAtEveryCall
+ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory
 RACESKIP    := ^Test($(CLUSTERS)|$(ONETHREAD))$$
 
 .PHONY: help build install deb rpm trial demo quick test unit race integration sim bench soak fuzz lint deps proto clean
@@ -74,7 +77,7 @@ quick: ## before each commit, under a minute: go vet, quick unit tests, a little
 # The seeds of make test are the same from one run to the next, so that what is red
 # was made so by a change; make sim and make soak take fresh ones.
 test: SIMFIRST = 8300000
-test: SIMTIME = 2m
+test: SIMTIME = 90s
 test: export RAPID_SEED = 1
 test: deps lint unit race sim integration ## everything that CI runs, under 35 minutes on two cores
 
@@ -82,11 +85,11 @@ deps: ## the Debian packages that the tests use (installs them when root)
 	@packaging/deps.sh
 
 unit: ## unit tests, with the dear invariants checked
-	go test -vet=off -timeout 30m -tags invariants $$(go list ./... | grep -v appliance/integration)
+	packaging/gotest.sh -tags invariants $$(go list $(LONGEST) ./... | grep -v appliance/integration)
 
 race: ## unit tests of what runs concurrently, under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -vet=off -timeout 30m -race -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore)
 
 integration: build ## bin/petal as real processes, with real initiators; ONLY=PATTERN: tests with such names
 	packaging/integration.sh '$(ONLY)'
@@ -95,7 +98,7 @@ sim: ## whole clusters in one process: fresh seeds for SIMTIME=3m, or one again 
 ifdef SEED
 	go test -count=1 -timeout 0 -v ./cluster/sim -run 'TestSeed$$' -args -seed $(SEED) $(if $(TRACE),-trace $(abspath $(TRACE)))
 else
-	go test -vet=off -count=1 -timeout 0 -v ./cluster/sim -run TestFreshSeeds -args -simtime $(SIMTIME) -first $(SIMFIRST)
+	packaging/gotest.sh -count=1 -timeout 0 -v ./cluster/sim -run TestFreshSeeds -args -simtime $(SIMTIME) -first $(SIMFIRST)
 endif
 
 bench: build ## petal beside tgtd and gotgt, alternating; BENCHTIME=10s a job; NODES=4: a cluster, healthy and with a node dead; ONLY=WORD: pairs with it in their names

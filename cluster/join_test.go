@@ -44,18 +44,20 @@ func TestJoinWithoutQuorum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	join := func() error {
-		_, err := joiner{c.nodes[1]}.Join(t.Context(), [16]byte{1}, &peer.JoinRequest{CSR: csr, Name: r.Name, Addrs: r.Addresses, Extra: extra})
+	join := func(ctx context.Context) error {
+		_, err := joiner{c.nodes[1]}.Join(ctx, [16]byte{1}, &peer.JoinRequest{CSR: csr, Name: r.Name, Addrs: r.Addresses, Extra: extra})
 		return err
 	}
-	if err := join(); !errors.Is(err, peer.ErrTokenUnknown) {
+	if err := join(t.Context()); !errors.Is(err, peer.ErrTokenUnknown) {
 		t.Errorf("with a majority: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	c.nodes[0].Close(ctx) // the only one that votes
 	c.nodes[0] = nil
-	if err := join(); !errors.Is(err, peer.ErrNotReady) {
+	ctx, cancel = context.WithTimeout(t.Context(), time.Second) // by itself it gives up after a lease, which is long here
+	defer cancel()
+	if err := join(ctx); !errors.Is(err, peer.ErrNotReady) {
 		t.Errorf("without a majority: %v", err)
 	}
 }

@@ -1,7 +1,7 @@
 #!/bin/bash
 # The tests that run bin/petal as real processes, or those whose names match the pattern $1.
 # They mostly wait, so several run at a time, each with a network of its own. That takes root;
-# others have one network, and run them one by one.
+# others have one network, and run them one by one. The output ends with what has failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PETAL_BIN=$PWD/bin/petal
@@ -11,12 +11,45 @@ go test -vet=off -c -o bin/petal-integration.run ./appliance/integration
 at_a_time=1
 [ "$(id -u)" = 0 ] && at_a_time=3
 cd appliance/integration
+
+# The longest tests start first, so that none of them is left to run alone at the end. Those with
+# guests come before those with loads, which would slow them down.
+longest="TestKernelCluster TestKernel TestOffload TestKernelThin TestConformanceOfFour TestDisksComeAndGo TestParity TestThreeCopies TestNodesComeAndGo"
+tests=$(../../bin/petal-integration.run -test.list "${1:-.}")
+ordered() {
+	for test in $longest; do grep -x "$test" <<<"$tests" || true; done
+	grep -vxF "${longest// /$'\n'}" <<<"$tests" || true
+}
+
+# one LOGS TEST leaves a log only if the test fails.
 one() {
-	log=$1/$2 code=0
+	local log=$1/$2 code=0
 	../../bin/petal-integration.run -test.v -test.timeout 30m -test.run "^$2\$" >"$log" 2>&1 || code=1
-	grep -v -e '^=== ' -e '^    --- PASS' -e '^PASS$' "$log" || true
-	return $code
+	grep -av -e '^=== ' -e '^    --- PASS' -e '^        --- PASS' -e '^PASS$' "$log" || true
+	[ $code = 0 ] && rm "$log"
 }
 export -f one
-../../bin/petal-integration.run -test.list "${1:-.}" |
-	xargs -P $at_a_time -I TEST bash -c "one '$logs' TEST"
+ordered | xargs -r -P $at_a_time -I TEST bash -c "one '$logs' TEST" && exit
+
+# complaints LOG LINES prints the first lines of a test's failures. With -v they look like what it
+# merely logs, so the line of source that each names tells them apart.
+complaints() {
+	awk -v most="$2" '
+		function source(at,  part, line, n) {
+			split(at, part, ":")
+			while ((getline line <part[1]) > 0 && ++n < part[2] + 0);
+			close(part[1])
+			return line
+		}
+		/^(=== |FAIL| *--- )/ { shown = 0 }
+		/^(panic|fatal error): / { shown = 1 }
+		/^ +[a-z0-9_]+\.go:[0-9]+: / { shown = source($1) !~ /\.(Log|Skip)f?\(/ }
+		shown && NF && lines++ < most { print substr($0, 1, 500) }' "$1"
+}
+failed=("$logs"/*)
+echo
+for log in "${failed[@]}"; do
+	echo "FAILED: ${log##*/}" $(awk '/^ +--- FAIL/ && n++ < 5 { print $3 }' "$log")
+	complaints "$log" $((${#failed[@]} < 5 ? 10 / ${#failed[@]} - 1 : 1)) # a dozen lines in all
+done
+exit 1
