@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"sync"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,6 +22,13 @@ const (
 	defaultSlack  = 50 * time.Microsecond // the kernel's
 	relaxedMarker = "PETAL_RELAXED"       // in the environment of a process that was started again
 )
+
+// parentDeath is the signal that the process gets when its parent ends, or 0. Only the first thread
+// has it, and packages are initialized on that one.
+var parentDeath = func() (signal int32) {
+	unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0)
+	return signal
+}()
 
 // relaxMonitor gives the monitor more slack. A thread inherits its slack from its creator, and
 // the monitor is the first thread that the runtime creates. So the process increases its slack
@@ -42,6 +50,7 @@ func relaxMonitor() {
 	if err != nil || unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(monitorSlack), 0, 0, 0) != nil {
 		return
 	}
+	unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0) // only this thread remains, and it may not be the first
 	unix.Exec(self, os.Args, append(os.Environ(), relaxedMarker+"=1"))
 	setSlack() // the execution has failed
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -20,8 +21,11 @@ const relaxedCommand = "relaxed" // the name under which this test's binary is s
 
 // relaxed prints what relaxMonitor has done to the process.
 func relaxed() {
-	fmt.Println("started", os.Getpid(), os.Args[1:])
-	relaxMonitor()
+	fmt.Println("started", os.Getpid(), os.Args[1:], parentDeath)
+	runtime.LockOSThread() // so that another thread does it, as happens on a busy machine
+	var other sync.WaitGroup
+	other.Go(relaxMonitor)
+	other.Wait()
 	var tids []int
 	tasks, _ := os.ReadDir("/proc/self/task")
 	for _, t := range tasks {
@@ -52,14 +56,14 @@ func relaxed() {
 	fmt.Println("marker", os.Getenv(relaxedMarker))
 }
 
-// TestRelaxMonitor checks that the process executes itself again once, with the same id and
-// arguments, and that the monitor then has more slack than the threads that run goroutines.
+// TestRelaxMonitor checks that the process executes itself again once, with the same id, arguments
+// and signal for its parent's death, and that the monitor then has more slack than the threads that run goroutines.
 func TestRelaxMonitor(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := exec.Cmd{Path: self, Args: []string{relaxedCommand, "a", "b c"}}
+	c := exec.Cmd{Path: self, Args: []string{relaxedCommand, "a", "b c"}, SysProcAttr: &syscall.SysProcAttr{Pdeathsig: syscall.SIGWINCH}} // a harmless one
 	out, err := c.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -68,7 +72,7 @@ func TestRelaxMonitor(t *testing.T) {
 	if os.Geteuid() != 0 { // only root may read the slack of threads
 		monitor = "monitor "
 	}
-	started := fmt.Sprintf("started %d [a b c]\n", c.Process.Pid)
+	started := fmt.Sprintf("started %d [a b c] %d\n", c.Process.Pid, syscall.SIGWINCH)
 	if want := started + started + monitor + "\nothers true\nmarker \n"; string(out) != want {
 		t.Errorf("%q, want %q", out, want)
 	}
