@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -177,13 +178,24 @@ func (x *fold) work() {
 	}
 	do(func(err error) {
 		if err != nil && x.reader == nil {
-			x.n.folding.Store(false)
+			x.fail(err)
 			return
 		} else if err != nil { // those that have moved can be erased
 			x.reader, x.todo, x.next = nil, nil, 0
 		}
 		clock.AfterFunc(clock.Now()-began, x.work)
 	})
+}
+
+// fail gives a fold up until the next look. One that lacks a block rests for longer: it would write all before
+// that block again and again, and keep the family's other folds waiting.
+func (x *fold) fail(err error) {
+	n := x.n
+	if _, lost := errors.AsType[*volume.MediumError](err); lost {
+		n.opt.Log.Error("a snapshot that is deleted keeps its space, since a block of it cannot be read", "family", x.Family, "error", err)
+		n.foldPauses[x.Fold] = n.env.Clock.Now() + 60*n.opt.Times.Lease
+	}
+	n.folding.Store(false)
 }
 
 // foldedAtOnce is how many runs of blocks are erased, moved or written again at a time.

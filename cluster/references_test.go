@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
@@ -229,5 +230,69 @@ func referenceOverRottenBlocks(t *testing.T) {
 		if e, ok := errors.AsType[*volume.MediumError](r.Err); !ok || e.Off != 3*mebi+placement.ChunkSize+3*placement.BlockSize || e.N != placement.BlockSize {
 			t.Errorf("at node %d: %v", i+1, r.Err)
 		}
+	}
+}
+
+// TestRottenBlockOfSourceIsHidden: a block that the source has lost harms no read of a copy that has its own.
+func TestRottenBlockOfSourceIsHidden(t *testing.T) { virtual(t, rottenBlockOfSourceIsHidden) }
+
+func rottenBlockOfSourceIsHidden(t *testing.T) {
+	d := newReferring(t, 2)
+	d.takes(8*mebi, 0)
+	d.copyByMap(0, 3*mebi, mebi)
+	for _, i := range []int{3, 9} {
+		for _, s := range d.nodes {
+			d.flip(s, d.block(1, i))
+		}
+		d.write(placement.ChunkSize+i*placement.BlockSize, placement.BlockSize)
+		d.write(3*mebi+placement.ChunkSize+i*placement.BlockSize, placement.BlockSize)
+	}
+	d.holds("data", d.want)
+}
+
+// TestHeadMissesBlocksOverReference: the head misses a chunk of which a half was written over a copy. The other
+// member gives it that half. The rest comes from the source, and not from what lies under the reference.
+func TestHeadMissesBlocksOverReference(t *testing.T) { virtual(t, headMissesBlocksOverReference) }
+
+func headMissesBlocksOverReference(t *testing.T) {
+	d := newReferring(t, 2)
+	d.copyByMap(2*mebi, 0, mebi)
+	d.write(0, placement.ChunkSize/2)
+	d.net.lose(func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.Fetch && m.Code != 0 }) // so it is not filled
+	l, key := d.nodes[0].State().LinkInfo(d.link()), placement.Key{Family: d.family, Node: 2}
+	marked := make(chan error, 1)
+	head := d.nodes[l.Servers[l.Head]-1].storage.Load().bricks[0]
+	head.AddMissing(l.ID, placement.BucketOf(d.family, 0), []brick.Mark{{Key: key, Mask: placement.Full}}, placement.Stamp{}, func(err error) { marked <- err })
+	d.must(<-marked)
+	d.write(placement.ChunkSize-512, 512)
+	d.holds("data", d.want)
+	if head.MissingCount(l.ID) == 0 {
+		t.Error("the head misses nothing")
+	}
+}
+
+// TestRottenSourceStays: a source is not deleted while a copy can't get a block of it. Meanwhile the blocks before that
+// one are not written again all the time.
+func TestRottenSourceStays(t *testing.T) { virtual(t, rottenSourceStays) }
+
+func rottenSourceStays(t *testing.T) {
+	d := newReferring(t, 2)
+	d.takes(8*mebi, 0)
+	source := d.copyByMap(0, 3*mebi, 2*placement.ChunkSize)
+	for _, s := range d.nodes {
+		d.flip(s, d.block(1, 3))
+		s.cache.Clear()
+	}
+	var writes atomic.Int32
+	d.net.lose(func(_, _ placement.Server, m *wire.Message) bool {
+		if m.Kind == wire.Replicate && m.Key.Chunk == 3*mebi/placement.ChunkSize {
+			writes.Add(1)
+		}
+		return false
+	})
+	d.must(d.nodes[0].DeleteSnapshot(t.Context(), "data", source.Snapshot))
+	<-time.After(10 * d.nodes[0].opt.Times.Lease)
+	if left := d.nodes[0].State().Sources(source.Disk); len(left) != 1 || writes.Load() != 1 {
+		t.Errorf("%d sources are left, and the first chunk was written %d times", len(left), writes.Load())
 	}
 }

@@ -85,34 +85,58 @@ func (x *blockReader) readSource() {
 		t.reply(wire.NotReady)
 		return
 	}
-	first, count := firstBlock(absent), lastBlock(absent)-firstBlock(absent)+1
-	buf, off := t.s.c.Pool.Get(count*bs), x.reference.OffsetOf(t.op.Key.Chunk)
+	x.readAbsent(absent, 0)
+}
+
+// readAbsent reads blocks from the source by one request, with those between them, and then the later ones. If
+// the source has lost only such a block in between, it reads around it.
+func (x *blockReader) readAbsent(absent, later placement.Mask) {
+	t, first := x.t, firstBlock(absent)
+	buf, off := t.s.c.Pool.Get((lastBlock(absent)-first+1)*bs), x.reference.OffsetOf(t.op.Key.Chunk)
 	t.s.c.ReadSource(t.s.view.Load().state, x.reference.Source, off+uint64(first*bs), buf.Bytes(), func(err error) {
 		defer buf.Release()
 		if err != nil {
-			t.reply(x.sourceStatus(err, off, absent))
+			x.sourceFailed(lostBlocks(err, off), absent, later)
 			return
 		}
 		var noSums [placement.BlocksPerChunk]uint32
 		for i := range absent.All() {
 			x.fetched.Add(1<<i, cache.Refs{{Buf: buf, Off: (i - first) * bs, Len: bs}}, noSums[:])
 		}
+		if later != 0 {
+			x.readAbsent(later, 0)
+			return
+		}
 		x.merge()
 		x.finish()
 	})
 }
 
-// sourceStatus is the status of a read whose source has failed. off is where the chunk is in the source.
-func (x *blockReader) sourceStatus(err error, off uint64, absent placement.Mask) wire.Status {
+// sourceFailed goes on when readAbsent has failed.
+func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
+	before := absent & (lost&-lost - 1)
+	switch {
+	case lost&absent != 0:
+		x.t.op.Bad = lost & absent
+		x.t.reply(wire.Medium)
+	case before == 0 || before == absent:
+		x.t.reply(wire.NotReady)
+	default:
+		x.readAbsent(before, absent&^before|later)
+	}
+}
+
+// lostBlocks returns the blocks of a chunk that an error of its source calls lost. off is where the chunk is there.
+func lostBlocks(err error, off uint64) (m placement.Mask) {
 	var lost interface{ BadRange() (off, n uint64) }
 	if !errors.As(err, &lost) {
-		return wire.NotReady
+		return 0
 	}
 	from, n := lost.BadRange()
-	for i := range absent.All() {
+	for i := range placement.BlocksPerChunk {
 		if at := off + uint64(i*bs); at < from+n && from < at+bs {
-			x.t.op.Bad |= 1 << i
+			m |= 1 << i
 		}
 	}
-	return wire.Medium
+	return m
 }
