@@ -305,7 +305,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 		}
 		return true, nil
 	case *metapb.Command_AddReference: // as R13: its host may have given it up
-		if g.unixMs()-p.Command.UnixMs > g.cfg.Times.Lease.Milliseconds() {
+		if age := g.unixMs() - p.Command.UnixMs; max(age, -age) > g.cfg.Times.Lease.Milliseconds() {
 			return false, refuse(ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ForceLink:
