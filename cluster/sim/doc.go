@@ -41,6 +41,7 @@
 //	any of these while shards are put; scrubs    parity.go   Scrubs
 //	hosts preempt each other, release, reserve   fencing.go  Hosts
 //	heartbeats are aborted and sent again        heartbeat.go Hosts
+//	copies by map; their sources are deleted     references.go References
 //
 // Never more than the scheme must survive: what destroys data does so at one
 // victim, whose neighbours on the ring nothing happens to; nor to anybody else, where

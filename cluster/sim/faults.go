@@ -44,14 +44,15 @@ const (
 	Snapshots                     // not a fault: snapshots of the disk are made
 	Scrubs                        // nor this: everything is scrubbed, again and again
 	Hosts                         // nor this: clustered hosts take a reservation from each other, and write heartbeats
+	References                    // nor this: hosts copy by map
 
 	// Benign faults harm no durable byte: any number of them, anywhere, at any
 	// time must not lose anything.
-	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk | LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks | Snapshots | Scrubs | Hosts
+	Benign = PowerOff | Kill | PowerCut | Pause | Reset | Cut | CutOneWay | CutData | Isolate | SlowEdge | SlowDisk | LossyRaft | ClockJump | Refuse | Revoke | Resize | Churn | MapError | Members | Drain | Balance | Lost | Bricks | Snapshots | Scrubs | Hosts | References
 )
 
 var faultNames = [...]string{
-	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts",
+	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts", "references",
 }
 
 func (f Faults) String() string {
@@ -98,7 +99,7 @@ func newNemesis(s *Sim, faults Faults) *nemesis {
 		}
 	}
 	n.pace = s.scaled([]time.Duration{400 * time.Millisecond, 1500 * time.Millisecond, 5 * time.Second}[n.rng.IntN(3)])
-	if faults&^(Reset|SlowEdge|SlowDisk|LossyRaft|ClockJump|Revoke|Resize|Rot|Snapshots|Scrubs|Hosts) == 0 {
+	if faults&^(Reset|SlowEdge|SlowDisk|LossyRaft|ClockJump|Revoke|Resize|Rot|Snapshots|Scrubs|Hosts|References) == 0 {
 		n.pace /= 10 // nothing that it takes long to come back from
 	} else if s.scheme.Seals() {
 		n.pace *= 2 // nothing is sealed while a machine is away, and sealing brings faults of its own
@@ -193,7 +194,7 @@ func (n *nemesis) one() {
 		return
 	}
 	k := n.kinds[n.rng.IntN(len(n.kinds))]
-	if k&(harmful|Revoke|Lost|Snapshots|Scrubs|Hosts) != 0 {
+	if k&(harmful|Revoke|Lost|Snapshots|Scrubs|Hosts|References) != 0 {
 		return // of their own accord
 	}
 	c := &n.s.report.Counts

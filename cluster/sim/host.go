@@ -19,10 +19,9 @@ type host struct {
 	until time.Duration // then it begins nothing new
 }
 
-// startHosts starts the hosts. They work in a chunk that clients leave alone, on the link that
-// faults prefer if there is one.
-func (s *Sim) startHosts(until time.Duration) {
-	var chunk uint64
+// hostsChunk is where hosts work: a chunk that clients leave alone, on the link that faults prefer if
+// there is one.
+func (s *Sim) hostsChunk() (chunk uint64) {
 	for c := range uint64(diskChunks) {
 		if !slices.Contains(s.work.hot, c) {
 			if chunk = c; s.work.link == nil || s.linkOf(c*placement.BlocksPerChunk) == *s.work.link {
@@ -30,7 +29,12 @@ func (s *Sim) startHosts(until time.Duration) {
 			}
 		}
 	}
-	off, id := chunk*placement.ChunkSize, s.cfg.Clients+len(s.machines)
+	return chunk
+}
+
+// startHosts starts the hosts.
+func (s *Sim) startHosts(until time.Duration) {
+	off, id := s.hostsChunk()*placement.ChunkSize, s.cfg.Clients+len(s.machines)
 	newHost := func() host {
 		id++
 		rng := s.e.rng(fmt.Sprint("host ", id))

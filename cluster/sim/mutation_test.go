@@ -60,6 +60,11 @@ var mutations = []mutation{
 	{"reads-while-behind-a-cut", "Cuts", "cluster/replica/view.go", "return f.seen.Load() >= uint32(f.next) }", "return false }"},
 	{"folded-before-it-is-written", "Cuts", "cluster/folds.go", "len(x.todo) == 0 && next <= x.at; {", "true; {"},
 	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},
+	{"source-was-written", "References", "cluster/references.go", "		case !same:\n", "		case false:\n"},
+	{"referred-without-barrier", "References", "cluster/references.go", "x.n.raiseBarrier(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier, err error) { x.confirm(err) })", "x.confirm(nil)"},
+	{"referred-without-second-look", "References", "cluster/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
+	{"ended-before-it-is-written", "References", "cluster/folds.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
+	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if node&Written != 0 {\n", "	if true {\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
 	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "	if err != nil {\n		return err\n	}\n	return syncAll(b.destager.dirty)", "	return syncAll(b.destager.dirty)"},
@@ -136,6 +141,9 @@ func TestMutations(t *testing.T) {
 			}
 			if m.rule == "Hosts" { // without Revoke, whose promise the clients check
 				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())
+			}
+			if m.rule == "References" {
+				cmd.Args = append(cmd.Args, "-faults="+referenceFaults.String())
 			}
 			out, err := cmd.CombinedOutput()
 			switch seed := strings.Index(string(out), "seed"); {

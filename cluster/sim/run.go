@@ -27,7 +27,7 @@ const (
 // Run makes a run.
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
-	return s.run(s.form, s.work1, s.quiet, s.heal, s.readAll, s.readSnapshots, s.deleteSnapshots, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.audit, s.judge)
+	return s.run(s.form, s.work1, s.quiet, s.heal, s.readAll, s.readSnapshots, s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.audit, s.judge)
 }
 
 // run goes through phases until one fails.
@@ -142,8 +142,11 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	if s.cfg.Seed >= hostsFrom && s.e.rng("hosts").IntN(2) == 0 {
 		s.cfg.Faults |= Hosts
 	}
+	if s.cfg.Seed >= referencesFrom && s.e.rng("references").IntN(2) == 0 {
+		s.cfg.Faults |= References
+	}
 	if s.cfg.Bare {
-		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots | Hosts
+		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots | Hosts | References
 	}
 }
 
@@ -286,6 +289,9 @@ func (s *Sim) work1() {
 	s.work.choose(s.gmap())
 	if s.scheme.Seals() {
 		s.upkeep.fill()
+	}
+	if s.cfg.Faults&References != 0 {
+		s.startMappers()
 	}
 	s.faults.choose(s.work.link)
 	for i := range s.cfg.Clients {

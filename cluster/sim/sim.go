@@ -51,7 +51,7 @@ type Counts struct {
 	Refusals, MapErrors, Barriers, Resizes, Churns                       int
 	Joins, Leaves, JournalRots, Replaced, Checks                         int
 	Drains, Balances, Losses, Moves, Bricks, LostBricks, Snapshots       int
-	Switches                                                             int
+	Switches, References, Declined, GivenUp                              int
 	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
 	Mended, DegradedReads                                                int
@@ -84,6 +84,7 @@ type Sim struct {
 	hostsBusy int // commands of hosts that are under way
 
 	snapshots []*snapshot
+	mappers   []*mapper
 	copier    *copier // the last one
 	firstGMap uint32  // of the disk, when it was made
 
@@ -199,6 +200,9 @@ func (c *Counts) add(o *Counts) {
 	c.LostBricks += o.LostBricks
 	c.Snapshots += o.Snapshots
 	c.Switches += o.Switches
+	c.References += o.References
+	c.Declined += o.Declined
+	c.GivenUp += o.GivenUp
 	c.Takeovers += o.Takeovers
 	c.Repeated += o.Repeated
 	c.Releases += o.Releases

@@ -40,7 +40,7 @@ func (s *Sim) snapshotsAlways(rng *rand.Rand, until time.Duration) {
 		switch x := rng.IntN(10); {
 		case x == 0 && len(s.snapshots) > 0:
 			name := s.snapshots[rng.IntN(len(s.snapshots))].name
-			s.command(m, &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: diskName, Name: name}}})
+			s.command(m, deleteSnapshot(diskName, name))
 		case x < 4 && len(s.snapshots) > 0:
 			s.useClone(m, rng)
 		case x < 7:
@@ -113,6 +113,10 @@ func deleteDisk(name string) *metapb.Command {
 	return &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: name}}}
 }
 
+func deleteSnapshot(disk, name string) *metapb.Command {
+	return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: disk, Name: name}}}
+}
+
 // deleteSnapshots deletes all clones and snapshots. The audit then finds only what the disk needs.
 func (s *Sim) deleteSnapshots() {
 	m := s.members()[0]
@@ -126,7 +130,7 @@ func (s *Sim) deleteSnapshots() {
 		}
 	}
 	for _, snap := range m.proc.state().Snapshots(m.proc.state().Disk(diskName).ID) {
-		s.propose(m, &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: diskName, Name: snap.Name}}})
+		s.propose(m, deleteSnapshot(diskName, snap.Name))
 	}
 	if s.failed() {
 		return

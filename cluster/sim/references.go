@@ -1,0 +1,402 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// Hosts copy by map, within the disk and between it and a second one. What is copied says nothing of its
+// place, so it is not part of the history. Instead each host has areas of its own, does one thing at a time
+// through any node, and knows what they hold. Only one write races with each copy.
+
+// referencesFrom is the first seed for which hosts may copy by map.
+const referencesFrom = 8_500_000
+
+const (
+	secondName = "second"
+	areaChunks = 3
+	areaBytes  = areaChunks * placement.ChunkSize
+)
+
+// area is a part of a disk or of a snapshot, with what it has to hold.
+type area struct {
+	disk     meta.ID
+	snapshot string
+	off      uint64
+	want     []byte
+}
+
+// mapper is a host that copies by map.
+type mapper struct {
+	host
+	areas []*area // one on each disk
+	kept  []*area // of snapshots
+	cuts  int
+}
+
+// startMappers makes the second disk and starts the hosts, in chunks that nobody else uses.
+func (s *Sim) startMappers() {
+	m, id := s.machines[0], [16]byte{6}
+	s.propose(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
+		Id: id[:], Name: secondName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
+	}}})
+	for _, name := range []string{diskName, secondName} {
+		s.propose(m, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: name, ByMap: new(true)}}})
+	}
+	taken := append(slices.Clone(s.work.hot), s.hostsChunk())
+	for c := uint64(diskChunks - areaChunks); len(s.mappers) < 3; c -= areaChunks {
+		if slices.ContainsFunc(taken, func(t uint64) bool { return c <= t && t < c+areaChunks }) {
+			continue
+		}
+		x := &mapper{host: host{client{s: s, id: len(s.mappers), rng: s.e.rng(fmt.Sprint("mapper ", c))}, s.e.now + s.cfg.Faulty}}
+		for _, disk := range []meta.ID{s.state().Disk(diskName).ID, id} {
+			x.areas = append(x.areas, &area{disk: disk, off: c * placement.ChunkSize, want: make([]byte, areaBytes)})
+		}
+		s.mappers = append(s.mappers, x)
+		s.hostsBusy++
+		x.write(x.areas[0], 0, x.fresh(x.areas[0], 0, areaBytes), x.next)
+	}
+}
+
+// next does the next thing, after a pause.
+func (x *mapper) next() {
+	if x.over() {
+		x.s.hostsBusy--
+		return
+	}
+	a := x.areas[x.rng.IntN(2)]
+	check := func() { x.check(a, nil, x.next) }
+	x.later(between(x.rng, 0, x.s.scaled(300*time.Millisecond)), func() {
+		switch n := x.rng.IntN(20); {
+		case n < 7:
+			x.copyTo(a, check)
+		case n < 13:
+			at, p := x.change(a, 0, areaBytes)
+			x.write(a, at, p, check)
+		case n < 15:
+			x.swap(a, check)
+		case n < 17:
+			x.deleteSnapshot(a)
+			x.next()
+		case n < 18 && len(x.kept) > 0:
+			x.check(x.kept[x.rng.IntN(len(x.kept))], nil, x.next)
+		default:
+			check()
+		}
+	})
+}
+
+// try sends a request through any node. After an error the host waits until the request can have no
+// effect any more (R13).
+func (x *mapper) try(send func(w *fullNode, end func(error)), then func(error)) {
+	m := x.s.reachAny(x.rng)
+	if m == nil {
+		x.later(busyWait, func() { x.try(send, then) })
+		return
+	}
+	w := m.proc.(*fullNode)
+	end := x.await(func(err error) {
+		if err == nil || errors.Is(err, errBusy) {
+			then(err)
+			return
+		}
+		x.s.tracef("mapper %d: through %d: %v", x.id, m.id, err)
+		x.later(x.s.scaled(replacement), func() { then(err) })
+	})
+	send(w, func(err error) {
+		if !w.life.over {
+			end(err)
+		}
+	})
+	m.kick()
+}
+
+// insist sends a request to an area until it succeeds, or the area's snapshot is gone.
+func (x *mapper) insist(a *area, send func(v fullVolume, end func(error)), then func()) {
+	if a.snapshot != "" && x.s.state().Snapshot(a.disk, a.snapshot) == nil {
+		then()
+		return
+	}
+	x.try(func(w *fullNode, end func(error)) {
+		v, err := w.node.Volume(a.disk)
+		if a.snapshot != "" {
+			v = w.node.SourceVolume(meta.Source{Disk: a.disk, Snapshot: a.snapshot})
+		}
+		if v == nil || err != nil {
+			end(errBusy)
+			return
+		}
+		send(fullVolume{w, v}, end)
+	}, func(err error) {
+		if err != nil {
+			x.later(busyWait, func() { x.insist(a, send, then) })
+			return
+		}
+		then()
+	})
+}
+
+// fresh returns n bytes that nobody has written yet.
+func (x *mapper) fresh(a *area, at, n int) []byte {
+	p := make([]byte, n)
+	writeSectors(p, x.s.work.value(), a.off+uint64(at))
+	return p
+}
+
+// change draws data or zeros for a part of n bytes at first.
+func (x *mapper) change(a *area, first, n int) (at int, p []byte) {
+	unit := x.s.work.unit
+	at = x.rng.IntN(n/unit) * unit
+	p = x.fresh(a, first+at, min(n-at, unit*(1+x.rng.IntN(1<<x.rng.IntN(8)))))
+	if x.rng.IntN(4) == 0 {
+		clear(p)
+	}
+	return first + at, p
+}
+
+// write writes, or unmaps if there are only zeros.
+func (x *mapper) write(a *area, at int, p []byte, then func()) {
+	op := &command{kind: opWrite, off: a.off + uint64(at), n: len(p)}
+	if bytes.Count(p, []byte{0}) == len(p) {
+		op.kind = opZero
+	}
+	x.s.tracef("mapper %d: %v of %d bytes at %d of disk %d", x.id, op.kind, op.n, op.off, a.disk[0])
+	copy(a.want[at:], p)
+	x.insist(a, func(v fullVolume, end func(error)) {
+		ended := func(err error) {
+			if err != nil && !op.whole() { // a part of it may still be under way
+				err = errSilent
+			}
+			end(err)
+		}
+		if op.kind == opZero {
+			v.zero(op.off, uint64(op.n), ended)
+		} else {
+			v.write(op.off, p, ended)
+		}
+	}, then)
+}
+
+// swap is COMPARE AND WRITE. Only a try of its own can have changed the block.
+func (x *mapper) swap(a *area, then func()) {
+	unit := x.s.work.unit
+	at, tries := x.rng.IntN(areaBytes/unit)*unit, 0
+	old, p := slices.Clone(a.want[at:][:unit]), x.fresh(a, at, unit)
+	copy(a.want[at:], p)
+	x.insist(a, func(v fullVolume, end func(error)) {
+		tries++
+		v.compareAndWrite(a.off+uint64(at), old, p, func(differs int, err error) {
+			if err == nil && differs >= 0 && tries == 1 {
+				x.s.failf("mapper %d: COMPARE AND WRITE at %d of disk %d finds something else", x.id, a.off+uint64(at), a.disk[0])
+			}
+			end(err)
+		})
+	}, then)
+}
+
+// check reads an area. Each sector has to be as it is wanted, or as in one of the others, and has to stay so.
+func (x *mapper) check(a *area, others [][]byte, then func()) {
+	var got []byte
+	x.insist(a, func(v fullVolume, end func(error)) {
+		v.read(a.off, areaBytes, func(p []byte, err error) {
+			if err == nil && got == nil {
+				got = p
+			}
+			end(err)
+		})
+	}, func() {
+		for at := 0; at < len(got); at += sectorBytes {
+			same := func(p []byte) bool { return bytes.Equal(p[at:][:sectorBytes], got[at:][:sectorBytes]) }
+			if !same(a.want) && !slices.ContainsFunc(others, same) {
+				x.s.failf("mapper %d: at %d of disk %d@%s is %x, and not %x", x.id, a.off+uint64(at), a.disk[0], a.snapshot, got[at:][:16], a.want[at:][:16])
+				return
+			}
+		}
+		copy(a.want, got)
+		then()
+	})
+}
+
+// cut may make a snapshot, which is read later. A node makes few sources by itself, so half of them are one.
+func (x *mapper) cut(a *area, then func()) {
+	if x.cuts >= 16 || x.rng.IntN(2) == 0 {
+		then()
+		return
+	}
+	x.cuts++
+	name, labels := fmt.Sprintf("m%d-%d", x.id, x.cuts), [][]string{nil, {meta.SourceLabel}}[x.rng.IntN(2)]
+	x.try(func(w *fullNode, end func(error)) {
+		d := w.state().DiskByID(a.disk)
+		if d == nil {
+			end(errBusy)
+			return
+		}
+		w.node.CutAsync([]cluster.CutDisk{{Disk: d.Name, Snapshot: name}}, labels, func(_ *meta.State, err error) { end(harmless(err)) })
+	}, func(err error) {
+		if err == nil {
+			x.kept = append(x.kept, &area{a.disk, name, a.off, slices.Clone(a.want)})
+		}
+		then()
+	})
+}
+
+// harmless returns errBusy in place of the error of a request that changes no data.
+func harmless(err error) error {
+	if err != nil {
+		return errBusy
+	}
+	return nil
+}
+
+// deleteSnapshot deletes any snapshot of a disk, unless it is one of those that the history is about.
+func (x *mapper) deleteSnapshot(a *area) {
+	st := x.s.state()
+	if m := x.s.reachAny(x.rng); m != nil {
+		if all := x.s.mappersSnapshots(a.disk); len(all) > 0 {
+			x.s.command(m, deleteSnapshot(st.DiskByID(a.disk).Name, all[x.rng.IntN(len(all))].Name))
+		}
+	}
+}
+
+func (s *Sim) mappersSnapshots(disk meta.ID) []*meta.Snapshot {
+	return slices.DeleteFunc(s.state().Snapshots(disk), func(x *meta.Snapshot) bool {
+		return slices.ContainsFunc(s.snapshots, func(o *snapshot) bool { return o.name == x.Name })
+	})
+}
+
+// mapping is one copy.
+type mapping struct {
+	*mapper
+	from, to *area
+	off, at  int // in them
+	data     []byte
+	source   meta.Source
+}
+
+// copyTo copies some chunks to an area, by data if it must.
+func (x *mapper) copyTo(to *area, then func()) {
+	chunks, unit := 1+x.rng.IntN(areaChunks), x.s.work.unit
+	n := chunks * placement.ChunkSize
+	c := &mapping{mapper: x, from: x.areas[x.rng.IntN(2)], to: to, off: x.rng.IntN((areaBytes-n)/unit+1) * unit, at: x.rng.IntN(areaChunks-chunks+1) * placement.ChunkSize}
+	c.data = slices.Clone(c.from.want[c.off:][:n])
+	find := func() {
+		var name string
+		x.try(func(w *fullNode, end func(error)) {
+			w.node.SourceAsync(c.from.disk, []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}, func(found string) { name = found; end(nil) })
+		}, func(err error) {
+			if c.source = (meta.Source{Disk: c.from.disk, Snapshot: name}); err != nil || name == "" {
+				then()
+				return
+			}
+			x.cut(to, func() { c.refer(then) })
+		})
+	}
+	x.cut(c.from, find)
+}
+
+// refer adds the reference, while the source or the destination may be written.
+func (c *mapping) refer(then func()) {
+	var made bool
+	var failure error
+	raced, first := c.to, c.at
+	if c.rng.IntN(3) == 0 {
+		raced, first = c.from, c.off
+	}
+	at, p := c.change(raced, first, len(c.data))
+	left := 1
+	end := func() {
+		if left--; left > 0 {
+			return
+		}
+		writtenLast := slices.Clone(c.to.want)
+		if copy(writtenLast[c.at:], c.data); raced == c.to {
+			copy(writtenLast[at:], p)
+		}
+		c.settle(made, failure, writtenLast, then)
+	}
+	if c.rng.IntN(2) == 0 {
+		left++
+		c.later(between(c.rng, 0, time.Millisecond<<c.rng.IntN(6)), func() { c.write(raced, at, p, end) })
+	} else {
+		p = nil
+	}
+	c.s.tracef("mapper %d: %d bytes at %d of disk %d are to refer to %d@%s at %d", c.id, len(c.data), c.to.off+uint64(c.at), c.to.disk[0], c.source.Disk[0], c.source.Snapshot, c.from.off+uint64(c.off))
+	c.try(func(w *fullNode, end func(error)) {
+		w.node.ReferAsync(c.to.disk, cluster.Range{Off: c.to.off + uint64(c.at), N: uint64(len(c.data))}, c.source, c.from.off+uint64(c.off), func(ok bool, err error) {
+			made = ok
+			end(err)
+		})
+	}, func(err error) {
+		failure = err
+		end()
+	})
+}
+
+// settle goes on when the copy and the write have ended. A copy that has failed is given up, and must not
+// take effect later. That rests on the clocks, so where they jump it is made by data.
+func (c *mapping) settle(made bool, err error, writtenLast []byte, then func()) {
+	c.s.tracef("mapper %d: the reference is made: %v, %v", c.id, made, err)
+	others := [][]byte{writtenLast}
+	switch counts := &c.s.report.Counts; {
+	case err == nil && made:
+		counts.References++
+	case err == nil || c.s.faults.has(ClockJump):
+		counts.Declined++
+		c.write(c.to, c.at, c.data, then)
+		return
+	default:
+		counts.GivenUp++
+		others = append(others, slices.Clone(c.to.want))
+	}
+	copy(c.to.want[c.at:], c.data)
+	c.check(c.to, others, then)
+}
+
+// endReferences reads all that was copied, deletes the snapshots that it took, and reads it again.
+func (s *Sim) endReferences() {
+	if len(s.mappers) == 0 {
+		return
+	}
+	s.readAreas()
+	for end := s.e.now + healWithin; !s.failed(); s.e.run(s.e.now + s.times.Lease) {
+		left := 0
+		for _, a := range s.mappers[0].areas {
+			for _, x := range s.mappersSnapshots(a.disk) {
+				if left++; !x.Ending {
+					s.command(s.members()[0], deleteSnapshot(s.state().DiskByID(a.disk).Name, x.Name))
+				}
+			}
+		}
+		if left == 0 {
+			s.readAreas()
+			return
+		}
+		if s.e.now > end {
+			s.failf("%d sources stay, and these bytes refer to them: %v", left, s.state().Referenced())
+		}
+	}
+}
+
+// readAreas reads the areas of the disks and snapshots that there are, through several nodes.
+func (s *Sim) readAreas() {
+	left := 0
+	for _, x := range s.mappers {
+		for _, a := range slices.Concat(x.kept, slices.Repeat(x.areas, 3)) {
+			if s.state().DiskByID(a.disk) != nil {
+				left++
+				x.check(a, nil, func() { left-- })
+			}
+		}
+	}
+	if !s.until(endWithin, func() bool { return left == 0 }) && !s.failed() {
+		s.failf("%d reads of what was copied by map do not end\n%s", left, s.status())
+	}
+}
