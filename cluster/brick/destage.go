@@ -302,18 +302,22 @@ func (b *Brick) writeHome() error {
 	return nil
 }
 
-// writeRuns makes the runs durable. Even a write in place can meet a full file system or quota, if
-// the file system stores more than the data. writeRuns then waits for space, as the map does,
-// because the journal has everything.
+// writeRuns makes the runs durable.
 func (b *Brick) writeRuns() error {
-	err := vfs.WriteMany(b.destager.runs)
-	for vfs.Full(err) && b.awaitSpace() {
-		err = vfs.WriteMany(b.destager.runs)
-	}
-	if err != nil {
+	if err := b.writeMany(b.destager.runs); err != nil {
 		return err
 	}
 	return syncAll(b.destager.dirty)
+}
+
+// writeMany writes to extents. Even a write in place can meet a full file system or quota, if the file
+// system stores more than the data. writeMany then waits for space, as the map does.
+func (b *Brick) writeMany(runs []vfs.Request) error {
+	err := vfs.WriteMany(runs)
+	for vfs.Full(err) && b.awaitSpace() {
+		err = vfs.WriteMany(runs)
+	}
+	return err
 }
 
 // homeRuns turns the first of the sorted writes into runs, which are adjacent blocks that one

@@ -11,15 +11,16 @@ import (
 // request.
 //
 //	one run of extents   one request that is durable when it returns (O_DSYNC)
-//	several              a request each, then one sync of each file
+//	several              a request each, all at once, then one sync of each file
 //
 // A record's extent counts as settled only after the sync, and only then may the record be
 // answered. The journal writes its record at the same time. A crash between the two leaves a record
 // whose extent does not match its checksums, and recovery undoes it (recover.go).
 type extentWriter struct {
-	batch []*Record // by extent
-	vec   [][]byte
-	dirty []*openFile // the files that the batch goes to, each once
+	batch []*Record     // by extent
+	runs  []vfs.Request // that are not written yet
+	vec   [][]byte      // of the runs
+	dirty []*openFile   // the files that the batch goes to, each once
 }
 
 // writerBatch is the most extents that one writer takes at a time. That is 2 MiB, so a record never
@@ -71,22 +72,14 @@ func (w *extentWriter) writeRuns(b *Brick) (err error) {
 		if err != nil {
 			return err
 		}
+		first := len(w.vec)
 		for _, r := range rest[:n] {
 			w.vec = append(w.vec, r.p.buf.Bytes())
 		}
-		off := int64(rest[0].p.extent%extentsPerFile) * extentSize
-		_, err = f.WriteVec(w.vec, off)
-		for vfs.Full(err) && b.awaitSpace() {
-			_, err = f.WriteVec(w.vec, off)
-		}
-		clear(w.vec)
-		w.vec = w.vec[:0]
-		if err != nil {
-			return err
-		}
+		w.runs = append(w.runs, vfs.Request{File: f.File, Vec: w.vec[first:len(w.vec):len(w.vec)], Off: int64(rest[0].p.extent%extentsPerFile) * extentSize})
 		rest = rest[n:]
 	}
-	return w.sync()
+	return w.finish(b)
 }
 
 // file opens the data file of a run. If the run is the whole batch, the file is opened so that it
@@ -99,7 +92,7 @@ func (w *extentWriter) file(b *Brick, index int, whole bool) (f *openFile, err e
 	if whole {
 		f, err = b.awaitFile(index, vfs.Direct|vfs.DSync)
 	} else if f, err = b.tryFile(index, n); f == nil && err == nil {
-		if err = w.sync(); err == nil { // other writers may wait for the files that this one has open
+		if err = w.finish(b); err == nil { // other writers may wait for the files that this one has open
 			w.putFiles(&b.alloc.open)
 			f, err = b.awaitFile(index, vfs.Direct)
 		}
@@ -110,20 +103,26 @@ func (w *extentWriter) file(b *Brick, index int, whole bool) (f *openFile, err e
 	return f, err
 }
 
-func (w *extentWriter) sync() error {
+// finish writes the runs and makes them durable.
+func (w *extentWriter) finish(b *Brick) error {
+	if err := b.writeMany(w.runs); err != nil {
+		return err
+	}
 	if len(w.dirty) == 1 && w.dirty[0].id.how&vfs.DSync != 0 {
 		return nil
 	}
 	return syncAll(w.dirty)
 }
 
-// putFiles gives the files back.
+// putFiles gives the files back, and forgets the runs.
 func (w *extentWriter) putFiles(x *openFiles) {
 	for _, f := range w.dirty {
 		x.put(f)
 	}
 	clear(w.dirty)
-	w.dirty = w.dirty[:0]
+	clear(w.runs)
+	clear(w.vec)
+	w.dirty, w.runs, w.vec = w.dirty[:0], w.runs[:0], w.vec[:0]
 }
 
 // run returns how many records at the front lie one after another in one file.
