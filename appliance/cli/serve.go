@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -56,6 +57,7 @@ func runServe(c *call) error {
 	}
 	relaxMonitor()
 	addProcessors()
+	collectSooner()
 	return c.runNode(conf, read)
 }
 
@@ -143,4 +145,13 @@ func nodeConfig(c *call) (*config.Config, error) {
 		conf.Cluster.Listen = listen
 	}
 	return conf, nil
+}
+
+// collectSooner lets the heap grow by a quarter between collections, not to twice its size. Most of
+// it is Pebble's cache and tables, which have no pointers, and commands allocate nothing, so
+// collections stay cheap and rare. GOGC in the environment overrides that.
+func collectSooner() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(25)
+	}
 }

@@ -42,7 +42,7 @@ const mapFormat = pebble.FormatFlushableIngest
 
 // memTable is how much of the map is gathered in memory before it is written. Pebble takes this
 // memory, and that of a table that is being written, out of its cache.
-const memTable = 32 << 20
+const memTable = 8 << 20
 
 // openMap opens the map, and creates it unless it is opened read only. A map that may be damaged is
 // opened read only. Otherwise Pebble would take what it cannot read for absent, remove files that

@@ -9,7 +9,7 @@
 //	arena   | buf | buf | buf | ...                one class each: 4, 16 or 64 KiB
 //	         mmap'd memory; headers (Buf) are one Go allocation per arena
 //
-//	         Get           Release             Trim, or beyond the limit
+//	         Get           Release             Trim, beyond the limit, or for another class
 //	cold ----------> lent ---------> warm free -------------------------> cold
 //	(no pages)         ^---- Get ----'          MADV_DONTNEED
 //
@@ -43,6 +43,7 @@ const (
 	classes    = 3
 	arenaBytes = 2 << 20 // one mmap; all of one class
 	shardsMax  = 16
+	spareBytes = 8 << 20 // of free memory that stays while another class grows
 )
 
 var classSize = [classes]int{Small, Medium, Large}
@@ -185,10 +186,14 @@ func (c *class) push(b *Buf) {
 	s.mu.Unlock()
 }
 
-// warm makes a cold buffer of class c usable. If the limit does not allow that, it first gives
-// free memory of the other classes back to the system.
+// warm makes a cold buffer of class c usable. It first gives free memory of the other classes back
+// to the system, if they have much or the limit does not allow more. So a load that changes from
+// large blocks to small ones takes no more memory than either.
 func (p *Pool) warm(c int) *Buf {
 	size := int64(classSize[c])
+	if p.free() > spareBytes {
+		p.cool(size)
+	}
 	if over := p.resident.Add(size) - p.limit; over > 0 && over > p.cool(over) {
 		p.emergency.Add(1)
 	}
@@ -295,14 +300,20 @@ type Stats struct {
 func (p *Pool) Stats() Stats {
 	s := Stats{Limit: p.limit, Mapped: p.mapped.Load(), Emergencies: p.emergency.Load()}
 	resident := p.resident.Load()
-	for c := range p.class {
-		for i := range p.class[c].shards {
-			s.Free += int64(p.class[c].shards[i].n.Load()) * int64(classSize[c])
-		}
-	}
+	s.Free = p.free()
 	s.InUse = max(0, resident-s.Free)
 	s.Beyond = max(0, s.InUse-p.limit)
 	return s
+}
+
+// free returns the bytes that are warm and not lent.
+func (p *Pool) free() (bytes int64) {
+	for c := range p.class {
+		for i := range p.class[c].shards {
+			bytes += int64(p.class[c].shards[i].n.Load()) * int64(classSize[c])
+		}
+	}
+	return bytes
 }
 
 // full returns the whole memory of the buffer's class.

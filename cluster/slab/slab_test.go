@@ -159,6 +159,25 @@ func TestLimitAndEmergency(t *testing.T) {
 }
 
 // TestTrim looks at the pages: trimmed memory reads as zeros.
+// TestClassesShareMemory: what one class has freed does not stay beside what another one takes.
+func TestClassesShareMemory(t *testing.T) {
+	const load = 3 * spareBytes
+	p := New(1 << 30)
+	defer p.Close()
+	for _, size := range []int{Large, Small, Medium} {
+		var lent []*Buf
+		for range load / size {
+			lent = append(lent, p.Get(size))
+		}
+		if s := p.Stats(); s.InUse != load || s.Free > spareBytes {
+			t.Errorf("with buffers of %d bytes: %+v", size, s)
+		}
+		for _, b := range lent {
+			b.Release()
+		}
+	}
+}
+
 func TestTrim(t *testing.T) {
 	p := newPool(t, 1<<20)
 	b := p.Get(Small)
