@@ -67,7 +67,7 @@ var mutations = []mutation{
 	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if node&Written != 0 {\n", "	if true {\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
-	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "	if err != nil {\n		return err\n	}\n	return syncAll(b.destager.dirty)", "	return syncAll(b.destager.dirty)"},
+	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "b.writeMany(b.destager.runs); err != nil {", "b.writeMany(b.destager.runs); err != nil && false {"},
 	{"failed-home-sync-counts", "D.4", "cluster/brick/destage.go", "return syncAll(b.destager.dirty)", "_ = syncAll(b.destager.dirty)\n	return nil"},
 	{"failed-map-flush-counts", "D.4", "cluster/brick/destage.go", "b.pmap.flush(b.stop); err != nil {", "b.pmap.flush(b.stop); err != nil && false {"},
 	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || srv.Kind == Witness:\n", "	case true:\n"},
