@@ -47,7 +47,7 @@ func TestKernelThin(t *testing.T) {
 	g := startGuest(t, root, 1)
 	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1)+" && mv /dev/demo /dev/n1 && login demo "+d.portal(3)+" && mv /dev/demo /dev/n3")
 	g.must(t, thinTools+"udevadm settle; udevadm control --exit; calm") // its probes would take unit attentions away
-	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && both`
+	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && cat /tmp/n3` // another LOG SENSE could meet a unit attention
 	sgSteps(t, []sgStep{
 		{g, fmt.Sprintf(used, 0), 0, `(?s)Available LBA mapping threshold resource count: 4\d\n.*percentage: 100 %`},
 		{g, "sg_wr_mode -p 0x1c,2 --contents=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,0,0,0,4 --mask=0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,80,0,0,0,ff,ff,ff,ff /dev/n1", 0, ""},
