@@ -46,7 +46,7 @@ func TestKernelThin(t *testing.T) {
 	d.awaitHealthy()
 	g := startGuest(t, root, 1)
 	g.must(t, "iscsiadm -m discovery -t sendtargets -p "+d.portal(1)+" && login demo "+d.portal(1)+" && mv /dev/demo /dev/n1 && login demo "+d.portal(3)+" && mv /dev/demo /dev/n3")
-	g.must(t, thinTools+"udevadm settle; udevadm control --exit; calm") // its probes would take unit attentions away
+	g.must(t, thinTools+"udevadm settle; udevadm control --exit; calm")                                     // its probes would take unit attentions away
 	const used = `await eval 'both | grep "Used LBA mapping threshold resource count: %d$"' && cat /tmp/n3` // another LOG SENSE could meet a unit attention
 	sgSteps(t, []sgStep{
 		{g, fmt.Sprintf(used, 0), 0, `(?s)Available LBA mapping threshold resource count: 4\d\n.*percentage: 100 %`},
