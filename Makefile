@@ -89,7 +89,7 @@ unit: ## unit tests, with the dear invariants checked
 
 race: ## unit tests of what runs concurrently, under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 packaging/gotest.sh -race -exec $(CURDIR)/packaging/raceexec.sh -short -skip '$(RACESKIP)' $$(go list $(RACE) | grep -v -e appliance/integration -e appliance/benchtab -e target/peers -e cluster/sim -e cluster/explore)
 
 integration: build ## bin/petal as real processes, with real initiators; ONLY=PATTERN: tests with such names
 	packaging/integration.sh '$(ONLY)'
