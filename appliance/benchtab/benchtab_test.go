@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,46 +112,98 @@ func controllersOf(root string) string {
 	return "cpuset io\n"
 }
 
-// Verdicts are drawn from the right jobs, and a figure that is too high is said to
-// be.
-func TestVerdicts(t *testing.T) {
-	job := func(j load.Job, ours, other load.JobOnDisk, ratio float64) load.JobResult {
+// judged is a result with jobs whose ratios to the peer are all the same.
+func judged(ratio float64, jobs ...load.Job) *load.Result {
+	r := &load.Result{}
+	ours, other := load.Latency{P50: 100 * ratio}, load.Latency{P50: 100}
+	for _, j := range jobs {
 		j.Name = j.Describe()
-		return load.JobResult{Job: j, Disks: []load.JobOnDisk{ours, other}, Ratios: []load.RatioToDisk{{IOPS: ratio}}}
+		disks := []load.JobOnDisk{{Write: ours}, {Write: other}}
+		if j.ReadPercent == 100 {
+			disks = []load.JobOnDisk{{Read: ours}, {Read: other}}
+		}
+		r.Jobs = append(r.Jobs, load.JobResult{Job: j, Disks: disks, Ratios: []load.RatioToDisk{{IOPS: ratio, CPU: ratio}}})
 	}
-	write := func(p50, cpu float64) load.JobOnDisk {
-		return load.JobOnDisk{Write: load.Latency{P50: p50}, CPUPerIO: cpu}
-	}
-	standard := &load.Result{Jobs: []load.JobResult{
-		job(load.Job{BlockSize: 4096, Depth: 1}, write(700, 0), write(500, 0), 1),
-		job(load.Job{BlockSize: 4096, Depth: 32}, write(0, 160), write(0, 30), 1),
-		job(load.Job{BlockSize: 4096, Depth: 32, ReadPercent: 100}, write(0, 999), write(0, 30), 1),
-		job(load.Job{BlockSize: 65536, Depth: 32}, write(0, 999), write(0, 30), 1),
-	}}
-	held := &load.Result{Jobs: []load.JobResult{
-		job(load.Job{BlockSize: 4096, Depth: 4, Sessions: 12, ReadPercent: 100}, write(0, 0), write(0, 0), 0.70),
-		job(load.Job{BlockSize: 65536, Depth: 1, Sessions: 12, ReadPercent: 100}, write(0, 0), write(0, 0), 0.60),
-		job(load.Job{BlockSize: 4096, Depth: 4, Sessions: 12}, write(0, 0), write(0, 0), 1),
-	}}
+	return r
+}
+
+// Verdicts are drawn from the right jobs, and a figure that falls short is said
+// to.
+func TestVerdicts(t *testing.T) {
+	all, held := load.StandardJobs(), heldJobs(4)
+	read1, write1, read32, write32, mix, write1M := all[0], all[1], all[2], all[3], all[4], all[8]
 	for _, c := range []struct {
 		p    pair
-		want []string // beginnings, ends
+		want []string // ends of the lines
 	}{
-		{pair{Subject: "petal", Peer: "tgtd", Result: standard}, nil},
 		{pair{Subject: "cluster", Peer: "petal"}, nil},
-		{pair{Subject: "cluster", Peer: "petal", Result: standard}, []string{"latency that the cluster adds", "200 us (wanted 150 us at most): MISSED", "CPU of a 4 KiB write", "with TLS: 160 us (wanted 180 us at most; petal: 30 us): met"}},
-		{pair{Subject: "cluster-plain", Peer: "tgtd", Result: standard}, []string{"CPU of a 4 KiB write", "160 us (wanted 150 us at most; tgtd: 30 us): MISSED"}},
-		{pair{Subject: "cluster-dead", Peer: "cluster", Held: true, Result: held}, []string{
-			"4k random read", "93 % of the ideal 75 % (wanted 85 %): met", "64k random read", "80 % of the ideal 75 % (wanted 85 %): MISSED", "4k random write", "(each write has one copy less to make)"}},
+		{pair{Subject: "petal", Peer: "gotgt", Result: judged(1, all...)}, nil},
+		{pair{Subject: "gotgt", Peer: "tgtd", Result: judged(1, all...)}, nil},
+		{pair{Subject: "cluster", Peer: "tgtd", Result: judged(1, all...)}, nil},
+		{pair{Subject: "petal", Peer: "tgtd", Result: judged(1, read1, write1, write32)}, []string{
+			"read, depth 1: 1.00 times tgtd's IOPS (wanted 1.5 at least): MISSED", "(wanted 1 at least): met",
+			"(wanted 1.5 at least): MISSED", "tgtd's CPU per I/O (wanted 0.5 at most): MISSED"}},
+		{pair{Subject: "petal", Peer: "tgtd", WriteBack: true, Result: judged(1.2, write1, write32)}, []string{
+			"(wanted 1.2 at least): met", "(wanted 1.2 at least): met"}},
+		{pair{Subject: "cluster", Peer: "petal", Result: judged(2.75, write1, read32, write32, mix, write1M)}, []string{
+			"2.75 times one node's median latency (wanted 2 at most): MISSED", "CPU per I/O (wanted 2.5 at most): MISSED",
+			"(wanted 3 at most): met", "depth 4: 2.75 times one node's CPU per I/O (wanted 3 at most): met"}},
+		{pair{Subject: "cluster-plain", Peer: "petal", Result: judged(2, read1)}, []string{"(wanted 2 at most): met"}},
+		{pair{Subject: "cluster", Peer: "petal", Result: judged(0, write32)}, []string{"MISSED"}},
+		{pair{Subject: "cluster", Peer: "ceph", Result: judged(6, all...)}, []string{
+			"4k random read, depth 32: 6.00 times Ceph's IOPS (wanted 5 at least): met",
+			"4k random write, depth 32: 6.00 times Ceph's IOPS (wanted 15 at least): MISSED"}},
+		{pair{Subject: "cluster-dead", Peer: "cluster", Held: true, Result: judged(0.7, held[:2]...)}, []string{
+			"93 % of the ideal 75 % (wanted 85 %): met", "(each write has one copy less to make)"}},
+		{pair{Subject: "cluster-dead", Peer: "cluster", Held: true, Result: judged(0.6, held[2])}, []string{
+			"80 % of the ideal 75 % (wanted 85 %): MISSED"}},
 	} {
 		got := c.p.verdicts(4)
-		if 2*len(got) != len(c.want) {
-			t.Errorf("%s / %s: %q", c.p.Subject, c.p.Peer, got)
-			continue
+		if !slices.EqualFunc(got, c.want, strings.HasSuffix) {
+			t.Errorf("%s / %s: %q, want %q", c.p.Subject, c.p.Peer, got, c.want)
 		}
-		for i, line := range got {
-			if !strings.HasPrefix(line, c.want[2*i]) || !strings.HasSuffix(line, c.want[2*i+1]) {
-				t.Errorf("%s / %s: %q", c.p.Subject, c.p.Peer, line)
+	}
+}
+
+// Without Ceph its pair is left out, which is an error only if no other was chosen.
+func TestCephNotInstalled(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	err := run(context.Background(), []string{"-nodes", "4", "-only", "ceph", "-dir", t.TempDir()})
+	if !errors.Is(err, errNotInstalled) || !strings.Contains(err.Error(), cephPackages) {
+		t.Errorf("alone: %v", err)
+	}
+	if fails(err, 5) || !fails(errors.New("it does not serve"), 5) {
+		t.Error("among other pairs, only what is not installed may be left out")
+	}
+}
+
+// The daemons end with their parent, and it ends with any of them.
+func TestCephParent(t *testing.T) {
+	for _, last := range []string{"sleep 60", "false"} {
+		c := &ceph{setting: &setting{dir: t.TempDir()}}
+		if err := c.startParent(); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(c.spawn("sleep 60"), c.spawn(last)); err != nil {
+			t.Error(err)
+		}
+		wait := map[bool]time.Duration{true: 10 * time.Second, false: 200 * time.Millisecond}[last == "false"]
+		select {
+		case <-c.parent.done:
+			if !strings.Contains(c.logTail(), "false: ended with status 1") {
+				t.Errorf("%s: it ended with %q", last, c.logTail())
+			}
+		case <-time.After(wait):
+			if last == "false" {
+				t.Error("it outlives a child")
+			}
+		}
+		c.parent.stop()
+		// Each child has the directory as its own, for as long as it lives.
+		links, _ := filepath.Glob("/proc/[0-9]*/cwd")
+		for _, link := range links {
+			if dir, _ := os.Readlink(link); dir == c.dir {
+				t.Errorf("%s: %s is left", last, filepath.Dir(link))
 			}
 		}
 	}

@@ -7,14 +7,28 @@ import (
 	"petal/target/initiator/load"
 )
 
-// What a cluster is to reach, however many nodes it has: a write has two copies
-// anyway.
+// What is to be reached, as multiples of the peer's figure in the same run.
 const (
-	goalCPUTLS   = 180.0 // us of CPU in the whole cluster, for a mirrored 4 KiB write at depth 32
-	goalCPUPlain = 150.0
-	goalAdded    = 150.0 // us that mirroring adds to a 4 KiB write at depth 1
-	goalDegraded = 0.85  // of the share that the living nodes are
+	// One node beside tgtd.
+	goalThrough   = 1.5 // IOPS, write-through
+	goalSyncBound = 1.0 // IOPS of 4 KiB writes at depth 1, where both wait for the disk's sync
+	goalCPU       = 0.5 // CPU per I/O, write-through, at depths above 1
+	goalBack      = 1.2 // IOPS, write-back
+
+	// A cluster beside one node, however many nodes it has: a write has two
+	// copies anyway.
+	goalWriteCPU = 3.0 // CPU per I/O of all nodes together, at depths above 1
+	goalReadCPU  = 2.5
+	goalLatency  = 2.0 // the median at depth 1
+
+	// A cluster beside Ceph: IOPS of 4 KiB at depth 32.
+	goalCephWrite = 15.0
+	goalCephRead  = 5.0
 )
+
+// goalDegraded is what a cluster with a dead node is to read, of the share that
+// the living nodes are.
+const goalDegraded = 0.85
 
 // heldJobs are those of the pair with CPU budgets: sessions on all nodes that
 // live, as many on each, whether one is dead or not.
@@ -30,42 +44,82 @@ func heldJobs(nodes int) []load.Job {
 
 // verdicts are a pair's figures beside what is to be reached, in words.
 func (p *pair) verdicts(nodes int) (out []string) {
-	say := func(met bool, format string, args ...any) {
-		word := "MISSED"
-		if met {
-			word = "met"
-		}
-		out = append(out, fmt.Sprintf(format, args...)+": "+word)
-	}
-	if p.Result == nil || !strings.HasPrefix(p.Subject, "cluster") {
+	if p.Result == nil {
 		return nil
 	}
+	cluster := strings.HasPrefix(p.Subject, "cluster")
 	for _, j := range p.Result.Jobs {
-		if len(j.Disks) < 2 {
-			continue
-		}
-		ours, other := j.Disks[0], j.Disks[1]
-		smallWrite := j.Job.BlockSize == 4<<10 && j.Job.ReadPercent == 0 && j.Job.Sessions <= 1
 		switch {
+		case len(j.Disks) < 2:
 		case p.Held:
-			ideal := float64(nodes-1) / float64(nodes)
-			share := j.Ratios[0].IOPS
-			line := fmt.Sprintf("%s: %.0f %% of the healthy cluster's", j.Job.Name, 100*share)
-			if j.Job.ReadPercent == 100 {
-				say(share >= goalDegraded*ideal, "%s, %.0f %% of the ideal %.0f %% (wanted %.0f %%)", line, 100*share/ideal, 100*ideal, 100*goalDegraded)
-			} else {
-				out = append(out, line+" (each write has one copy less to make)")
-			}
-		case smallWrite && j.Job.Depth == 32:
-			goal, how := goalCPUTLS, "with TLS"
-			if p.Subject == "cluster-plain" {
-				goal, how = goalCPUPlain, "without TLS"
-			}
-			say(ours.CPUPerIO <= goal, "CPU of a 4 KiB write at depth 32, all nodes together, %s: %.0f us (wanted %.0f us at most; %s: %.0f us)", how, ours.CPUPerIO, goal, p.Peer, other.CPUPerIO)
-		case smallWrite && j.Job.Depth == 1 && p.Peer == "petal":
-			added := ours.Write.P50 - other.Write.P50
-			say(added <= goalAdded, "latency that the cluster adds to a 4 KiB write at depth 1, difference of the medians: %.0f us (wanted %.0f us at most)", added, goalAdded)
+			out = append(out, besideHealthy(j, nodes))
+		case p.Subject == "petal" && p.Peer == "tgtd":
+			out = append(out, besideTGTD(j, p.WriteBack)...)
+		case cluster && p.Peer == "petal":
+			out = append(out, besideOneNode(j)...)
+		case cluster && p.Peer == "ceph":
+			out = append(out, besideCeph(j)...)
 		}
 	}
 	return out
+}
+
+func besideTGTD(j load.JobResult, writeBack bool) []string {
+	ratio := j.Ratios[0]
+	switch {
+	case writeBack:
+		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalBack)}
+	case j.Job.Depth > 1:
+		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalThrough), atMost(j, "tgtd's CPU per I/O", ratio.CPU, goalCPU)}
+	case j.Job.BlockSize == 4<<10 && j.Job.ReadPercent == 0:
+		return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalSyncBound)}
+	}
+	return []string{atLeast(j, "tgtd's IOPS", ratio.IOPS, goalThrough)}
+}
+
+func besideOneNode(j load.JobResult) []string {
+	ours, other, goal := j.Disks[0].Write, j.Disks[1].Write, goalWriteCPU
+	if j.Job.ReadPercent == 100 {
+		ours, other, goal = j.Disks[0].Read, j.Disks[1].Read, goalReadCPU
+	} else if j.Job.ReadPercent != 0 {
+		return nil
+	}
+	if j.Job.Depth == 1 {
+		return []string{atMost(j, "one node's median latency", ours.P50/other.P50, goalLatency)}
+	}
+	return []string{atMost(j, "one node's CPU per I/O", j.Ratios[0].CPU, goal)}
+}
+
+func besideCeph(j load.JobResult) []string {
+	goal, ok := map[int]float64{0: goalCephWrite, 100: goalCephRead}[j.Job.ReadPercent]
+	if !ok || j.Job.BlockSize != 4<<10 || j.Job.Depth != 32 {
+		return nil
+	}
+	return []string{atLeast(j, "Ceph's IOPS", j.Ratios[0].IOPS, goal)}
+}
+
+func besideHealthy(j load.JobResult, nodes int) string {
+	ideal := float64(nodes-1) / float64(nodes)
+	share := j.Ratios[0].IOPS
+	line := fmt.Sprintf("%s: %.0f %% of the healthy cluster's", j.Job.Name, 100*share)
+	if j.Job.ReadPercent != 100 {
+		return line + " (each write has one copy less to make)"
+	}
+	return fmt.Sprintf("%s, %.0f %% of the ideal %.0f %% (wanted %.0f %%): %s", line, 100*share/ideal, 100*ideal, 100*goalDegraded, word(share >= goalDegraded*ideal))
+}
+
+func atLeast(j load.JobResult, what string, ratio, goal float64) string {
+	return fmt.Sprintf("%s: %.2f times %s (wanted %g at least): %s", j.Job.Name, ratio, what, goal, word(ratio >= goal))
+}
+
+// atMost does not take 0 for good: that is the ratio of what was not measured.
+func atMost(j load.JobResult, what string, ratio, goal float64) string {
+	return fmt.Sprintf("%s: %.2f times %s (wanted %g at most): %s", j.Job.Name, ratio, what, goal, word(ratio > 0 && ratio <= goal))
+}
+
+func word(met bool) string {
+	if met {
+		return "met"
+	}
+	return "MISSED"
 }

@@ -13,6 +13,8 @@
 //	cluster        / petal   what the second copy and the network cost
 //	cluster-plain  / petal   the same without TLS between the nodes
 //	cluster        / tgtd
+//	cluster        / ceph    an RBD image with two copies on four OSDs, behind tgtd;
+//	                         left out where Ceph is not installed
 //	cluster-dead   / cluster one node of N dead, every node held to --cpu: on shared
 //	                         cores a dead node's part would go to the living.
 //	                         Sessions through all living nodes, as many on each
@@ -29,6 +31,12 @@
 //     fdatasync once a write while WCE is 0.
 //   - tgtd is given larger bursts than its defaults, as petal has them, unless
 //     --stock-tgtd is set.
+//   - Ceph has no RBD cache, so what it acknowledges is durable. Its debug logs
+//     are off, its OSDs' files are written in whole before, and its CPU time is
+//     that of the monitor, the OSDs and tgtd together.
+//
+// Under a table, its figures are held against what petal is to reach: one node
+// beside tgtd, a cluster beside one node, beside Ceph, and with a node dead.
 //
 // The load generator runs on the same machine and takes its share of the
 // cores, the same for both.
@@ -37,6 +45,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -129,6 +138,7 @@ func pairs(o *options) []*pair {
 			{Name: "write-through: cluster / petal", Subject: "cluster", Peer: "petal"},
 			{Name: "write-through: cluster-plain / petal", Subject: "cluster-plain", Peer: "petal"},
 			{Name: "write-through: cluster / tgtd", Subject: "cluster", Peer: "tgtd"},
+			{Name: "write-through: cluster / ceph", Subject: "cluster", Peer: "ceph"},
 			{Name: "write-through: cluster-dead / cluster", Subject: "cluster-dead", Peer: "cluster", Held: true},
 		}
 	}
@@ -167,6 +177,7 @@ func run(ctx context.Context, args []string) error {
 	if len(list) == 0 {
 		return fmt.Errorf("no pair has %q in its name", o.only)
 	}
+	var failed error
 	for _, p := range list {
 		if err := p.run(ctx, o); err != nil {
 			if ctx.Err() != nil {
@@ -175,6 +186,9 @@ func run(ctx context.Context, args []string) error {
 			// The others are still worth having; the exit code tells.
 			p.Left = err.Error()
 			fmt.Fprintf(os.Stderr, "%s: %v\n", p.Name, err)
+			if failed == nil && fails(err, len(list)) {
+				failed = fmt.Errorf("%s was not measured: %w", p.Name, err)
+			}
 		}
 	}
 	if o.json {
@@ -187,26 +201,19 @@ func run(ctx context.Context, args []string) error {
 	} else {
 		err = writeTables(os.Stdout, o, m, list)
 	}
-	for _, p := range list {
-		if p.Left != "" && err == nil {
-			err = fmt.Errorf("%s was not measured: %s", p.Name, p.Left)
-		}
-	}
-	return err
+	return errors.Join(err, failed)
+}
+
+// fails says whether a pair's error is that of the whole run of so many pairs.
+func fails(err error, pairs int) bool {
+	return pairs == 1 || !errors.Is(err, errNotInstalled)
 }
 
 // warmup comes before every measurement.
 const warmup = 500 * time.Millisecond
 
-// run starts the two servers, loads them, and stops them.
-func (p *pair) run(ctx context.Context, o *options) error {
-	dir, err := os.MkdirTemp(o.dir, "pair-")
-	if err != nil {
-		return err
-	}
-	if !o.keep {
-		defer os.RemoveAll(dir)
-	}
+// config is the pair's load, as yet without the servers.
+func (p *pair) config(o *options) load.Config {
 	c := load.Config{
 		Rounds: o.rounds, Time: o.time / time.Duration(o.rounds), Warmup: warmup, Seed: 1,
 		Size: o.size, Fill: true, Prime: true,
@@ -225,6 +232,24 @@ func (p *pair) run(ctx context.Context, o *options) error {
 			c.Jobs = append(c.Jobs, j)
 		}
 	}
+	return c
+}
+
+// run starts the two servers, loads them, and stops them.
+func (p *pair) run(ctx context.Context, o *options) error {
+	if p.Peer == "ceph" {
+		if err := cephInstalled(); err != nil {
+			return err
+		}
+	}
+	dir, err := os.MkdirTemp(o.dir, "pair-")
+	if err != nil {
+		return err
+	}
+	if !o.keep {
+		defer os.RemoveAll(dir)
+	}
+	c := p.config(o)
 	for i, name := range []string{p.Subject, p.Peer} {
 		s, err := start(ctx, name, &setting{
 			options: o, dir: filepath.Join(dir, name), port: o.port + i, writeBack: p.WriteBack, held: p.Held,

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,7 +25,9 @@ type setting struct {
 	dir       string // made by start
 	port      int    // on 127.0.0.1
 	writeBack bool
-	held      bool // each node has a CPU budget of its own
+	held      bool      // each node has a CPU budget of its own
+	env       []string  // added to the environment of its programs
+	stdin     io.Reader // of the process that is launched
 }
 
 // server is one that runs.
@@ -45,7 +49,11 @@ func start(ctx context.Context, name string, s *setting) (*server, error) {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	limit := startLimit
+	if name == "ceph" {
+		limit = cephStartLimit
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	switch name {
 	case "petal":
@@ -58,6 +66,8 @@ func start(ctx context.Context, name string, s *setting) (*server, error) {
 		return startCluster(ctx, s, true)
 	case "tgtd":
 		return startTGTD(ctx, s)
+	case "ceph":
+		return startCeph(ctx, s)
 	case "gotgt":
 		return startGotgt(ctx, s)
 	}
@@ -73,6 +83,7 @@ func (s *setting) launch(program string, args ...string) (*server, error) {
 	defer log.Close()
 	v := &server{end: syscall.SIGTERM, cmd: exec.Command(program, args...), done: make(chan struct{})}
 	v.cmd.Stdout, v.cmd.Stderr, v.cmd.Dir = log, log, s.dir
+	v.cmd.Stdin, v.cmd.Env = s.stdin, append(v.cmd.Environ(), s.env...)
 	v.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is ours to handle
 	if err := v.cmd.Start(); err != nil {
 		return nil, err
@@ -83,6 +94,29 @@ func (s *setting) launch(program string, args ...string) (*server, error) {
 		close(v.done)
 	}()
 	return v, nil
+}
+
+// run runs a command in dir and returns its output. The line is split at spaces.
+func (s *setting) run(ctx context.Context, line string) ([]byte, error) {
+	words := strings.Fields(line)
+	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
+	cmd.Dir = s.dir
+	cmd.Env = append(cmd.Environ(), s.env...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s: %w: %s", line, err, tail(out))
+	}
+	return out, err
+}
+
+// runAll runs commands up to the first that fails.
+func (s *setting) runAll(ctx context.Context, lines ...string) error {
+	for _, line := range lines {
+		if _, err := s.run(ctx, line); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // stop ends the server and waits for that.
@@ -120,6 +154,10 @@ func (v *server) await(ctx context.Context, s *setting, try func() error) error 
 // logTail is the end of the server's log.
 func (s *setting) logTail() string {
 	data, _ := os.ReadFile(filepath.Join(s.dir, "log"))
+	return tail(data)
+}
+
+func tail(data []byte) string {
 	return string(bytes.TrimSpace(data[max(0, len(data)-2000):]))
 }
 

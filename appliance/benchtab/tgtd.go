@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -35,9 +34,7 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The control port names a socket in /run; no two of ours may share one.
-	control := strconv.Itoa(s.port)
-	v, err := s.launch("tgtd", "-f", "-C", control, "--iscsi", "portal=127.0.0.1:"+strconv.Itoa(s.port))
+	v, err := s.launch("tgtd", s.tgtdArgs()...)
 	if err != nil {
 		return nil, err
 	}
@@ -45,32 +42,9 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	if err := v.await(ctx, s, s.portOpen); err != nil {
 		return nil, err
 	}
-	admin := func(args string) error {
-		out, err := exec.CommandContext(ctx, "tgtadm", append([]string{"-C", control, "--lld", "iscsi"}, strings.Fields(args)...)...).CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("tgtadm %s: %w: %s", args, err, out)
-		}
-		return nil
-	}
-	steps := []string{
-		"--op new --mode target --tid 1 -T " + tgtdTarget,
-		"--op new --mode logicalunit --tid 1 --lun 1 -b " + file,
-		"--op bind --mode target --tid 1 -I ALL",
-	}
-	if !s.options.stock {
-		for _, kv := range tgtdLimits {
-			steps = append(steps, "--op update --mode target --tid 1 --name "+kv[0]+" --value "+kv[1])
-		}
-	}
-	if !s.writeBack {
-		steps = append(steps, "--op update --mode logicalunit --tid 1 --lun 1 --params "+cachingOff)
-	}
-	v.url = fmt.Sprintf("iscsi://127.0.0.1:%d/%s/1", s.port, tgtdTarget)
-	for _, step := range steps {
-		if err := admin(step); err != nil {
-			v.stop()
-			return nil, err
-		}
+	if err := v.configureTGTD(ctx, s, "-b "+file); err != nil {
+		v.stop()
+		return nil, err
 	}
 	if !s.writeBack {
 		note, err := v.countSyncs(ctx, s)
@@ -81,6 +55,37 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 		v.notes = append(v.notes, note)
 	}
 	return v, nil
+}
+
+// control is tgtd's control port. It names a socket, which no two of ours may
+// share, and must be below 32768.
+func (s *setting) control() string {
+	return strconv.Itoa(s.port % 32768)
+}
+
+func (s *setting) tgtdArgs() []string {
+	return []string{"-f", "-C", s.control(), "--iscsi", "portal=127.0.0.1:" + strconv.Itoa(s.port)}
+}
+
+// configureTGTD gives a running tgtd its target. store is what tgtadm is told of
+// the backing store of LUN 1.
+func (v *server) configureTGTD(ctx context.Context, s *setting, store string) error {
+	admin := "tgtadm -C " + s.control() + " --lld iscsi "
+	steps := []string{
+		admin + "--op new --mode target --tid 1 -T " + tgtdTarget,
+		admin + "--op new --mode logicalunit --tid 1 --lun 1 " + store,
+		admin + "--op bind --mode target --tid 1 -I ALL",
+	}
+	if !s.options.stock {
+		for _, kv := range tgtdLimits {
+			steps = append(steps, admin+"--op update --mode target --tid 1 --name "+kv[0]+" --value "+kv[1])
+		}
+	}
+	if !s.writeBack {
+		steps = append(steps, admin+"--op update --mode logicalunit --tid 1 --lun 1 --params "+cachingOff)
+	}
+	v.url = fmt.Sprintf("iscsi://127.0.0.1:%d/%s/1", s.port, tgtdTarget)
+	return s.runAll(ctx, steps...)
 }
 
 // countSyncs watches with strace that tgtd syncs what it acknowledges.

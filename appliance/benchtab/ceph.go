@@ -1,0 +1,289 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	cephOSDs   = 4
+	cephGroups = 128     // placement groups: with two copies, 64 on each OSD
+	cephSpare  = 2 << 30 // bytes of an OSD beyond the region's size, for RocksDB and its log
+
+	// cephStartLimit leaves time for writing the OSDs' files.
+	cephStartLimit = 10 * time.Minute
+
+	cephPackages = "ceph-mon ceph-osd ceph-common tgt tgt-rbd"
+)
+
+var cephPrograms = []string{"ceph-mon", "ceph-osd", "monmaptool", "ceph", "rbd", "tgtd", "tgtadm"}
+
+// tgtRBDModule lets tgtd serve an image.
+const tgtRBDModule = "/usr/lib/tgt/backing-store/bs_rbd.so"
+
+// errNotInstalled marks a peer that a machine need not have.
+var errNotInstalled = errors.New("not installed")
+
+// cephInstalled says what is lacking, if anything.
+func cephInstalled() error {
+	var lacking []string
+	for _, program := range cephPrograms {
+		if _, err := exec.LookPath(program); err != nil {
+			lacking = append(lacking, program)
+		}
+	}
+	if _, err := os.Stat(tgtRBDModule); err != nil {
+		lacking = append(lacking, tgtRBDModule)
+	}
+	if len(lacking) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s; Debian's packages are %s", errNotInstalled, strings.Join(lacking, ", "), cephPackages)
+}
+
+// cephConf is ceph.conf, given the cluster's id, the monitor's address, the
+// directory and an OSD's size. What it does not name is Ceph's default, the
+// OSDs' memory target of 4 GiB too.
+const cephConf = `[global]
+fsid = %[1]s
+mon host = %[2]s
+public addr = 127.0.0.1
+cluster addr = 127.0.0.1
+ms bind msgr1 = false
+auth cluster required = none
+auth service required = none
+auth client required = none
+
+mon data = %[3]s/mon
+osd data = %[3]s/osd$id
+run dir = %[3]s
+crash dir = %[3]s/crash
+keyring = %[3]s/keyring
+# An OSD answers "ceph tell" only if it has one. Relative, as a socket's path is short.
+admin socket = $name.$pid.asok
+log file = ""
+mon cluster log file = ""
+mon cluster log to file = false
+log to stderr = false
+
+osd objectstore = bluestore
+bluestore block size = %[4]d
+# What was written stays in the cache, so that reads come from memory.
+bluestore default buffered write = true
+# The two copies are on two OSDs of the one host.
+osd crush chooseleaf type = 0
+osd pool default size = 2
+osd pool default pg autoscale mode = off
+rbd cache = false
+`
+
+// cephQuiet are the subsystems on the way of a read or write. Their debug logs
+// are kept in memory even if they are written nowhere, unless switched off.
+const cephQuiet = `asok auth bdev bluefs bluestore buffer context crush finisher heartbeatmap
+	lockdep mon monc ms objclass objecter optracker osd paxos perfcounter rados rbd rocksdb throttle timer tp`
+
+// parentScript starts each line that it reads as a child, because CPU time is
+// counted for one process with its descendants. If one of them ends, all do, so
+// that no degraded cluster is measured; so they do on SIGTERM and at the end of
+// the input. It runs in a process group of its own, which is what 0 names.
+const parentScript = `trap 'kill -KILL 0' TERM
+while read -r line; do
+	{ $line </dev/null; echo "$line: ended with status $?"; kill -KILL 0; } &
+done
+kill -KILL 0`
+
+// ceph is a Ceph cluster that is being set up.
+type ceph struct {
+	*setting
+	parent *server
+	input  *os.File // of the parent
+	osds   []string // their UUIDs
+}
+
+// startCeph starts a monitor, the OSDs and a tgtd that serves an RBD image with
+// two copies. The monitor has the port after the setting's.
+func startCeph(ctx context.Context, s *setting) (*server, error) {
+	if s.writeBack {
+		return nil, errors.New("it is set up for write-through only")
+	}
+	began := time.Now()
+	s.env = []string{"CEPH_CONF=" + filepath.Join(s.dir, "ceph.conf"), "CEPH_ARGS=", "TGT_IPC_SOCKET=tgtd.sock"}
+	c := &ceph{setting: s}
+	if err := c.format(ctx); err != nil {
+		return nil, err
+	}
+	if err := c.startParent(); err != nil {
+		return nil, err
+	}
+	// Ceph's tools wait long for a daemon that is no more.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		<-c.parent.done
+		cancel()
+	}()
+	for _, step := range []func(context.Context) error{c.startDaemons, c.makeImage, c.export} {
+		if err := step(ctx); err != nil {
+			c.parent.stop()
+			if log := s.logTail(); !strings.Contains(err.Error(), log) {
+				err = fmt.Errorf("%w\n%s", err, log)
+			}
+			return nil, err
+		}
+	}
+	c.parent.notes = append(c.parent.notes, fmt.Sprintf(
+		"ceph: RBD behind tgtd, %d BlueStore OSDs, 2 copies, %d placement groups, no RBD cache, neither cephx nor encryption; set up in %.0f s",
+		cephOSDs, cephGroups, time.Since(began).Seconds()))
+	return c.parent, nil
+}
+
+// format writes the configuration and the stores of the monitor and the OSDs.
+func (c *ceph) format(ctx context.Context) error {
+	id, mon := newUUID(), fmt.Sprintf("[v2:127.0.0.1:%d]", c.port+1)
+	size := c.options.size + cephSpare
+	conf := fmt.Sprintf(cephConf, id, mon, c.dir, size)
+	for _, name := range strings.Fields(cephQuiet) {
+		conf += "debug " + name + " = 0/0\n"
+	}
+	if err := os.WriteFile(filepath.Join(c.dir, "ceph.conf"), []byte(conf), 0o600); err != nil {
+		return err
+	}
+	steps := []string{
+		"monmaptool --create --fsid " + id + " --addv a " + mon + " monmap",
+		"ceph-mon -i a --mkfs --monmap monmap",
+	}
+	for i := range cephOSDs {
+		if err := writeZeros(ctx, filepath.Join(c.dir, "osd"+strconv.Itoa(i), "block"), size); err != nil {
+			return err
+		}
+		c.osds = append(c.osds, newUUID())
+		steps = append(steps, fmt.Sprintf("ceph-osd -i %d --mkfs --no-mon-config --osd-uuid %s", i, c.osds[i]))
+	}
+	return c.runAll(ctx, steps...)
+}
+
+// writeZeros makes a file of which every block has been written. BlueStore
+// expects a device and puts new data in new places: in a sparse file it would
+// pay for the file system's allocation all through the measurement.
+func writeZeros(ctx context.Context, path string, size int64) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	zeros := make([]byte, 1<<20)
+	for left := size; left > 0; left -= int64(len(zeros)) {
+		if _, err := f.Write(zeros[:min(left, int64(len(zeros)))]); err != nil || ctx.Err() != nil {
+			return errors.Join(err, ctx.Err())
+		}
+	}
+	return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+}
+
+func newUUID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}
+
+// startParent starts the shell whose children the daemons are.
+func (c *ceph) startParent() error {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	c.stdin = r
+	v, err := c.launch("/bin/sh", "-c", parentScript)
+	if err != nil {
+		return errors.Join(err, w.Close())
+	}
+	c.parent, c.input = v, w
+	v.after = append(v.after, func() {
+		w.Close()
+		// The children hold their ports and files a little longer than it lives.
+		for end := time.Now().Add(10 * time.Second); syscall.Kill(-v.pid, 0) == nil && time.Now().Before(end); {
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
+	return nil
+}
+
+// spawn has the parent start a daemon. The line is split at spaces.
+func (c *ceph) spawn(line string) error {
+	_, err := fmt.Fprintln(c.input, line)
+	return err
+}
+
+func (c *ceph) startDaemons(ctx context.Context) error {
+	if err := c.spawn("ceph-mon -f -i a"); err != nil {
+		return err
+	}
+	for i, id := range c.osds {
+		if err := c.runAll(ctx, fmt.Sprintf("ceph osd new %s %d", id, i)); err != nil {
+			return err
+		}
+		if err := c.spawn(fmt.Sprintf("ceph-osd -f -i %d", i)); err != nil {
+			return err
+		}
+	}
+	return c.awaitCount(ctx, "ceph osd dump -f json", `"up":\s*1,\s*"in":\s*1`, cephOSDs, "OSDs are up")
+}
+
+// makeImage makes the pool and, once that is active and clean, the image.
+func (c *ceph) makeImage(ctx context.Context) error {
+	if err := c.runAll(ctx, fmt.Sprintf("ceph osd pool create rbd %d", cephGroups)); err != nil {
+		return err
+	}
+	// `ceph pg stat` would need a manager; the OSDs know as much themselves.
+	err := c.awaitCount(ctx, "ceph tell osd.* dump_pgstate_history", `"currently":\s*"Started/Primary/Active/Clean"`,
+		cephGroups, "placement groups are active and clean")
+	if err != nil {
+		return err
+	}
+	return c.runAll(ctx, "rbd pool init rbd", fmt.Sprintf("rbd create --size %dM rbd/bench", c.options.size>>20))
+}
+
+// export starts tgtd with the image as LUN 1.
+func (c *ceph) export(ctx context.Context) error {
+	// A thread waits for each command; the default of 16 would halve the deepest jobs.
+	if err := c.spawn("tgtd --nr_iothreads 32 " + strings.Join(c.tgtdArgs(), " ")); err != nil {
+		return err
+	}
+	if err := c.parent.await(ctx, c.setting, c.portOpen); err != nil {
+		return err
+	}
+	return c.parent.configureTGTD(ctx, c.setting, "--bstype rbd -b rbd/bench")
+}
+
+// awaitCount runs a command until its output matches a pattern so many times.
+func (c *ceph) awaitCount(ctx context.Context, line, pattern string, want int, what string) error {
+	re := regexp.MustCompile(pattern)
+	for {
+		out, err := c.run(ctx, line)
+		n := len(re.FindAll(out, -1))
+		if err == nil && n == want {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(fmt.Errorf("%d of %d %s", n, want, what), err)
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
+}
