@@ -10,15 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monitorSlack is how late the Go runtime's monitor thread may wake up. While a goroutine waits
-// in a system call, as in every write of the journal, the monitor checks whether to take the
-// processor away. It intends to do so every 20 us, and with the kernel's default slack it does so
-// every 70 us. With one write after the other, that takes a fifth of a cluster's CPU time. There
-// are enough processors (addProcessors), so the monitor need not hurry. Measurements with 250 us
-// instead of 50: 3 and 17 % off the median of a mirrored 4 KiB write at depth 1, 11 and 20 % off
-// its CPU (two runs); nothing lost in reads from disk at depth 1 to 128.
+// monitorSlack is how late the Go runtime's monitor thread may wake up. While any goroutine runs, the
+// monitor looks for system calls that keep a processor. It intends to do so every 20 us, and with the
+// kernel's default slack it does so every 70 us. With one write after the other, that takes a fifth
+// of a cluster's CPU time. Reads and writes of data give up their processors themselves (package
+// vfs), so the monitor need not hurry. Rarer calls do not, so it must not be much later.
 const (
-	monitorSlack  = 250 * time.Microsecond
+	monitorSlack  = time.Millisecond
 	defaultSlack  = 50 * time.Microsecond // the kernel's
 	relaxedMarker = "PETAL_RELAXED"       // in the environment of a process that was started again
 )

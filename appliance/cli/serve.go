@@ -56,24 +56,16 @@ func runServe(c *call) error {
 		conf.AcceptLossOf = append(conf.AcceptLossOf, conf.Bricks[at].Path)
 	}
 	relaxMonitor()
-	addProcessors()
+	keepTwoProcessors()
 	collectSooner()
 	return c.runNode(conf, read)
 }
 
-// waiters is how many goroutines of a node wait in system calls of the disk nearly all the time
-// during writes: the committer of the journal, three writers of extents and the destager, and as
-// many readers as a fast disk needs.
-const waiters = 5 + 8
-
-// addProcessors gives the Go scheduler one more processor for each waiter. A goroutine that waits
-// for the disk keeps its processor until the runtime's monitor takes it away, up to 0.3 ms later
-// (relaxMonitor). With only as many processors as cores, the sessions would have to wait
-// meanwhile, which costs a fourth of the 4 KiB writes per second on 2 cores. GOMAXPROCS in the
-// environment overrides the number.
-func addProcessors() {
-	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + waiters)
+// keepTwoProcessors sees to it that one call that blocks, such as a sync of the map, does not hold up all
+// other goroutines of a machine with one core. GOMAXPROCS in the environment overrides that.
+func keepTwoProcessors() {
+	if os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) < 2 {
+		runtime.GOMAXPROCS(2)
 	}
 }
 

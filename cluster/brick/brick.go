@@ -99,7 +99,7 @@ func (o *Options) setDefaults() {
 	}
 	o.DoneFor = max(o.DoneFor, doneOpsFor)
 	if o.MapFS == nil {
-		o.MapFS = pebblefs.Default
+		o.MapFS = realMapFS{pebblefs.Default}
 	}
 	if o.Now == nil { // the wall clock may be set back, and nothing would be destaged until it has caught up
 		began := time.Now()

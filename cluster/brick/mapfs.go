@@ -1,6 +1,7 @@
 package brick
 
 import (
+	"io"
 	"os"
 	"time"
 
@@ -8,6 +9,27 @@ import (
 
 	"petal/journal/vfs"
 )
+
+// realMapFS is the machine's file system. Its tables are read as data are, so that lookups which wait
+// for the disk do not hold up the node.
+type realMapFS struct{ pebblefs.FS }
+
+type realMapFile struct {
+	pebblefs.File
+	reader io.ReaderAt
+}
+
+func (r realMapFS) Unwrap() pebblefs.FS { return r.FS }
+
+func (r realMapFS) Open(name string, how ...pebblefs.OpenOption) (pebblefs.File, error) {
+	f, err := r.FS.Open(name, how...)
+	if err != nil {
+		return nil, err
+	}
+	return realMapFile{f, vfs.ReaderAt(f.Fd(), name)}, nil
+}
+
+func (f realMapFile) ReadAt(p []byte, off int64) (int, error) { return f.reader.ReadAt(p, off) }
 
 // retryFS is the map's file system while a brick is open. An operation that fails for want of space
 // or open files is repeated until it succeeds: Pebble gives up if it cannot write its manifest, and

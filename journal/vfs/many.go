@@ -269,10 +269,10 @@ func (a *aio) submitted(n int) int {
 
 // reap waits until at least n requests have ended.
 func (a *aio) reap(n int) (err error) {
-	var k uintptr
+	var k int
 	for {
 		var e unix.Errno
-		k, _, e = unix.Syscall6(unix.SYS_IO_GETEVENTS, a.id, uintptr(n), manyDepth, uintptr(unsafe.Pointer(&a.events[0])), 0, 0)
+		k, e = waitingCall(unix.SYS_IO_GETEVENTS, a.id, uintptr(n), manyDepth, uintptr(unsafe.Pointer(&a.events[0])), 0)
 		if e == 0 {
 			break
 		}

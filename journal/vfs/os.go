@@ -267,46 +267,14 @@ func (f *osFile) fail(op string, err error) error {
 	return &fs.PathError{Op: op, Path: f.path, Err: err}
 }
 
-func (f *osFile) ReadAt(p []byte, off int64) (int, error) {
-	done := 0
-	for done < len(p) {
-		n, err := unix.Pread(f.fd, p[done:], off+int64(done))
-		switch {
-		case err == unix.EINTR:
-		case err != nil:
-			return done, f.fail("read", err)
-		case n == 0:
-			return done, io.EOF
-		default:
-			if done += n; done < len(p) && f.stoppedAtEnd(done) {
-				return done, io.EOF
-			}
-		}
-	}
-	return done, nil
-}
+func (f *osFile) ReadAt(p []byte, off int64) (int, error) { return f.ReadVec([][]byte{p}, off) }
+
+func (f *osFile) WriteAt(p []byte, off int64) (int, error) { return f.WriteVec([][]byte{p}, off) }
 
 // stoppedAtEnd reports whether a read of n bytes, fewer than wanted, has met the
 // end of the file: a direct read stops inside a block only there, and asking on
 // from there would be refused as unaligned.
 func (f *osFile) stoppedAtEnd(n int) bool { return f.direct && n%BlockSize != 0 }
-
-func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
-	done := 0
-	for done < len(p) {
-		n, err := unix.Pwrite(f.fd, p[done:], off+int64(done))
-		switch {
-		case err == unix.EINTR:
-		case err != nil:
-			return done, f.fail("write", err)
-		case n == 0:
-			return done, f.fail("write", io.ErrUnexpectedEOF)
-		default:
-			done += n
-		}
-	}
-	return done, nil
-}
 
 // iovMax is IOV_MAX of Linux, the most parts one pwritev takes.
 const iovMax = 1024
@@ -368,18 +336,16 @@ func (f *osFile) vector(op string, call uintptr, vec [][]byte, off int64) (int, 
 // moveVector is preadv(2) or pwritev(2). The offset goes in two halves as the
 // system call wants it; on 64-bit machines the first holds all of it.
 func moveVector(call uintptr, fd int, iov *[iovMax]unix.Iovec, count int, off int64) (int, unix.Errno) {
-	n, _, errno := unix.Syscall6(call, uintptr(fd), uintptr(unsafe.Pointer(iov)), uintptr(count),
-		uintptr(off), uintptr(uint64(off)>>32), 0)
-	return int(n), errno
+	return waitingCall(call, uintptr(fd), uintptr(unsafe.Pointer(iov)), uintptr(count), uintptr(off), uintptr(uint64(off)>>32))
 }
 
 func (f *osFile) Sync() error {
 	for {
-		err := unix.Fdatasync(f.fd)
+		_, err := waitingCall(unix.SYS_FDATASYNC, uintptr(f.fd), 0, 0, 0, 0)
 		if err == unix.EINTR {
 			continue
 		}
-		if err != nil {
+		if err != 0 {
 			return f.fail("fdatasync", err)
 		}
 		return nil
