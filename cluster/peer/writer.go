@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"net"
 
 	"petal/cluster/wire"
@@ -35,14 +36,15 @@ type writer struct {
 	credited int64 // the value of handled in the last Credit
 	vector   [][]byte
 	out      net.Buffers
-	copied   []byte // with TLS: the buffer in which heads and data are joined
+	joined   []byte // with TLS: what is to be the next record
+	gathered int    // with TLS: bytes that are encrypted and not written
 }
 
 // send writes the messages about the connection, and then the next n messages.
 func (w *writer) send(n int, say control) error {
 	w.encode(say)
 	if w.c.gather != nil {
-		return w.sendCopy(n)
+		return w.sendRecords(n)
 	}
 	return w.sendVector(n)
 }
@@ -104,52 +106,67 @@ func (w *writer) sendVector(n int) error {
 	return err
 }
 
-// copyMax is how many bytes are joined for one write of TLS: several records.
-const copyMax = 64 << 10
+// These are for TLS.
+const (
+	recordMax = 16 << 10  // the most that one record holds; smaller parts are joined
+	gatherMax = 192 << 10 // so many bytes of records go to the socket in one call, and a chunk more
+)
 
-// sendCopy joins heads and data, so that TLS needs few records.
-func (w *writer) sendCopy(n int) error {
+// sendRecords encrypts the messages into few records, and writes these with few calls.
+func (w *writer) sendRecords(n int) error {
 	p := &w.current
-	w.copied = append(w.copied[:0], w.control...)
+	w.c.gather.hold()
+	w.joined = append(w.joined[:0], w.control...)
 	head, ref := p.doneHeads, p.doneRefs
 	for _, it := range p.rest()[:n] {
-		if err := w.spill(it.head); err != nil {
-			return err
-		}
-		w.copied = append(w.copied, p.heads[head:head+it.head]...)
+		err := w.add(p.heads[head : head+it.head])
 		head += it.head
-		for range it.refs {
-			if err := w.spill(p.refs[ref].Len); err != nil {
-				return err
-			}
-			w.copied = append(w.copied, p.refs[ref].Bytes()...)
+		for ; it.refs > 0 && err == nil; it.refs-- {
+			err = w.add(p.refs[ref].Bytes())
 			ref++
 		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := w.encrypt(w.joined); err != nil {
+		return err
 	}
 	return w.flush()
 }
 
-// spill makes room for n more bytes by writing the buffer.
-func (w *writer) spill(n int) error {
-	if len(w.copied)+n <= copyMax {
+// add encrypts the records that b fills, and keeps its end for the next one. Whole records are not
+// copied for that.
+func (w *writer) add(b []byte) error {
+	n := min(len(b), recordMax-len(w.joined))
+	if w.joined = append(w.joined, b[:n]...); n == len(b) {
 		return nil
 	}
-	return w.flush()
+	b = b[n:]
+	whole := len(b) / recordMax * recordMax
+	err := cmp.Or(w.encrypt(w.joined), w.encrypt(b[:whole]))
+	w.joined = append(w.joined[:0], b[whole:]...)
+	if err == nil && w.gathered >= gatherMax {
+		err = w.flush()
+		w.c.gather.hold()
+	}
+	return err
 }
 
+func (w *writer) encrypt(b []byte) error {
+	if len(b) == 0 {
+		return nil
+	}
+	n, err := w.c.net.Write(b)
+	w.gathered += n
+	return err
+}
+
+// flush writes the records.
 func (w *writer) flush() error {
-	if len(w.copied) == 0 {
-		return nil
-	}
-	w.c.gather.hold()
-	sent, err := w.c.net.Write(w.copied)
-	if e := w.c.gather.flush(); err == nil {
-		err = e
-	}
-	if w.copied = w.copied[:0]; cap(w.copied) > keepBytes {
-		w.copied = nil
-	}
-	w.count(int64(sent))
+	err := w.c.gather.flush()
+	w.count(int64(w.gathered))
+	w.gathered = 0
 	return err
 }
 
