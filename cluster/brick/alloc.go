@@ -49,19 +49,19 @@ type allocator struct {
 	growMu     sync.Mutex // serializes grow and punch; taken before mu
 	punchLater bool       // open left punchUnused to punchInBackground; only open sets it
 
-	mu         sync.Mutex
-	growStep   int64 // extents to ask the file system for at once
-	refused    bool  // the file system refused even a single extent the last time
-	files      []*dataFile
-	open       openFiles
-	used       int64
-	free       int64 // backed and unused, not resting
-	reserved   int64 // for records that are not destaged yet
-	leastSlack int64 // since the last call of giveBack
-	resting    []restingExtent
-	frags      fragTable
-	cursor     int         // file where the search goes on
-	dirtyFiles []*dataFile // with pieces that the map's inventory does not have yet
+	mu             sync.Mutex
+	growStep       int64 // extents to ask the file system for at once
+	refused        bool  // the file system refused even a single extent the last time
+	files          []*dataFile
+	open           openFiles
+	used           int64
+	free           int64 // backed and unused, not resting
+	reserved       int64 // for records that are not destaged yet
+	leastUnclaimed int64 // since the last call of giveBack
+	resting        []restingExtent
+	frags          fragTable
+	cursor         int         // file where the search goes on
+	dirtyFiles     []*dataFile // with pieces that the map's inventory does not have yet
 
 	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
 	deferred    deferredScan
@@ -158,7 +158,7 @@ func (a *allocator) tryReserve(n int64) bool {
 	ok := a.slackLocked() >= n
 	if ok {
 		a.reserved += n
-		a.leastSlack = min(a.leastSlack, a.slackLocked())
+		a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
 	}
 	return ok
 }
@@ -184,9 +184,16 @@ func (a *allocator) slack() int64 {
 	return a.slackLocked()
 }
 
-func (a *allocator) slackLocked() int64 {
-	return a.free + int64(len(a.resting)) + a.deferred.promisable - a.reserved
+func (a *allocator) slackLocked() int64 { return a.unclaimedLocked() + int64(len(a.resting)) }
+
+// unclaimed returns the part of the slack that needs no flush of the map. It may be negative.
+func (a *allocator) unclaimed() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.unclaimedLocked()
 }
+
+func (a *allocator) unclaimedLocked() int64 { return a.free + a.deferred.promisable - a.reserved }
 
 // take hands out a free extent. With reserved, it takes one out of an earlier reservation. ok is
 // false if no extent is free at the moment: the caller then flushes the map, which frees the
@@ -206,7 +213,7 @@ func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 			if reserved {
 				a.reserved--
 			}
-			a.leastSlack = min(a.leastSlack, a.slackLocked())
+			a.leastUnclaimed = min(a.leastUnclaimed, a.unclaimedLocked())
 			return extent, true
 		}
 		a.cursor = (a.cursor + 1) % len(a.files)

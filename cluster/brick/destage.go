@@ -40,9 +40,9 @@ import (
 // is durable.
 type destager struct {
 	kick     chan struct{}
-	batch    []*chunkPlan
+	batch    []*chunkPlan // the plans beyond its length are used again
 	writes   []homeWrite
-	moves    []slotMove
+	rereads  []absentBlocks
 	runs     []vfs.Request
 	parts    [][]byte    // of the runs
 	dirty    []*openFile // the files that the runs are written to
@@ -51,104 +51,22 @@ type destager struct {
 	flushAt  time.Time
 	lastNext journal.LSN // the journal's next LSN at the last call of writeMarker
 	value    []byte
-	refs     cache.Refs // memory that cached reuses
+	refs     cache.Refs             // memory that cached reuses
+	chosen   map[placement.Key]bool // the chunks of the batch
+	done     []*pendingRecord       // its records
+
+	extentWrites uint64 // the count of them when everything was last due
+	gaveBackAt   int64  // in nanoseconds of Options.Now
 }
 
-// Limits of a batch, and of the time between two flushes of the map.
+// Limits of a batch.
 const (
-	batchRecords     = 4096
-	batchBytes       = 16 << 20
-	writeBytesMax    = 1 << 20
-	writePartsMax    = 256
-	writeFilesMax    = 256 // files that are written to at a time
-	mapFlushInterval = 30 * time.Second
-	destageTick      = 100 * time.Millisecond
+	batchRecords  = 4096
+	batchBytes    = 16 << 20
+	writeBytesMax = 1 << 20
+	writePartsMax = 256
+	writeFilesMax = 256 // files that are written to at a time
 )
-
-func (b *Brick) kickDestage() {
-	select {
-	case b.destager.kick <- struct{}{}:
-	default:
-	}
-}
-
-func (b *Brick) destageLoop() {
-	tick := time.NewTicker(destageTick)
-	defer tick.Stop()
-	for {
-		select {
-		case <-b.stop:
-			return
-		case <-tick.C:
-		case <-b.destager.kick:
-		}
-		if b.Failed() != nil {
-			return
-		}
-		b.writeMarker()
-		if err := b.destageRound(); err != nil {
-			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // else Close was called, and returns the error itself
-				b.fail(err)
-			}
-			return
-		}
-	}
-}
-
-// destageRound destages the records that are due, backs extents ahead of need, and flushes the map
-// if that is due.
-func (b *Brick) destageRound() error {
-	for {
-		n, err := b.destageBatch(b.now() - b.dueAge().Nanoseconds())
-		if err != nil {
-			return err
-		}
-		if b.mapFlushDue() {
-			if err := b.flushMap(); err != nil {
-				return err
-			}
-		}
-		if n == 0 || b.stopping() {
-			break
-		}
-	}
-	return b.alloc.growAhead()
-}
-
-func (b *Brick) stopping() bool {
-	select {
-	case <-b.stop:
-		return true
-	default:
-		return false
-	}
-}
-
-// dueAge returns how old a record must be to be destaged. The fuller the journal or the memory is,
-// the younger the record may be.
-func (b *Brick) dueAge() time.Duration {
-	used, capacity := b.journal.Fill()
-	switch {
-	case used >= capacity/4*3 || b.pending.bytes.Load() > b.o.PendingBytes || b.alloc.slack() < scarceExtents:
-		return 0
-	case used >= capacity/2:
-		return b.o.DestageAge / 8
-	}
-	return b.o.DestageAge
-}
-
-// mapFlushDue reports whether the map should be flushed: because the journal needs room, because
-// freed extents are wanted, or because the last flush was long ago and there is something to do.
-func (b *Brick) mapFlushDue() bool {
-	d := &b.destager
-	resting, slots := b.alloc.restingCount()
-	if journal.LSN(b.order.applied.Load()) == d.flushed && resting+slots == 0 && b.alloc.surplus() == 0 {
-		return false
-	}
-	used, capacity := b.journal.Fill()
-	return used >= capacity/2 || resting > 0 && b.alloc.slack() < 2*scarceExtents ||
-		resting > stepExtents || b.o.Now().Sub(d.flushAt) >= mapFlushInterval
-}
 
 // flushMap makes the map durable. Then it releases what only a crash could have needed.
 func (b *Brick) flushMap() error {
@@ -166,7 +84,7 @@ func (b *Brick) flushMap() error {
 	}
 	b.stats.mapFlushes.Add(1)
 	d.flushed, d.flushAt = applied, b.o.Now()
-	if err := errors.Join(b.alloc.release(extents, slots), b.alloc.giveBack()); err != nil {
+	if err := b.alloc.release(extents, slots); err != nil {
 		return err
 	}
 	b.journal.Trim(applied + 1)
@@ -174,6 +92,14 @@ func (b *Brick) flushMap() error {
 		b.o.OnCheckpoint(applied)
 	}
 	return nil
+}
+
+// flushAndGiveBack flushes the map, and gives back the space that nobody has needed.
+func (b *Brick) flushAndGiveBack() error {
+	if err := b.flushMap(); err != nil {
+		return err
+	}
+	return b.alloc.giveBack()
 }
 
 // drain destages everything that is committed and flushes the map. If the brick is closed before
@@ -188,7 +114,7 @@ func (b *Brick) drain() error {
 			return err
 		}
 		if n == 0 {
-			return b.flushMap()
+			return b.flushAndGiveBack()
 		}
 	}
 }
@@ -211,7 +137,6 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 		for _, p := range d.batch {
 			p.release()
 		}
-		clear(d.batch)
 		d.batch = d.batch[:0]
 		clear(d.writes)
 		d.writes = d.writes[:0]
@@ -222,7 +147,7 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 			return 0, err
 		}
 	}
-	if err := b.queueMoves(); err != nil {
+	if err := b.queueRereads(); err != nil {
 		return 0, err
 	}
 	if err := b.writeHome(); err != nil {
@@ -240,8 +165,9 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 // may have an extent-write already, and an older record must not be written over it and left there.
 func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	d := &b.destager
-	seen := map[placement.Key]bool{}
-	var keys []placement.Key
+	if clear(d.chosen); d.chosen == nil {
+		d.chosen = map[placement.Key]bool{}
+	}
 	records, bytes := 0, 0
 	// What comes after an unfinished extent-write may be undone with it after a crash.
 	before := journal.LSN(b.order.settled.Load()) + 1
@@ -257,27 +183,50 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 			return false
 		}
 		records++
-		if p.typ.data() {
-			bytes += len(p.sums()) * placement.BlockSize
-		}
-		if !seen[p.key] {
-			seen[p.key] = true
-			keys = append(keys, p.key)
+		bytes += p.dataBytes()
+		if !d.chosen[p.key] {
+			d.chosen[p.key] = true
+			d.addPlan(p.key)
 		}
 		return true
 	})
-	for _, k := range keys {
-		s := b.pending.shard(k)
+	d.collect(b, before)
+	return control
+}
+
+// collect gives the plans their records. It leaves chunks to the next batch if the younger records of
+// the others have filled this one.
+func (d *destager) collect(b *Brick, before journal.LSN) {
+	n, bytes := 0, 0
+	for i, p := range d.batch {
+		if bytes >= 2*batchBytes {
+			break
+		}
+		s := b.pending.shard(p.key)
 		s.mu.Lock()
 		s.destages++
-		p := &chunkPlan{key: k, records: s.chunks[k].collect(nil, before)}
+		p.records = s.chunks[p.key].collect(p.records, before)
 		p.retainBuffers()
 		s.mu.Unlock()
+		for _, r := range p.records {
+			bytes += r.dataBytes()
+		}
 		if len(p.records) > 0 { // none, if an older one is not ready yet
-			d.batch = append(d.batch, p)
+			d.batch[n], d.batch[i] = p, d.batch[n]
+			n++
 		}
 	}
-	return control
+	d.batch = d.batch[:n]
+}
+
+// addPlan adds an empty plan for a chunk to the batch.
+func (d *destager) addPlan(k placement.Key) {
+	n := len(d.batch)
+	if d.batch = slices.Grow(d.batch, 1)[:n+1]; d.batch[n] == nil {
+		d.batch[n] = new(chunkPlan)
+	}
+	p := d.batch[n]
+	*p = chunkPlan{key: k, records: p.records[:0], bufs: p.bufs[:0], freed: p.freed[:0], slots: p.slots[:0], temp: p.temp[:0]}
 }
 
 // writeHome writes the queued blocks, sorted and merged, and syncs.
@@ -397,10 +346,10 @@ func (b *Brick) applyBatch() error {
 	batch := b.pmap.db.NewBatch()
 	defer batch.Close()
 	var key [keySize]byte
-	done := make([]*pendingRecord, 0, batchRecords)
+	d.done = d.done[:0]
 	stale := newStaleBatch(b, batch)
 	for _, p := range d.batch {
-		done = append(done, p.records...)
+		d.done = append(d.done, p.records...)
 		if err := stale.add(p); err != nil {
 			return err
 		}
@@ -428,7 +377,7 @@ func (b *Brick) applyBatch() error {
 		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
 		b.alloc.replaceMapped(&p.before, &p.after)
 	}
-	if err := b.commitDone(batch, done); err != nil {
+	if err := b.commitDone(batch, d.done); err != nil {
 		return err
 	}
 	for _, p := range d.batch {

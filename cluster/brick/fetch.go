@@ -5,6 +5,7 @@ import (
 	"math/bits"
 	"sync"
 
+	"petal/cluster/slab"
 	"petal/journal/vfs"
 	"petal/placement"
 )
@@ -48,7 +49,7 @@ func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placemen
 			if e != nil {
 				cause = e
 			}
-			if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum {
+			if e != nil || blockSum(to.block(i)) != at[i].sum {
 				bad |= 1 << i
 			}
 		}
@@ -151,4 +152,10 @@ func (p *place) follows(q *place) bool {
 		return p.pos == q.pos && p.rank == q.rank+1
 	}
 	return p.slot == q.slot+1 && p.slot.extent() == q.slot.extent()
+}
+
+// blockSum returns the checksum of a block.
+func blockSum(b []byte) uint32 {
+	slab.Preload(b)
+	return crc32.Checksum(b, castagnoli)
 }

@@ -19,8 +19,9 @@ import (
 // growAhead keeps some extents free ahead of need, and reserves the map's ballast.
 func (a *allocator) growAhead() error {
 	a.ballast.take()
-	for a.slack() < 2*stepExtents {
-		if grew, err := a.grow(2*stepExtents, true); err != nil || !grew {
+	for a.unclaimed() < 2*stepExtents {
+		resting, _ := a.restingCount()
+		if grew, err := a.grow(2*stepExtents+int64(resting), true); err != nil || !grew {
 			return err
 		}
 	}
@@ -41,7 +42,7 @@ func (a *allocator) giveBack() error {
 	}
 	a.free -= int64(len(extents))
 	a.used += int64(len(extents))
-	a.leastSlack = a.slackLocked()
+	a.leastUnclaimed = a.unclaimedLocked()
 	a.mu.Unlock()
 	return a.punch(extents)
 }
@@ -50,7 +51,7 @@ func (a *allocator) giveBack() error {
 func (a *allocator) surplus() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if n := a.leastSlack - 2*stepExtents; n >= stepExtents {
+	if n := a.leastUnclaimed - 2*stepExtents; n >= stepExtents {
 		return n
 	}
 	return 0

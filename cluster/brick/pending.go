@@ -71,6 +71,14 @@ func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 // durable yet comes after all that are.
 func (p *pendingRecord) isAfter(x journal.LSN) bool { l := p.origin(); return l == 0 || l > x }
 
+// dataBytes returns how much data the record has.
+func (p *pendingRecord) dataBytes() int {
+	if !p.typ.data() {
+		return 0
+	}
+	return blocks(p.mask) * placement.BlockSize
+}
+
 // sums returns the checksums of the blocks of mask, in order.
 func (p *pendingRecord) sums() []uint32 {
 	n := bits.OnesCount16(uint16(p.mask))

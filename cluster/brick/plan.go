@@ -2,7 +2,6 @@ package brick
 
 import (
 	"fmt"
-	"hash/crc32"
 	"math/bits"
 
 	"petal/cluster/slab"
@@ -39,10 +38,9 @@ type homeWrite struct {
 // retainBuffers keeps the records' buffers for as long as the plan needs them. The shard's lock is
 // held.
 func (p *chunkPlan) retainBuffers() {
-	p.bufs = make([]*slab.Buf, len(p.records))
-	for i, r := range p.records {
-		if r.buf != nil {
-			p.bufs[i] = r.buf.Retain()
+	for _, r := range p.records {
+		if p.bufs = append(p.bufs, r.buf); r.buf != nil {
+			r.buf.Retain()
 		}
 	}
 }
@@ -70,17 +68,11 @@ func (b *Brick) plan(p *chunkPlan) error {
 	if p.dropped = b.isDropped(p.key); p.dropped {
 		p.after.Valid, p.after.Zero, p.after.Missing, p.after.Sealed, p.src = 0, 0, 0, 0, [placement.BlocksPerChunk]source{}
 	}
-	var dirty placement.Mask
-	for i := range p.src {
-		if p.src[i].rec != nil {
-			dirty |= 1 << i
-		}
-	}
 	if err := b.choosePlace(p); err != nil {
 		return err
 	}
-	b.noteMove(p)
-	return b.queueWrites(p, dirty)
+	b.queueWrites(p)
+	return nil
 }
 
 // apply changes the entry as one record says, and notes where the data comes from. It does not
@@ -234,104 +226,6 @@ func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
 
 // root reports whether the key's node has no ancestor. The nodes of shards are in no tree.
 func root(k placement.Key) bool { return k.Node == 1 || k.Family.IsShards() }
-
-// queueWrites queues the home writes of the dirty blocks.
-func (b *Brick) queueWrites(p *chunkPlan, dirty placement.Mask) error {
-	d := &b.destager
-	for i := 0; i < placement.BlocksPerChunk; i++ {
-		if dirty>>i&1 == 0 {
-			continue
-		}
-		s := &p.src[i]
-		if s.buf != nil {
-			d.writes = append(d.writes, homeWrite{p.after.place(i), block(s.buf.Bytes(), s.rank)})
-			continue
-		}
-		n := 1
-		for i+n < placement.BlocksPerChunk && p.src[i+n].buf == nil && p.src[i+n].rec == s.rec && p.src[i+n].rank == s.rank+n {
-			n++
-		}
-		if err := b.readBack(p, i, n); err != nil {
-			return err
-		}
-		i += n - 1
-	}
-	return nil
-}
-
-// fetchOrFail is fetch for data that is given up if it cannot be read. A disk that is gone, or out
-// of reach for a moment, cannot be read either. So the disk must first take a write, and then it is
-// read once more. If the write fails, the brick has failed.
-func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
-	if bad, cause = b.fetch(at, want, to); cause == nil {
-		return bad, nil, nil
-	}
-	if err := b.UpdateSuper(func(*Super) error { return nil }); err != nil {
-		return 0, nil, err
-	}
-	bad, cause = b.fetch(at, want, to)
-	return bad, cause, nil
-}
-
-// cached queues a block if the cache has it with this checksum. The cache may have the block of a
-// newer record.
-func (b *Brick) cached(p *chunkPlan, i int, sum uint32) bool {
-	d := &b.destager
-	d.refs = d.refs[:0]
-	if b.o.Cache == nil || !b.o.Cache.Get(p.key, i, 1, &d.refs) {
-		return false
-	}
-	ref := d.refs[0]
-	data := ref.Buf.Bytes()[ref.Off : ref.Off+ref.Len]
-	if crc32.Checksum(data, castagnoli) != sum {
-		ref.Buf.Release()
-		return false
-	}
-	p.temp = append(p.temp, ref.Buf)
-	d.writes = append(d.writes, homeWrite{p.after.place(i), data})
-	return true
-}
-
-// readBack queues n blocks from block i on whose memory was released. It takes them from the cache,
-// or else from the journal. A block that is damaged there is lost. Its home is then left alone: the
-// new entry has the checksum that the block should have, so reading it is a medium error and never
-// old data.
-func (b *Brick) readBack(p *chunkPlan, i, n int) error {
-	s := &p.src[i]
-	var found placement.Mask
-	for k := range n {
-		if b.cached(p, i+k, s.rec.sums()[s.rank+k]) {
-			found |= 1 << (i + k)
-		}
-	}
-	if found == placement.Span(i, n) {
-		return nil
-	}
-	t := b.o.Pool.Get(n * placement.BlockSize)
-	p.temp = append(p.temp, t)
-	var at places
-	for k := range n {
-		at[i+k] = place{kind: placeJournal, pos: s.rec.pos, rank: s.rank + k, sum: s.rec.sums()[s.rank+k]}
-	}
-	var to target
-	to.set(i, n, t.Bytes())
-	bad, cause, err := b.fetchOrFail(&at, placement.Span(i, n), &to)
-	if err != nil {
-		return err
-	}
-	for k := range n {
-		if found>>(i+k)&1 == 1 {
-			continue
-		}
-		if bad>>(i+k)&1 == 0 {
-			b.destager.writes = append(b.destager.writes, homeWrite{p.after.place(i + k), block(t.Bytes(), k)})
-			continue
-		}
-		b.stats.lostBlocks.Add(1)
-		b.o.Log.Error("block lost in the journal before it reached its home", "key", fmt.Sprint(p.key), "block", i+k, "lsn", s.rec.LSN(), "cause", cause)
-	}
-	return nil
-}
 
 // sameHome reports whether two entries have their blocks in the same places.
 func (e *entry) sameHome(f *entry) bool {

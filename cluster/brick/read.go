@@ -135,9 +135,10 @@ func (b *Brick) Read(op *ReadOp) {
 // again starts a read over when another read has ended that was filling the same chunk.
 func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
 
-// Prefetch reads a chunk into the cache, unless the readers are busy.
+// Prefetch reads a chunk into the cache, unless it is there or the readers are busy.
 func (b *Brick) Prefetch(f placement.Family, lineage []placement.Node, c placement.Chunk) {
-	if b.o.Cache == nil || b.Failed() != nil || b.reads.len() >= b.o.Readers {
+	if b.o.Cache == nil || b.Failed() != nil || b.reads.len() >= b.o.Readers ||
+		b.o.Cache.Has(placement.Key{Family: f, Node: lineage[0], Chunk: c}) == placement.Full {
 		return
 	}
 	op, _ := b.prefetches.Get().(*ReadOp)

@@ -2,7 +2,6 @@ package brick
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 
 	"petal/cluster/slab"
 	"petal/journal"
@@ -137,7 +136,7 @@ func (b *Brick) readRelocated(p *pendingRecord, pos journal.Position) *slab.Buf 
 	buf := b.o.Pool.Get(len(p.sums()) * placement.BlockSize)
 	err := b.journal.ReadBlocks(pos, 0, buf.Bytes())
 	for i, sum := range p.sums() {
-		if err != nil || crc32.Checksum(block(buf.Bytes(), i), castagnoli) != sum {
+		if err != nil || blockSum(block(buf.Bytes(), i)) != sum {
 			b.o.Log.Error("a record cannot be carried forward in the journal", "lsn", p.LSN(), "cause", err)
 			buf.Release()
 			return nil

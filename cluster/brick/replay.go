@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"slices"
 
 	"petal/journal"
@@ -376,7 +375,7 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	}
 	bad := placement.Mask(0)
 	for i := range placement.BlocksPerChunk {
-		if (h.Mask&^over)>>i&1 != 0 && crc32.Checksum(block(buf.Bytes(), i), castagnoli) != h.Sum[i] {
+		if (h.Mask&^over)>>i&1 != 0 && blockSum(block(buf.Bytes(), i)) != h.Sum[i] {
 			bad |= 1 << i
 		}
 	}

@@ -2,7 +2,6 @@ package brick
 
 import (
 	"errors"
-	"hash/crc32"
 	"syscall"
 
 	"petal/cluster/slab"
@@ -77,7 +76,7 @@ func (b *Brick) readRow(row []*ReadOp) {
 	for i, op := range row {
 		sound := err == nil
 		for k := range op.place {
-			sound = sound && crc32.Checksum(block(vec[i], k), castagnoli) == op.place[k].sum
+			sound = sound && blockSum(block(vec[i], k)) == op.place[k].sum
 		}
 		if sound {
 			op.Bufs.Add(bufs[i], 0, extentSize)

@@ -42,12 +42,12 @@ func (b *Brick) StepDestage(age time.Duration) bool {
 	return n > 0 && err == nil
 }
 
-// StepFlushMap flushes the map and trims the journal.
+// StepFlushMap flushes the map, trims the journal and gives unneeded space back.
 func (b *Brick) StepFlushMap() error {
 	if err := b.Failed(); err != nil {
 		return err
 	}
-	err := b.flushMap()
+	err := b.flushAndGiveBack()
 	if err != nil {
 		b.fail(err)
 	}

@@ -23,10 +23,6 @@ type extentWriter struct {
 	dirty []*openFile   // the files that the batch goes to, each once
 }
 
-// writerBatch is the most extents that one writer takes at a time. That is 2 MiB, so a record never
-// waits for more than that of others.
-const writerBatch = 32
-
 // run is the writer's goroutine.
 func (w *extentWriter) run(b *Brick) {
 	for w.take(b, true) {
@@ -36,7 +32,7 @@ func (w *extentWriter) run(b *Brick) {
 
 // take fills the batch from the queue. It reports false if there is nothing.
 func (w *extentWriter) take(b *Brick, wait bool) bool {
-	w.batch = b.writes.popSome(w.batch[:0], writerBatch, wait)
+	w.batch = b.writes.popBatch(w.batch[:0], wait)
 	return len(w.batch) > 0
 }
 
@@ -49,6 +45,7 @@ func (w *extentWriter) write(b *Brick) {
 		return 1
 	})
 	err := w.writeRuns(b)
+	b.writes.done()
 	if err != nil {
 		b.fail(err)
 	} else {

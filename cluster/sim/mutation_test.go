@@ -48,7 +48,7 @@ var mutations = []mutation{
 	brokenRule("no-exchange", "R10", "FaultNoExchange"),
 	{"no-dedupe", "R12", "cluster/replica/history.go", "	_, done = h.opIndex[id]\n", "	done = false\n"},
 	{"missing-reads-as-zeros", "R9", "cluster/brick/find.go", "	op.Missing = at.ofKind(placeMissing) & all\n", "	_ = all\n"},
-	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum {", "if e != nil || crc32.Checksum(to.block(i), castagnoli) != at[i].sum && e != nil {"},
+	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || blockSum(to.block(i)) != at[i].sum {", "if e != nil || blockSum(to.block(i)) != at[i].sum && e != nil {"},
 	{"exclusion-before-the-lease-ends", "R6", "cluster/meta/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},

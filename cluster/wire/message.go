@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/cache"
+	"petal/cluster/slab"
 	"petal/placement"
 )
 
@@ -120,7 +121,13 @@ func (m *Message) String() string {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Sum returns the CRC32C of b, the checksum of all of petal's data.
-func Sum(b []byte) uint32 { return crc32.Update(0, castagnoli, b) }
+func Sum(b []byte) uint32 { return sumOn(0, b) }
+
+// sumOn continues a checksum.
+func sumOn(sum uint32, b []byte) uint32 {
+	slab.Preload(b)
+	return crc32.Update(sum, castagnoli, b)
+}
 
 // SpanMask returns the blocks that bytes [from, to) of a chunk touch.
 func SpanMask(from, to uint32) placement.Mask {
@@ -210,7 +217,7 @@ func (m *Message) eachSum(f func(i int, sum uint32) bool) bool {
 		for length > 0 && ref < len(m.Data) {
 			b := m.Data[ref].Bytes()[off:]
 			b = b[:min(len(b), length)]
-			sum = crc32.Update(sum, castagnoli, b)
+			sum = sumOn(sum, b)
 			length -= len(b)
 			if off += len(b); off == m.Data[ref].Len {
 				ref, off = ref+1, 0

@@ -1,0 +1,137 @@
+package brick
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"petal/cluster/slab"
+	"petal/placement"
+)
+
+// absentBlocks is the blocks of a chunk that have to go home and are not in memory. They are in the journal,
+// if their records have released their memory, or in slots, if the chunk gets an extent and no record
+// touches them.
+type absentBlocks struct {
+	plan        *chunkPlan
+	blocks, bad placement.Mask
+	buf         *slab.Buf
+	cause, err  error
+}
+
+// queueWrites queues the home writes of a chunk's blocks that are in memory, and notes the others for
+// queueRereads.
+func (b *Brick) queueWrites(p *chunkPlan) {
+	d := &b.destager
+	var moving, absent placement.Mask
+	if p.before.Kind == kindFrags && p.after.Kind == kindExtent {
+		moving = p.before.Valid &^ p.touched
+	}
+	for i := range p.src {
+		switch s := &p.src[i]; {
+		case s.rec == nil && moving>>i&1 == 0:
+		case s.rec != nil && s.buf != nil:
+			d.writes = append(d.writes, homeWrite{p.after.place(i), block(s.buf.Bytes(), s.rank)})
+		case !b.cached(p, i, p.from(i).sum):
+			absent |= 1 << i
+		}
+	}
+	if absent != 0 {
+		d.rereads = append(d.rereads, absentBlocks{plan: p, blocks: absent})
+	}
+}
+
+// from returns where on the disk a block is that has to go home.
+func (p *chunkPlan) from(i int) place {
+	if s := &p.src[i]; s.rec != nil {
+		return place{kind: placeJournal, pos: s.rec.pos, rank: s.rank, sum: s.rec.sums()[s.rank]}
+	}
+	return place{kind: placeDisk, slot: p.before.Slot[i], sum: p.before.Sum[i]}
+}
+
+// queueRereads reads what a batch lacks, and queues the writes. It reads many blocks at a time, or it
+// would fall ever further behind the writers. A block that is damaged is lost, and its home is left
+// alone: the new entry has the checksum that the block should have, so reading it is a medium error and
+// never old data.
+func (b *Brick) queueRereads() error {
+	d := &b.destager
+	defer func() {
+		clear(d.rereads)
+		d.rereads = d.rereads[:0]
+	}()
+	var next atomic.Int64
+	read := func() {
+		for i := next.Add(1); int(i) <= len(d.rereads); i = next.Add(1) {
+			d.rereads[i-1].read(b)
+		}
+	}
+	if b.o.Manual {
+		read()
+	} else {
+		var readers sync.WaitGroup
+		for range min(b.o.Readers, len(d.rereads)) {
+			readers.Go(read)
+		}
+		readers.Wait()
+	}
+	var err error
+	for _, x := range d.rereads {
+		p := x.plan
+		p.temp = append(p.temp, x.buf)
+		err = errors.Join(err, x.err)
+		for i := range x.blocks.All() {
+			if x.bad>>i&1 == 0 {
+				d.writes = append(d.writes, homeWrite{p.after.place(i), block(x.buf.Bytes(), rank(x.blocks, i))})
+			} else if r := p.src[i].rec; r != nil {
+				b.stats.lostBlocks.Add(1)
+				b.o.Log.Error("block lost in the journal before it reached its home", "key", fmt.Sprint(p.key), "block", i, "lsn", r.LSN(), "cause", x.cause)
+			}
+		}
+	}
+	return err
+}
+
+// read reads the blocks.
+func (x *absentBlocks) read(b *Brick) {
+	var at places
+	var to target
+	x.buf = b.o.Pool.Get(blocks(x.blocks) * placement.BlockSize)
+	for i := range x.blocks.All() {
+		at[i], to[i] = x.plan.from(i), x.buf.Bytes()[rank(x.blocks, i)*placement.BlockSize:]
+	}
+	x.bad, x.cause, x.err = b.fetchOrFail(&at, x.blocks, &to)
+}
+
+// fetchOrFail is fetch for data that is given up if it cannot be read. A disk that is gone, or out
+// of reach for a moment, cannot be read either. So the disk must first take a write, and then it is
+// read once more. If the write fails, the brick has failed.
+func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
+	if bad, cause = b.fetch(at, want, to); cause == nil {
+		return bad, nil, nil
+	}
+	if err := b.UpdateSuper(func(*Super) error { return nil }); err != nil {
+		return 0, nil, err
+	}
+	bad, cause = b.fetch(at, want, to)
+	return bad, cause, nil
+}
+
+// cached queues a block if the cache has it with this checksum. The cache may have the block of a
+// newer record.
+func (b *Brick) cached(p *chunkPlan, i int, sum uint32) bool {
+	d := &b.destager
+	d.refs = d.refs[:0]
+	if b.o.Cache == nil || !b.o.Cache.Get(p.key, i, 1, &d.refs) {
+		return false
+	}
+	ref := d.refs[0]
+	data := ref.Buf.Bytes()[ref.Off : ref.Off+ref.Len]
+	if blockSum(data) != sum {
+		ref.Buf.Release()
+		return false
+	}
+	p.temp = append(p.temp, ref.Buf)
+	d.writes = append(d.writes, homeWrite{p.after.place(i), data})
+	return true
+}
