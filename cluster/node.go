@@ -167,7 +167,7 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	n.pool = slab.New(n.opt.CacheBytes + n.opt.MemoryBytes)
-	n.cache = cache.New(n.pool, n.opt.CacheBytes)
+	n.cache = cache.New(n.pool, n.opt.CacheBytes-n.opt.mapBytes())
 	if n.env.Transport != nil {
 		if n.net, err = n.env.Transport(n.self, n); err != nil {
 			return err

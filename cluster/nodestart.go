@@ -169,7 +169,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 // brickOptions are those of a brick that has that number in the agreed state.
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e := b.env
-	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number), JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: max(32<<20, n.opt.CacheBytes/8/int64(len(n.configuredBricks()))),
+	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number), JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.configuredBricks())),
 		DoneFor: 4 * n.opt.Times.Lease, AcceptLoss: b.AcceptLoss, HoldPrepared: true, OnLost: func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) }, OnFail: func(err error) { n.brickFailed(number, err) }, Manual: n.env.Manual, Now: n.brickClock(), Log: n.opt.Log.With("brick", b.Path)}
 	if n.opt.brick != nil {
 		n.opt.brick(&o)

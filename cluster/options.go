@@ -35,7 +35,7 @@ type Options struct {
 	// so that unknown blocks hold older data. Otherwise that is an error. It counts for
 	// all bricks; BrickOptions has the same for one.
 	AcceptLoss bool
-	// CacheBytes is the budget of the read cache; MemoryBytes of everything else
+	// CacheBytes is the budget of the caches of blocks and maps; MemoryBytes of everything else
 	// that holds data: commands in flight, messages, the journal. Default 256 MiB.
 	CacheBytes, MemoryBytes int64
 	// Portals are where initiators reach this node, told to the others. What is in
@@ -96,6 +96,18 @@ type BrickOptions struct {
 	Capacity int64  // bytes of data at most, 0 for what the file system has
 
 	AcceptLoss bool // see Options
+}
+
+// mapTablesBytes is about what a map takes to gather changes, beside its cache.
+const mapTablesBytes = 32 << 20
+
+// mapBytes returns the part of CacheBytes that is for the maps of the bricks.
+func (o *Options) mapBytes() int64 { return min(o.CacheBytes/4, o.CacheBytes/8+mapTablesBytes) }
+
+// mapCacheBytes returns the cache of each of so many maps. It lies on the Go heap, which grows by a
+// quarter between collections.
+func (o *Options) mapCacheBytes(bricks int) int64 {
+	return max(8<<20, (o.mapBytes()-mapTablesBytes)*4/5/int64(bricks))
 }
 
 // memoryBytes is the default of Options.MemoryBytes.
