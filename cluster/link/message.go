@@ -118,15 +118,11 @@ func (m *Machine) peerDown(p placement.Member, now time.Duration) {
 	}
 }
 
-// NoticeDelay is the time within which a head tells the other members of a commit (R4). Until then they
-// send readers of its blocks to the head. A shorter time costs a message for nearly each write.
-const NoticeDelay = 10 * time.Millisecond
-
 // TickIn returns how soon the machine needs an EventTick. Commits must be announced
-// within NoticeDelay (R4); complaints and repetitions have more time.
+// within a millisecond (R4); complaints and repetitions have more time.
 func (m *Machine) TickIn() time.Duration {
 	if len(m.committedQueue) > 0 || m.broken(FaultNoOrder) && m.used > 0 {
-		return NoticeDelay
+		return time.Millisecond
 	}
 	return m.o.Complain / 4
 }

@@ -168,7 +168,7 @@ func (m *Machine) commit(b *bucket) {
 }
 
 // queueCommitted puts a bucket on the list of those whose commits the other members
-// must learn of within NoticeDelay (R4).
+// must learn of within a millisecond (R4).
 func (m *Machine) queueCommitted(n placement.Bucket, b *bucket) {
 	if !b.queued && m.ackSet(b).Without(m.o.Self) != 0 {
 		b.queued = true

@@ -327,7 +327,7 @@ func (l *linkMember) wake() {
 // armTick sets the timer for the machine's next tick.
 func (l *linkMember) armTick(now time.Duration) {
 	in := l.m.TickIn()
-	if in == link.NoticeDelay {
+	if in <= noticeDelay {
 		l.queueNotice()
 		return
 	}

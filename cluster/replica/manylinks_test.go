@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"petal/cluster/brick"
-	"petal/cluster/link"
 	"petal/cluster/times"
 	"petal/placement"
 )
@@ -76,14 +75,14 @@ type hasty struct {
 }
 
 func (c *hasty) AfterFunc(d time.Duration, f func()) times.Timer {
-	if d > 0 && d <= link.NoticeDelay {
+	if d > 0 && d <= noticeDelay {
 		c.calls++
 	}
 	return c.Clock.AfterFunc(d, f)
 }
 
-// TestNoticesShareATimer: of commits in many links at a time the others hear within
-// link.NoticeDelay (R4), by one timer and not by one for each link.
+// TestNoticesShareATimer: of commits in many links at a time the others hear within a
+// millisecond (R4), by one timer and not by one for each link.
 func TestNoticesShareATimer(t *testing.T) {
 	w := manyLinks(t, 2, 2, 64)
 	w.opened()
@@ -96,7 +95,7 @@ func TestNoticesShareATimer(t *testing.T) {
 			all = append(all, w.write(n, w.chunkOf(p, 0), 0, pattern(1, 4096)))
 		}
 		w.ok(all...)
-		w.run(2 * link.NoticeDelay)
+		w.run(2 * noticeDelay)
 	}
 	if c.calls < 2 || c.calls > 6 {
 		t.Errorf("%d timers for two times 32 commits", c.calls)

@@ -2,9 +2,13 @@ package replica
 
 import (
 	"sync"
+	"time"
 
 	"petal/cluster/link"
 )
+
+// noticeDelay is the time within which a machine wants to tell the other members of commits (R4).
+const noticeDelay = time.Millisecond
 
 // notices are the members whose machines have commits to tell of. A server has a hundred links, and
 // each of them has little to tell: they share a timer, and their messages leave together.
@@ -14,7 +18,7 @@ type notices struct {
 	spare   []*linkMember
 }
 
-// queueNotice has the member's machine ticked within link.NoticeDelay. The mutex is held.
+// queueNotice has the member's machine ticked within noticeDelay. The mutex is held.
 func (l *linkMember) queueNotice() {
 	if l.noticeQueued {
 		return
@@ -26,7 +30,7 @@ func (l *linkMember) queueNotice() {
 	first := len(n.members) == 1
 	n.mu.Unlock()
 	if first {
-		l.s.c.Clock.AfterFunc(link.NoticeDelay, l.s.sendNotices)
+		l.s.c.Clock.AfterFunc(noticeDelay, l.s.sendNotices)
 	}
 }
 
