@@ -166,8 +166,9 @@ func (n *Node) open() (err error) {
 	if n.seal, err = newKeyring(key); err != nil {
 		return err
 	}
-	n.pool = slab.New(n.opt.CacheBytes + n.opt.MemoryBytes)
-	n.cache = cache.New(n.pool, n.opt.CacheBytes-n.opt.mapBytes())
+	blocks := n.opt.CacheBytes - n.opt.mapBytes()
+	n.pool = slab.New(blocks + n.opt.MemoryBytes)
+	n.cache = cache.New(n.pool, blocks)
 	if n.env.Transport != nil {
 		if n.net, err = n.env.Transport(n.self, n); err != nil {
 			return err

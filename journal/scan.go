@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,7 +68,7 @@ func (j *Journal) scanAll() ([]*scan, error) {
 	errs := make([]error, len(scans))
 	var turn atomic.Int64
 	var wg sync.WaitGroup
-	for range min(scanReaders, len(scans), max(2, runtime.GOMAXPROCS(0))) {
+	for range min(scanReaders, len(scans)) {
 		wg.Go(func() {
 			w := newWindow(j.sizeMax())
 			for i := int(turn.Add(1)) - 1; i < len(scans); i = int(turn.Add(1)) - 1 {

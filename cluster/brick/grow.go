@@ -16,12 +16,24 @@ import (
 // An unbacked extent takes no space (punchUnused). So it is known beforehand how much space the
 // allocator will take when it grows, and it never takes the reserve.
 
-// growAhead keeps some extents free ahead of need, and reserves the map's ballast.
+// ampleBytes is the space that the file system must have left for growAhead to take more in place of
+// resting extents. Others may need it, and the journal.
+const ampleBytes = 8 << 30
+
+// growAhead keeps some extents free ahead of need, and reserves the map's ballast. Resting extents do
+// not count while space is ample: they would need a flush of the map.
 func (a *allocator) growAhead() error {
 	a.ballast.take()
 	for a.unclaimed() < 2*stepExtents {
-		resting, _ := a.restingCount()
-		if grew, err := a.grow(2*stepExtents+int64(resting), true); err != nil || !grew {
+		want := int64(2 * stepExtents)
+		if spare, err := a.spare(); err == nil && spare >= ampleBytes {
+			resting, _ := a.restingCount()
+			want += int64(resting)
+		}
+		if a.slack() >= want {
+			return nil
+		}
+		if grew, err := a.grow(want, true); err != nil || !grew {
 			return err
 		}
 	}

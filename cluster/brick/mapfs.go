@@ -1,7 +1,6 @@
 package brick
 
 import (
-	"io"
 	"os"
 	"time"
 
@@ -10,26 +9,36 @@ import (
 	"petal/journal/vfs"
 )
 
-// realMapFS is the machine's file system. Its tables are read as data are, so that lookups which wait
-// for the disk do not hold up the node.
+// realMapFS is the machine's file system. Its tables are read and synced as data are, so that a map which
+// waits for the disk does not hold up the node.
 type realMapFS struct{ pebblefs.FS }
 
 type realMapFile struct {
 	pebblefs.File
-	reader io.ReaderAt
+	own vfs.File
 }
 
 func (r realMapFS) Unwrap() pebblefs.FS { return r.FS }
 
 func (r realMapFS) Open(name string, how ...pebblefs.OpenOption) (pebblefs.File, error) {
 	f, err := r.FS.Open(name, how...)
+	return borrowed(f, name, err)
+}
+
+func (r realMapFS) Create(name string, c pebblefs.DiskWriteCategory) (pebblefs.File, error) {
+	f, err := r.FS.Create(name, c)
+	return borrowed(f, name, err)
+}
+
+func borrowed(f pebblefs.File, name string, err error) (pebblefs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return realMapFile{f, vfs.ReaderAt(f.Fd(), name)}, nil
+	return realMapFile{f, vfs.Borrow(f.Fd(), name)}, nil
 }
 
-func (f realMapFile) ReadAt(p []byte, off int64) (int, error) { return f.reader.ReadAt(p, off) }
+func (f realMapFile) ReadAt(p []byte, off int64) (int, error) { return f.own.ReadAt(p, off) }
+func (f realMapFile) SyncData() error                         { return f.own.Sync() }
 
 // retryFS is the map's file system while a brick is open. An operation that fails for want of space
 // or open files is repeated until it succeeds: Pebble gives up if it cannot write its manifest, and

@@ -6,74 +6,110 @@ import (
 	"testing"
 	"time"
 
+	"petal/journal/vfs"
 	"petal/placement"
 )
 
-// pacedBrick is a Manual brick with room to spare, whose time is *now.
-func pacedBrick(t *testing.T, now *time.Time) (b *Brick, put func(placement.Chunk, placement.Mask)) {
+// pacedBrick is a Manual brick with a clock of its own, on a file system that says it has avail bytes.
+type pacedBrick struct {
+	*Brick
+	t    *testing.T
+	time time.Time
+	rng  *rand.Rand
+}
+
+type roomFS struct {
+	vfs.FS
+	avail uint64
+}
+
+func (r roomFS) Free() (avail, total uint64, err error) { return r.avail, r.avail, nil }
+
+func newPacedBrick(t *testing.T, avail uint64) *pacedBrick {
+	if testing.Short() {
+		t.Skip("writes much in one goroutine")
+	}
+	b := &pacedBrick{t: t, time: time.Unix(1000, 0), rng: rand.New(rand.NewPCG(1, 2))}
 	o := realOptions(t)
-	o.Manual, o.Now, o.JournalBytes = true, func() time.Time { return *now }, 32<<20
-	b = openNew(t, o)
+	o.FS, o.Manual, o.Now, o.JournalBytes = roomFS{o.FS, avail}, true, func() time.Time { return b.time }, 128<<20
+	b.Brick = openNew(t, o)
 	t.Cleanup(func() { b.Close() })
-	rng := rand.New(rand.NewPCG(1, 2))
-	return b, func(c placement.Chunk, m placement.Mask) {
-		r := record(b, rng, placement.Key{Family: 1, Node: 1, Chunk: c}, m, Write)
+	return b
+}
+
+// put commits n writes, to the first chunks in turn.
+func (b *pacedBrick) put(n, chunks int, m placement.Mask) {
+	for i := range n {
+		r := record(b.Brick, b.rng, placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(i % chunks)}, m, Write)
 		r.Done = func(r *Record, _ error) { b.Commit(r) }
 		if err := b.Append(r); err != nil {
-			t.Fatal(err)
+			b.t.Fatal(err)
 		}
 		r.Buf.Release()
 	}
+	for b.Step() {
+	}
+}
+
+// round writes n whole chunks and runs the destager later. It returns how often the map was flushed,
+// and how many extents rest.
+func (b *pacedBrick) round(n int, later time.Duration) (flushes uint64, resting int) {
+	before := b.Stats().MapFlushes
+	b.put(n, 64, placement.Full)
+	b.time = b.time.Add(later)
+	if err := b.destageRound(); err != nil {
+		b.t.Fatal(err)
+	}
+	resting, _ = b.alloc.restingCount()
+	return b.Stats().MapFlushes - before, resting
 }
 
 // TestLargeWritesFlushTheMapSeldom: chunks that are overwritten go home at once, and their extents are
 // free after a second, by one flush of the map.
 func TestLargeWritesFlushTheMapSeldom(t *testing.T) {
-	if testing.Short() {
-		t.Skip("writes 200 MiB in one goroutine")
-	}
-	now := time.Unix(1000, 0)
-	b, put := pacedBrick(t, &now)
-	round := func(chunks int, later time.Duration) Stats {
-		t.Helper()
-		for c := range chunks {
-			put(placement.Chunk(c%64), placement.Full)
-		}
-		for b.Step() {
-		}
-		now = now.Add(later)
-		if err := b.destageRound(); err != nil {
-			t.Fatal(err)
-		}
-		return b.Stats()
-	}
-	first := round(64, mapFlushInterval).MapFlushes
-	for range 3 {
-		if s := round(stepExtents, destageTick); s.MapFlushes != first {
-			t.Fatalf("%d flushes within a second", s.MapFlushes-first)
+	b := newPacedBrick(t, 2*ampleBytes)
+	b.round(64, mapFlushInterval)
+	for i := 1; i <= 3; i++ {
+		if flushes, resting := b.round(stepExtents, destageTick); flushes != 0 || resting != i*stepExtents || b.alloc.unclaimed() < 2*stepExtents {
+			t.Fatalf("round %d: %d flushes, %d extents rest and %d are free", i, flushes, resting, b.alloc.unclaimed())
 		}
 	}
-	if resting, _ := b.alloc.restingCount(); resting != 3*stepExtents || b.alloc.unclaimed() < 2*stepExtents {
-		t.Errorf("%d extents rest and %d are free; want all that were replaced, and room to go on", resting, b.alloc.unclaimed())
-	}
-	s := round(0, mapFlushPause)
-	if resting, _ := b.alloc.restingCount(); s.MapFlushes != first+1 || resting != 0 {
-		t.Errorf("after a second: %d flushes, and %d extents rest", s.MapFlushes-first, resting)
+	if flushes, resting := b.round(0, mapFlushPause); flushes != 1 || resting != 0 {
+		t.Errorf("after a second: %d flushes, and %d extents rest", flushes, resting)
 	}
 	held := b.alloc.unclaimed()
-	round(0, giveBackInterval)
-	if round(0, giveBackInterval); held < 4*stepExtents || b.alloc.unclaimed() >= 3*stepExtents {
+	b.round(0, giveBackInterval)
+	if b.round(0, giveBackInterval); held < 4*stepExtents || b.alloc.unclaimed() >= 3*stepExtents {
 		t.Errorf("%d extents were free, and %d are when nobody needs them", held, b.alloc.unclaimed())
 	}
 }
 
-func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
-	now := time.Unix(1000, 0)
-	b, put := pacedBrick(t, &now)
-	put(0, placement.Full)
-	put(1, 1)
-	for b.Step() {
+// TestOverwritesLeaveScarceSpaceAlone: the map is flushed then, however often.
+func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
+	b := newPacedBrick(t, ampleBytes/2)
+	b.round(64, mapFlushInterval)
+	held := b.alloc.slack()
+	for range 3 {
+		if b.round(stepExtents, destageTick); b.alloc.slack() != held || b.alloc.unclaimed() < stepExtents {
+			t.Fatalf("%d extents are held beside the data, %d were; %d are free", b.alloc.slack(), held, b.alloc.unclaimed())
+		}
 	}
+}
+
+// TestBatchOfABacklogIsBounded: the younger records of its chunks count, too.
+func TestBatchOfABacklogIsBounded(t *testing.T) {
+	b := newPacedBrick(t, ampleBytes)
+	const each = placement.ChunkSize - placement.BlockSize
+	b.put(1200, 300, placement.Full&^1)
+	if n, err := b.destageBatch(b.now()); err != nil || n == 0 || (n-4)*each > 2*batchBytes {
+		t.Errorf("a batch of %d MiB: %v", n*each>>20, err)
+	}
+}
+
+func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
+	b := newPacedBrick(t, ampleBytes)
+	b.put(2, 2, 1)
+	b.put(1, 1, placement.Full)
 	for c, want := range []bool{false, true} {
 		if b.Prefetch(1, []placement.Node{1}, placement.Chunk(c)); b.StepRead() != want {
 			t.Errorf("chunk %d is read: %t", c, !want)

@@ -76,11 +76,13 @@ func (q *queue[T]) popBatch(dst []T, wait bool) []T {
 	return dst
 }
 
-// done ends a batch. The caller goes on with popBatch.
+// done ends a batch.
 func (q *queue[T]) done() {
 	q.mu.Lock()
-	q.working--
-	q.mu.Unlock()
+	defer q.mu.Unlock()
+	if q.working--; q.batchDue() {
+		q.wake.Signal()
+	}
 }
 
 func (q *queue[T]) batchDue() bool { return q.n > 0 && q.working == 0 || q.n >= batchMost }

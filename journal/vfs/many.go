@@ -256,9 +256,9 @@ func (s *slot) set(r *Request) {
 // submitted submits n requests and returns how many the kernel has taken.
 func (a *aio) submitted(n int) int {
 	for n > 0 {
-		k, _, err := unix.Syscall(unix.SYS_IO_SUBMIT, a.id, uintptr(n), uintptr(unsafe.Pointer(&a.submit[0])))
+		k, err := waitingCall(unix.SYS_IO_SUBMIT, a.id, uintptr(n), uintptr(unsafe.Pointer(&a.submit[0])), 0, 0) // for the file's lock, or room in the disk's queue
 		if err == 0 {
-			return int(k)
+			return k
 		}
 		if err != unix.EINTR {
 			break

@@ -366,7 +366,7 @@ func (f *osFile) Punch(off, n int64) error {
 
 func (f *osFile) fallocate(mode uint32, off, n int64) error {
 	for {
-		err := unix.Fallocate(f.fd, mode, off, n)
+		err := waitingAllocate(f.fd, mode, off, n)
 		switch {
 		case err == unix.EINTR:
 		case err == unix.EOPNOTSUPP || err == unix.ENOSYS:

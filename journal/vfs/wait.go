@@ -1,14 +1,26 @@
 package vfs
 
 import (
-	"io"
+	"math/bits"
 	"syscall"
 	_ "unsafe" // for go:linkname
 )
 
-// ReaderAt reads a file that somebody else has opened and keeps open, in the way of this package's own
-// files: other goroutines get the processor meanwhile. path is for errors.
-func ReaderAt(fd uintptr, path string) io.ReaderAt { return &osFile{fd: int(fd), path: path} }
+// Borrow returns the File of a descriptor that somebody else has opened, keeps open and closes. While its
+// reads and syncs wait, other goroutines get the processor. path is for errors.
+func Borrow(fd uintptr, path string) File { return &osFile{fd: int(fd), path: path} }
+
+// waitingAllocate is fallocate(2). Where registers have 32 bits, each architecture has its own way to
+// pass the numbers, and the call keeps its processor.
+func waitingAllocate(fd int, mode uint32, off, n int64) error {
+	if bits.UintSize < 64 {
+		return syscall.Fallocate(fd, mode, off, n)
+	}
+	if _, errno := waitingCall(syscall.SYS_FALLOCATE, uintptr(fd), uintptr(mode), uintptr(off), uintptr(n), 0); errno != 0 {
+		return errno
+	}
+	return nil
+}
 
 // waitingCall is a system call that waits for the disk. It gives up its processor at once. An
 // ordinary one keeps it until the runtime's monitor notices, and other goroutines stand still
