@@ -131,6 +131,7 @@ type Brick struct {
 	super     *Super
 
 	reads      queue[*ReadOp]
+	lanes      readLanes
 	writes     queue[*Record]
 	writer     extentWriter // of a Manual brick
 	prefetches sync.Pool

@@ -88,8 +88,7 @@ func (b *Brick) readExtents(at slot, dst []byte) error {
 		return err
 	}
 	defer b.alloc.open.put(f)
-	_, err = f.ReadAt(dst, int64(at.offset()%fileBytes))
-	return err
+	return b.lanes.read(f.File, dst, int64(at.offset()%fileBytes))
 }
 
 // gather is the memory of readTogether.
