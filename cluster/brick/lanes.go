@@ -3,6 +3,7 @@ package brick
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"petal/journal/vfs"
 )
@@ -10,20 +11,30 @@ import (
 // readLanes lets reads of extents share system calls. A read that finds a free lane goes to the disk
 // alone. The others gather, and the next lane that is free takes all of them at once. So a few threads
 // wait for the disk, not one for each read, which would cost more than the read itself.
+//
+// The reads of a batch end together, so a bad sector holds up others. Therefore a read waits for a lane
+// only for a moment, and once one has waited in vain or has failed, all go alone for a while.
 type readLanes struct {
-	mu      sync.Mutex
-	busy    int
-	waiting []*laneRead // only while all lanes are busy
-	spare   []*laneRead
+	mu       sync.Mutex
+	busy     int
+	waiting  []*laneRead // only while all lanes are busy
+	spare    []*laneRead
+	closed   time.Time     // until when the lanes are not used; zero: they are
+	patience time.Duration // how long a read waits for a lane
 }
 
-const lanes = 4
+const (
+	lanes          = 4
+	lanePatience   = 50 * time.Millisecond
+	lanesClosedFor = 10 * time.Second
+)
 
 // laneRead is a read that has found no free lane.
 type laneRead struct {
 	request vfs.Request
 	part    [1][]byte
 	turn    chan laneTurn
+	timer   *time.Timer
 
 	// These are the memory of a read that leads.
 	batch    []*laneRead
@@ -34,39 +45,42 @@ type laneRead struct {
 type laneTurn uint8
 
 const (
-	laneLead   laneTurn = iota // it has a lane, and takes the others along
-	laneDone                   // its data is there
-	laneFailed                 // a read of its batch has failed; it is not known which
+	laneLead  laneTurn = iota // it has a lane, and takes the others along
+	laneDone                  // its data is there
+	laneAlone                 // it has to read by itself: it has got no lane, or some read of its batch has failed
 )
 
 // read fills dst. It is safe for concurrent use.
 func (l *readLanes) read(f vfs.File, dst []byte, off int64) error {
-	r := l.enter(f, dst, off)
-	if r == nil {
+	r, lane := l.enter(f, dst, off)
+	if lane {
 		defer l.leave()
-	} else if l.await(r) == laneDone {
+	} else if r != nil && l.await(r) == laneDone {
 		return nil
 	}
 	_, err := f.ReadAt(dst, off)
 	return err
 }
 
-// enter takes a lane and returns nil, or queues the read.
-func (l *readLanes) enter(f vfs.File, dst []byte, off int64) (r *laneRead) {
+// enter takes a lane, or queues the read and returns it. While the lanes are closed it does neither.
+func (l *readLanes) enter(f vfs.File, dst []byte, off int64) (r *laneRead, lane bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.busy < lanes {
+	if !l.closed.IsZero() && time.Now().Before(l.closed) {
+		return nil, false
+	}
+	if l.closed = (time.Time{}); l.busy < lanes {
 		l.busy++
-		return nil
+		return nil, true
 	}
 	if n := len(l.spare); n > 0 {
 		r, l.spare = l.spare[n-1], l.spare[:n-1]
 	} else {
-		r = &laneRead{turn: make(chan laneTurn, 1)}
+		r = &laneRead{turn: make(chan laneTurn, 1), timer: time.NewTimer(l.patience)}
 	}
 	r.part[0], r.request = dst, vfs.Request{File: f, Vec: r.part[:], Off: off}
 	l.waiting = append(l.waiting, r)
-	return r
+	return r, false
 }
 
 // leave passes a lane on to the read that has waited longest.
@@ -82,15 +96,34 @@ func (l *readLanes) leave() {
 }
 
 // await returns the outcome of a queued read.
-func (l *readLanes) await(r *laneRead) laneTurn {
-	turn := <-r.turn
+func (l *readLanes) await(r *laneRead) (turn laneTurn) {
+	r.timer.Reset(l.patience)
+	select {
+	case turn = <-r.turn:
+		r.timer.Stop()
+	case <-r.timer.C:
+		l.dismiss(r)
+		turn = <-r.turn
+	}
 	if turn == laneLead {
 		turn = l.lead(r)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.spare = append(l.spare, r)
+	if l.spare = append(l.spare, r); turn == laneAlone {
+		l.closed = time.Now().Add(lanesClosedFor)
+	}
 	return turn
+}
+
+// dismiss tells a read to go alone, unless it has a lane by now.
+func (l *readLanes) dismiss(r *laneRead) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.waiting, r); i >= 0 {
+		l.waiting = slices.Delete(l.waiting, i, i+1)
+		r.turn <- laneAlone
+	}
 }
 
 // lead carries out r and all reads that wait, and gives up its lane.
@@ -104,7 +137,7 @@ func (l *readLanes) lead(r *laneRead) laneTurn {
 	}
 	turn := laneDone
 	if vfs.ReadMany(r.requests) != nil {
-		turn = laneFailed
+		turn = laneAlone
 	}
 	for _, other := range r.batch {
 		other.turn <- turn

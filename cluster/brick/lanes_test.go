@@ -1,57 +1,94 @@
 package brick
 
 import (
+	"bytes"
 	"runtime"
 	"sync"
-	"syscall"
 	"testing"
+	"time"
 
 	"petal/journal/vfs"
 )
 
-// gatedFile has at each offset its lowest byte. Reads wait for open, and that of bad fails.
+// gatedFile has at each offset its lowest byte. Reads wait for open.
 type gatedFile struct {
 	vfs.File
 	open chan struct{}
-	bad  int64
 }
 
-func (f *gatedFile) ReadVec(vec [][]byte, off int64) (int, error) { return f.ReadAt(vec[0], off) }
-
 func (f *gatedFile) ReadAt(p []byte, off int64) (int, error) {
-	if <-f.open; off == f.bad {
-		return 0, syscall.EIO
-	}
+	<-f.open
 	p[0] = byte(off)
 	return 1, nil
 }
 
-// TestReadsShareLanes: each gets its own data, and only the one that can't be read gets an error.
-func TestReadsShareLanes(t *testing.T) {
-	const reads = 5 * lanes
-	var l readLanes
-	under := func() int {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.busy + len(l.waiting)
+// underWay returns how many reads have a lane or wait for one.
+func (l *readLanes) underWay() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.busy + len(l.waiting)
+}
+
+// start begins a read in a goroutine, and returns when it has a lane or waits for one.
+func (l *readLanes) start(all *sync.WaitGroup, read func()) {
+	before := l.underWay()
+	for all.Go(read); l.underWay() == before; {
+		runtime.Gosched()
 	}
-	for _, bad := range []int64{-1, 1, lanes + 1, lanes + 3, reads} {
-		f := &gatedFile{open: make(chan struct{}), bad: bad}
-		var all sync.WaitGroup
-		for off := int64(1); off <= reads; off++ {
-			all.Go(func() {
-				var got [1]byte
-				if err := l.read(f, got[:], off); (err != nil) != (off == bad) || err == nil && got[0] != byte(off) {
-					t.Errorf("%d is bad: read %d has %d, %v", bad, off, got[0], err)
+}
+
+// occupy takes all lanes with reads that hang until the function is called which it returns.
+func (l *readLanes) occupy(all *sync.WaitGroup) (release func()) {
+	f := &gatedFile{open: make(chan struct{})}
+	for range lanes {
+		l.start(all, func() { l.read(f, make([]byte, 1), 0) })
+	}
+	return func() { close(f.open) }
+}
+
+// TestReadsShareLanes: each gets its own block of a real file, and only one beyond the end gets an error.
+func TestReadsShareLanes(t *testing.T) {
+	const reads = 20
+	f, err := realOptions(t).FS.Create("f", vfs.Direct)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	data := vfs.AlignedBuffer(reads * vfs.BlockSize)
+	for i := range data {
+		data[i] = byte(1 + i/vfs.BlockSize)
+	}
+	if _, err := f.WriteAt(data, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, last := range []int{reads - 1, reads} {
+		l, all := &readLanes{patience: time.Hour}, new(sync.WaitGroup)
+		release := l.occupy(all)
+		for i := range last + 1 {
+			l.start(all, func() {
+				got := vfs.AlignedBuffer(vfs.BlockSize)
+				if err := l.read(f, got, int64(i)*vfs.BlockSize); (err != nil) != (i == reads) || err == nil && !bytes.Equal(got, block(data, i)) {
+					t.Errorf("block %d begins with %d: %v", i, got[0], err)
 				}
 			})
-			for under() < int(off) {
-				runtime.Gosched()
-			}
 		}
-		close(f.open)
-		if all.Wait(); under() != 0 || len(l.spare) != reads-lanes {
-			t.Fatalf("%d lanes are left busy; %d reads have waited", under(), len(l.spare))
+		release()
+		if all.Wait(); l.underWay() != 0 || l.closed.IsZero() != (last < reads) {
+			t.Errorf("up to block %d: %d lanes are left busy, closed until %v", last, l.underWay(), l.closed)
+		}
+	}
+}
+
+func TestReadsPassThoseThatHang(t *testing.T) {
+	l, all := &readLanes{patience: time.Microsecond}, new(sync.WaitGroup)
+	defer all.Wait()
+	defer l.occupy(all)()
+	f := &gatedFile{open: make(chan struct{})}
+	close(f.open)
+	for off := range int64(3) {
+		var got [1]byte
+		if err := l.read(f, got[:], off+1); err != nil || got[0] != byte(off+1) || l.underWay() != lanes {
+			t.Fatalf("read %d: %d, %v; %d under way", off, got[0], err, l.underWay())
 		}
 	}
 }

@@ -103,6 +103,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 	b.doneOps.keep = o.DoneFor
 	b.reads.init()
 	b.writes.init()
+	b.lanes.patience = lanePatience
 	b.pending.init()
 	b.progress.init()
 	b.discards.active = map[LinkID]int{}
