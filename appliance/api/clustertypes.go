@@ -53,6 +53,7 @@ type Node struct {
 	Site        string      `json:"site,omitempty"`
 	State       string      `json:"state" enum:"up,down,unheard,new,leaving" doc:"unheard: the node that answers has no quorum, and does not hear from this one; new: it has joined and was never started"`
 	Since       *time.Time  `json:"since,omitempty" doc:"down since"`
+	Silent      bool        `json:"silent,omitempty" doc:"it counts as up, but the node that answers has lost its connection to it or has not heard from it for a second"`
 	Vote        string      `json:"vote" enum:"voter,learner,none"`
 	Leader      bool        `json:"leader"`
 	Self        bool        `json:"self" doc:"the node that answers"`
