@@ -60,27 +60,21 @@ func operationOf(opcode byte) operation {
 type metrics struct {
 	a        *appliance
 	registry *prometheus.Registry
-	latency  *prometheus.HistogramVec
-	bytes    *prometheus.CounterVec
-	errors   *prometheus.CounterVec
+	load     loadMeter
 	refused  prometheus.Counter
 
 	mu         sync.Mutex
-	initiators map[string]struct{}        // label values so far
-	disks      map[string]map[string]bool // disks that have series, and the initiators in them
+	initiators map[string]struct{}               // label values so far
+	disks      map[string]map[string]*lunMetrics // by disk and initiator
 }
 
 func newMetrics(a *appliance) *metrics {
-	labels := []string{"disk", "initiator", "op"}
 	m := &metrics{
-		a: a, registry: prometheus.NewRegistry(), initiators: map[string]struct{}{}, disks: map[string]map[string]bool{},
-		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "petal_io_duration_seconds",
-			Help: "Time from a command's arrival to its status, by disk, initiator and operation.", Buckets: prometheus.ExponentialBuckets(25e-6, 2, 20)}, labels),
-		bytes:   prometheus.NewCounterVec(prometheus.CounterOpts{Name: "petal_io_bytes_total", Help: "Bytes transferred with initiators."}, labels),
-		errors:  prometheus.NewCounterVec(prometheus.CounterOpts{Name: "petal_io_errors_total", Help: "Commands that ended with another status than GOOD."}, labels),
+		a: a, registry: prometheus.NewRegistry(), initiators: map[string]struct{}{}, disks: map[string]map[string]*lunMetrics{},
 		refused: prometheus.NewCounter(prometheus.CounterOpts{Name: "petal_admin_refused_total", Help: "Requests at admin.listen without a token that holds."}),
 	}
-	m.registry.MustRegister(m.latency, m.bytes, m.errors, m.refused, nodeCollector{a}, collectors.NewGoCollector(),
+	m.load.series = m.allSeries
+	m.registry.MustRegister(ioCollector{m}, m.refused, nodeCollector{a}, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -114,11 +108,6 @@ type sessionMetrics struct {
 	luns              map[uint64]*lunMetrics
 }
 
-type lunMetrics [operations]struct {
-	latency       prometheus.Observer
-	bytes, errors prometheus.Counter
-}
-
 // Command counts one command.
 func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status byte, d time.Duration) {
 	if names := s.m.a.exports.names.Load(); names != s.names {
@@ -129,12 +118,7 @@ func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status by
 	if l == nil {
 		l = s.resolve(lun)
 	}
-	op := &l[operationOf(opcode)]
-	op.latency.Observe(d.Seconds())
-	op.bytes.Add(float64(in + out))
-	if status != 0 {
-		op.errors.Inc()
-	}
+	l.ops[operationOf(opcode)].count(d, in+out, status != 0)
 }
 
 // Closed is called when the session has ended. It keeps the series, because a counter that
@@ -175,16 +159,24 @@ func (m *metrics) series(disk, initiator string) *lunMetrics {
 		disk = noDisk
 	}
 	if m.disks[disk] == nil {
-		m.disks[disk] = map[string]bool{}
+		m.disks[disk] = map[string]*lunMetrics{}
 	}
-	m.disks[disk][initiator] = true
-	l := &lunMetrics{}
-	for op, name := range operationNames {
-		l[op].latency = m.latency.WithLabelValues(disk, initiator, name)
-		l[op].bytes = m.bytes.WithLabelValues(disk, initiator, name)
-		l[op].errors = m.errors.WithLabelValues(disk, initiator, name)
+	if m.disks[disk][initiator] == nil {
+		m.disks[disk][initiator] = &lunMetrics{disk: disk, initiator: initiator, created: time.Now()}
 	}
-	return l
+	return m.disks[disk][initiator]
+}
+
+// allSeries returns the series of all disks and initiators.
+func (m *metrics) allSeries() (out []*lunMetrics) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, byInitiator := range m.disks {
+		for _, l := range byInitiator {
+			out = append(out, l)
+		}
+	}
+	return out
 }
 
 // forget removes the series of deleted disks.
@@ -192,13 +184,6 @@ func (m *metrics) forget(gone []*meta.Disk) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, d := range gone {
-		for initiator := range m.disks[d.Name] {
-			for _, op := range operationNames {
-				m.latency.DeleteLabelValues(d.Name, initiator, op)
-				m.bytes.DeleteLabelValues(d.Name, initiator, op)
-				m.errors.DeleteLabelValues(d.Name, initiator, op)
-			}
-		}
 		delete(m.disks, d.Name)
 	}
 }

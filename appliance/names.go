@@ -40,14 +40,7 @@ func (a *appliance) noteDisks(s *meta.State, last bool) {
 	for _, d := range s.Disks() {
 		notes = append(notes, diskNote{d.Name, d.Family, d.BlockSize})
 	}
-	text, err := json.MarshalIndent(notes, "", "  ")
-	path := filepath.Join(a.conf.Node.Dir, disksFile)
-	if err == nil {
-		err = os.WriteFile(path+".new", text, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
+	err := replaceJSON(filepath.Join(a.conf.Node.Dir, disksFile), notes)
 	if a.notedAt = time.Now(); err != nil {
 		a.log.Warn("the names of the disks could not be written down for `petal brick check`", "err", err)
 		return

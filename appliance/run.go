@@ -53,6 +53,7 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	go feedWatchdog(ctx, func() { a.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
 	var besides sync.WaitGroup
+	besides.Go(func() { a.watchGrowth(ctx) })
 	besides.Go(func() { a.reloads(ctx, again) })
 	besides.Go(func() { a.replicate(ctx) })
 	defer func() { cancel(); besides.Wait() }()
@@ -97,6 +98,7 @@ type appliance struct {
 	server  *target.Server
 	exports *exports
 	metrics *metrics
+	growth  growthLog
 	cut     *cut // nil if the node has no connections that could be cut
 
 	suspended bool        // used by applyState: whether the portals are suspended
@@ -146,6 +148,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.exports.forget, a.exports.takeover = a.metrics.forget, takeoverLeases*Times(a.conf.Time).Lease
 	a.server.Suspend() // until the node has a lease
 	a.node.ServeTarget(a.answerTarget)
+	a.node.ServeReports(a.reporter())
 	for i, l := range a.portals {
 		p := a.conf.Portals[i]
 		a.server.Serve(l, a.portal(p))

@@ -62,6 +62,8 @@ func (a *appliance) Nodes(context.Context) ([]api.Node, error) {
 			n.State, n.Since = "down", &srv.Down
 		case !a.isUp(srv, agreed.Quorum):
 			n.State = "unheard"
+		default:
+			n.Silent = a.node.Silent(srv.ID)
 		}
 		switch {
 		case conf.Voter(srv.ID):

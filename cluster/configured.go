@@ -223,7 +223,7 @@ func (n *Node) brickStatus(s *storage) (out []BrickStatus) {
 
 func (b *openBrick) describe(x *BrickStatus) {
 	journal, capacity := b.JournalFill()
-	x.Failed, x.ChecksumErrors = b.Failed(), b.Stats().BadBlocks
+	x.Number, x.Failed, x.ChecksumErrors = b.number, b.Failed(), b.Stats().BadBlocks
 	x.Used, x.Available, x.Total = b.Space()
 	x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
 }

@@ -88,6 +88,8 @@ func (n *Node) answerAsk(from placement.Server, m *wire.Message) {
 		}
 	case m.Code == askTarget:
 		n.answerTarget(from, m)
+	case m.Code == askReport:
+		n.answerReport(from, m)
 	case m.Code == askLogins:
 		if _, own := n.sessions.get(); own != nil {
 			if body, ok := appendNames(nil, own(string(m.Body))); ok {

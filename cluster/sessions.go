@@ -32,6 +32,8 @@ type localSessions struct {
 	count  func() map[string]int
 	logins func(target string) []string
 	target atomic.Pointer[func(from placement.Server, question []byte) []byte] // see ServeTarget
+
+	reporter atomic.Pointer[Reporter] // see ServeReports
 }
 
 func (h *localSessions) get() (count func() map[string]int, logins func(string) []string) {

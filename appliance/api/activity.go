@@ -45,7 +45,7 @@ type NodeActivity struct {
 	Load
 	Sessions int          `json:"sessions"`
 	Listen   string       `json:"listen,omitempty" doc:"ADDRESS:PORT at which it serves the API and the dashboard; absent: it does not"`
-	Bricks   []BrickSpace `json:"bricks"`
+	Bricks   []BrickSpace `json:"bricks" doc:"those that serve"`
 }
 
 // BrickSpace says how full a brick is, and when it will be if it goes on as it did.
@@ -68,9 +68,28 @@ type NodeSession struct {
 }
 
 // ActivityService is the part of Service that asks all nodes what they are doing. Its methods wait
-// at most half a second for those that do not answer.
+// at most half a second (a quarter of a lease) for those that do not answer, and not at all for
+// those that are down or Silent.
 type ActivityService interface {
+	// Activity takes a fifth of a second if nobody has asked lately.
 	Activity(ctx context.Context) (Activity, error)
-	// AllSessions lists the sessions of all nodes that answer.
+	// AllSessions lists the sessions of all nodes that answer. Warnings name the others.
 	AllSessions(ctx context.Context) ([]NodeSession, error)
+}
+
+func registerActivity(api *routes, s ActivityService) {
+	route(api, Viewer, "GET", "/v1/activity", "show activity", func(ctx context.Context, _ *none) (Activity, error) { return s.Activity(ctx) })
+	route(api, Viewer, "GET", "/v1/cluster/sessions", "list sessions of all nodes", func(ctx context.Context, _ *none) ([]NodeSession, error) {
+		return s.AllSessions(ctx)
+	})
+}
+
+// Activity returns the present load of the whole cluster, and the space of its bricks.
+func (c *Client) Activity(ctx context.Context) (Activity, error) {
+	return get[Activity](ctx, c, "GET", "/v1/activity", nil)
+}
+
+// AllSessions lists the sessions of all nodes. Warnings name the nodes that do not answer.
+func (c *Client) AllSessions(ctx context.Context) ([]NodeSession, error) {
+	return get[[]NodeSession](ctx, c, "GET", "/v1/cluster/sessions", nil)
 }

@@ -282,6 +282,8 @@ func requests() []asked {
 		{"DiscoveryCHAP", nil, CHAP{User: "d"}},
 		{"SetDiscoveryCHAP", []any{account}, nil},
 		{"Sessions", nil, []Session{aSession}},
+		{"AllSessions", nil, []NodeSession{{"n2", aSession}}},
+		{"Activity", nil, anActivity},
 		{"KillSession", []any{"7"}, nil},
 		{"Nodes", nil, []Node{aNode}},
 		{"RemoveNode", []any{odd}, nil},
@@ -326,8 +328,8 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[Service]().NumMethod(); n != 62 {
-		t.Errorf("Service has %d methods; the list above was written for 62", n)
+	if n := reflect.TypeFor[Service]().NumMethod(); n != 64 {
+		t.Errorf("Service has %d methods; the list above was written for 64", n)
 	}
 }
 

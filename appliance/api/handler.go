@@ -45,6 +45,7 @@ type Service interface {
 
 	Sessions(ctx context.Context) ([]Session, error)
 	KillSession(ctx context.Context, id string) error
+	ActivityService
 
 	Nodes(ctx context.Context) ([]Node, error)
 	// RemoveNode removes a node for good. It refuses to remove the last copy of any data, or the
@@ -302,6 +303,7 @@ func register(api *routes, s Service) {
 	registerCluster(api, s)
 	registerScrub(api, s)
 	registerParity(api, s)
+	registerActivity(api, s)
 	if c, ok := s.(ContentsService); ok {
 		registerContents(api, c)
 	}

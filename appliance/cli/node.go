@@ -33,6 +33,8 @@ func showNodes(w io.Writer, nodes []api.Node) {
 			state += " for " + ago(*n.Since)
 		case state == "unheard":
 			state = "not heard from"
+		case n.Silent:
+			state += ", but silent"
 		}
 		switch {
 		case n.Draining && n.Links > 0:

@@ -1,0 +1,57 @@
+package integration
+
+import (
+	"slices"
+	"testing"
+
+	"petal/appliance/api"
+)
+
+// silentAt returns the nodes that count as up and are silent, as a node sees them.
+func (d *demo) silentAt(node int) (names []string) {
+	d.t.Helper()
+	nodes, err := d.clientOf(node).Nodes(d.t.Context())
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for _, n := range nodes {
+		if n.Silent && n.State == "up" {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// TestActivity: a node without hosts tells of the load and the sessions of the others, and of a
+// node's death before the cluster has agreed on it.
+func TestActivity(t *testing.T) {
+	const host = "iqn.2026-11.test:watched"
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--set", patient, "--unsupervised")
+	l := d.loadOn(2, 3, "--initiator", host, "--size", "1MiB")
+	var a api.Activity
+	eventually(t, healLimit, "n1 tells of reads and writes at n2 and n3", func() bool {
+		a, _ = d.client().Activity(t.Context())
+		return len(a.Nodes) == 3 && a.Nodes[1].Read.IOPS > 0 && a.Nodes[2].Write.IOPS > 0
+	})
+	if len(a.Disks) != 1 || a.Disks[0] != (api.NamedLoad{Name: "demo", Load: a.Total}) || len(a.Hosts) != 1 || a.Hosts[0].Name != host ||
+		a.Nodes[0].Load != (api.Load{}) || a.Nodes[1].Sessions != 1 || a.Nodes[2].Bricks[0].Total == 0 || a.Total.Write.P50 <= 0 || len(a.Silent) > 0 {
+		t.Errorf("%+v", a)
+	}
+	var sessions []api.NodeSession
+	eventually(t, healLimit, "n1 lists both sessions", func() bool {
+		sessions, _ = d.client().AllSessions(t.Context())
+		return len(sessions) == 2
+	})
+	if sessions[0].Node != "n2" || sessions[1].Node != "n3" || sessions[1].Initiator != host {
+		t.Errorf("%+v", sessions)
+	}
+	l.finish()
+
+	eventually(t, healLimit, "n1 hears all", func() bool { return len(d.silentAt(1)) == 0 })
+	d.play("kill", 3)
+	eventually(t, healLimit, "n3 is silent while it counts as up", func() bool { return slices.Equal(d.silentAt(1), []string{"n3"}) })
+	eventually(t, healLimit, "n1 tells of the others", func() bool {
+		a, _ = d.client().Activity(t.Context())
+		return len(a.Nodes) == 2 && slices.Equal(a.Silent, []string{"n3"})
+	})
+}
