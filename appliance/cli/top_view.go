@@ -1,0 +1,221 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/jedib0t/go-pretty/v6/text"
+
+	"petal/appliance/api"
+)
+
+// What petal top lists, and in which order. The key of a kind is its first letter.
+var (
+	topKinds  = []string{"disk", "host", "node"}
+	topOrders = []string{"iops", "bytes", "latency", "errors", "name"}
+)
+
+// topSample is what a node has answered.
+type topSample struct {
+	activity api.Activity
+	status   api.Status
+	err      error
+	late     bool // the next answer is overdue
+}
+
+// topView turns a sample into lines of text.
+type topView struct {
+	topSample
+	by, order string
+}
+
+func (v *topView) press(key byte) {
+	if i := slices.IndexFunc(topKinds, func(kind string) bool { return kind[0] == key }); i >= 0 {
+		v.by = topKinds[i]
+	} else if key == 's' {
+		v.order = topOrders[(slices.Index(topOrders, v.order)+1)%len(topOrders)]
+	}
+}
+
+// topColumn is a column of figures. Its width is fixed, so that the table stands still.
+type topColumn struct {
+	header string
+	width  int
+	need   int // a narrow terminal drops those with the lowest first
+	cell   func(api.Load) string
+}
+
+var topColumns = []topColumn{
+	{"READS/S", 7, 4, func(l api.Load) string { return perSecond(l.Read.IOPS) }},
+	{"READ/S", 7, 2, func(l api.Load) string { return size(uint64(l.Read.Bytes)) }},
+	{"P50", 6, 0, func(l api.Load) string { return latency(l.Read.P50) }},
+	{"P99", 6, 3, func(l api.Load) string { return latency(l.Read.P99) }},
+	{"WRITES/S", 8, 4, func(l api.Load) string { return perSecond(l.Write.IOPS) }},
+	{"WRITTEN/S", 9, 2, func(l api.Load) string { return size(uint64(l.Write.Bytes)) }},
+	{"P50", 6, 0, func(l api.Load) string { return latency(l.Write.P50) }},
+	{"P99", 6, 3, func(l api.Load) string { return latency(l.Write.P99) }},
+	{"ERRORS/S", 8, 1, func(l api.Load) string { return perSecond(l.Errors) }},
+}
+
+func perSecond(n float64) string { return strconv.FormatFloat(n, 'f', 0, 64) }
+
+// latency formats seconds in at most six characters.
+func latency(s float64) string {
+	switch {
+	case s == 0:
+		return "-"
+	case s < 0.0009995:
+		return fmt.Sprintf("%.0fus", s*1e6)
+	case s < 0.09995:
+		return fmt.Sprintf("%.1fms", s*1e3)
+	case s < 0.9995:
+		return fmt.Sprintf("%.0fms", s*1e3)
+	}
+	return fmt.Sprintf("%.1fs", s)
+}
+
+// printable replaces what a terminal would not show as text.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, s)
+}
+
+// fitName makes a name exactly so wide. It keeps the end, where the names of hosts differ.
+func fitName(name string, width int) string {
+	if text.StringWidth(name) > width {
+		rest := []rune(name)
+		for len(rest) > 0 && text.StringWidth(string(rest)) >= width {
+			rest = rest[1:]
+		}
+		name = "<" + string(rest)
+	}
+	return name + strings.Repeat(" ", max(width-text.StringWidth(name), 0))
+}
+
+// health says in one line how the cluster is, the worst first.
+func (v *topView) health() string {
+	st, c := v.status, v.status.Cluster
+	var bad []string
+	add := func(is bool, what string) {
+		if is {
+			bad = append(bad, what)
+		}
+	}
+	add(v.late, "NO ANSWER, these figures are old")
+	add(!c.Quorum, "NO QUORUM")
+	add(len(v.activity.Silent) > 0, "no answer from "+someNames(v.activity.Silent))
+	add(len(st.Unhealthy) > 0, count(len(st.Unhealthy), "disk")+" not healthy")
+	add(len(st.Problems) > 0, count(len(st.Problems), "problem")+" (petal status)")
+	add(len(bad) == 0, "healthy")
+	return fmt.Sprintf("%s %s: %s; %d of %s up, %s", v.activity.Time.Local().Format(time.TimeOnly), st.Node, strings.Join(bad, ", "), c.Up, count(c.Nodes, "node"), count(st.Disks, "disk"))
+}
+
+// rows returns the total, and then the list that is chosen, in the order that is chosen.
+func (v *topView) rows() []api.NamedLoad {
+	rows := slices.Clone(map[string][]api.NamedLoad{"disk": v.activity.Disks, "host": v.activity.Hosts}[v.by])
+	if v.by == "node" {
+		for _, n := range v.activity.Nodes {
+			rows = append(rows, api.NamedLoad{Name: n.Name, Load: n.Load})
+		}
+	}
+	weight := func(l api.Load) float64 {
+		switch v.order {
+		case "iops":
+			return l.Read.IOPS + l.Write.IOPS
+		case "bytes":
+			return l.Read.Bytes + l.Write.Bytes
+		case "latency":
+			return max(l.Read.P99, l.Write.P99)
+		case "errors":
+			return l.Errors
+		}
+		return 0
+	}
+	slices.SortFunc(rows, func(x, y api.NamedLoad) int {
+		return cmp.Or(cmp.Compare(weight(y.Load), weight(x.Load)), cmp.Compare(x.Name, y.Name))
+	})
+	return slices.Insert(rows, 0, api.NamedLoad{Name: "(all)", Load: v.activity.Total})
+}
+
+// fitColumns returns the columns that fit beside the names, and the width that is left for these.
+func fitColumns(width, names int) (columns []topColumn, left int) {
+	const enough = 20 // of a name, to tell it from others
+	columns = slices.Clone(topColumns)
+	for need := 0; ; need++ {
+		left = width
+		for _, c := range columns {
+			left -= c.width + 1
+		}
+		if left >= min(names, enough) || need == 4 {
+			return columns, max(min(left, names), 1)
+		}
+		columns = slices.DeleteFunc(columns, func(c topColumn) bool { return c.need == need })
+	}
+}
+
+// topHeader is the index of the table's header among the lines.
+const topHeader = 2
+
+// lines returns the health and the table for a terminal so wide, or whole with 0.
+func (v *topView) lines(width int) []string {
+	if v.err != nil {
+		return []string{printable(v.err.Error()), "trying again each second"}
+	}
+	rows, columns, names := v.rows(), topColumns, 0
+	for i := range rows {
+		rows[i].Name = printable(rows[i].Name)
+		names = max(names, text.StringWidth(rows[i].Name))
+	}
+	if width > 0 {
+		columns, names = fitColumns(width, max(names, 8))
+	}
+	line := func(name string, cell func(topColumn) string) string {
+		out := fitName(name, names)
+		for _, c := range columns {
+			out += fmt.Sprintf(" %*s", c.width, cell(c))
+		}
+		return out
+	}
+	lines := []string{printable(v.health()), "", line(strings.ToUpper(v.by), func(c topColumn) string { return c.header })}
+	for _, r := range rows {
+		lines = append(lines, line(r.Name, func(c topColumn) string { return c.cell(r.Load) }))
+	}
+	return lines
+}
+
+// frame returns all lines of a terminal. The last names the keys.
+func (v *topView) frame(width, height int) []string {
+	lines, room := v.lines(width), max(height-1, 1)
+	if more := len(lines) - room; more > 0 && room > topHeader+2 {
+		lines[room-1] = fmt.Sprintf("and %d more", more+1)
+	}
+	frame := make([]string, height)
+	frame[height-1] = "q quit  d disks  h hosts  n nodes  s sort: " + v.order
+	copy(frame[:room], lines)
+	for i := range frame {
+		frame[i] = cutLine(frame[i], width)
+	}
+	if v.err == nil && room > topHeader {
+		frame[topHeader] = "\x1b[7m" + frame[topHeader] + "\x1b[m"
+	}
+	return frame
+}
+
+// cutLine returns as much of a line as fits.
+func cutLine(line string, width int) string {
+	for i, r := range line {
+		if width -= text.RuneWidth(r); width < 0 {
+			return line[:i]
+		}
+	}
+	return line
+}
