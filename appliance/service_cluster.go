@@ -228,22 +228,6 @@ func (a *appliance) ForceLink(ctx context.Context, name string, f api.ForceLink)
 	return nil
 }
 
-func (a *appliance) Events(_ context.Context, after uint64) ([]api.Event, error) {
-	s := a.node.State()
-	out := []api.Event{}
-	for _, e := range s.Events() {
-		if e.Number <= after {
-			continue
-		}
-		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: e.Text}
-		if e.Server != 0 {
-			x.Node = s.NameOf(e.Server)
-		}
-		out = append(out, x)
-	}
-	return out, nil
-}
-
 func (a *appliance) Throttle(_ context.Context, rate int64) error {
 	a.node.SetResyncRate(rate)
 	a.log.Info("resync rate", "bytes_per_second", rate)

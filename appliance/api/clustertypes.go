@@ -189,6 +189,10 @@ type Event struct {
 	Kind   string    `json:"kind"`
 	Node   string    `json:"node,omitempty"`
 	Text   string    `json:"text"`
+
+	Attention bool   `json:"attention,omitempty" doc:"it needs somebody"`
+	Resolved  bool   `json:"resolved,omitempty" doc:"it ends what earlier events with its subject have told of"`
+	Subject   string `json:"subject,omitempty" doc:"the same for events that need somebody and for the one that resolves them; absent: no event will"`
 }
 
 // Access is a token with which somebody administers the cluster over the network.

@@ -1,0 +1,164 @@
+package appliance
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+func (a *appliance) Events(_ context.Context, after uint64) ([]api.Event, error) {
+	return describeEvents(a.node.State(), after), nil
+}
+
+// effect is what an event means to those who look after a cluster.
+type effect int
+
+const (
+	needsSomebody effect = iota
+	resolves             // it happens only after a trouble, whose event may have left the log
+	mayResolve           // it also happens when all is well
+)
+
+// eventRule recognizes events by their kind and the beginning of their text.
+type eventRule struct {
+	kind   string
+	text   *regexp.Regexp // its first group, if it has one, says which of several things is meant
+	effect effect
+	topic  string // empty: no event resolves it
+}
+
+func rule(kind, text string, e effect, topic string) eventRule {
+	return eventRule{kind, regexp.MustCompile(`(?s)^` + text), e, topic}
+}
+
+const topicDown = "down"
+
+// eventRules say which events need somebody. They go by the texts because these are all that the
+// agreed state has, also of events that an older release has written. The first rule that fits
+// counts. docs/monitoring.md lists them.
+var eventRules = []eventRule{
+	rule("member", `node \S+ does not answer`, needsSomebody, topicDown),
+	rule("member", `node \S+ answers again`, resolves, topicDown),
+	rule("member", `node \S+ is no longer a member`, mayResolve, topicDown),
+	rule("member", `node \S+ is lost for good`, mayResolve, topicDown),
+	rule("member", `the directory of node \S+ was lost or set back`, needsSomebody, ""),
+	rule("cut-off", `\S+ does not reach `, needsSomebody, "cut-off"),
+	rule("cut-off", `\S+ reaches `, resolves, "cut-off"),
+	rule("brick", `(?:the )?brick .*of node \S+ has failed`, needsSomebody, "brick"),
+	rule("member", `node \S+ starts`, mayResolve, "brick"),
+	rule("brick", `brick .* could not be opened`, needsSomebody, ""),
+	rule("space", `(?:the )?brick (.*?) ?of node \S+ is more than `, needsSomebody, "space"),
+	rule("space", `(?:the )?brick (.*?) ?of node \S+ has room again`, resolves, "space"),
+	rule("snapshot", `the replication of disk (\S+) to \S+ has failed`, needsSomebody, "replication"),
+	rule("snapshot", `the replication of disk (\S+) to \S+ goes on`, resolves, "replication"),
+	rule("snapshot", `disk (\S+) is no longer replicated to `, mayResolve, "replication"),
+	rule("scrub", `a scrub has `, needsSomebody, ""),
+	rule("refused", `node \S+ could not start`, needsSomebody, ""),
+	rule("refused", `node \S+ may not start`, needsSomebody, ""),
+	rule("clock", ``, needsSomebody, ""),
+	rule("loss", ``, needsSomebody, ""),
+}
+
+// The ends of the events that begin and end a node's maintenance.
+const (
+	maintenanceBegins = " is in maintenance: its copies are not made anew elsewhere while it is off"
+	maintenanceEnds   = " is not in maintenance any more"
+)
+
+// describeEvents returns the events after a number, oldest first.
+func describeEvents(s *meta.State, after uint64) []api.Event {
+	out, all := []api.Event{}, s.Events()
+	if lastEvent(s) <= after {
+		return out
+	}
+	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.Server]bool{}}
+	for _, e := range all {
+		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: e.Text}
+		if t.judge(e, &x); e.Number <= after {
+			continue
+		}
+		if e.Server != 0 {
+			x.Node = s.NameOf(e.Server)
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// lastEvent returns the number of the latest event, or 0.
+func lastEvent(s *meta.State) uint64 {
+	if all := s.Events(); len(all) > 0 {
+		return all[len(all)-1].Number
+	}
+	return 0
+}
+
+// maintainedAtFirst returns the nodes that were in maintenance before the oldest event.
+func maintainedAtFirst(s *meta.State) map[placement.Server]bool {
+	was := map[placement.Server]bool{}
+	for _, srv := range s.Servers() {
+		was[srv.ID] = srv.Maintenance
+	}
+	for _, e := range slices.Backward(s.Events()) {
+		if on, ok := maintenanceOf(e); ok {
+			was[e.Server] = !on
+		}
+	}
+	return was
+}
+
+// maintenanceOf reports whether an event is about maintenance, and whether that begins.
+func maintenanceOf(e *meta.Event) (on, ok bool) {
+	on = strings.HasSuffix(e.Text, maintenanceBegins)
+	return on, e.Kind == "member" && (on || strings.HasSuffix(e.Text, maintenanceEnds))
+}
+
+// troubles follows the events in their order. A node that is off during its maintenance needs
+// nobody, unless it is still off when that ends.
+type troubles struct {
+	open       map[string]bool // by subject
+	maintained map[placement.Server]bool
+	excused    map[placement.Server]bool // it went down during its maintenance, and is not back
+}
+
+// judge sets the fields of x that say whether e needs somebody.
+func (t *troubles) judge(e *meta.Event, x *api.Event) {
+	if on, ok := maintenanceOf(e); ok {
+		if t.maintained[e.Server] = on; !on && t.excused[e.Server] {
+			x.Attention, x.Subject, x.Text = true, subject(topicDown, e.Server, ""), e.Text+", and does not answer"
+			t.open[x.Subject], t.excused[e.Server] = true, false
+		}
+		return
+	}
+	i := slices.IndexFunc(eventRules, func(r eventRule) bool { return r.kind == e.Kind && r.text.MatchString(e.Text) })
+	if i < 0 {
+		return
+	}
+	r := eventRules[i]
+	about := subject(r.topic, e.Server, strings.Join(r.text.FindStringSubmatch(e.Text)[1:], ""))
+	switch {
+	case r.topic == topicDown && t.maintained[e.Server] && !t.open[about]:
+		t.excused[e.Server] = r.effect == needsSomebody
+	case r.effect == needsSomebody:
+		x.Attention, x.Subject, t.open[about] = true, about, true
+	case r.effect == resolves || t.open[about]:
+		x.Resolved, x.Subject, t.open[about] = true, about, false
+	}
+}
+
+// subject names a trouble: "down 2", "space 3 /srv/disk2", "replication data".
+func subject(topic string, node placement.Server, thing string) string {
+	if topic != "" && node != 0 {
+		topic += fmt.Sprintf(" %d", uint32(node))
+	}
+	if thing != "" {
+		topic += " " + thing
+	}
+	return topic
+}
