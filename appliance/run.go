@@ -20,6 +20,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/web"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/journal/vfs"
@@ -160,7 +161,9 @@ func (a *appliance) start(ctx context.Context) error {
 	go a.followState()
 	a.recovery = time.Since(a.started)
 	scrape := a.metrics.handler()
-	a.admin.serve(adminHandlers{api.Handler(a, Version, scrape), scrape, api.RemoteHandler(a, Version, scrape, a.newAuthenticator()), a.node.AdminTLS()}, a.log)
+	gate := a.newAuthenticator()
+	remote := web.New(web.Config{Source: a, API: api.RemoteHandler(a, Version, scrape, gate), Admit: gate.Admit, Log: a.log})
+	a.admin.serve(adminHandlers{api.Handler(a, Version, scrape), scrape, remote, a.node.AdminTLS()}, a.log)
 	return nil
 }
 

@@ -11,6 +11,8 @@ needs=(
 	"qemu-img      qemu-utils     TestQEMU,TestFlippedBit"
 	"block-iscsi   qemu-block-extra TestQEMU,TestFlippedBit"
 	"strace        strace         TestBrickFails"
+	"chromedriver  chromium-driver TestDashboard"
+	"npm           npm            TestDashboardPages"
 )
 have() {
 	case $1 in
@@ -34,4 +36,5 @@ for need in "${needs[@]}"; do
 	have "$command" || echo "SKIPPED: $tests: no $command (apt install $package)" >&2
 done
 "$(dirname "$0")/guest.sh" fetch >/dev/null || echo "SKIPPED: TestKernel: guest.sh cannot fetch its packages" >&2
+"$(dirname "$0")/axe.sh" fetch >/dev/null || echo "SKIPPED: TestDashboardPages: axe.sh cannot fetch axe-core" >&2
 exit 0

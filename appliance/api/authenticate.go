@@ -36,15 +36,28 @@ const (
 
 func (g *Authenticator) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		from := sender(r)
-		who, err := g.authenticate(from, r.Header.Get("Authorization"))
+		who, err := g.admit(r, r.Header.Get("Authorization"))
 		if err != nil {
-			g.Refused(from, err.Error())
 			answerError(w, err)
 			return
 		}
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
 	})
+}
+
+// Admit returns the holder of a token that came with r in another way than in its header. Wrong
+// tokens count against the sender's address as they do there. The error is an *Error.
+func (g *Authenticator) Admit(r *http.Request, token string) (Caller, error) {
+	return g.admit(r, "Bearer "+token)
+}
+
+func (g *Authenticator) admit(r *http.Request, header string) (Caller, error) {
+	from := sender(r)
+	who, err := g.authenticate(from, header)
+	if err != nil {
+		g.Refused(from, err.Error())
+	}
+	return who, err
 }
 
 // sender returns the address that a request came from. All addresses of an IPv6 network count as

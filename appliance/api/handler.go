@@ -248,7 +248,7 @@ func routeEmpty[I any](api *routes, may Role, method, path, summary string, f fu
 }
 
 func operate[I, O any](api *routes, may Role, method, path, summary string, f func(context.Context, *I, *[]string) (*O, error)) {
-	if !api.most.may(may) {
+	if !api.most.May(may) {
 		return
 	}
 	op := huma.Operation{Method: method, Path: path, OperationID: operationID(summary), Summary: summary, MaxBodyBytes: maxBody}
@@ -259,7 +259,7 @@ func operate[I, O any](api *routes, may Role, method, path, summary string, f fu
 	}
 	huma.Register(api.API, op, func(ctx context.Context, in *I) (answer *O, err error) {
 		who, _ := ctx.Value(callerKey{}).(Caller)
-		if who.Role.may(may) {
+		if who.Role.May(may) {
 			ctx, warnings := withWarnings(ctx)
 			if method != http.MethodGet {
 				api.settled(ctx)

@@ -126,7 +126,7 @@ func TestRoles(t *testing.T) {
 			err, _ := out[len(out)-1].Interface().(error)
 			e, _ := errors.AsType[*Error](err)
 			switch {
-			case role.may(need) != (err == nil) || role.may(need) != (r.asked == x.method):
+			case role.May(need) != (err == nil) || role.May(need) != (r.asked == x.method):
 				t.Errorf("%s asks for %s, which is for %s: %v, reached %q", role, x.method, need, err, r.asked)
 			case err != nil && need != onSocket && (e == nil || e.Kind != Forbidden || !strings.Contains(e.Advice, string(need))):
 				t.Errorf("%s asks for %s: %#v", role, x.method, err)
@@ -158,7 +158,7 @@ func TestRolesAreDocumented(t *testing.T) {
 			for method, op := range operations {
 				if len(op.Security) == 0 {
 					local++
-				} else if role := op.Security[0][tokenScheme][0]; !Admin.may(role) || (role == Viewer) != (method == "get") {
+				} else if role := op.Security[0][tokenScheme][0]; !Admin.May(role) || (role == Viewer) != (method == "get") {
 					t.Errorf("%s %s is for %s", method, path, role)
 				}
 			}

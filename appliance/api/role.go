@@ -27,7 +27,8 @@ const (
 
 var roles = []Role{Viewer, Operator, Admin, onSocket}
 
-func (r Role) may(what Role) bool {
+// May reports whether the role includes another one.
+func (r Role) May(what Role) bool {
 	have, need := slices.Index(roles, r), slices.Index(roles, what)
 	return need >= 0 && have >= need
 }

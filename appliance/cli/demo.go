@@ -41,7 +41,8 @@ serves until it is interrupted, or runs CMD and exits with its status.
 Meanwhile, from another terminal, "petal demo kill 3" kills node 3 and "petal
 demo start 3" starts it again. "pause" stops a process, and "resume" continues it.
 "cut" breaks a node's network to the other nodes, and "heal" restores it.
-Nodes talk to each other at 127.0.1.I:PORT, over TLS unless --plain.
+Nodes talk to each other at 127.0.1.I:PORT, over TLS unless --plain, and serve
+the dashboard at https://127.0.2.I:PORT/.
 
 CMD finds in its environment: PETAL_URL (as in the ready line), PETAL_PORTALS
 (ADDRESS:PORT of each node, separated by spaces), PETAL_DIR, and PETAL_ADMIN (the
@@ -422,7 +423,10 @@ The disk is thin and durable. In another terminal:
   qemu-img info %[2]s
   %[6]s bench --time 10s %[2]s      (overwrites the disk)
   iscsiadm -m discovery -t st -p %[3]s && iscsiadm -m node -T %[4]s -l   (as root)%[7]s
-Stop with Ctrl-C.%[5]s`, d.nodes[0].socket(), d.url(), d.nodes[0].portal, demoTarget, keep, d.self(), d.sayCluster())
+The dashboard is at https://%[8]s/ (the browser warns: the cluster signs its own certificates).
+This prints a token to log in with:
+  %[6]s access create me --role admin
+Stop with Ctrl-C.%[5]s`, d.nodes[0].socket(), d.url(), d.nodes[0].portal, demoTarget, keep, d.self(), d.sayCluster(), d.nodes[0].admin)
 }
 
 // sayCluster describes what a user can try with several nodes.
@@ -436,7 +440,7 @@ func (d *demo) sayCluster() string {
 	}
 	return fmt.Sprintf(`
   %[1]s cluster status; %[1]s node list; %[1]s events
-  %[1]s bench --verify --time 60s --sessions 2 --portals %[2]s %[3]s
+  %[1]s bench --verify --time 60s --sessions 2 --portals %[2]s %[3]s   (overwrites it, too)
   %[1]s demo kill %[4]d; %[1]s demo start %[4]d    (also pause, resume, cut, heal)`, d.self(), strings.Join(portals, ","), d.url(), min(3, len(d.nodes)))
 }
 

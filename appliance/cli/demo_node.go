@@ -34,6 +34,7 @@ type demoNode struct {
 	dir       string
 	portal    string
 	peers     string   // the address for other nodes
+	admin     string   // the address of the API and the dashboard
 	scale     float64  // of the cluster's times
 	plain     bool     // no TLS between the nodes
 	keys      []string // additional settings, each TABLE.KEY=VALUE
@@ -49,7 +50,8 @@ type demoNode struct {
 func newDemoNode(dir string, index, port, of int) *demoNode {
 	i := strconv.Itoa(index)
 	return &demoNode{index: index, of: of, dir: filepath.Join(dir, "n"+i), scale: 1,
-		portal: net.JoinHostPort("127.0.0."+i, strconv.Itoa(port)), peers: net.JoinHostPort("127.0.1."+i, strconv.Itoa(port))}
+		portal: net.JoinHostPort("127.0.0."+i, strconv.Itoa(port)), peers: net.JoinHostPort("127.0.1."+i, strconv.Itoa(port)),
+		admin: net.JoinHostPort("127.0.2."+i, strconv.Itoa(port))}
 }
 
 func (n *demoNode) file() string   { return filepath.Join(n.dir, "petal.toml") }
@@ -150,9 +152,10 @@ dir = %q
 listen = %q
 [admin]
 socket = %q
+listen = %q
 [[brick]]
 path = %q
-`, n.index, n.dir, n.portal, n.socket(), filepath.Join(n.dir, "brick"))
+`, n.index, n.dir, n.portal, n.socket(), n.admin, filepath.Join(n.dir, "brick"))
 	if n.of > 1 { // the nodes share one machine and one disk
 		text += fmt.Sprintf(`journal = "%s"
 [cluster]

@@ -1,0 +1,227 @@
+package integration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+	"petal/target/initiator"
+)
+
+func (d *demo) dashboard(node int) string { return fmt.Sprintf("127.0.2.%d:%d", node, d.port) }
+
+// browse starts a browser and logs in as an admin at the first node, as a person does.
+func (d *demo) browse() *browser {
+	d.t.Helper()
+	b := startBrowser(d.t, d.dashboard(1))
+	b.open("/")
+	b.fill("Access token", d.token("tester"))
+	b.choose("Log in")
+	b.says("h1", "Overview")
+	return b
+}
+
+func (d *demo) token(name string) string {
+	d.t.Helper()
+	a, err := d.clientOf(1).CreateAccess(context.Background(), api.NewAccess{Name: name, Role: api.Admin})
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return a.Token
+}
+
+func (b *browser) hasNoComplaints(where string) {
+	b.t.Helper()
+	if list := b.complaints(); len(list) > 0 {
+		b.t.Errorf("%s: %q", where, list)
+	}
+}
+
+// hostile is a name that would run, end an attribute or be computed if it were not text.
+const hostile = `=1+1"'><script>hit=1</script><img/src=x>`
+
+// audit checks the page that is shown: axe finds nothing, it fits the window, nothing that users
+// typed has become markup, and the browser has no complaint.
+func (b *browser) audit(axe, name string) {
+	b.t.Helper()
+	b.shoot(name)
+	var found []string
+	b.eval(axe+`; return axe.run({preload: false}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
+		document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
+		window.hit || document.querySelector("img[src=x], main script") ? ["a name has become markup"] : []))`, &found)
+	if len(found) > 0 {
+		b.t.Errorf("%s: %s", name, strings.Join(found[:min(len(found), 5)], "\n"))
+	}
+	b.hasNoComplaints(name)
+}
+
+// furnish gives a demo something of everything that pages show, and returns the name of a host.
+func (d *demo) furnish() string {
+	t, ctx, c := d.t, context.Background(), d.clientOf(1)
+	_, err := c.CreateDisk(ctx, api.NewDisk{Name: "scratch", Size: 1 << 30, Scheme: "stripe"})
+	if err == nil {
+		_, err = c.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"demo", "scratch"}, Name: "monday", Labels: map[string]string{"note": hostile}})
+	}
+	if err == nil {
+		_, err = c.CreateDisk(ctx, api.NewDisk{Name: "trial", From: "demo@monday"})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	host := "iqn.2026-11.example:" + hostile
+	s, err := initiator.Dial(ctx, initiator.URL{Host: d.portal(2), Target: "iqn.2026-11.petal:demo"}, initiator.Options{Name: host})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Logout(ctx) })
+	return host
+}
+
+// TestDashboardPages shows every page in Chromium, wide and light, narrow and dark. With
+// PETAL_SHOTS=DIR it shows the other two ways as well, and leaves pictures there.
+func TestDashboardPages(t *testing.T) {
+	o := run(t, runLimit, "../../packaging/axe.sh")
+	axe, err := os.ReadFile(strings.TrimSpace(o.stdout))
+	if err != nil {
+		t.Skip("SKIPPED: ", o.stderr)
+	}
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "256MiB", "--scale", "5")
+	host := d.furnish()
+	limit := uint64(100)
+	if _, err := d.clientOf(1).ChangeDisk(context.Background(), "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: &limit}}); err != nil { // leaves the processors to the browser
+		t.Fatal(err)
+	}
+	d.loadOn(1, 2)
+	b := d.browse()
+	b.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
+	type look struct {
+		width   int
+		colours string
+	}
+	looks := []look{{1280, "light"}, {390, "dark"}}
+	if os.Getenv("PETAL_SHOTS") != "" {
+		looks = append(looks, look{1280, "dark"}, look{390, "light"})
+	}
+	for _, p := range []struct{ path, says string }{
+		{"", "3 of 3 up"}, {"disks", "trial"}, {"disk?name=demo", "It goes on, whichever"}, {"snapshots", "scratch@monday"}, {"nodes", "1 disk would lose data"},
+		{"node?name=n2", "Still served: 2 disks"}, {"hosts", hostile}, {"host?name=" + url.QueryEscape(host), "iqn.2026-11.petal:demo"}, {"space", "mirror3"},
+		{"jobs", "Scrub"}, {"events", "scratch"}, {"do/create", "Scheme"}, {"do/delete?disk=demo", "To confirm"}, {"login", "Access token"},
+	} {
+		b.open("/ui/" + p.path)
+		b.says("main", p.says)
+		for _, l := range looks {
+			b.look(l.width, l.colours)
+			b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
+			name, _, _ := strings.Cut(strings.TrimPrefix(p.path, "do/"), "?")
+			b.audit(string(axe), fmt.Sprintf("%s-%d-%s", cmp.Or(name, "overview"), l.width, l.colours))
+		}
+	}
+	d.play("kill", 3)
+	b.open("/ui/")
+	b.says("#alarm", "Not served, or only in part: scratch")
+	for _, l := range looks {
+		b.look(l.width, l.colours)
+		b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
+		b.audit(string(axe), fmt.Sprintf("alarm-%d-%s", l.width, l.colours))
+	}
+}
+
+// TestDashboardForms takes a disk through its life with the keyboard alone, and asks the API
+// whether that was so.
+func TestDashboardForms(t *testing.T) {
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
+	b, ctx, c := d.browse(), context.Background(), d.clientOf(2)
+	send := func(form, button, said string, fields ...string) {
+		t.Helper()
+		if form != "" {
+			b.choose(form)
+		}
+		for pair := range slices.Chunk(fields, 2) {
+			b.fill(pair[0], pair[1])
+		}
+		b.choose(button)
+		b.says("main", said)
+	}
+	send("Create a disk", "Create", "Disk web was created", "Name", "web", "Size", "1 GiB")
+	send("Resize", "Resize", "has 2 GiB now", "New size", "2g")
+	send("Snapshot", "Take the snapshot", "Taken: web@before", "Name", "before")
+	send("Map", "Map", "is mapped to", "Target", "iqn.2026-11.petal:demo", "LUN", "7")
+	if disk, err := c.Disk(ctx, "web"); err != nil || disk.Size != 2<<30 || disk.Snapshots != 1 || !slices.Contains(disk.Exports, api.Export{Target: "iqn.2026-11.petal:demo", LUN: 7}) {
+		t.Fatalf("%+v, %v", disk, err)
+	}
+	send("Clone web@before", "Clone", "Disk web2 is a clone of web@before", "Name", "web2")
+	b.hasNoComplaints("forms that succeed")
+
+	send("Delete", "Delete the disk", "Nothing was changed", "To confirm, type web2", "web")
+	if disk, err := c.Disk(ctx, "web2"); err != nil || disk.From != "web@before" {
+		t.Fatalf("after a wrong name: %+v, %v", disk, err)
+	}
+	send("", "Delete the disk", "Disk web2 was deleted", "To confirm, type web2", "web2")
+	if disks, err := c.Disks(ctx); err != nil || len(disks) != 2 {
+		t.Fatalf("%+v, %v", disks, err)
+	}
+
+	// A search goes on while the page is renewed, and keeps its text and the focus.
+	b.fill("Search the disks", "we")
+	b.says("#pager", "1 to 1 of 1")
+	if _, err := c.CreateDisk(ctx, api.NewDisk{Name: "west", Size: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	b.says("#pager", "1 to 2 of 2")
+	b.until("document.activeElement.value == 'we'")
+
+	b.choose("Nodes")
+	b.choose("n3")
+	send("Drain", "Drain", "The drain of n3 has begun")
+	b.choose("Jobs")
+	b.says("main", "it is empty: petal node remove n3")
+	if err := c.RemoveAccess(ctx, "tester"); err != nil {
+		t.Fatal(err)
+	}
+	b.says("h1", "Log in")
+	if log := d.log(); !strings.Contains(log, `who="token tester" what="delete disk"`) {
+		t.Errorf("the log does not say who has deleted the disk:\n%s", ends(log))
+	}
+}
+
+// TestDashboardTellsOfDeath: a page that is open says that a node has died or hangs, and what to
+// do, also if that is its own node. How soon is judged only with PETAL_SOAK, on a quiet machine.
+func TestDashboardTellsOfDeath(t *testing.T) {
+	scale, soak := "2", os.Getenv("PETAL_SOAK") != ""
+	if soak {
+		scale = "1"
+	}
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised", "--scale", scale)
+	b := d.browse()
+	for _, c := range []struct {
+		what, undo  string
+		node        int
+		where, says string
+	}{{"kill", "start", 3, "#alarm", "look at n3"}, {"pause", "resume", 2, "#alarm", "look at n2"}, {"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
+		if !soak && c.what == "pause" {
+			continue
+		}
+		b.says(".title", "All is well")
+		b.until("!document.body.classList.contains('lost') && document.querySelectorAll('#lost a').length == 2")
+		began := time.Now()
+		d.play(c.what, c.node)
+		b.says(c.where, c.says)
+		took := time.Since(began)
+		b.says(c.where, "systemctl start petal")
+		b.shoot(fmt.Sprintf("%s-%d", c.what, c.node))
+		if t.Logf("%s %d: told after %v", c.what, c.node, took.Round(time.Millisecond)); soak && took > 2*time.Second {
+			t.Errorf("%s %d: that is more than 2 s", c.what, c.node)
+		}
+		if c.undo != "" {
+			d.play(c.undo, c.node)
+		}
+	}
+	b.until("document.querySelector('#lost a').href == arguments[0]", "https://"+d.dashboard(2)+"/ui/")
+}

@@ -1,0 +1,251 @@
+package web
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"petal/appliance/api"
+)
+
+// actions are the forms, by the last part of their paths.
+var actions = map[string]action{
+	"create": createDisk, "resize": onDisk(resizeDisk), "delete": onDisk(deleteDisk), "map": onDisk(mapDisk), "unmap": onDisk(unmapDisk),
+	"snapshot": onDisk(makeSnapshot), "clone": onSnapshot(cloneSnapshot), "roll-back": onSnapshot(rollBack), "delete-snapshot": onSnapshot(deleteSnapshot),
+	"drain": onNode(drainNode), "drain-brick": onNode(drainBrick), "maintenance": onNode(maintainNode),
+}
+
+// The fields that several forms have.
+var (
+	nameField  = field{Name: "name", Label: "Name", Required: true}
+	hostsField = field{Name: "hosts", Label: "Hosts that may use it", Help: "Initiator names or groups, with spaces between them. Empty: every host that reaches the nodes."}
+	forceField = field{Name: "force", Label: "Even if hosts use it", Check: true}
+)
+
+func diskLink(name string) string { return link("disk", "name", name) }
+
+// onDisk makes the action for a form about the disk that the address names.
+func onDisk(of func(*view, api.Disk) form) action {
+	return func(v *view) (form, error) {
+		d, err := v.disk(v.param("disk"))
+		f := of(v, d)
+		f.role, f.Back = api.Operator, diskLink(d.Name)
+		return f, err
+	}
+}
+
+func onSnapshot(of func(api.Snapshot) form) action {
+	return func(v *view) (form, error) {
+		disk, name := v.param("disk"), v.param("snapshot")
+		s, ok := find(v.snapshots(disk), func(s api.Snapshot) bool { return s.Disk == disk && s.Name == name })
+		if !ok {
+			return form{}, notFound("snapshot", disk+"@"+name)
+		}
+		f := of(s)
+		f.role, f.Back = api.Operator, diskLink(disk)
+		return f, nil
+	}
+}
+
+// onNode makes the action for a form that turns something on, or with off in the address off.
+func onNode(of func(v *view, n api.Node, on bool) form) action {
+	return func(v *view) (form, error) {
+		n, err := v.node(v.param("node"))
+		f := of(v, n, v.param("off") == "")
+		f.Back = link("node", "name", n.Name)
+		return f, err
+	}
+}
+
+func createDisk(v *view) (form, error) {
+	schemes := []string{""}
+	for _, c := range read(v, &v.d.lists.space).Capacity {
+		schemes = append(schemes, c.Scheme)
+	}
+	return form{title: "Create a disk", role: api.Operator, Button: "Create", Back: link("disks"),
+		About: []string{"The disk gets a target of its own. It takes only the space that hosts write."},
+		Fields: []field{nameField, {Name: "size", Label: "Size", Help: "Such as 100 GiB or 2 TB.", Required: true},
+			{Name: "scheme", Label: "Scheme", Options: schemes, Help: "stripe has one copy, mirror two and mirror3 three. The default is mirror where there are two nodes."},
+			{Name: "block", Label: "Block size", Options: []string{"512", "4096"}}, hostsField},
+		do: func(ctx context.Context, c *api.Client, in entries) (_, _ string, err error) {
+			d := api.NewDisk{Name: in.text("name"), Scheme: in.text("scheme"), BlockSize: 512, Initiators: in.words("hosts")}
+			if in.text("block") == "4096" {
+				d.BlockSize = 4096
+			}
+			if d.Size, err = in.size("size", d.BlockSize); err == nil {
+				_, err = c.CreateDisk(ctx, d)
+			}
+			return "Disk " + d.Name + " was created.", diskLink(d.Name), err
+		}}, nil
+}
+
+func resizeDisk(_ *view, d api.Disk) form {
+	return form{title: "Resize " + d.Name, Button: "Resize",
+		About: []string{fmt.Sprintf("The disk has %s now. Hosts are told of the new size; the file system on it is grown on the host.", size(d.Size))},
+		Fields: []field{{Name: "size", Label: "New size", Help: "Such as 200 GiB.", Required: true},
+			{Name: "confirm", Label: "Only to make it smaller, type " + d.Name, Help: "All data beyond the new size is lost."}},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			bytes, err := in.size("size", d.BlockSize)
+			shrink := in.confirm(d.Name) == nil
+			switch {
+			case err != nil:
+			case bytes < d.Size && !shrink:
+				err = &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s is less than the %s that %s has, and the data beyond it would be lost.", size(bytes), size(d.Size), d.Name),
+					Advice: "Type the disk's name if this is what you want."}
+			default:
+				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink})
+			}
+			return fmt.Sprintf("Disk %s has %s now.", d.Name, size(bytes)), diskLink(d.Name), err
+		}}
+}
+
+func deleteDisk(_ *view, d api.Disk) form {
+	f := form{title: "Delete " + d.Name, Button: "Delete the disk", Confirm: d.Name, Fields: []field{forceField},
+		About: []string{fmt.Sprintf("All data of this disk of %s is deleted on all nodes. This can't be undone.", size(d.Size))},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			return "Disk " + d.Name + " was deleted.", link("disks"), c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
+		}}
+	if d.Snapshots > 0 {
+		f.Fields = append(f.Fields, field{Name: "snapshots", Label: "With its " + count(d.Snapshots, "snapshot"), Check: true, Required: true})
+	}
+	return f
+}
+
+func mapDisk(_ *view, d api.Disk) form {
+	return form{title: "Map " + d.Name, Button: "Map", About: []string{"Hosts that log in to the target find the disk there as a LUN."},
+		Fields: []field{{Name: "target", Label: "Target", Help: "Such as iqn.2026-11.petal:web.", Required: true}, {Name: "new", Label: "Create this target", Check: true},
+			{Name: "lun", Label: "LUN", Help: "0 to 255. Empty: the lowest that is free."},
+			{Name: "hosts", Label: "Hosts that see it", Help: "Initiator names or groups, with spaces between them. Empty: all that may log in to the target."}},
+		do: func(ctx context.Context, c *api.Client, in entries) (_, _ string, err error) {
+			target := in.text("target")
+			var lun *uint16
+			if text := in.text("lun"); text != "" {
+				if lun, err = parseLUN(text); err != nil {
+					return "", "", err
+				}
+			}
+			if in.ticked("new") {
+				if _, err := c.CreateTarget(ctx, target); err != nil {
+					return "", "", err
+				}
+			}
+			if _, err = c.MapLUN(ctx, target, lun, d.Name, in.words("hosts")...); err != nil && in.ticked("new") {
+				c.DeleteTarget(ctx, target, false) // so that the form can be sent again
+			}
+			return fmt.Sprintf("Disk %s is mapped to %s.", d.Name, target), diskLink(d.Name), err
+		}}
+}
+
+func parseLUN(text string) (*uint16, error) {
+	n, err := strconv.ParseUint(text, 10, 8)
+	if err != nil {
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("LUN: %q is not a number from 0 to 255.", text)}
+	}
+	return new(uint16(n)), nil
+}
+
+func unmapDisk(v *view, d api.Disk) form {
+	target, lun := v.param("target"), v.param("lun")
+	return form{title: "Unmap " + d.Name, Button: "Unmap", Confirm: d.Name, Fields: []field{forceField},
+		About: []string{fmt.Sprintf("Hosts lose LUN %s of %s, and what they have not written yet. The disk keeps its data.", lun, target)},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			x, ok := find(d.Exports, func(x api.Export) bool { return x.Target == target && fmt.Sprint(x.LUN) == lun })
+			if !ok { // the name that was typed must be that of the disk which goes
+				return "", "", &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s is not LUN %s of %s any more.", d.Name, lun, target)}
+			}
+			return fmt.Sprintf("Disk %s is unmapped from %s.", d.Name, target), diskLink(d.Name), c.UnmapLUN(ctx, x.Target, x.LUN, in.ticked("force"))
+		}}
+}
+
+func makeSnapshot(_ *view, d api.Disk) form {
+	return form{title: "Snapshot of " + d.Name, Button: "Take the snapshot",
+		About: []string{"It holds the disk as a power cut would leave it, and takes space only when the disk is written afterwards."},
+		Fields: []field{{Name: "name", Label: "Name", Help: "Empty: the time in UTC."},
+			{Name: "with", Label: "Further disks", Help: "Names with spaces between them. All get a snapshot of the same moment."}},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			made, err := c.CreateSnapshots(ctx, api.NewSnapshots{Disks: appendNew([]string{d.Name}, in.words("with")...), Name: in.text("name")})
+			var names []string
+			for _, s := range made {
+				names = append(names, s.String())
+			}
+			return "Taken: " + some(names) + ".", diskLink(d.Name), err
+		}}
+}
+
+func cloneSnapshot(s api.Snapshot) form {
+	return form{title: "Clone " + s.String(), Button: "Clone", Fields: []field{nameField, hostsField},
+		About: []string{"The clone is a new disk with a target of its own. It shares the snapshot's data until it is written."},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			d, err := c.CreateDisk(ctx, api.NewDisk{Name: in.text("name"), From: s.String(), Initiators: in.words("hosts")})
+			return fmt.Sprintf("Disk %s is a clone of %s.", d.Name, s), diskLink(d.Name), err
+		}}
+}
+
+func rollBack(s api.Snapshot) form {
+	return form{title: "Roll back to " + s.String(), Button: "Roll back", Confirm: s.Disk,
+		About:  []string{fmt.Sprintf("%s becomes as it was at %s. What was written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created))},
+		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot", Help: "A name. Empty: they are lost."}, forceField},
+		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
+			_, err := c.RollBack(ctx, s.Disk, api.Rollback{Snapshot: s.Name, KeepAs: in.text("keep"), Force: in.ticked("force")})
+			return fmt.Sprintf("Disk %s was rolled back to %s.", s.Disk, s.Name), diskLink(s.Disk), err
+		}}
+}
+
+func deleteSnapshot(s api.Snapshot) form {
+	return form{title: "Delete " + s.String(), Button: "Delete the snapshot", Confirm: s.String(),
+		About: []string{fmt.Sprintf("There will be no way back to %s as it was at %s. The disk and all clones keep their data.", s.Disk, when(s.Created))},
+		do: func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
+			return "Snapshot " + s.String() + " was deleted.", diskLink(s.Disk), c.DeleteSnapshot(ctx, s.Disk, s.Name)
+		}}
+}
+
+// drainForm is the form that begins or ends the drain of a node or of one of its bricks.
+func drainForm(what string, n api.Node, on bool, drain func(context.Context, *api.Client) error) form {
+	f := form{title: "Drain " + what, role: api.Admin, Button: "Drain", About: []string{"Its data moves elsewhere while hosts go on, and it gets no new data. No disk has fewer copies meanwhile."}}
+	done := "The drain of " + what + " has begun."
+	if !on {
+		f.title, f.Button, f.About = "End the drain of "+what, "End the drain", []string{"It keeps what it still has, and may get data again."}
+		done = "The drain of " + what + " has ended."
+	}
+	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
+		return done, link("node", "name", n.Name), drain(ctx, c)
+	}
+	return f
+}
+
+func drainNode(_ *view, n api.Node, on bool) form {
+	return drainForm(n.Name, n, on, func(ctx context.Context, c *api.Client) error { return c.DrainNode(ctx, n.Name, on) })
+}
+
+func drainBrick(v *view, n api.Node, on bool) form {
+	number := v.param("brick")
+	return drainForm(fmt.Sprintf("brick %s of %s", number, n.Name), n, on, func(ctx context.Context, c *api.Client) error {
+		b, ok := find(n.Bricks, func(b api.NodeBrick) bool { return fmt.Sprint(b.Number) == number })
+		if !ok {
+			return notFound("brick", number)
+		}
+		return c.DrainBrick(ctx, n.Name, b.Number, on)
+	})
+}
+
+func maintainNode(_ *view, n api.Node, on bool) form {
+	f := form{title: "Maintenance of " + n.Name, role: api.Operator, Button: "Begin the maintenance",
+		About: []string{"The node will be off for a while and come back with its data, so its copies are not made anew elsewhere. This does not stop it."}}
+	if !on {
+		f.Button, f.About = "End the maintenance", []string{"If the node is down for long from now on, other nodes get its copies."}
+	}
+	f.do = func(ctx context.Context, c *api.Client, _ entries) (string, string, error) {
+		m, err := c.MaintainNode(ctx, n.Name, on)
+		done := "The maintenance of " + n.Name + " has ended."
+		switch {
+		case on && m.Needed:
+			done = n.Name + " is in maintenance. Do not stop it yet: without it the others have no majority, and nothing is served."
+		case on && len(m.Stops) > 0:
+			done = fmt.Sprintf("%s is in maintenance. While it is off, these disks are not served: %s.", n.Name, some(m.Stops))
+		case on:
+			done = n.Name + " is in maintenance. All disks go on without it."
+		}
+		return done, link("node", "name", n.Name), err
+	}
+	return f
+}

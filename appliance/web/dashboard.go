@@ -1,0 +1,133 @@
+package web
+
+import (
+	"context"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+
+	"petal/appliance/api"
+)
+
+// Source is the part of a node that pages read, for every role alike. Its methods are those of
+// api.Service. Callers do not change what they return.
+type Source interface {
+	api.ActivityService
+	Status(ctx context.Context) (api.Status, error)
+	Nodes(ctx context.Context) ([]api.Node, error)
+	Links(ctx context.Context) ([]api.Link, error)
+	Moves(ctx context.Context) (api.Moves, error)
+	Space(ctx context.Context) (api.Space, error)
+	Disks(ctx context.Context) ([]api.Disk, error)
+	Disk(ctx context.Context, name string) (api.Disk, error)
+	Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error)
+	Replications(ctx context.Context) ([]api.Replication, error)
+	Events(ctx context.Context, after uint64) ([]api.Event, error)
+}
+
+// Config is what a dashboard is made of.
+type Config struct {
+	Source Source
+	// API is the node's api.RemoteHandler. It gets all changes, and all requests that are not for
+	// the dashboard.
+	API http.Handler
+	// Admit is api.Authenticator.Admit. It is asked for each request, so that a token that is
+	// removed ends its logins.
+	Admit func(r *http.Request, token string) (api.Caller, error)
+	Log   *slog.Logger
+}
+
+type dashboard struct {
+	Config
+	logins  logins
+	lists   *lists
+	streams chan struct{} // one element for each that is open
+}
+
+// root begins the paths of the dashboard.
+const root = "/ui/"
+
+// policy lets a page load from its own node only, and run no script or style that is in its text.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+// maxForm is the most bytes that a form may have.
+const maxForm = 64 << 10
+
+// New returns the handler of a node's port for administration: the dashboard, and behind it the
+// API. It does no work while nobody looks.
+func New(c Config) http.Handler {
+	d := &dashboard{Config: c, lists: newLists(c.Source), streams: make(chan struct{}, maxStreams)}
+	own := http.NewCrossOriginProtection().Handler(d.routes())
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch path := r.URL.Path; {
+		case strings.HasPrefix(path, root):
+			h := w.Header()
+			h.Set("Content-Security-Policy", policy)
+			h.Set("X-Content-Type-Options", "nosniff")
+			h.Set("Referrer-Policy", "same-origin")
+			h.Set("Cache-Control", "no-store")
+			r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+			own.ServeHTTP(w, r)
+		case (path == "/" || path+"/" == root) && strings.Contains(r.Header.Get("Accept"), "text/html"):
+			http.Redirect(w, r, root, http.StatusSeeOther)
+		default:
+			c.API.ServeHTTP(w, r)
+		}
+	})
+}
+
+func (d *dashboard) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+root+"static/", serveStatic)
+	mux.HandleFunc("GET "+root+"login", d.showLogin)
+	mux.HandleFunc("POST "+root+"login", d.logIn)
+	mux.HandleFunc("POST "+root+"logout", d.logOut)
+	mux.HandleFunc("GET "+root+"live", d.stream)
+	mux.Handle("GET "+root+"{$}", d.page(overviewPage))
+	for path, fill := range map[string]func(*view) page{
+		"nodes": nodesPage, "node": nodePage, "disks": disksPage, "disk": diskPage, "snapshots": snapshotsPage,
+		"hosts": hostsPage, "host": hostPage, "space": spacePage, "jobs": jobsPage, "events": eventsPage, "": missingPage,
+	} {
+		mux.Handle("GET "+root+path, d.page(fill))
+	}
+	mux.Handle("GET "+root+"disks.csv", d.loggedIn(diskTable.serveCSV))
+	mux.Handle("GET "+root+"snapshots.csv", d.loggedIn(snapshotTable.serveCSV))
+	mux.Handle("GET "+root+"sessions.csv", d.loggedIn(sessionTable.serveCSV))
+	mux.Handle("GET "+root+"events.csv", d.loggedIn(eventTable.serveCSV))
+	for name, a := range actions {
+		mux.Handle("GET "+root+"do/"+name, d.loggedIn(a.show))
+		mux.Handle("POST "+root+"do/"+name, d.loggedIn(a.submit))
+	}
+	return mux
+}
+
+//go:embed templates static/*.* static/lib/*.js static/lib/*.css
+var files embed.FS
+
+// staticVersion is in the addresses of static files, so that browsers may keep them for good.
+var staticVersion = sync.OnceValue(func() string {
+	sum := sha256.New()
+	fs.WalkDir(files, "static", func(path string, _ fs.DirEntry, _ error) error {
+		text, _ := files.ReadFile(path) // nothing of a directory
+		sum.Write(text)
+		return nil
+	})
+	return fmt.Sprintf("%.6x", sum.Sum(nil))
+})
+
+func serveStatic(w http.ResponseWriter, r *http.Request) {
+	name := strings.TrimPrefix(r.URL.Path, root)
+	if info, err := fs.Stat(files, name); err != nil || info.IsDir() {
+		http.NotFound(w, r)
+		return
+	}
+	if r.FormValue("v") == staticVersion() {
+		w.Header().Set("Cache-Control", "max-age=31536000, immutable")
+	}
+	http.ServeFileFS(w, r, files, name)
+}

@@ -1,0 +1,127 @@
+package web
+
+import (
+	"fmt"
+	"html/template"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"petal/appliance/config"
+)
+
+// functions are those of the templates. None returns template.HTML or its like, so that everything
+// is escaped.
+var functions = template.FuncMap{
+	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": count, "number": number, "span": span,
+	"when": when, "link": link, "static": static, "spans": spans, "percent": percent, "state": stateOf, "tone": toneOf,
+	"join": strings.Join, "lower": strings.ToLower,
+	"sum": func(a, b float64) float64 { return a + b },
+}
+
+// size writes bytes with a space that does not break before the unit.
+func size(bytes uint64) string {
+	text := config.FormatSize(bytes)
+	i := strings.LastIndexAny(text, "0123456789") + 1
+	return text[:i] + "\u00a0" + text[i:]
+}
+
+func byteRate(bytes float64) string { return size(uint64(max(bytes, 0))) + "/s" }
+
+func iops(n float64) string { return number(int(n + 0.5)) }
+
+// number writes n, which is not negative, in groups of three digits.
+func number(n int) string {
+	text := strconv.Itoa(n)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return number(n) + " " + noun
+}
+
+// latency writes seconds; 0 says that there was no command.
+func latency(seconds float64) string {
+	switch {
+	case seconds == 0:
+		return "–"
+	case seconds < 1e-3:
+		return fmt.Sprintf("%.0f\u00a0µs", seconds*1e6)
+	case seconds < 1:
+		return fmt.Sprintf("%.1f\u00a0ms", seconds*1e3)
+	}
+	return fmt.Sprintf("%.1f\u00a0s", seconds)
+}
+
+// span writes seconds in the greatest unit of which there are two.
+func span(seconds float64) string {
+	for _, u := range []struct {
+		name    string
+		seconds float64
+	}{{"year", 365 * 86400}, {"month", 30 * 86400}, {"day", 86400}, {"hour", 3600}, {"minute", 60}} {
+		if seconds >= 2*u.seconds {
+			return count(int(seconds/u.seconds+0.5), u.name)
+		}
+	}
+	return count(int(max(seconds, 0)+0.5), "second")
+}
+
+// when writes a time in the node's zone, as the messages of the cluster do.
+func when(t time.Time) string { return t.Local().Format(time.DateTime) }
+
+func percent(part, whole uint64) int {
+	if whole == 0 {
+		return 0
+	}
+	return int(min(100, float64(part)/float64(whole)*100+0.5))
+}
+
+// link returns the address of a page, with pairs of keys and values. Names go into the query,
+// where no character has a meaning. Empty values are left out.
+func link(path string, pairs ...any) string {
+	query := url.Values{}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if value := fmt.Sprint(pairs[i+1]); value != "" {
+			query.Set(fmt.Sprint(pairs[i]), value)
+		}
+	}
+	return (&url.URL{Path: root + path, RawQuery: query.Encode()}).String()
+}
+
+func static(name string) string { return link("static/"+name, "v", staticVersion()) }
+
+// textSpan is a part of a message; Code is what stood between backquotes.
+type textSpan struct {
+	Text string
+	Code bool
+}
+
+func spans(message string) (out []textSpan) {
+	parts := strings.Split(message, "`")
+	if len(parts)%2 == 0 {
+		return []textSpan{{Text: message}}
+	}
+	for i, p := range parts {
+		out = append(out, textSpan{p, i%2 == 1})
+	}
+	return out
+}
+
+// some lists the first few names.
+func some(names []string) string {
+	const most = 3
+	switch n := len(names); {
+	case n > most+1:
+		return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), number(n-most))
+	case n > 1:
+		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	}
+	return strings.Join(names, "")
+}

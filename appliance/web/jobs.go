@@ -1,0 +1,115 @@
+package web
+
+import (
+	"fmt"
+	"strings"
+
+	"petal/appliance/api"
+)
+
+// job is work that the cluster does in the background.
+type job struct {
+	Title, Detail string
+	Link          string // of the page that says more
+	Percent       int    // unknownShare if it has none
+	Trouble       string // why it does not go on
+}
+
+const unknownShare = -1
+
+func (v *view) jobs() (out []job) {
+	l := v.d.lists
+	moves := read(v, &l.moves)
+	for _, c := range moves.Copying {
+		out = append(out, copyingJob(c))
+	}
+	for _, n := range read(v, &l.nodes) {
+		out = append(out, drainJobs(n)...)
+	}
+	for _, m := range moves.Moves {
+		detail := count(m.Links, "link")
+		if m.Bytes > 0 {
+			detail += ", about " + size(m.Bytes)
+		}
+		out = append(out, job{Title: moveTitle(m), Detail: detail + " to go", Link: link("node", "name", m.To), Percent: unknownShare})
+	}
+	for _, d := range read(v, &l.disks) {
+		if d.Copy != nil {
+			out = append(out, diskCopyJob(d))
+		}
+	}
+	for _, r := range read(v, &l.replications) {
+		if r.Sending != "" || r.Error != "" {
+			out = append(out, job{Title: "Replication of " + some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + some(r.To)), Percent: unknownShare, Trouble: r.Error})
+		}
+	}
+	if s := read(v, &l.status).Scrub; s != nil && s.Due > 0 {
+		out = append(out, scrubJob(*s))
+	}
+	return out
+}
+
+func copyingJob(c api.Copying) job {
+	j := job{Title: c.Node + " copies what it lacks", Link: link("node", "name", c.Node), Percent: percent(c.Copied, c.Copied+c.Left),
+		Detail: fmt.Sprintf("%s left at %s", size(c.Left), byteRate(c.Rate))}
+	if c.Seconds > 0 {
+		j.Detail += ", about " + span(c.Seconds)
+	}
+	switch {
+	case c.Full:
+		j.Trouble = "its brick is full: make room there"
+	case c.Unrecoverable > 0:
+		j.Trouble = "no node has " + size(c.Unrecoverable) + " of that any more"
+	}
+	return j
+}
+
+func drainJobs(n api.Node) (out []job) {
+	drain := func(what string, links int, next string) {
+		j := job{Title: "Drain of " + what, Link: link("node", "name", n.Name), Percent: unknownShare, Detail: count(links, "link") + " left"}
+		if links == 0 {
+			j.Percent, j.Detail = 100, "it is empty: `"+next+"` removes it"
+		}
+		out = append(out, j)
+	}
+	if n.Draining {
+		drain(n.Name, n.Links, "petal node remove "+n.Name)
+		return out
+	}
+	for _, b := range n.Bricks {
+		if b.Draining {
+			drain(fmt.Sprintf("brick %d of %s", b.Number, n.Name), b.Links, fmt.Sprintf("petal brick remove %s %d", n.Name, b.Number))
+		}
+	}
+	return out
+}
+
+func moveTitle(m api.Move) string {
+	switch {
+	case m.From == "":
+		return "New copies for " + m.To
+	case m.From == m.To:
+		return fmt.Sprintf("Move within %s, from %s to %s", m.To, m.FromBrick, m.ToBrick)
+	}
+	return fmt.Sprintf("Move from %s to %s", m.From, m.To)
+}
+
+func diskCopyJob(d api.Disk) job {
+	c := d.Copy
+	j := job{Title: fmt.Sprintf("Copy of %s to %s", c.Of, d.Name), Link: link("disk", "name", d.Name), Percent: c.Percent, Detail: fmt.Sprintf("pass %d", c.Pass), Trouble: c.Waits}
+	if c.Replaces {
+		j.Title, j.Link = fmt.Sprintf("%s gets data of its own, as %s", c.Of, d.Scheme), link("disk", "name", c.Of)
+	}
+	return j
+}
+
+func scrubJob(s api.Scrub) job {
+	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)), Detail: fmt.Sprintf("%d of %s are due", s.Due, count(s.Links, "link"))}
+	if s.Paused > 0 {
+		j.Detail += fmt.Sprintf("; %d wait for %s UTC", s.Paused, s.Between)
+	}
+	if s.Unserved > 0 {
+		j.Trouble = count(s.Unserved, "link") + " can't be scrubbed until a node is back"
+	}
+	return j
+}

@@ -1,0 +1,196 @@
+package web
+
+import (
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"petal/appliance/api"
+)
+
+// The limits of logins: after how long without a request one ends, how many a token may have at
+// a node before the one ends that was used least recently, and how many requests one may send at
+// once and per second.
+const (
+	loginIdle       = 12 * time.Hour
+	loginsOfToken   = 32
+	requestsAtOnce  = 100
+	requestsASecond = 20
+)
+
+// cookieName has the prefix with which browsers keep a cookie to this host and to TLS.
+const cookieName = "__Host-petal"
+
+// login is a browser that has shown a token. The browser keeps only a random name for it, which is
+// of no use at the API or at another node.
+type login struct {
+	token    string
+	requests *rate.Limiter
+
+	// logins.mu guards these.
+	used time.Time
+	said *outcome // of the last form, until a page has shown it
+}
+
+// logins are those of this node, in memory. The zero value has none.
+type logins struct {
+	mu  sync.Mutex
+	all map[string]*login // by the cookie's value
+}
+
+// add returns the cookie's value for a new login.
+func (l *logins) add(token string) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.all == nil {
+		l.all = map[string]*login{}
+	}
+	same, oldest := 0, ""
+	for key, x := range l.all {
+		switch {
+		case time.Since(x.used) > loginIdle:
+			delete(l.all, key)
+		case x.token == token:
+			if same++; oldest == "" || x.used.Before(l.all[oldest].used) {
+				oldest = key
+			}
+		}
+	}
+	if same >= loginsOfToken {
+		delete(l.all, oldest)
+	}
+	key := rand.Text()
+	l.all[key] = &login{token: token, requests: rate.NewLimiter(requestsASecond, requestsAtOnce), used: time.Now()}
+	return key
+}
+
+// of returns the login that a request belongs to, or nil.
+func (l *logins) of(r *http.Request) *login {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	x := l.all[cookieOf(r)]
+	if x == nil || time.Since(x.used) > loginIdle {
+		return nil
+	}
+	x.used = time.Now()
+	return x
+}
+
+func (l *logins) remove(r *http.Request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.all, cookieOf(r))
+}
+
+// swapOutcome leaves an outcome, or nil, for the next page of a login, and returns the one before.
+func (l *logins) swapOutcome(x *login, said *outcome) *outcome {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	said, x.said = x.said, said
+	return said
+}
+
+func cookieOf(r *http.Request) string {
+	if c, err := r.Cookie(cookieName); err == nil {
+		return c.Value
+	}
+	return ""
+}
+
+func setCookie(w http.ResponseWriter, value string, maxAge int) {
+	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: value, Path: "/", MaxAge: maxAge, Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode})
+}
+
+var errLoggedOut = errors.New("not logged in")
+
+// identify returns who has sent a request. The error is errLoggedOut, or says why the sender has
+// to wait.
+func (d *dashboard) identify(r *http.Request) (*login, api.Caller, error) {
+	x := d.logins.of(r)
+	if x == nil {
+		return nil, api.Caller{}, errLoggedOut
+	}
+	who, err := d.Admit(r, x.token)
+	if err != nil && asError(err).Kind == api.Unauthorized {
+		d.logins.remove(r)
+		err = errLoggedOut
+	}
+	return x, who, err
+}
+
+// loggedIn calls f for requests of a login, and sends others to the page for logging in.
+func (d *dashboard) loggedIn(f func(*view)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		x, who, err := d.identify(r)
+		switch {
+		case err == errLoggedOut && isRefresh(r):
+			w.Header().Set("HX-Refresh", "true")
+		case err == errLoggedOut:
+			http.Redirect(w, r, root+"login?"+url.Values{"next": {r.URL.RequestURI()}}.Encode(), http.StatusSeeOther)
+		case err != nil:
+			tooMany(w, err.Error())
+		case !x.requests.Allow():
+			tooMany(w, "too many requests have come from this login")
+		default:
+			f(&view{d: d, w: w, r: r, login: x, who: who})
+		}
+	})
+}
+
+func tooMany(w http.ResponseWriter, why string) {
+	w.Header().Set("Retry-After", "1")
+	http.Error(w, why+"; wait a moment", http.StatusTooManyRequests)
+}
+
+// loginForm is the data of the page for logging in.
+type loginForm struct {
+	Next    string
+	Refusal *api.Error
+}
+
+func (d *dashboard) showLogin(w http.ResponseWriter, r *http.Request) {
+	d.render(w, http.StatusOK, "login", "bare", frame{page: page{Title: "Log in", Data: loginForm{Next: r.FormValue("next")}}})
+}
+
+// ownPage matches the addresses to which a login may lead.
+var ownPage = regexp.MustCompile(`^` + root + `[a-z/-]*(\.csv)?(\?[!-~]*)?$`)
+
+func (d *dashboard) logIn(w http.ResponseWriter, r *http.Request) {
+	token, next := strings.TrimSpace(r.PostFormValue("token")), r.PostFormValue("next")
+	who, err := d.Admit(r, token)
+	if err != nil {
+		refusal, status := asError(err), http.StatusForbidden
+		if refusal.Kind == api.Unavailable {
+			status = http.StatusTooManyRequests
+		}
+		d.render(w, status, "login", "bare", frame{page: page{Title: "Log in", Data: loginForm{next, refusal}}})
+		return
+	}
+	d.logins.remove(r)
+	setCookie(w, d.logins.add(strings.Clone(token)), 0)
+	d.Log.Info("logged in at the dashboard", "who", who.Name, "role", who.Role, "from", r.RemoteAddr)
+	if !ownPage.MatchString(next) {
+		next = root
+	}
+	http.Redirect(w, r, next, http.StatusSeeOther)
+}
+
+func (d *dashboard) logOut(w http.ResponseWriter, r *http.Request) {
+	d.logins.remove(r)
+	setCookie(w, "", -1)
+	http.Redirect(w, r, root+"login", http.StatusSeeOther)
+}
+
+func asError(err error) *api.Error {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e
+	}
+	return &api.Error{Kind: api.Internal, Message: err.Error()}
+}

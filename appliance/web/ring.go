@@ -1,0 +1,270 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"petal/appliance/api"
+)
+
+// ring is the drawing of a cluster, in the units of an SVG whose origin is its centre. Each node
+// is a circle whose rim is its bricks, filled as far as they are. A line joins nodes that hold
+// links together, and an arrow those between which data moves.
+type ring struct {
+	Box    string // the SVG's viewBox
+	Nodes  []ringNode
+	Lines  []ringLine
+	Arrows []ringLine
+}
+
+type ringNode struct {
+	Name, Label string // the label is short
+	Says        string // for those who do not see it
+	Inside      string
+	State       nodeState
+	At          xy
+	Radius      float64
+	Place       string // the transform that puts the label beside the circle
+	Anchor      string
+	Bricks      []ringBrick
+	Picked, Dim bool
+}
+
+// ringBrick is a part of a node's rim.
+type ringBrick struct {
+	Track, Used string // paths
+	Tone        tone
+	Says        string
+}
+
+type ringLine struct {
+	Path  string
+	Width float64
+	Tone  tone
+	Dim   bool
+	Says  string
+}
+
+// Rim is the width of the node's bricks.
+func (n ringNode) Rim() float64 { return round(n.Radius / 6) }
+
+type xy struct{ X, Y float64 }
+
+func polar(radius, turns float64) xy {
+	sin, cos := math.Sincos(turns * 2 * math.Pi)
+	return xy{round(radius * sin), round(-radius * cos)}
+}
+
+func round(x float64) float64 { return math.Round(x*10)/10 }
+
+func (p xy) String() string { return fmt.Sprintf("%.1f %.1f", p.X, p.Y) }
+
+// toward returns the point that is so far from p on the way to q.
+func (p xy) toward(q xy, far float64) xy {
+	f := far / math.Hypot(q.X-p.X, q.Y-p.Y)
+	return xy{p.X + (q.X-p.X)*f, p.Y + (q.Y-p.Y)*f}
+}
+
+const (
+	ringRadius = 128
+	nodeRadius = 36
+	// roomyNodes is up to how many nodes have labels that lie flat, and a word inside.
+	roomyNodes = 8
+	labelRunes = 14
+)
+
+// picture is what a ring shows. With picked.Kind "disk", links are only those of that disk.
+type picture struct {
+	nodes    []api.Node
+	links    []api.Link
+	moves    []api.Move
+	activity api.Activity
+	picked   subject
+}
+
+func (p picture) draw() ring {
+	r := ring{Box: "-200 -200 400 400"}
+	if len(p.nodes) > roomyNodes {
+		r.Box = "-260 -260 520 520"
+	}
+	shares := sharesOf(p.links)
+	for i, n := range p.nodes {
+		r.Nodes = append(r.Nodes, p.drawNode(n, i, shares[n.Name]))
+	}
+	r.Lines = p.drawLinks(r.Nodes)
+	for _, m := range p.moves {
+		from, to := slices.IndexFunc(p.nodes, named(m.From)), slices.IndexFunc(p.nodes, named(m.To))
+		if to >= 0 && from != to {
+			r.Arrows = append(r.Arrows, drawMove(r.Nodes, from, to, m))
+		}
+	}
+	return r
+}
+
+func named(name string) func(api.Node) bool { return func(n api.Node) bool { return n.Name == name } }
+
+// holders returns the nodes that have a copy or shards of a link.
+func holders(l api.Link) []string {
+	out := slices.Clone(l.Nodes)
+	for _, s := range l.Shards {
+		if s.Node != "" {
+			out = appendNew(out, s.Node)
+		}
+	}
+	return out
+}
+
+// sharesOf says for the links of one disk of how many percent of it each node holds something.
+func sharesOf(links []api.Link) map[string]int {
+	shares, all := map[string]int{}, 0
+	for _, l := range links {
+		all += l.Percent // they are rounded, and need not add up to 100
+		for _, name := range holders(l) {
+			shares[name] += l.Percent
+		}
+	}
+	for name, part := range shares {
+		shares[name] = percent(uint64(part), uint64(all))
+	}
+	return shares
+}
+
+func (p picture) drawNode(n api.Node, i, share int) ringNode {
+	many := float64(len(p.nodes))
+	turns, state := float64(i)/many, stateOf(n)
+	out := ringNode{Name: n.Name, Label: n.Name, State: state, At: polar(ringRadius, turns), Radius: round(min(nodeRadius, 2.4*ringRadius/many)), Anchor: "middle",
+		Says: n.Name + ": " + state.Word, Picked: p.picked == subject{"node", n.Name}}
+	if runes := []rune(n.Name); len(runes) > labelRunes { // names of machines tend to differ at their ends
+		out.Label = string(runes[:labelRunes/2-1]) + "…" + string(runes[len(runes)-labelRunes/2:])
+	}
+	switch {
+	case many == 1:
+		out.At, out.Radius = xy{}, 2*nodeRadius
+	case many == 2:
+		out.At = polar(ringRadius, turns-0.25)
+	}
+	out.place(turns, many > roomyNodes)
+	spaces := activityOf(p.activity, n.Name).Bricks
+	used, total := usedOf(spaces)
+	switch {
+	case p.picked.Kind == "disk":
+		out.Dim, out.Says = share == 0, fmt.Sprintf("%s, has %d %% of the disk", out.Says, share)
+		out.Inside = fmt.Sprintf("%d %%", share)
+	case n.Kind == "witness":
+		out.Inside = n.Kind
+	case total > 0:
+		out.Inside = fmt.Sprintf("%d %%", percent(used, total))
+		out.Says += ", " + out.Inside + " full"
+	}
+	if state.Away {
+		out.Inside = state.Word
+	}
+	if many > roomyNodes {
+		out.Inside = ""
+	}
+	for j, b := range n.Bricks {
+		space, _ := find(spaces, func(s api.BrickSpace) bool { return s.Number == b.Number })
+		out.Bricks = append(out.Bricks, drawBrick(b, space, out.Radius*0.84, j, len(n.Bricks)))
+	}
+	return out
+}
+
+// place puts a node's label where no line runs: above or below it, or along the ring's radius.
+func (n *ringNode) place(turns float64, crowded bool) {
+	switch degrees := turns*360 - 90; {
+	case crowded && turns < 0.5:
+		n.Place, n.Anchor = fmt.Sprintf("rotate(%.1f) translate(%.1f 0)", degrees, n.Radius+6), "start"
+	case crowded:
+		n.Place, n.Anchor = fmt.Sprintf("rotate(%.1f) translate(%.1f 0)", degrees+180, -n.Radius-6), "end"
+	case n.At.Y < 0:
+		n.Place = fmt.Sprintf("translate(0 %.1f)", -n.Radius-13)
+	default:
+		n.Place = fmt.Sprintf("translate(0 %.1f)", n.Radius+14)
+	}
+}
+
+// usedOf adds up bricks. Used is what is not available, since a brick may share its file system.
+func usedOf(bricks []api.BrickSpace) (used, total uint64) {
+	for _, b := range bricks {
+		used, total = used+b.Total-min(b.Available, b.Total), total+b.Total
+	}
+	return used, total
+}
+
+// drawBrick draws brick i of so many.
+func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int) ringBrick {
+	gap := min(0.03, 0.25/float64(of))
+	begin, length := float64(i)/float64(of)+gap/2, 1/float64(of)-gap
+	arc := func(length float64) string {
+		large := 0
+		if length > 0.5 {
+			large = 1
+		}
+		return fmt.Sprintf("M%v A%.1f %.1[2]f 0 %d 1 %v", polar(radius, begin), radius, large, polar(radius, begin+length))
+	}
+	out := ringBrick{Track: arc(length), Tone: neutral, Says: fmt.Sprintf("brick %d %s: %s", b.Number, b.Path, b.State)}
+	if used, total := usedOf([]api.BrickSpace{space}); total > 0 {
+		out.Used = arc(length * max(0.01, float64(used)/float64(total)))
+		out.Says += fmt.Sprintf(", %s of %s free", size(space.Available), size(total))
+	}
+	switch {
+	case b.State == "failed":
+		out.Tone, out.Used = bad, out.Track
+	case b.Full > 0:
+		out.Tone = warning
+	}
+	return out
+}
+
+// drawLinks draws one line for each two nodes that follow each other in some links.
+func (p picture) drawLinks(nodes []ringNode) (out []ringLine) {
+	type shared struct {
+		links int
+		tone  tone
+	}
+	index, pairs, most := map[string]int{}, map[[2]int]shared{}, 0
+	for i, n := range nodes {
+		index[n.Name] = i
+	}
+	for _, l := range p.links {
+		chain := slices.DeleteFunc(holders(l), func(name string) bool { _, member := index[name]; return !member })
+		for i := 1; i < len(chain); i++ {
+			a, b := index[chain[i-1]], index[chain[i]]
+			key := [2]int{min(a, b), max(a, b)}
+			s := shared{pairs[key].links + 1, cmp.Or(pairs[key].tone, good)}
+			if t := toneOf(l.State); t != good && s.tone != bad {
+				s.tone = t
+			}
+			pairs[key], most = s, max(most, s.links)
+		}
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(pairs), func(a, b [2]int) int { return slices.Compare(a[:], b[:]) }) {
+		a, b, s := nodes[key[0]], nodes[key[1]], pairs[key]
+		if s.tone == good && (a.State.Away || b.State.Away) {
+			s.tone = warning
+		}
+		out = append(out, ringLine{Path: curve(a, b, 0.62, 0), Width: round(1 + float64(s.links)/float64(most)*min(4, a.Radius/8)), Tone: s.tone,
+			Dim: p.picked.Kind == "node" && !a.Picked && !b.Picked, Says: fmt.Sprintf("%s and %s hold %s together", a.Name, b.Name, count(s.links, "link"))})
+	}
+	return out
+}
+
+// curve leads from the edge of one node to that of another. The less bulge is, the more it bends
+// to the ring's centre; aside moves its middle to the right of its way.
+func curve(a, b ringNode, bulge, aside float64) string {
+	dx, dy := b.At.X-a.At.X, b.At.Y-a.At.Y
+	far := math.Hypot(dx, dy)
+	via := xy{(a.At.X+b.At.X)/2*bulge - dy/far*aside, (a.At.Y+b.At.Y)/2*bulge + dx/far*aside}
+	return fmt.Sprintf("M%v Q%v %v", a.At.toward(via, a.Radius+2), via, b.At.toward(via, b.Radius+3))
+}
+
+// drawMove draws an arrow. That of a copy which is missing comes from the centre.
+func drawMove(nodes []ringNode, from, to int, m api.Move) ringLine {
+	if from < 0 {
+		return ringLine{Path: fmt.Sprintf("M0 0 L%v", nodes[to].At.toward(xy{0, 0.1}, nodes[to].Radius+3)), Says: moveTitle(m)}
+	}
+	return ringLine{Path: curve(nodes[from], nodes[to], 0.2, 24), Says: moveTitle(m)}
+}

@@ -1,0 +1,163 @@
+package web
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"petal/appliance/api"
+)
+
+// A stream looks for news and sends a sign of life several times a second, so that a page can tell
+// within two seconds of a node that has failed, and of its own. There are fewer streams than the
+// port has connections, so that they can't keep programs out.
+const (
+	beat       = 200 * time.Millisecond
+	writeLimit = 10 * time.Second
+	maxStreams = 16
+	// historyLength is how far the charts go back.
+	historyLength = 2 * time.Minute
+)
+
+// history has the load of the last minutes, as far as somebody has looked.
+type history struct {
+	mu      sync.Mutex
+	samples []api.Activity // oldest first
+}
+
+func (h *history) add(a api.Activity) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.samples = append(h.samples, a)
+	time.AfterFunc(historyLength, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.samples = slices.Delete(h.samples, 0, 1)
+	})
+}
+
+// after returns the samples that came after the one of that time, or all if there is no such one.
+// So a clock that is set back does not stop the charts.
+func (h *history) after(t time.Time) []api.Activity {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	known := len(h.samples)
+	for known > 0 && !h.samples[known-1].Time.Equal(t) {
+		known--
+	}
+	return slices.Clone(h.samples[known:])
+}
+
+// subject is whose load is shown: a disk, a host or a node, or with an empty Kind the cluster.
+type subject struct{ Kind, Name string }
+
+func (s subject) loadIn(a api.Activity) api.Load {
+	switch s.Kind {
+	case "disk":
+		return loadOf(a.Disks, s.Name)
+	case "host":
+		return loadOf(a.Hosts, s.Name)
+	case "node":
+		return activityOf(a, s.Name).Load
+	}
+	return a.Total
+}
+
+func loadOf(all []api.NamedLoad, name string) api.Load {
+	l, _ := find(all, func(l api.NamedLoad) bool { return l.Name == name })
+	return l.Load
+}
+
+func activityOf(a api.Activity, node string) api.NodeActivity {
+	n, _ := find(a.Nodes, func(n api.NodeActivity) bool { return n.Name == node })
+	return n
+}
+
+func find[T any](all []T, such func(T) bool) (found T, ok bool) {
+	if i := slices.IndexFunc(all, such); i >= 0 {
+		return all[i], true
+	}
+	return found, false
+}
+
+// point is a sample for the charts.
+type point struct {
+	Time float64 `json:"time"` // seconds since 1970
+	api.Load
+}
+
+// stream sends server-sent events to a page:
+//
+//	tick  the page is to be fetched again; the data are the new points of its charts
+//	beat  the node is there
+//	out   the login has ended
+//	full  the node has too many streams; the browser tries again later
+func (d *dashboard) stream(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	send := func(event, data string) bool {
+		control := http.NewResponseController(w)
+		control.SetWriteDeadline(time.Now().Add(writeLimit))
+		fmt.Fprintf(w, "event: %s\ndata: %s\n\n", event, data)
+		return control.Flush() == nil
+	}
+	if _, _, err := d.identify(r); err == errLoggedOut {
+		send("out", "-")
+		return
+	}
+	select {
+	case d.streams <- struct{}{}:
+		defer func() { <-d.streams }()
+	default:
+		send("full", "-")
+		return
+	}
+	news := d.news(subject{r.FormValue("kind"), r.FormValue("name")})
+	beats := time.NewTicker(beat)
+	defer beats.Stop()
+	for send(news()) {
+		select {
+		case <-r.Context().Done():
+			return
+		case <-beats.C:
+		}
+		if _, _, err := d.identify(r); err == errLoggedOut {
+			send("out", "-")
+			return
+		}
+	}
+}
+
+// news returns a function that returns the next event of one stream.
+func (d *dashboard) news(of subject) func() (event, data string) {
+	var (
+		seen, ticked time.Time
+		states       string
+	)
+	return func() (string, string) {
+		d.lists.activity.renew()
+		nodes, _ := d.lists.nodes.peek()
+		points := []point{}
+		for _, a := range d.lists.history.after(seen) {
+			points, seen = append(points, point{float64(a.Time.UnixMilli()) / 1000, of.loadIn(a)}), a.Time
+		}
+		now := statesOf(nodes)
+		if len(points) == 0 && now == states && time.Since(ticked) < freshLong {
+			return "beat", "-"
+		}
+		states, ticked = now, time.Now()
+		data, _ := json.Marshal(points) // numbers only
+		return "tick", string(data)
+	}
+}
+
+func statesOf(nodes []api.Node) string {
+	var b strings.Builder
+	for _, n := range nodes {
+		b.WriteString(stateOf(n).Word)
+	}
+	return b.String()
+}
