@@ -22,8 +22,11 @@ type browser struct {
 
 type object = map[string]any
 
-// startBrowser starts one for the dashboard at an address.
-func startBrowser(t *testing.T, address string) *browser {
+// watched has the console and all requests noted, which takes memory.
+var watched = object{"browser": "WARNING", "performance": "ALL"}
+
+// startBrowser starts one for the dashboard at an address. logs says what it notes.
+func startBrowser(t *testing.T, address string, logs object) *browser {
 	t.Helper()
 	need(t, "chromedriver", "chromium-driver")
 	port, profile := freePort(t), t.TempDir()
@@ -43,7 +46,7 @@ func startBrowser(t *testing.T, address string) *browser {
 	}
 	var made struct{ SessionID string }
 	b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{"acceptInsecureCerts": true, "timeouts": object{"script": runLimit.Milliseconds()},
-		"goog:chromeOptions": object{"args": args}, "goog:loggingPrefs": object{"browser": "ALL", "performance": "ALL"}}}}, &made)
+		"goog:chromeOptions": object{"args": args}, "goog:loggingPrefs": logs}}}, &made)
 	b.session += "/session/" + made.SessionID
 	t.Cleanup(func() { b.try("DELETE", "", nil, nil) })
 	b.look(1280, "light")
@@ -179,7 +182,9 @@ func (b *browser) complaints() (out []string) {
 	var console, network []struct{ Message string }
 	b.call("POST", "/se/log", object{"type": "browser"}, &console)
 	for _, line := range console {
-		out = append(out, line.Message)
+		if !strings.HasPrefix(line.Message, "chrome:") { // its own first page
+			out = append(out, line.Message)
+		}
 	}
 	b.call("POST", "/se/log", object{"type": "performance"}, &network)
 	for _, line := range network {

@@ -18,9 +18,9 @@ import (
 func (d *demo) dashboard(node int) string { return fmt.Sprintf("127.0.2.%d:%d", node, d.port) }
 
 // browse starts a browser and logs in as an admin at the first node, as a person does.
-func (d *demo) browse() *browser {
+func (d *demo) browse(logs object) *browser {
 	d.t.Helper()
-	b := startBrowser(d.t, d.dashboard(1))
+	b := startBrowser(d.t, d.dashboard(1), logs)
 	b.open("/")
 	b.fill("Access token", d.token("tester"))
 	b.choose("Log in")
@@ -51,9 +51,13 @@ const hostile = `=1+1"'><script>hit=1</script><img/src=x>`
 // typed has become markup, and the browser has no complaint.
 func (b *browser) audit(axe, name string) {
 	b.t.Helper()
+	b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
 	b.shoot(name)
 	var found []string
-	b.eval(axe+`; return axe.run({preload: false}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
+	if b.eval("return window.axe ? [] : null", &found); found == nil {
+		b.eval(axe, nil)
+	}
+	b.eval(`return axe.run({preload: false, resultTypes: ["violations"]}).then((r) => r.violations.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + " " + n.failureSummary)).concat(
 		document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["wider than the window"] : [],
 		window.hit || document.querySelector("img[src=x], main script") ? ["a name has become markup"] : []))`, &found)
 	if len(found) > 0 {
@@ -99,7 +103,7 @@ func TestDashboardPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.loadOn(1, 2)
-	b := d.browse()
+	b := d.browse(watched)
 	b.until("Number(document.querySelector('.flows tbody td').innerText) > 0 && points.some((p) => p.write.p99_seconds > 0)")
 	type look struct {
 		width   int
@@ -118,7 +122,6 @@ func TestDashboardPages(t *testing.T) {
 		b.says("main", p.says)
 		for _, l := range looks {
 			b.look(l.width, l.colours)
-			b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
 			name, _, _ := strings.Cut(strings.TrimPrefix(p.path, "do/"), "?")
 			b.audit(string(axe), fmt.Sprintf("%s-%d-%s", cmp.Or(name, "overview"), l.width, l.colours))
 		}
@@ -128,7 +131,6 @@ func TestDashboardPages(t *testing.T) {
 	b.says("#alarm", "Not served, or only in part: scratch")
 	for _, l := range looks {
 		b.look(l.width, l.colours)
-		b.until("[...document.querySelectorAll('[data-plot]')].every((e) => e.firstChild.firstChild.clientWidth == e.clientWidth)")
 		b.audit(string(axe), fmt.Sprintf("alarm-%d-%s", l.width, l.colours))
 	}
 }
@@ -137,7 +139,7 @@ func TestDashboardPages(t *testing.T) {
 // whether that was so.
 func TestDashboardForms(t *testing.T) {
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
-	b, ctx, c := d.browse(), context.Background(), d.clientOf(2)
+	b, ctx, c := d.browse(watched), context.Background(), d.clientOf(2)
 	send := func(form, button, said string, fields ...string) {
 		t.Helper()
 		if form != "" {
@@ -199,7 +201,7 @@ func TestDashboardTellsOfDeath(t *testing.T) {
 		scale = "1"
 	}
 	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--unsupervised", "--scale", scale)
-	b := d.browse()
+	b := d.browse(watched)
 	for _, c := range []struct {
 		what, undo  string
 		node        int

@@ -122,6 +122,7 @@ func (a *alarm) addNodes(nodes []api.Node, st api.Status) {
 }
 
 func (a *alarm) addDisks(unwell []api.Unwell) {
+	var why, fix reasons
 	in := map[string][]string{}
 	for _, u := range unwell {
 		state := u.Health.State
@@ -132,10 +133,12 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 			}
 		}
 		in[state] = append(in[state], u.Disk)
-		if state != "unknown" && len(a.Why) < mostReasons {
-			a.Why, a.Fix = appendNew(a.Why, u.Health.Why...), appendNew(a.Fix, u.Health.Fix...)
+		if state != "unknown" {
+			why.add(u.Disk, u.Health.Why)
+			fix.add(u.Disk, u.Health.Fix)
 		}
 	}
+	a.Why, a.Fix = append(a.Why, why.sentences()...), append(a.Fix, fix.sentences()...)
 	if names := in["lost"]; len(names) > 0 {
 		a.say(bad, "Data is lost for good: %s.", some(names))
 	}
@@ -147,8 +150,37 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 	}
 }
 
-// mostReasons is the number of reasons after which the alarm leaves the rest to the disks' pages.
-const mostReasons = 8
+// reasons gathers the sentences of disks, most of which say the same.
+type reasons struct {
+	all   int // disks
+	order []string
+	disks map[string][]string // that say each
+}
+
+func (r *reasons) add(disk string, sentences []string) {
+	if r.all++; r.disks == nil {
+		r.disks = map[string][]string{}
+	}
+	for _, s := range sentences {
+		if r.disks[s] == nil {
+			r.order = append(r.order, s)
+		}
+		r.disks[s] = append(r.disks[s], disk)
+	}
+}
+
+// sentences returns the first few, and leaves the rest to the disks' pages. Those that do not hold
+// for all disks say for which they do.
+func (r *reasons) sentences() (out []string) {
+	const most = 10
+	for _, s := range first(r.order, most) {
+		if len(r.disks[s]) < r.all {
+			s = some(r.disks[s]) + ": " + s
+		}
+		out = append(out, s)
+	}
+	return out
+}
 
 func appendNew(list []string, more ...string) []string {
 	for _, s := range more {

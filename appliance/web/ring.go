@@ -58,7 +58,7 @@ func polar(radius, turns float64) xy {
 	return xy{round(radius * sin), round(-radius * cos)}
 }
 
-func round(x float64) float64 { return math.Round(x*10)/10 }
+func round(x float64) float64 { return math.Round(x*10) / 10 }
 
 func (p xy) String() string { return fmt.Sprintf("%.1f %.1f", p.X, p.Y) }
 
@@ -86,13 +86,16 @@ type picture struct {
 }
 
 func (p picture) draw() ring {
-	r := ring{Box: "-200 -200 400 400"}
-	if len(p.nodes) > roomyNodes {
-		r.Box = "-260 -260 520 520"
-	}
-	shares := sharesOf(p.links)
+	r, shares := ring{}, sharesOf(p.links)
+	top, bottom := 0.0, 0.0
 	for i, n := range p.nodes {
-		r.Nodes = append(r.Nodes, p.drawNode(n, i, shares[n.Name]))
+		drawn := p.drawNode(n, i, shares[n.Name])
+		r.Nodes = append(r.Nodes, drawn)
+		top, bottom = min(top, drawn.At.Y-drawn.Radius), max(bottom, drawn.At.Y+drawn.Radius)
+	}
+	const label = 28
+	if r.Box = fmt.Sprintf("-180 %.0f 360 %.0f", top-label, bottom-top+2*label); len(p.nodes) > roomyNodes {
+		r.Box = "-260 -260 520 520"
 	}
 	r.Lines = p.drawLinks(r.Nodes)
 	for _, m := range p.moves {
@@ -147,29 +150,36 @@ func (p picture) drawNode(n api.Node, i, share int) ringNode {
 		out.At = polar(ringRadius, turns-0.25)
 	}
 	out.place(turns, many > roomyNodes)
-	spaces := activityOf(p.activity, n.Name).Bricks
-	used, total := usedOf(spaces)
-	switch {
-	case p.picked.Kind == "disk":
-		out.Dim, out.Says = share == 0, fmt.Sprintf("%s, has %d %% of the disk", out.Says, share)
-		out.Inside = fmt.Sprintf("%d %%", share)
-	case n.Kind == "witness":
-		out.Inside = n.Kind
-	case total > 0:
-		out.Inside = fmt.Sprintf("%d %%", percent(used, total))
-		out.Says += ", " + out.Inside + " full"
-	}
+	p.fill(&out, n, share)
 	if state.Away {
 		out.Inside = state.Word
 	}
 	if many > roomyNodes {
 		out.Inside = ""
 	}
+	return out
+}
+
+// fill shows in a node its share of the disk that is picked, or else how full its bricks are.
+func (p picture) fill(out *ringNode, n api.Node, share int) {
+	spaces := activityOf(p.activity, n.Name).Bricks
+	used, total := usedOf(spaces)
+	switch {
+	case p.picked.Kind == "disk":
+		out.Dim, out.Says = share == 0, fmt.Sprintf("%s, has %d %% of the disk", out.Says, share)
+		track, filled := rimPart(out.Radius, 0, 1, float64(share)/100)
+		out.Inside, out.Bricks = fmt.Sprintf("%d %%", share), []ringBrick{{Track: track, Used: filled, Tone: neutral, Says: out.Says}}
+		return
+	case n.Kind == "witness":
+		out.Inside = n.Kind
+	case total > 0:
+		out.Inside = fmt.Sprintf("%d %%", percent(used, total))
+		out.Says += ", " + out.Inside + " full"
+	}
 	for j, b := range n.Bricks {
 		space, _ := find(spaces, func(s api.BrickSpace) bool { return s.Number == b.Number })
-		out.Bricks = append(out.Bricks, drawBrick(b, space, out.Radius*0.84, j, len(n.Bricks)))
+		out.Bricks = append(out.Bricks, drawBrick(b, space, out.Radius, j, len(n.Bricks)))
 	}
-	return out
 }
 
 // place puts a node's label where no line runs: above or below it, or along the ring's radius.
@@ -186,7 +196,7 @@ func (n *ringNode) place(turns float64, crowded bool) {
 	}
 }
 
-// usedOf adds up bricks. Used is what is not available, since a brick may share its file system.
+// usedOf adds up bricks. Used is what is not available, which is more than their data.
 func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	for _, b := range bricks {
 		used, total = used+b.Total-min(b.Available, b.Total), total+b.Total
@@ -194,8 +204,10 @@ func usedOf(bricks []api.BrickSpace) (used, total uint64) {
 	return used, total
 }
 
-// drawBrick draws brick i of so many.
-func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int) ringBrick {
+// rimPart returns the paths of part i of so many of a node's rim, and of its beginning that is
+// filled, which is from 0 to 1 of it.
+func rimPart(radius float64, i, of int, filled float64) (track, used string) {
+	radius *= 0.84
 	gap := min(0.03, 0.25/float64(of))
 	begin, length := float64(i)/float64(of)+gap/2, 1/float64(of)-gap
 	arc := func(length float64) string {
@@ -205,10 +217,15 @@ func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int)
 		}
 		return fmt.Sprintf("M%v A%.1f %.1[2]f 0 %d 1 %v", polar(radius, begin), radius, large, polar(radius, begin+length))
 	}
-	out := ringBrick{Track: arc(length), Tone: neutral, Says: fmt.Sprintf("brick %d %s: %s", b.Number, b.Path, b.State)}
-	if used, total := usedOf([]api.BrickSpace{space}); total > 0 {
-		out.Used = arc(length * max(0.01, float64(used)/float64(total)))
-		out.Says += fmt.Sprintf(", %s of %s free", size(space.Available), size(total))
+	return arc(length), arc(length * filled)
+}
+
+// drawBrick draws brick i of so many.
+func drawBrick(b api.NodeBrick, space api.BrickSpace, radius float64, i, of int) ringBrick {
+	out := ringBrick{Tone: neutral, Says: fmt.Sprintf("brick %d %s: %s", b.Number, b.Path, b.State)}
+	out.Track, out.Used = rimPart(radius, i, of, float64(percent(usedOf([]api.BrickSpace{space})))/100)
+	if space.Total > 0 {
+		out.Says += fmt.Sprintf(", %s of %s free", size(space.Available), size(space.Total))
 	}
 	switch {
 	case b.State == "failed":

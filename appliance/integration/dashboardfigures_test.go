@@ -1,0 +1,95 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+)
+
+// browserMemory is what a page takes after its garbage is collected.
+type browserMemory struct {
+	heap, elements, listeners int // bytes of JavaScript's heap; nodes of the DOM
+	renderers                 int // anonymous bytes of the processes that show pages
+}
+
+func (b *browser) memory() (m browserMemory) {
+	b.devTools("HeapProfiler.collectGarbage", object{}, nil)
+	var heap struct{ UsedSize float64 }
+	var dom struct{ Nodes, JSEventListeners int }
+	b.devTools("Runtime.getHeapUsage", object{}, &heap)
+	b.devTools("Memory.getDOMCounters", object{}, &dom)
+	m = browserMemory{heap: int(heap.UsedSize), elements: dom.Nodes, listeners: dom.JSEventListeners}
+	processes, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range processes {
+		pid, _ := strconv.Atoi(filepath.Base(dir))
+		line, _ := os.ReadFile(dir + "/cmdline")
+		if group, _ := syscall.Getpgid(pid); group == b.driver && strings.Contains(string(line), "--type=renderer") {
+			status, _ := os.ReadFile(dir + "/status")
+			_, rest, _ := strings.Cut(string(status), "RssAnon:")
+			kib := 0
+			fmt.Sscan(rest, &kib)
+			m.renderers += kib << 10
+		}
+	}
+	return m
+}
+
+// TestDashboardFiguresOfMemory leaves the overview open for PETAL_SOAK, under load and with new events
+// all the time, and compares the last quarter with the second.
+func TestDashboardFiguresOfMemory(t *testing.T) {
+	length, err := time.ParseDuration(os.Getenv("PETAL_SOAK"))
+	if err != nil || length < 10*time.Minute {
+		t.Skip("SKIPPED: it needs a PETAL_SOAK of 10m or more")
+	}
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "64MiB", "--scale", "5")
+	ctx, c := context.Background(), d.clientOf(1)
+	if _, err := c.ChangeDisk(ctx, "demo", api.DiskChange{Limits: &api.LimitsChange{IOPS: new(uint64(20))}}); err != nil {
+		t.Fatal(err)
+	}
+	d.loadOn(1, 2, "--time", (2 * length).String())
+	b := d.browse(object{})
+	b.eval(`window.renewals = 0; document.body.addEventListener("htmx:afterSwap", () => renewals++)`, nil)
+	const samples = 60
+	var all []browserMemory
+	pace := time.NewTicker(length / samples)
+	defer pace.Stop()
+	for i := range samples {
+		<-pace.C
+		if _, err := c.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{"demo"}, Name: fmt.Sprint("s", i)}); err != nil {
+			t.Fatal(err)
+		}
+		b.says("table.events", fmt.Sprint("snapshot s", i))
+		all = append(all, b.memory())
+		t.Logf("%v: %+v", time.Duration(i+1)*length/samples, all[i])
+	}
+	renewals := 0
+	if b.eval("return renewals", &renewals); renewals < int(length.Seconds()/2) {
+		t.Errorf("the page was renewed only %d times", renewals)
+	}
+	for name, of := range map[string]func(browserMemory) int{
+		"heap": func(m browserMemory) int { return m.heap }, "elements": func(m browserMemory) int { return m.elements },
+		"listeners": func(m browserMemory) int { return m.listeners }, "renderers": func(m browserMemory) int { return m.renderers },
+	} {
+		middle := func(quarter int) int {
+			var values []int
+			for _, m := range all[quarter*samples/4:][:samples/4] {
+				values = append(values, of(m))
+			}
+			slices.Sort(values)
+			return values[len(values)/2]
+		}
+		t.Logf("%s: %d, then %d, after %d renewals", name, middle(1), middle(3), renewals)
+		if middle(1) == 0 || float64(middle(3)) > 1.1*float64(middle(1)) {
+			t.Errorf("%s: from %d to %d", name, middle(1), middle(3))
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package web
+
+import (
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"html"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+)
+
+const hostile = "=1+1\"'`><script>alert(1)</script>;@SUM(1)`,\n-x"
+
+// fill gives every list one element, every number 1, and every text the hostile one.
+func fill(v reflect.Value) {
+	switch {
+	case v.Type() == reflect.TypeFor[time.Time]():
+	case v.Kind() == reflect.String:
+		v.SetString(hostile)
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	case v.Kind() == reflect.Map:
+		v.Set(reflect.ValueOf(map[string]string{hostile: hostile}))
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem())
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0))
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			fill(v.Field(i))
+		}
+	default:
+		v.Set(reflect.ValueOf(1).Convert(v.Type()))
+	}
+}
+
+func allPages(name string) []string {
+	var out []string
+	for _, p := range strings.Fields("nodes node disks disk snapshots hosts host space jobs events") {
+		out = append(out, link(p, "name", name, "q", name))
+	}
+	for a := range actions {
+		out = append(out, link("do/"+a, "disk", name, "snapshot", name, "node", name, "target", name, "lun", name, "brick", name))
+	}
+	return append(out, root)
+}
+
+// TestNamesStayText: every text of the cluster, and every one in an address, is hostile.
+func TestNamesStayText(t *testing.T) {
+	s := newSite(t).as(api.Admin)
+	fill(reflect.ValueOf(&s.Lists).Elem())
+	for _, target := range append(allPages(hostile), link("login", "next", hostile)) {
+		w := s.get(target)
+		_, body, _ := strings.Cut(w.Body.String(), "<body>")
+		if w.Code != 200 || strings.Contains(body, "<script") || strings.Contains(body, `1"'`) || strings.Contains(body, "ZgotmplZ") || !strings.Contains(html.UnescapeString(body), "<script>alert(1)") {
+			t.Errorf("%s: %d\n%s", target, w.Code, w.Body)
+		}
+	}
+	for _, name := range []string{"disks", "snapshots", "sessions", "events"} {
+		rows, err := csv.NewReader(s.get(link(name + ".csv")).Body).ReadAll()
+		if want := "'=1+1\"'`><script>alert(1)</script>;'@SUM(1)`,\n'-x"; err != nil || len(rows) != 2 || !strings.HasPrefix(rows[1][0], want) || !strings.HasPrefix(rows[1][1], "'=") {
+			t.Errorf("%s: %q, %v", name, rows, err)
+		}
+	}
+}
+
+func FuzzCellsStayText(f *testing.F) {
+	f.Add(hostile)
+	f.Add(" \t\"+1")
+	f.Fuzz(func(t *testing.T, cell string) {
+		for part := range strings.FieldsFuncSeq(asText(cell), func(r rune) bool { return strings.ContainsRune(";\t\r\n", r) }) {
+			if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@") == 0 {
+				t.Errorf("%q of %q is a formula", part, cell)
+			}
+		}
+	})
+}
+
+// TestEmptyCluster: a node that knows nothing yet has all its pages.
+func TestEmptyCluster(t *testing.T) {
+	s := newSite(t).as(api.Admin)
+	reflect.ValueOf(&s.Lists).Elem().SetZero()
+	for _, target := range allPages("") {
+		if w := s.get(target); w.Code != 200 && w.Code != 404 || !strings.Contains(w.Body.String(), "hears from no majority") {
+			t.Errorf("%s: %d %s", target, w.Code, w.Body)
+		}
+	}
+}
+
+func TestLongLists(t *testing.T) {
+	s := newSite(t).as(api.Viewer)
+	s.Lists.Disks = nil
+	for i := range 1001 {
+		s.Lists.Disks = append(s.Lists.Disks, api.Disk{Name: fmt.Sprint("vm-", i), Scheme: []string{"mirror", "stripe"}[i%2]})
+	}
+	for query, want := range map[string]string{"": "1 to 50 of 1,001", "page=2": "51 to 100 of", "page=99": "1,001 to 1,001 of", "page=x": "1 to 50 of",
+		"q=VM-99+stripe": "1 to 6 of 6", "q=stripe&page=2": `href="/ui/disks?page=3&amp;q=stripe"`, "q=none": "No disks match"} {
+		s.expect(s.get("/ui/disks?"+query), 200, want)
+	}
+	if lines := strings.Count(s.get("/ui/disks.csv?q=stripe").Body.String(), "\n"); lines != 501 {
+		t.Errorf("%d lines of CSV", lines)
+	}
+}
+
+// TestListThatFails: a page says so, and does not take the lack of disks for safety.
+func TestListThatFails(t *testing.T) {
+	s := newSite(t).as(api.Viewer)
+	s.broken = errors.New("out of order")
+	s.expect(s.get("/ui/disks"), 200, "out of order")
+	s.expect(s.get("/ui/disks.csv"), 503, "out of order")
+	s.expect(s.get("/ui/node?name=n1"), 200, "t be known")
+}
+
+func TestFate(t *testing.T) {
+	disk := func(name, state string, risks ...api.Risk) api.Disk {
+		return api.Disk{Name: name, Health: api.Health{State: state, Served: 70, Risks: risks}}
+	}
+	at := func(node, host, target string) api.NodeSession {
+		return api.NodeSession{Node: node, Session: api.Session{Initiator: host, Target: target}}
+	}
+	got := fateOf(api.Node{Name: "a"}, []api.Disk{
+		disk("mirror", "healthy"), disk("elsewhere", "degraded", api.Risk{Node: "b", Percent: 50, Lost: true}), disk("stripe", "healthy", api.Risk{Node: "a", Percent: 33, Lost: true}),
+		disk("behind", "degraded", api.Risk{Node: "a", Percent: 20}), disk("broken", "unavailable"),
+	}, []api.NodeSession{at("a", "both", "t"), at("b", "both", "t"), at("a", "half", "t"), at("a", "half", "u"), at("b", "half", "u"), at("b", "far", "t"), at("a", "looks", "")})
+	want := fate{Lost: diskGroup{1, []diskShare{{"stripe", 33}}}, Stops: diskGroup{1, []diskShare{{"behind", 20}}}, Runs: diskGroup{2, []diskShare{{"mirror", 0}, {"elsewhere", 0}}},
+		Unserved: diskGroup{1, []diskShare{{"broken", 30}}}, CutOff: []string{"half"}, Rerouted: []string{"both"}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+}
+
+func TestAlarm(t *testing.T) {
+	st := api.Status{Node: "a", Cluster: api.Cluster{Quorum: true}}
+	nodes := []api.Node{{Name: "a", State: "up"}, {Name: "b", State: "up"}}
+	if a := alarmOf(st, nodes); a.Headline != "" {
+		t.Errorf("%+v", a)
+	}
+	nodes[1].Silent = true
+	if a := alarmOf(st, nodes); a.Headline != "b does not answer." || a.Tone != bad || len(a.Fix) != 1 {
+		t.Errorf("%+v", a)
+	}
+	nodes[1] = api.Node{Name: "b", State: "down", Maintenance: true}
+	st.Unhealthy = []api.Unwell{{Disk: "x", Health: api.Health{State: "degraded", Why: []string{"b is down"}}},
+		{Disk: "y", Health: api.Health{State: "unavailable", Why: []string{"b is down", "half is gone"}}}}
+	want := alarm{Tone: bad, Headline: "b is off for maintenance. Not served, or only in part: y. Served, but with too few copies: x.", Why: []string{"b is down", "y: half is gone"}}
+	if a := alarmOf(st, nodes); !reflect.DeepEqual(a, want) {
+		t.Errorf("%+v", a)
+	}
+}
+
+// TestRingOfAnySize: nodes do not touch, and all is drawn with numbers.
+func TestRingOfAnySize(t *testing.T) {
+	for n := 1; n <= 64; n++ {
+		p := picture{}
+		for i := range n {
+			name, next := fmt.Sprint("n", i), fmt.Sprint("n", (i+1)%n)
+			p.nodes = append(p.nodes, api.Node{Name: name, Bricks: make([]api.NodeBrick, i%13)})
+			p.links = append(p.links, api.Link{Nodes: appendNew([]string{name}, next, "removed"), State: "healthy"})
+			p.moves = append(p.moves, api.Move{From: name, To: next}, api.Move{To: name})
+		}
+		r := p.draw()
+		lines, arrows := n, 2*n
+		if n < 3 {
+			lines, arrows = n-1, 3*n-2
+		}
+		if text := fmt.Sprint(r); strings.Contains(text, "NaN") || strings.Contains(text, "Inf") || len(r.Lines) != lines || len(r.Arrows) != arrows {
+			t.Errorf("%d nodes: %d lines, %d arrows: %s", n, len(r.Lines), len(r.Arrows), text)
+		}
+		if a, b := r.Nodes[0], r.Nodes[n-1]; n > 1 && (a.At.X-b.At.X)*(a.At.X-b.At.X)+(a.At.Y-b.At.Y)*(a.At.Y-b.At.Y) < 4*a.Radius*a.Radius {
+			t.Errorf("%d nodes touch", n)
+		}
+	}
+}
