@@ -106,7 +106,7 @@ var modules = map[string]string{
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
 	"github.com/coreos/go-systemd/v22":    "sd_notify, watchdog",
 	"github.com/danielgtaylor/huma/v2":    "the admin API and its OpenAPI document",
-	"github.com/jedib0t/go-pretty/v6":     "tables",
+	"github.com/jedib0t/go-pretty/v6":     "how wide a text is at a terminal",
 	"github.com/klauspost/compress":       "zstd for streams of snapshots",
 	"github.com/klauspost/reedsolomon":    "the arithmetic of parity",
 	"github.com/prometheus/client_golang": "metrics",

@@ -3,9 +3,11 @@ package appliance
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"petal/appliance/api"
 	"petal/cluster"
@@ -15,7 +17,8 @@ import (
 
 func (a *appliance) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.sessionsOf()
-	health, tree, withParity := healths(state, a.Quorum()), treeOf(state), a.parities(ctx, state, 0)
+	health, withParity := healths(state, a.Quorum()), a.parities(ctx, state, 0)
+	tree := sync.OnceValue(func() tree { return treeOf(state) })
 	out := []api.Disk{}
 	for _, d := range state.Disks() {
 		out = append(out, withParity(d, a.describeDisk(state, d, sessions, tree, health(d))))
@@ -30,14 +33,18 @@ func (a *appliance) Disk(ctx context.Context, name string) (api.Disk, error) {
 		return api.Disk{}, notFound("disk", name, "petal disk list")
 	}
 	withParity := a.parities(ctx, state, d.Family)
-	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), treeOf(state), healths(state, a.Quorum())(d))), nil
+	family := func() tree { return treeOf(state, d.Family) }
+	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), family, healths(state, a.Quorum())(d))), nil
 }
 
-func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree tree, health api.Health) api.Disk {
+// describeDisk calls tree only for a clone.
+func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, health api.Health) api.Disk {
 	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Node), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health, Exports: []api.Export{}, URLs: []string{},
-		From: tree.origin(state, d), Snapshots: len(slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
-	_, out.Clone = beginning(state, d)
+		Snapshots: len(slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+	if _, out.Clone = beginning(state, d); out.Clone {
+		out.From = tree().origin(state, d)
+	}
 	out.Limits, out.OffloadByMap = describeLimits(d.Limits), d.ByMap
 	var portals []string
 	if self := state.Server(a.node.Self()); self != nil {
@@ -69,7 +76,11 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 }
 
 func uuid(id meta.ID) string {
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[0:4], id[4:6], id[6:8], id[8:10], id[10:16])
+	b := make([]byte, 0, 36)
+	for _, part := range [...][]byte{id[0:4], id[4:6], id[6:8], id[8:10]} {
+		b = append(hex.AppendEncode(b, part), '-')
+	}
+	return string(hex.AppendEncode(b, id[10:]))
 }
 
 func (a *appliance) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {

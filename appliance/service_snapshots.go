@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petal/appliance/api"
@@ -17,28 +18,25 @@ import (
 
 func (a *appliance) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
 	state := a.node.State()
-	disks := state.Disks()
-	if disk != "" {
-		d := state.Disk(disk)
-		if d == nil {
-			return nil, notFound("disk", disk, "petal disk list")
+	if disk == "" {
+		all := make([]*meta.Snapshot, 0, state.SnapshotCount())
+		for _, d := range state.Disks() {
+			all = append(all, state.Snapshots(d.ID)...)
 		}
-		disks = []*meta.Disk{d}
+		return a.describeSnapshots(state, all...), nil
 	}
-	out, tree := []api.Snapshot{}, treeOf(state)
-	for _, d := range disks {
-		for _, s := range state.Snapshots(d.ID) {
-			out = append(out, a.describeSnapshot(tree, d, s))
-		}
+	d := state.Disk(disk)
+	if d == nil {
+		return nil, notFound("disk", disk, "petal disk list")
 	}
-	return out, nil
+	return a.describeSnapshots(state, state.Snapshots(d.ID)...), nil
 }
 
 func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
 	state := a.node.State()
 	if d := state.Disk(disk); d != nil {
 		if s := state.Snapshot(d.ID, name); s != nil {
-			return a.describeSnapshot(treeOf(state), d, s), nil
+			return a.describeSnapshots(state, s)[0], nil
 		}
 	}
 	return api.Snapshot{}, notFound("snapshot", disk+"@"+name, "petal snapshot list")
@@ -48,7 +46,7 @@ func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot
 type tree struct {
 	snapshots  map[epoch]string   // as DISK@NAME
 	clones     map[epoch][]string // disks that begin there
-	referenced map[meta.Source]uint64
+	referenced func() map[meta.Source]uint64
 	state      *meta.State
 	bases      map[epoch]base // of the families that baseOf was asked about
 }
@@ -79,14 +77,24 @@ type epoch struct {
 	node   placement.Node
 }
 
-func treeOf(s *meta.State) tree {
-	t := tree{map[epoch]string{}, map[epoch][]string{}, s.Referenced(), s, map[epoch]base{}}
-	for _, d := range s.Disks() {
-		for _, snap := range s.Snapshots(d.ID) {
-			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
+// treeOf returns the tree of some families, or of all if none is named. The snapshots of the others
+// cost one comparison each, so that making the ten thousandth is about as quick as making the first.
+func treeOf(s *meta.State, only ...placement.Family) tree {
+	only = slices.Compact(slices.Sorted(slices.Values(only)))
+	wanted := func(f placement.Family) bool {
+		_, named := slices.BinarySearch(only, f)
+		return named || len(only) == 0
+	}
+	t := tree{map[epoch]string{}, map[epoch][]string{}, sync.OnceValue(s.Referenced), s, map[epoch]base{}}
+	for snap := range s.AllSnapshots() {
+		if wanted(snap.Family) {
+			t.snapshots[epoch{snap.Family, snap.Node}] = s.DiskByID(snap.Disk).Name + "@" + snap.Name
 		}
 	}
 	for _, d := range s.Disks() {
+		if !wanted(d.Family) {
+			continue
+		}
 		if from, ok := beginning(s, d); ok && t.origin(s, d) != "" {
 			t.clones[from] = append(t.clones[from], d.Name)
 		}
@@ -114,11 +122,28 @@ func (t tree) origin(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
+func (a *appliance) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
+	out, families := make([]api.Snapshot, len(list)), make([]placement.Family, len(list))
+	if len(list) == 0 {
+		return out
+	}
+	for i, s := range list {
+		families[i] = s.Family
+	}
+	tree := treeOf(state, families...)
+	for i, s := range list {
+		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
+	}
+	return out
+}
+
 func (a *appliance) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Node), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Node}], Contents: contentsID(s)}
 	on := a.baseOf(t, epoch{s.Family, s.Node})
 	out.Parent, out.Shared = on.snapshot, on.bytes
-	out.Referenced, out.Deleting = t.referenced[meta.Source{Disk: s.Disk, Snapshot: s.Name}], s.Ending
+	if out.Deleting = s.Ending; s.IsSource() { // nothing refers to others
+		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
+	}
 	if out.Clones == nil {
 		out.Clones = []string{}
 	}
@@ -151,15 +176,15 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 		return nil, err
 	}
 	a.log.Info("snapshots made", "disks", n.Disks, "name", name)
-	out, tree := []api.Snapshot{}, treeOf(state)
+	var made []*meta.Snapshot
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
-		out = append(out, a.describeSnapshot(tree, d, state.Snapshot(d.ID, name)))
+		made = append(made, state.Snapshot(d.ID, name))
 		if left := snapshotsLeft(state, d); left < fewSnapshots {
 			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, plural(left, "more snapshot")))
 		}
 	}
-	return out, nil
+	return a.describeSnapshots(state, made...), nil
 }
 
 // fewSnapshots is when people are told that a disk will have no more soon.

@@ -40,7 +40,7 @@ func showLinks(w io.Writer, links []api.Link) {
 		if len(l.Filling) > 0 {
 			inSync += " (copying: " + strings.Join(l.Filling, " ") + ")"
 		}
-		rows[i] = []string{l.ID, strings.Join(l.Nodes, " "), inSync, l.Head, fmt.Sprint(l.Version), state, fmt.Sprintf("%d %% of %s", l.Percent, orDash(strings.Join(l.Disks, " ")))}
+		rows[i] = []string{l.ID, strings.Join(l.Nodes, " "), inSync, l.Head, fmt.Sprint(l.Version), state, fmt.Sprintf("%d %% of %s", l.Percent, heldDisks(l.Disks))}
 	}
 	headers := []string{"link", "nodes", "in sync", "head", ">version", "state", "holds"}
 	if slices.ContainsFunc(links, func(l api.Link) bool { return len(l.Shards) > 0 }) {
@@ -108,4 +108,12 @@ func runLinkForce(c *call) error {
 		}
 	}
 	return c.done("forced", strings.Join(links, " "))
+}
+
+// heldDisks names the disks of a link, or counts them if they would not fit on a line.
+func heldDisks(names []string) string {
+	if len(names) > 10 {
+		return count(len(names), "disk")
+	}
+	return orDash(strings.Join(names, " "))
 }

@@ -1,13 +1,14 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
 	"time"
+	"unicode/utf8"
 
-	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"petal/appliance/api"
@@ -31,34 +32,41 @@ func (c *call) done(what, thing string) error {
 	return c.result(map[string]string{what: thing}, func(io.Writer) {})
 }
 
-// columns prints a table; a header that begins with ">" is aligned right.
+// columns prints a table; a header that begins with ">" is aligned right. A cell is one line. The
+// table goes out with one write, since it may have tens of thousands of rows.
 func columns(w io.Writer, headers []string, rows [][]string) {
-	t := table.NewWriter()
-	style := table.StyleDefault
-	style.Options = table.OptionsNoBordersAndSeparators
-	style.Box.PaddingLeft, style.Box.PaddingRight = "", "  "
-	style.Format.Header = text.FormatUpper
-	t.SetStyle(style)
-	head := make(table.Row, len(headers))
-	var configs []table.ColumnConfig
+	head, widths := make([]string, len(headers)), make([]int, len(headers))
 	for i, h := range headers {
-		head[i] = strings.TrimPrefix(h, ">")
-		if strings.HasPrefix(h, ">") {
-			configs = append(configs, table.ColumnConfig{Number: i + 1, Align: text.AlignRight, AlignHeader: text.AlignRight})
+		head[i] = strings.ToUpper(strings.TrimPrefix(h, ">"))
+	}
+	rows = append([][]string{head}, rows...)
+	for _, row := range rows {
+		for i, cell := range row {
+			widths[i] = max(widths[i], cellWidth(cell))
 		}
 	}
-	t.SetColumnConfigs(configs)
-	t.AppendHeader(head)
-	for _, r := range rows {
-		row := make(table.Row, len(r))
-		for i := range r {
-			row[i] = r[i]
+	var out []byte
+	for _, row := range rows {
+		for i, cell := range row {
+			left, right := "", strings.Repeat(" ", widths[i]-cellWidth(cell))
+			if strings.HasPrefix(headers[i], ">") {
+				left, right = right, left
+			}
+			out = append(append(append(append(out, left...), cell...), right...), "  "...)
 		}
-		t.AppendRow(row)
+		out = append(bytes.TrimRight(out, " "), '\n')
 	}
-	for line := range strings.Lines(t.Render()) {
-		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
+	w.Write(out)
+}
+
+// cellWidth returns how many columns of a terminal a text takes.
+func cellWidth(cell string) int {
+	for i := range len(cell) {
+		if cell[i] >= utf8.RuneSelf {
+			return text.StringWidth(cell)
+		}
 	}
+	return len(cell)
 }
 
 // facts prints names and values, one line each.

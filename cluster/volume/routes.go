@@ -13,6 +13,8 @@ type routes struct {
 	gmap  *placement.GMap
 	links []route          // by position
 	sole  placement.Server // has the only copy of everything; 0: none does
+
+	slots map[placement.Server]int // how many members of the links each server is
 }
 
 // route is one link.
@@ -79,10 +81,11 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 
 // routesOf fills in what follows from the links' servers.
 func routesOf(g *placement.GMap, links []route) *routes {
-	r := &routes{gmap: g, links: links, sole: links[0].head()}
+	r := &routes{gmap: g, links: links, sole: links[0].head(), slots: map[placement.Server]int{}}
 	for i := range links {
 		l := &links[i]
 		for m, srv := range l.servers {
+			r.slots[srv]++
 			if srv != 0 && !slices.Contains(l.servers[:m], srv) {
 				l.copies++
 			}

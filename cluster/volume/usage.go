@@ -20,20 +20,13 @@ func (c *Coordinator) Stored(f placement.Family, n placement.Node) uint64 {
 
 // stored does it for the whole family if the node is 0.
 func (c *Coordinator) stored(r *routes, f placement.Family, n placement.Node) uint64 {
-	h, onSelf := c.localNode.Load(), 0
+	h := c.localNode.Load()
 	if h == nil {
 		return 0
-	}
-	for i := range r.links {
-		for _, srv := range r.links[i].servers {
-			if srv == c.self {
-				onSelf++
-			}
-		}
 	}
 	here := h.Usage(f, n)
 	if r.gmap.Scheme.Seals() {
 		here += h.Usage(f.Seals(), n)
 	}
-	return uint64(float64(here) * float64(len(r.links)) / float64(max(onSelf, 1)))
+	return uint64(float64(here) * float64(len(r.links)) / float64(max(r.slots[c.self], 1)))
 }

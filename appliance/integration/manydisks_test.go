@@ -1,0 +1,179 @@
+package integration
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+)
+
+// inParallel calls f for 0 to n-1, eight at a time, and returns how much processor time the nodes
+// have spent for each call. Unlike the time that has passed, that says little of what else runs.
+func (d *demo) inParallel(n int, f func(i int) error) time.Duration {
+	d.t.Helper()
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	before := d.processorTime()
+	for range 8 {
+		wg.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n && !d.t.Failed(); i = int(next.Add(1)) - 1 {
+				if err := f(i); err != nil {
+					d.t.Errorf("number %d: %v", i, err)
+				}
+			}
+		})
+	}
+	if wg.Wait(); d.t.Failed() {
+		d.t.FailNow()
+	}
+	return (d.processorTime() - before) / time.Duration(n)
+}
+
+// processorTime is what all nodes have used so far.
+func (d *demo) processorTime() (sum time.Duration) {
+	for node := 1; d.logOf(node) != ""; node++ {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", d.pidOf(node)))
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		for _, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])[11:13] { // utime, stime
+			ticks, _ := strconv.Atoi(string(field))
+			sum += time.Duration(ticks) * 10 * time.Millisecond
+		}
+	}
+	return sum
+}
+
+// fillCluster makes disks, each with a target and with so many snapshots, two at least. disks is a
+// multiple of 50. The test fails if the last ones cost twice as much as the first.
+func (d *demo) fillCluster(disks, snapshots int) {
+	d.t.Helper()
+	const group = 50
+	ctx, c := d.t.Context(), d.client()
+	name := func(i int) string { return fmt.Sprintf("vm-%04d", i) }
+	compare := func(what string, first, last time.Duration) {
+		d.t.Logf("processor time of all nodes for one of the first %s %v, for one of the last %v", what, first, last)
+		if last > 2*first {
+			d.t.Errorf("%s cost more the more there are", what)
+		}
+	}
+	var costs []time.Duration
+	for fifth := range 5 {
+		costs = append(costs, d.inParallel(disks/5, func(i int) error {
+			_, err := c.CreateDisk(ctx, api.NewDisk{Name: name(fifth*disks/5 + i), Size: 1 << 30})
+			return err
+		}))
+	}
+	round := func(number, together int) time.Duration {
+		return d.inParallel(disks/together, func(i int) error {
+			s := api.NewSnapshots{Name: fmt.Sprint("daily-", number)}
+			for k := range together {
+				s.Disks = append(s.Disks, name(i*together+k))
+			}
+			_, err := c.CreateSnapshots(ctx, s)
+			return err
+		})
+	}
+	first := round(1, 1)
+	for number := 2; number < snapshots; number++ {
+		round(number, group)
+	}
+	last := round(snapshots, 1)
+	compare("disks", costs[0], costs[4])
+	compare("snapshots", first, last)
+}
+
+// TestManyDisks: with 1,000 disks and 10,000 snapshots on three nodes every list comes within
+// 200 ms, idle nodes are idle, and a node is back soon after a restart. With PETAL_MANY=DIR the
+// cluster is kept there, for the next run and for `petal demo --dir DIR`.
+//
+// For some minutes: make soak.
+func TestManyDisks(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("takes minutes: make soak")
+	}
+	const disks, snapshots = 1000, 10
+	d := startDemo(t, cmp.Or(os.Getenv("PETAL_MANY"), t.TempDir()), "--nodes", "3", "--size", "256MiB", "--scale", "3")
+	if d.status().Disks == 1 {
+		began := time.Now()
+		d.fillCluster(disks, snapshots)
+		t.Logf("filled in %v", time.Since(began).Round(time.Second))
+	}
+	if st := d.status(); st.Disks <= disks || st.Targets <= disks || st.Snapshots < disks*snapshots {
+		t.Fatalf("%d disks, %d targets, %d snapshots", st.Disks, st.Targets, st.Snapshots)
+	}
+	d.awaitHealthy()
+	for _, path := range []string{"/v1/status", "/v1/disks", "/v1/disks/vm-0500", "/v1/snapshots", "/v1/targets", "/v1/nodes", "/v1/links", "/v1/events",
+		"/v1/sessions", "/v1/cluster/sessions", "/v1/space", "/v1/moves", "/v1/activity", "/metrics"} {
+		d.wantQuick("GET "+path, func() int { return d.fetch(path) })
+	}
+	for _, args := range [][]string{{"status"}, {"cluster", "status"}, {"disk", "list"}, {"snapshot", "list"}, {"snapshot", "list", "--json"}, {"target", "list"},
+		{"node", "list"}, {"link", "list"}, {"events"}, {"session", "list", "--all"}, {"top"}} {
+		d.wantQuick("petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
+	}
+
+	const idle = 10 * time.Second // the time that is measured, not one that is waited for
+	before := d.processorTime()
+	time.Sleep(idle)
+	share := float64(d.processorTime()-before) / float64(idle) / 3
+	if t.Logf("an idle node takes %.1f %% of a processor", 100*share); share > 0.03 {
+		t.Error("that is not idle")
+	}
+
+	d.play("kill", 3)
+	began := time.Now()
+	d.play("start", 3)
+	awaitLogin(t, d.urlAt(3))
+	if t.Logf("a node takes logins %v after its start", time.Since(began).Round(time.Millisecond)); time.Since(began) > 10*time.Second {
+		t.Error("that is not soon")
+	}
+}
+
+// wantQuick logs how long f takes in the median. f returns the bytes that it has got.
+func (d *demo) wantQuick(what string, f func() int) {
+	d.t.Helper()
+	var times []time.Duration
+	length := 0
+	for range 9 {
+		began := time.Now()
+		length = f()
+		times = append(times, time.Since(began).Round(100*time.Microsecond))
+	}
+	slices.Sort(times)
+	d.t.Logf("%-32s median %8v, best %8v, %7d bytes", what, times[4], times[0], length)
+	if times[4] > 200*time.Millisecond {
+		d.t.Errorf("%s takes more than 200 ms", what)
+	}
+}
+
+// fetch reads an answer of the first node, and returns its length.
+func (d *demo) fetch(path string) int {
+	d.t.Helper()
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", filepath.Join(d.dir, "n1", "admin.sock"))
+	}}}
+	answer, err := c.Get("http://petal" + path)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	n, err := io.Copy(io.Discard, answer.Body)
+	if err != nil || answer.StatusCode != http.StatusOK {
+		d.t.Fatalf("GET %s: %s, %v", path, answer.Status, err)
+	}
+	return int(n)
+}

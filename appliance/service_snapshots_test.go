@@ -1,0 +1,69 @@
+package appliance
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// TestDescribeAmongMany: what it takes to describe one disk or snapshot, as each one that is made
+// is, does not grow with the others. Allocations stand for the work. The lists say the same of it.
+func TestDescribeAmongMany(t *testing.T) {
+	const disks, snapshots = 50, 20
+	e, _ := exporting(t)
+	a, ctx := &appliance{node: e.node, server: e.server}, t.Context()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut := make([]cluster.CutDisk, disks)
+	for i := range cut {
+		cut[i].Disk = fmt.Sprint("d", i)
+		must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: cut[i].Disk, Size: 1 << 20, BlockSize: 512}))
+	}
+	for n := range snapshots {
+		for i := range cut {
+			cut[i].Snapshot = fmt.Sprint("s", n)
+		}
+		must(a.node.Cut(ctx, cut, nil))
+	}
+	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "clone", FromDisk: "d7", FromSnapshot: "s3"}))
+
+	var snapshot api.Snapshot
+	var clone api.Disk
+	for what, f := range map[string]func(){
+		"a disk":     func() { must(a.Disk(ctx, "d7")) },
+		"a clone":    func() { clone, _ = a.Disk(ctx, "clone") },
+		"a snapshot": func() { snapshot, _ = a.Snapshot(ctx, "d7", "s3") },
+	} {
+		if n := testing.AllocsPerRun(20, f); n > disks*snapshots*3/4 {
+			t.Errorf("%s among %d snapshots takes %v allocations", what, disks*snapshots, n)
+		} else {
+			t.Log(what, n)
+		}
+	}
+	if clone.From != "d7@s3" || snapshot.Parent != "d7@s2" || !slices.Equal(snapshot.Clones, []string{"clone"}) {
+		t.Errorf("%+v\n%+v", clone, snapshot)
+	}
+	var all []api.Snapshot
+	if n := testing.AllocsPerRun(3, func() { all, _ = a.Snapshots(ctx, "") }); n > 10*disks*snapshots {
+		t.Errorf("a list of %d snapshots takes %v allocations", len(all), n)
+	} else {
+		t.Log(n)
+	}
+	if !slices.ContainsFunc(all, func(s api.Snapshot) bool { return fmt.Sprintf("%#v", s) == fmt.Sprintf("%#v", snapshot) }) || len(all) != disks*snapshots {
+		t.Errorf("%d snapshots, and none is %+v", len(all), snapshot)
+	}
+}
+
+func TestUUID(t *testing.T) {
+	if got := uuid(meta.ID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255}); got != "00010203-0405-0607-0809-0a0b0c0d0eff" {
+		t.Error(got)
+	}
+}
