@@ -98,8 +98,10 @@ type appliance struct {
 	server  *target.Server
 	exports *exports
 	metrics *metrics
-	growth  growthLog
 	cut     *cut // nil if the node has no connections that could be cut
+
+	growth   growthLog
+	families familyIndex
 
 	suspended bool        // used by applyState: whether the portals are suspended
 	noted     *meta.State // used by applyState: the state whose disks are in disksFile; nil if none

@@ -33,7 +33,7 @@ func (a *appliance) Disk(ctx context.Context, name string) (api.Disk, error) {
 		return api.Disk{}, notFound("disk", name, "petal disk list")
 	}
 	withParity := a.parities(ctx, state, d.Family)
-	family := func() tree { return treeOf(state, d.Family) }
+	family := func() tree { return treeAmong(state, a.families.disksIn(state, d.Family)) }
 	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), family, healths(state, a.Quorum())(d))), nil
 }
 

@@ -77,24 +77,23 @@ type epoch struct {
 	node   placement.Node
 }
 
-// treeOf returns the tree of some families, or of all if none is named. The snapshots of the others
-// cost one comparison each, so that making the ten thousandth is about as quick as making the first.
-func treeOf(s *meta.State, only ...placement.Family) tree {
-	only = slices.Compact(slices.Sorted(slices.Values(only)))
-	wanted := func(f placement.Family) bool {
-		_, named := slices.BinarySearch(only, f)
-		return named || len(only) == 0
+// treeOf returns the tree of all disks.
+func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
+
+// treeAmong returns a tree that is right for the families in which no other disks have a part.
+func treeAmong(s *meta.State, disks []*meta.Disk) tree {
+	nodes := 0 // about
+	for _, d := range disks {
+		nodes += len(s.Family(d.Family).Nodes)
 	}
-	t := tree{map[epoch]string{}, map[epoch][]string{}, sync.OnceValue(s.Referenced), s, map[epoch]base{}}
-	for snap := range s.AllSnapshots() {
-		if wanted(snap.Family) {
-			t.snapshots[epoch{snap.Family, snap.Node}] = s.DiskByID(snap.Disk).Name + "@" + snap.Name
+	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones count the same ones
+	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
+	for _, d := range disks {
+		for _, snap := range s.Snapshots(d.ID) {
+			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
 		}
 	}
-	for _, d := range s.Disks() {
-		if !wanted(d.Family) {
-			continue
-		}
+	for _, d := range disks {
 		if from, ok := beginning(s, d); ok && t.origin(s, d) != "" {
 			t.clones[from] = append(t.clones[from], d.Name)
 		}
@@ -124,13 +123,10 @@ func (t tree) origin(s *meta.State, d *meta.Disk) string {
 
 func (a *appliance) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
 	out, families := make([]api.Snapshot, len(list)), make([]placement.Family, len(list))
-	if len(list) == 0 {
-		return out
-	}
 	for i, s := range list {
 		families[i] = s.Family
 	}
-	tree := treeOf(state, families...)
+	tree := treeAmong(state, a.families.disksIn(state, families...))
 	for i, s := range list {
 		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
 	}

@@ -42,10 +42,8 @@ func TestDescribeAmongMany(t *testing.T) {
 		"a clone":    func() { clone, _ = a.Disk(ctx, "clone") },
 		"a snapshot": func() { snapshot, _ = a.Snapshot(ctx, "d7", "s3") },
 	} {
-		if n := testing.AllocsPerRun(20, f); n > disks*snapshots*3/4 {
+		if n := testing.AllocsPerRun(20, f); n > disks*snapshots/2 {
 			t.Errorf("%s among %d snapshots takes %v allocations", what, disks*snapshots, n)
-		} else {
-			t.Log(what, n)
 		}
 	}
 	if clone.From != "d7@s3" || snapshot.Parent != "d7@s2" || !slices.Equal(snapshot.Clones, []string{"clone"}) {
@@ -54,11 +52,23 @@ func TestDescribeAmongMany(t *testing.T) {
 	var all []api.Snapshot
 	if n := testing.AllocsPerRun(3, func() { all, _ = a.Snapshots(ctx, "") }); n > 10*disks*snapshots {
 		t.Errorf("a list of %d snapshots takes %v allocations", len(all), n)
-	} else {
-		t.Log(n)
 	}
 	if !slices.ContainsFunc(all, func(s api.Snapshot) bool { return fmt.Sprintf("%#v", s) == fmt.Sprintf("%#v", snapshot) }) || len(all) != disks*snapshots {
 		t.Errorf("%d snapshots, and none is %+v", len(all), snapshot)
+	}
+
+	with, family := a.node.State(), a.node.State().Disk("d7").Family
+	must(nil, a.node.DeleteDisk(ctx, "clone", false, false))
+	for i, c := range []struct {
+		state *meta.State
+		disks int
+	}{{a.node.State(), 1}, {with, 2}, {&meta.State{}, 0}} {
+		if got := a.families.disksIn(c.state, family); len(got) != c.disks {
+			t.Errorf("state %d: the family has %d disks, want %d", i, len(got), c.disks)
+		}
+	}
+	if len(a.families.parts) > 0 {
+		t.Errorf("the index of no disks has %d families", len(a.families.parts))
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,13 +102,6 @@ func (s *State) Snapshots(disk ID) []*Snapshot {
 	}
 	slices.SortStableFunc(out, func(a, b *Snapshot) int { return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Node, b.Node)) })
 	return out
-}
-
-// AllSnapshots returns the snapshots of all disks, in no order that means anything.
-func (s *State) AllSnapshots() iter.Seq[*Snapshot] {
-	return func(yield func(*Snapshot) bool) {
-		s.snapshots.root.walk(func(_ snapshotKey, x *Snapshot) bool { return yield(x) })
-	}
 }
 
 // SnapshotCount returns how many snapshots all disks have together.
