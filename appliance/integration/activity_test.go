@@ -54,4 +54,5 @@ func TestActivity(t *testing.T) {
 		a, _ = d.client().Activity(t.Context())
 		return len(a.Nodes) == 2 && slices.Equal(a.Silent, []string{"n3"})
 	})
+	d.play("kill", 1, 2) // stopped in order, they would wait for each other
 }

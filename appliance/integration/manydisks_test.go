@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/target/initiator"
 )
 
 // inParallel calls f for 0 to n-1, eight at a time, and returns how much processor time the nodes
@@ -58,13 +59,14 @@ func (d *demo) processorTime() (sum time.Duration) {
 	return sum
 }
 
+func manyName(i int) string { return fmt.Sprintf("vm-%04d", i) }
+
 // fillCluster makes disks, each with a target and with so many snapshots, two at least. disks is a
 // multiple of 50. The test fails if the last ones cost twice as much as the first.
 func (d *demo) fillCluster(disks, snapshots int) {
 	d.t.Helper()
 	const group = 50
 	ctx, c := d.t.Context(), d.client()
-	name := func(i int) string { return fmt.Sprintf("vm-%04d", i) }
 	compare := func(what string, first, last time.Duration) {
 		d.t.Logf("processor time of all nodes for one of the first %s %v, for one of the last %v", what, first, last)
 		if last > 2*first {
@@ -74,7 +76,7 @@ func (d *demo) fillCluster(disks, snapshots int) {
 	var costs []time.Duration
 	for fifth := range 5 {
 		costs = append(costs, d.inParallel(disks/5, func(i int) error {
-			_, err := c.CreateDisk(ctx, api.NewDisk{Name: name(fifth*disks/5 + i), Size: 1 << 30})
+			_, err := c.CreateDisk(ctx, api.NewDisk{Name: manyName(fifth*disks/5 + i), Size: 1 << 30})
 			return err
 		}))
 	}
@@ -82,7 +84,7 @@ func (d *demo) fillCluster(disks, snapshots int) {
 		return d.inParallel(disks/together, func(i int) error {
 			s := api.NewSnapshots{Name: fmt.Sprint("daily-", number)}
 			for k := range together {
-				s.Disks = append(s.Disks, name(i*together+k))
+				s.Disks = append(s.Disks, manyName(i*together+k))
 			}
 			_, err := c.CreateSnapshots(ctx, s)
 			return err
@@ -97,8 +99,31 @@ func (d *demo) fillCluster(disks, snapshots int) {
 	compare("snapshots", first, last)
 }
 
-// TestManyDisks: with 1,000 disks and 10,000 snapshots on three nodes every list comes within
-// 200 ms, idle nodes are idle, and a node is back soon after a restart. With PETAL_MANY=DIR the
+// useDisks logs a host in to each disk of fillCluster, at the three nodes in turn, and has it read.
+// The sessions last as long as the test, or their node.
+func (d *demo) useDisks(disks int) {
+	d.t.Helper()
+	ctx := d.t.Context()
+	d.inParallel(disks, func(i int) error {
+		at, err := initiator.ParseURL(fmt.Sprintf("iscsi://%s/iqn.2026-11.petal:%s/0", d.portal(1+i%3), manyName(i)))
+		if err != nil {
+			return err
+		}
+		s, err := initiator.Dial(ctx, at, initiator.Options{})
+		if err != nil {
+			return err
+		}
+		d.t.Cleanup(func() { s.Close() })
+		disk, err := initiator.OpenDisk(ctx, s)
+		if err != nil {
+			return err
+		}
+		return disk.Read(ctx, 0, make([]byte, 4096))
+	})
+}
+
+// TestManyDisks: with 1,000 disks in use and 10,000 snapshots on three nodes every list comes
+// within 200 ms, idle nodes are idle, and a node is back soon after a restart. With PETAL_MANY=DIR the
 // cluster is kept there, for the next run and for `petal demo --dir DIR`.
 //
 // For some minutes: make soak.
@@ -117,6 +142,7 @@ func TestManyDisks(t *testing.T) {
 		t.Fatalf("%d disks, %d targets, %d snapshots", st.Disks, st.Targets, st.Snapshots)
 	}
 	d.awaitHealthy()
+	d.useDisks(disks)
 	for _, path := range []string{"/v1/status", "/v1/disks", "/v1/disks/vm-0500", "/v1/snapshots", "/v1/targets", "/v1/nodes", "/v1/links", "/v1/events",
 		"/v1/sessions", "/v1/cluster/sessions", "/v1/space", "/v1/moves", "/v1/activity", "/metrics"} {
 		d.wantQuick("GET "+path, func() int { return d.fetch(path) })
