@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petal/appliance/api"
@@ -17,28 +18,25 @@ import (
 
 func (a *appliance) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
 	state := a.node.State()
-	disks := state.Disks()
-	if disk != "" {
-		d := state.Disk(disk)
-		if d == nil {
-			return nil, notFound("disk", disk, "petal disk list")
+	if disk == "" {
+		all := make([]*meta.Snapshot, 0, state.SnapshotCount())
+		for _, d := range state.Disks() {
+			all = append(all, state.Snapshots(d.ID)...)
 		}
-		disks = []*meta.Disk{d}
+		return a.describeSnapshots(state, all...), nil
 	}
-	out, tree := []api.Snapshot{}, treeOf(state)
-	for _, d := range disks {
-		for _, s := range state.Snapshots(d.ID) {
-			out = append(out, a.describeSnapshot(tree, d, s))
-		}
+	d := state.Disk(disk)
+	if d == nil {
+		return nil, notFound("disk", disk, "petal disk list")
 	}
-	return out, nil
+	return a.describeSnapshots(state, state.Snapshots(d.ID)...), nil
 }
 
 func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
 	state := a.node.State()
 	if d := state.Disk(disk); d != nil {
 		if s := state.Snapshot(d.ID, name); s != nil {
-			return a.describeSnapshot(treeOf(state), d, s), nil
+			return a.describeSnapshots(state, s)[0], nil
 		}
 	}
 	return api.Snapshot{}, notFound("snapshot", disk+"@"+name, "petal snapshot list")
@@ -48,7 +46,7 @@ func (a *appliance) Snapshot(_ context.Context, disk, name string) (api.Snapshot
 type tree struct {
 	snapshots  map[epoch]string   // as DISK@NAME
 	clones     map[epoch][]string // disks that begin there
-	referenced map[meta.Source]uint64
+	referenced func() map[meta.Source]uint64
 	state      *meta.State
 	bases      map[epoch]base // of the families that baseOf was asked about
 }
@@ -79,14 +77,23 @@ type epoch struct {
 	node   placement.Node
 }
 
-func treeOf(s *meta.State) tree {
-	t := tree{map[epoch]string{}, map[epoch][]string{}, s.Referenced(), s, map[epoch]base{}}
-	for _, d := range s.Disks() {
+// treeOf returns the tree of all disks.
+func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
+
+// treeAmong returns a tree that is right for the families in which no other disks have a part.
+func treeAmong(s *meta.State, disks []*meta.Disk) tree {
+	nodes := 0 // about
+	for _, d := range disks {
+		nodes += len(s.Family(d.Family).Nodes)
+	}
+	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones count the same ones
+	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
+	for _, d := range disks {
 		for _, snap := range s.Snapshots(d.ID) {
 			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
 		}
 	}
-	for _, d := range s.Disks() {
+	for _, d := range disks {
 		if from, ok := beginning(s, d); ok && t.origin(s, d) != "" {
 			t.clones[from] = append(t.clones[from], d.Name)
 		}
@@ -114,11 +121,25 @@ func (t tree) origin(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
+func (a *appliance) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
+	out, families := make([]api.Snapshot, len(list)), make([]placement.Family, len(list))
+	for i, s := range list {
+		families[i] = s.Family
+	}
+	tree := treeAmong(state, a.families.disksIn(state, families...))
+	for i, s := range list {
+		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
+	}
+	return out
+}
+
 func (a *appliance) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Node), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Node}], Contents: contentsID(s)}
 	on := a.baseOf(t, epoch{s.Family, s.Node})
 	out.Parent, out.Shared = on.snapshot, on.bytes
-	out.Referenced, out.Deleting = t.referenced[meta.Source{Disk: s.Disk, Snapshot: s.Name}], s.Ending
+	if out.Deleting = s.Ending; s.IsSource() { // nothing refers to others
+		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
+	}
 	if out.Clones == nil {
 		out.Clones = []string{}
 	}
@@ -151,15 +172,15 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 		return nil, err
 	}
 	a.log.Info("snapshots made", "disks", n.Disks, "name", name)
-	out, tree := []api.Snapshot{}, treeOf(state)
+	var made []*meta.Snapshot
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
-		out = append(out, a.describeSnapshot(tree, d, state.Snapshot(d.ID, name)))
+		made = append(made, state.Snapshot(d.ID, name))
 		if left := snapshotsLeft(state, d); left < fewSnapshots {
 			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, plural(left, "more snapshot")))
 		}
 	}
-	return out, nil
+	return a.describeSnapshots(state, made...), nil
 }
 
 // fewSnapshots is when people are told that a disk will have no more soon.
