@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"petal/appliance/api"
@@ -19,7 +20,7 @@ import (
 )
 
 // adminListeners are the addresses for operators: the admin socket, and over TCP the metrics and
-// the API for holders of a token. Only one goroutine at a time may use them.
+// the API and the dashboard for holders of a token. Only one goroutine at a time may use them.
 type adminListeners struct {
 	socketAt string
 	socket   net.Listener
@@ -27,6 +28,8 @@ type adminListeners struct {
 	metrics  tcpListener
 	remote   tcpListener
 	log      *slog.Logger
+
+	certificate atomic.Pointer[tls.Certificate] // admin.certificate; nil without one
 }
 
 // tcpListener is a listener that other machines can reach.
@@ -41,6 +44,11 @@ type tcpListener struct {
 // open opens the listeners. Requests are answered only after serve.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
+	certificate, err := loadCertificate(at)
+	if err != nil {
+		return err
+	}
+	d.certificate.Store(certificate)
 	if err := d.openSocket(at.Socket); err != nil {
 		return err
 	}
@@ -82,7 +90,7 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 	}
 	d.remote.newServer = func(l net.Listener) (*http.Server, net.Listener) {
 		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit, WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader,
-			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(limitConns(l, maxRemote), b.tls) // strangers must not flood the log
+			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(limitConns(l, maxRemote), d.withCertificate(b.tls)) // strangers must not flood the log
 	}
 	d.metrics.serve()
 	d.remote.serve()

@@ -132,12 +132,17 @@ func hintOf(err error) string {
 // and then undo the steps before them.
 func (a *appliance) take(next *config.Config) error {
 	now := a.live.Load()
+	certificate, err := loadCertificate(next.Admin)
+	if err != nil {
+		return err
+	}
 	if err := a.admin.move(next.Admin); err != nil {
 		return err
 	}
 	if err := a.takePortals(now.Portals, next.Portals); err != nil {
 		return errors.Join(err, a.admin.move(now.Admin))
 	}
+	a.admin.certificate.Store(certificate)
 	a.talk.set(next.Log)
 	a.server.SetTimers(next.ISCSI.NopInterval, next.ISCSI.NopTimeout, next.ISCSI.LoginTimeout)
 	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // otherwise the rate set by `petal node throttle` stays

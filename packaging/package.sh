@@ -9,7 +9,7 @@ go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}
 	while read -r module version dir; do
 		find "$dir" -maxdepth 1 -iregex '.*/\(licen[cs]e\|copying\|notice\|patents\)[^/]*' -type f | sort |
 			while read -r file; do printf '\n==== %s %s: %s\n\n' "$module" "$version" "${file##*/}"; cat "$file"; done
-	done | gzip -9n >"$doc/licences.gz"
+	done | cat - appliance/web/static/lib/LICENCES | gzip -9n >"$doc/licences.gz"
 # What Debian's tools read; what has changed is told by CHANGELOG.md.gz.
 gzip -9n >bin/changelog.gz <<.
 petal ($VERSION) unstable; urgency=medium

@@ -49,6 +49,7 @@ node leaves a cluster for good: petal node drain, petal node remove.`,
 			&cli.StringFlag{Name: "dir", Usage: "the data is in `DIR`, on a file system that is there"},
 			&cli.StringFlag{Name: "hosts", Usage: "hosts connect to `ADDRESS`"},
 			&cli.StringFlag{Name: "nodes", Usage: "other nodes connect to `ADDRESS`"},
+			&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`, to holders of a token", DefaultText: "nowhere"},
 			&cli.StringFlag{Name: "name", Usage: "the node's `NAME` in the cluster", DefaultText: "the host's name"},
 			&cli.BoolFlag{Name: "replace-config", Usage: "replace a petal.toml that somebody has changed; the old one is kept beside it"},
 			&cli.BoolFlag{Name: "undo", Usage: "take back what setup has made"},
@@ -76,6 +77,7 @@ type setupResult struct {
 	Config  string     `json:"config"`
 	Hosts   []string   `json:"hosts"`
 	Nodes   string     `json:"nodes,omitempty"`
+	Admin   string     `json:"dashboard,omitempty"`
 	Bricks  []string   `json:"bricks"`
 	Done    []string   `json:"done"`
 	Serving bool       `json:"serving"`
@@ -125,7 +127,7 @@ func runSetup(ctx context.Context, c *call, m *machine) error {
 
 // wish is what the flags say.
 func (c *call) wish(ctx context.Context) (*wish, error) {
-	w := &wish{name: c.String("name"), nodes: api.WithPort(c.String("nodes"), peerPort), replace: c.Bool("replace-config")}
+	w := &wish{name: c.String("name"), nodes: api.WithPort(c.String("nodes"), peerPort), admin: api.WithPort(c.String("dashboard"), api.DefaultPort), replace: c.Bool("replace-config")}
 	if h := c.String("hosts"); h != "" {
 		w.hosts = []string{api.WithPort(h, iscsiPort)}
 	}
@@ -228,7 +230,7 @@ func (c *call) settle(ctx context.Context, m *machine) (*setupResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &setupResult{Node: conf.Node.Name, Config: config.DefaultFile, Nodes: conf.Cluster.Listen}
+	r := &setupResult{Node: conf.Node.Name, Config: config.DefaultFile, Nodes: conf.Cluster.Listen, Admin: conf.Admin.Listen}
 	for _, b := range conf.Bricks {
 		r.Bricks = append(r.Bricks, b.Path)
 	}
@@ -266,6 +268,9 @@ func (r *setupResult) show(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "\n%s serves.\n", r.Node)
+	if r.Admin != "" {
+		fmt.Fprintf(w, "\nIts dashboard is at https://%s/, and this prints a token to log in with:\n\n    petal access create me --role admin\n", r.Admin)
+	}
 	when := "Make"
 	if r.Token != nil {
 		fmt.Fprintf(w, "\nOn each further machine (up to %d, until %s)\n\n    %s\n\nand this token, when it asks:\n\n    %s\n", tokenUses, r.Token.Expires.Local().Format(time.TimeOnly), r.Next, r.Token.Token)

@@ -127,6 +127,11 @@ func (w *wish) check() error {
 			return bad("--nodes", w.nodes, err)
 		}
 	}
+	if w.admin != "" {
+		if err := config.CheckPortal(w.admin); err != nil {
+			return bad("--dashboard", w.admin, err)
+		}
+	}
 	if w.name != "" {
 		if err := config.CheckNodeName(w.name); err != nil {
 			return bad("--name", w.name, err)

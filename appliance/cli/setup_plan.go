@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -46,6 +47,7 @@ type wish struct {
 	name    string
 	hosts   []string // ADDRESS:PORT of the portals
 	nodes   string   // ADDRESS:PORT for other nodes; a single node has none
+	admin   string   // ADDRESS:PORT of the dashboard and the API; empty: there is none
 	disks   []string // paths or serial numbers
 	dir     string
 	replace bool // a petal.toml that somebody has changed
@@ -82,6 +84,7 @@ func (w *wish) recall(f *findings) {
 	if w.nodes == "" && w.role != roleSingle {
 		w.nodes = conf.Cluster.Listen
 	}
+	w.admin = cmp.Or(w.admin, conf.Admin.Listen)
 	if w.role == "" && w.nodes == "" {
 		w.role = roleSingle
 	}
@@ -196,9 +199,9 @@ func (f *findings) mayWrite(text string, replace bool) (bool, error) {
 	return false, hinted{fmt.Errorf("somebody has changed %s", config.DefaultFile), "change it by hand (`petal config example` explains every key), or have it replaced with --replace-config: the old one is kept beside it"}
 }
 
-// sameNode compares what setup decides on.
+// sameNode compares what setup decides on in b with a.
 func sameNode(a, b *config.Config) bool {
-	return a.Node.Name == b.Node.Name && a.Cluster.Listen == b.Cluster.Listen &&
+	return a.Node.Name == b.Node.Name && a.Cluster.Listen == b.Cluster.Listen && (b.Admin.Listen == "" || a.Admin.Listen == b.Admin.Listen) &&
 		slices.EqualFunc(a.Portals, b.Portals, func(a, b config.Portal) bool { return a.Listen == b.Listen }) &&
 		slices.EqualFunc(a.Bricks, b.Bricks, func(a, b config.Brick) bool { return a.Path == b.Path })
 }
@@ -242,5 +245,8 @@ func (w *wish) toml(f *findings, bricks []config.Brick) string {
 		socket = filepath.Join(config.DefaultDir, "admin.sock")
 	}
 	table("[admin]", "socket", socket)
+	if w.admin != "" {
+		fmt.Fprintf(&b, "listen = %q\n", w.admin)
+	}
 	return fmt.Sprintf(writtenLine, crc32.ChecksumIEEE([]byte(b.String()))) + b.String()
 }

@@ -269,3 +269,18 @@ func TestSetupGoesOn(t *testing.T) {
 		t.Error("data goes although another name was typed")
 	}
 }
+
+// TestSetupKeepsTheDashboard: a second setup opens it at a node that has none, and a third leaves it.
+func TestSetupKeepsTheDashboard(t *testing.T) {
+	f, bricks := &findings{systemd: true}, []config.Brick{{Path: defaultBrick}}
+	for i, admin := range []string{"", "192.0.2.11:3261", ""} {
+		w := &wish{role: roleSingle, hosts: []string{"192.0.2.11:3260"}, admin: admin}
+		w.recall(f)
+		text := w.toml(f, bricks)
+		write, err := f.mayWrite(text, false)
+		if err != nil || write != (i < 2) || strings.Contains(text, `listen = "192.0.2.11:3261"`) != (i > 0) {
+			t.Errorf("setup %d: written %v, %v\n%s", i+1, write, err, text)
+		}
+		f.config = text
+	}
+}

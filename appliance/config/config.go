@@ -174,6 +174,9 @@ type Admin struct {
 	Socket  string // unix socket, mode 0600
 	Metrics string // host:port for Prometheus; if empty, metrics are only on the socket
 	Listen  string // host:port for administration over the network; if empty, there is none
+
+	Certificate string // PEM file that browsers are shown at Listen; if empty, the cluster signs one
+	Key         string // PEM file with its key; if empty, that is in Certificate
 }
 
 // Log holds the settings of the log.

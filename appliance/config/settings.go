@@ -71,6 +71,8 @@ var groups = []group{
 		text("socket", func(c *Config) *string { return &c.Admin.Socket }, checkPath),
 		text("metrics", func(c *Config) *string { return &c.Admin.Metrics }, checkListen),
 		text("listen", func(c *Config) *string { return &c.Admin.Listen }, checkListen),
+		text("certificate", func(c *Config) *string { return &c.Admin.Certificate }, checkPath),
+		text("key", func(c *Config) *string { return &c.Admin.Key }, checkPath),
 	}},
 	{"log", nil, []row{
 		logLevel,

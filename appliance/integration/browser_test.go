@@ -145,17 +145,17 @@ func (b *browser) press(keys string) {
 // tabTo presses Tab until the focus is on what a screen reader would call by that name.
 func (b *browser) tabTo(name string) {
 	b.t.Helper()
-	var met []string
-	for range 120 {
-		var at string
-		b.eval(`const e = document.activeElement; return e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()`, &at)
-		if at == name {
+	for range 10 {
+		var presses int // probably
+		b.eval(`const all = [...document.querySelectorAll("a, button, input, select, summary")].filter((e) => e.checkVisibility());
+			const to = all.findIndex((e) => (e.ariaLabel ?? (e.labels?.[0] ?? e).textContent.trim()) == arguments[0]);
+			return to < 0 ? -1 : (to - all.indexOf(document.activeElement) + all.length) % all.length`, &presses, name)
+		if presses == 0 {
 			return
 		}
-		met = append(met, at[:min(len(at), 40)])
-		b.press(tabKey)
+		b.press(strings.Repeat(tabKey, max(presses, 1)))
 	}
-	b.t.Fatalf("the keyboard does not reach %q, but %q", name, met)
+	b.t.Fatalf("the keyboard does not reach %q", name)
 }
 
 // choose goes to a link or button by keyboard, presses Enter, and waits for the next page.

@@ -93,3 +93,28 @@ func TestDashboardFiguresOfMemory(t *testing.T) {
 		}
 	}
 }
+
+// wantQuickPages logs for each page how long the browser takes in the median until it is loaded
+// whole. Before each page a change has made the node forget the lists that it keeps.
+func (d *demo) wantQuickPages(t *testing.T) {
+	sub := &demo{t: t, dir: d.dir, port: d.port}
+	d.client().RemoveAccess(t.Context(), "tester") // of an earlier run, if the cluster was kept
+	b := sub.browse(object{})
+	for _, path := range []string{"", "disks", "disks?q=vm-09", "disk?name=vm-0500", "snapshots", "snapshots?q=daily-7&page=9", "nodes", "node?name=n2", "hosts", "space", "jobs", "events"} {
+		var loaded, answered []float64
+		for range 5 {
+			b.open("/ui/do/maintenance?node=n1&off=1")
+			b.eval(`return fetch(location.href, {method: "POST", redirect: "manual"}).then(() => null)`, nil)
+			b.open("/ui/" + path)
+			var at struct{ RequestStart, ResponseEnd, LoadEventEnd float64 }
+			b.until(`performance.getEntriesByType("navigation")[0].loadEventEnd > 0 && document.querySelector(".card")`)
+			b.eval(`return performance.getEntriesByType("navigation")[0].toJSON()`, &at)
+			loaded, answered = append(loaded, at.LoadEventEnd), append(answered, at.ResponseEnd-at.RequestStart)
+		}
+		slices.Sort(loaded)
+		slices.Sort(answered)
+		if t.Logf("/ui/%-28s answered in %4.0f ms, loaded in %4.0f ms", path, answered[2], loaded[2]); answered[2] > 200 || loaded[2] > 1000 {
+			t.Errorf("/ui/%s is too slow", path)
+		}
+	}
+}

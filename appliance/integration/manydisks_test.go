@@ -151,6 +151,7 @@ func TestManyDisks(t *testing.T) {
 		{"node", "list"}, {"link", "list"}, {"events"}, {"session", "list", "--all"}, {"top"}} {
 		d.wantQuick("petal "+strings.Join(args, " "), func() int { return len(d.well(args...)) })
 	}
+	t.Run("dashboard", d.wantQuickPages)
 
 	const idle = 10 * time.Second // the time that is measured, not one that is waited for
 	before := d.processorTime()
