@@ -312,7 +312,7 @@ type Status struct {
 
 // BrickStatus describes the state of a brick. Sizes are bytes.
 type BrickStatus struct {
-	Number                       uint32 // 0 unless it has been opened
+	Number                       uint32 // as in the agreed state; it says nothing unless the brick has been opened
 	Path                         string
 	Failed                       error // why it has failed; nil while it serves
 	Direct                       bool  // reads and writes bypass the page cache
