@@ -11,17 +11,31 @@ import (
 	"petal/appliance/config"
 )
 
-// loadCertificate reads the operator's certificate for browsers. It is nil if there is none.
-func loadCertificate(at config.Admin) (*tls.Certificate, error) {
+// ownCertificate is the operator's certificate for browsers, or why it could not be read. Without
+// admin.certificate both are nil.
+type ownCertificate struct {
+	*tls.Certificate
+	err error
+}
+
+func loadCertificate(at config.Admin) *ownCertificate {
 	if at.Certificate == "" {
-		return nil, nil
+		return &ownCertificate{}
 	}
 	cert, err := readKeyPair(at.Certificate, cmp.Or(at.Key, at.Certificate))
 	if err != nil {
-		return nil, problem{fmt.Errorf("admin.certificate %s: %w", at.Certificate, err),
-			"name a PEM file with the certificate and then its chain, and in admin.key the one with its key, without a password; the user that runs petal has to be able to read both"}
+		return &ownCertificate{err: problem{fmt.Errorf("admin.certificate %s: %w", at.Certificate, err),
+			"name a PEM file with the certificate and then its chain, and in admin.key the one with its key, without a password; the user that runs petal has to be able to read both"}}
 	}
-	return &cert, nil
+	return &ownCertificate{Certificate: &cert}
+}
+
+// certificateProblems says if the node has started without the certificate.
+func certificateProblems(c *ownCertificate) []string {
+	if c.err == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("browsers get the cluster's certificate, since that of petal.toml can't be read: %v; mend that, and `systemctl reload petal`", c.err)}
 }
 
 // readKeyPair is like tls.LoadX509KeyPair, but also takes files that an editor has begun with a
@@ -44,8 +58,8 @@ func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
 	c := cluster.Clone()
 	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if own := d.certificate.Load(); own != nil && slices.Contains(hello.SupportedProtos, "h2") {
-			return own, nil
+		if own := d.certificate.Load(); own.Certificate != nil && slices.Contains(hello.SupportedProtos, "h2") {
+			return own.Certificate, nil
 		}
 		return cluster.GetCertificate(hello)
 	}

@@ -29,7 +29,7 @@ type adminListeners struct {
 	remote   tcpListener
 	log      *slog.Logger
 
-	certificate atomic.Pointer[tls.Certificate] // admin.certificate; nil without one
+	certificate atomic.Pointer[ownCertificate]
 }
 
 // tcpListener is a listener that other machines can reach.
@@ -44,11 +44,7 @@ type tcpListener struct {
 // open opens the listeners. Requests are answered only after serve.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
-	certificate, err := loadCertificate(at)
-	if err != nil {
-		return err
-	}
-	d.certificate.Store(certificate)
+	d.certificate.Store(loadCertificate(at)) // disks are served even if it is of no use
 	if err := d.openSocket(at.Socket); err != nil {
 		return err
 	}

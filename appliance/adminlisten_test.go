@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
@@ -19,7 +20,7 @@ func TestMetricsComeBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.close()
-	d.serve(adminHandlers{metrics: http.NotFoundHandler()}, slog.New(slog.DiscardHandler))
+	d.serve(adminHandlers{metrics: http.NotFoundHandler(), tls: &tls.Config{}}, slog.New(slog.DiscardHandler))
 	d.metrics.close()
 	if err := d.move(at); err != nil {
 		t.Fatal(err)
@@ -43,7 +44,7 @@ func TestDoorsChangePlaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.close()
-	d.serve(adminHandlers{metrics: http.NotFoundHandler()}, slog.New(slog.DiscardHandler))
+	d.serve(adminHandlers{metrics: http.NotFoundHandler(), tls: &tls.Config{}}, slog.New(slog.DiscardHandler))
 	at.Metrics, at.Listen = two, one
 	if err := d.move(at); err != nil {
 		t.Fatal(err)

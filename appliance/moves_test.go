@@ -52,7 +52,7 @@ func moves(t *testing.T) {
 	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 	for _, d := range s.Disks() {
-		if h := diskHealth(s, d); h.State != "healthy" || len(h.Why) > 0 {
+		if h := healthsIn(s, true).of(d); h.State != "healthy" || len(h.Why) > 0 {
 			t.Errorf("%s, with a copy more: %+v", d.Name, h)
 		}
 	}
@@ -60,7 +60,7 @@ func moves(t *testing.T) {
 	// Who stays away is replaced.
 	s = agree(exclude(s, 2), &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
 	says(s, time.Now(), "n2", 0)
-	h := diskHealth(s, s.Disk("two"))
+	h := healthsIn(s, true).of(s.Disk("two"))
 	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "other nodes get its copies from "+replaced(s, s.Server(2)).Local().Format(time.DateTime)) {
 		t.Errorf("one is down: %q", fix)
 	}

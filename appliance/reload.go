@@ -132,9 +132,9 @@ func hintOf(err error) string {
 // and then undo the steps before them.
 func (a *appliance) take(next *config.Config) error {
 	now := a.live.Load()
-	certificate, err := loadCertificate(next.Admin)
-	if err != nil {
-		return err
+	certificate := loadCertificate(next.Admin)
+	if certificate.err != nil {
+		return certificate.err
 	}
 	if err := a.admin.move(next.Admin); err != nil {
 		return err

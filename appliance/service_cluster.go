@@ -331,41 +331,56 @@ func spaceProblems(s *meta.State) (out []string) {
 
 // unwell lists the disks that are not healthy.
 func unwell(s *meta.State, quorum bool) []api.Unwell {
-	out, health := []api.Unwell{}, healths(s, quorum)
+	out, health := []api.Unwell{}, healthsIn(s, quorum)
 	for _, d := range s.Disks() {
-		if h := health(d); h.State != "healthy" {
+		if h := health.of(d); h.State != "healthy" {
 			out = append(out, api.Unwell{Disk: d.Name, Health: h})
 		}
 	}
 	return out
 }
 
-// healths judges disks by the agreed state. All that lie in the same places are as well
-// as each other, but for what they have lost, so each placement is looked at once.
-func healths(s *meta.State, quorum bool) func(*meta.Disk) api.Health {
-	seen := map[uint32]api.Health{}
-	return func(d *meta.Disk) api.Health {
-		var gmap uint32
-		if f := s.Family(d.Family); f != nil {
-			gmap = f.GMap
-		}
-		h, ok := seen[gmap]
-		if !ok {
-			h = knownHealth(diskHealth(s, d), quorum)
-			seen[gmap] = h
-		}
-		return withLoss(h, s, d)
-	}
+// healths judges disks and snapshots by one agreed state. All that lie in the same places are as
+// well as each other, but for what they have lost, so each placement is looked at once.
+type healths struct {
+	s      *meta.State
+	quorum bool
+	seen   map[uint32]api.Health // by gmap
 }
 
-// diskHealth derives a disk's health from the agreed state.
-func diskHealth(s *meta.State, d *meta.Disk) api.Health {
-	f := s.Family(d.Family)
-	if f == nil {
-		return api.Health{State: "healthy", Served: 100}
+func healthsIn(s *meta.State, quorum bool) healths {
+	return healths{s, quorum, map[uint32]api.Health{}}
+}
+
+func (j healths) of(d *meta.Disk) api.Health { return withLoss(j.placed(j.gmapOf(d.Family)), j.s, d) }
+
+// earlier judges those of a disk's snapshots that lie elsewhere than the disk, once for each
+// placement. They are from before a change of its scheme.
+func (j healths) earlier(d *meta.Disk, snapshots []*meta.Snapshot) (out []api.Health) {
+	gmaps := []uint32{j.gmapOf(d.Family)}
+	for _, x := range snapshots {
+		if gmap := j.gmapOf(x.Family); !slices.Contains(gmaps, gmap) {
+			gmaps, out = append(gmaps, gmap), append(out, j.placed(gmap))
+		}
 	}
-	h := healthOf(viewLinks(s, f.GMap))
-	h.Risks = withVotes(h.Risks, viewVotes(s))
+	return out
+}
+
+func (j healths) gmapOf(family placement.Family) uint32 {
+	if f := j.s.Family(family); f != nil {
+		return f.GMap
+	}
+	return 0
+}
+
+func (j healths) placed(gmap uint32) api.Health {
+	h, ok := j.seen[gmap]
+	if !ok {
+		h = healthOf(viewLinks(j.s, gmap))
+		h.Risks = withVotes(h.Risks, viewVotes(j.s))
+		h = knownHealth(h, j.quorum)
+		j.seen[gmap] = h
+	}
 	return h
 }
 

@@ -88,7 +88,7 @@ func healthOfAState(t *testing.T) {
 	}
 	healthy := func(s *meta.State, state string, served int, why, risks string) {
 		t.Helper()
-		h := diskHealth(s, s.Disk("d"))
+		h := healthsIn(s, true).of(s.Disk("d"))
 		if h.State != state || h.Served != served || !strings.Contains(strings.Join(h.Why, "; "), why) || riskWords(h.Risks) != risks {
 			t.Errorf("%+v, want %s, %d, %q, %q", h, state, served, why, risks)
 		}
@@ -119,7 +119,7 @@ func healthOfAState(t *testing.T) {
 	says(agree(full(0)), well, "only n1 votes")
 
 	s = agree(exclude(s, 2), down(2))
-	if h := diskHealth(s, s.Disk("d")); h.Since == nil || len(h.Risks) != 2 || !h.Risks[0].Majority || h.Risks[1].Majority {
+	if h := healthsIn(s, true).of(s.Disk("d")); h.Since == nil || len(h.Risks) != 2 || !h.Risks[0].Majority || h.Risks[1].Majority {
 		t.Errorf("since %v, risks %+v: n1 alone votes", h.Since, h.Risks)
 	}
 	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")

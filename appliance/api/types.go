@@ -26,6 +26,8 @@ type Disk struct {
 	Snapshots     int    `json:"snapshots" doc:"number of its snapshots, without those that a copy makes for itself"`
 	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk and its clones can have together"`
 
+	Earlier []Health `json:"earlier,omitempty" doc:"the health of its snapshots from before a change of its scheme, which they keep: one for each such scheme"`
+
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
 	Part    bool `json:"part,omitempty" doc:"the disk holds what has come so far of a snapshot that is being received"`
 

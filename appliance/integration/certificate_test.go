@@ -16,7 +16,7 @@ import (
 )
 
 // TestOwnCertificate: who verifies as a browser does gets the operator's certificate, petal's
-// clients still get the cluster's, and a file that is of no use changes nothing.
+// clients still get the cluster's, and a file that is of no use stops nothing.
 func TestOwnCertificate(t *testing.T) {
 	n, ctx := startNode(t, ""), context.Background()
 	address, file := fmt.Sprintf("127.0.0.1:%d", freePort(t)), filepath.Join(n.dir, "dashboard.pem")
@@ -43,6 +43,11 @@ func TestOwnCertificate(t *testing.T) {
 			t.Fatalf("file %d: %v, %v", i, answer, err)
 		}
 		answer.Body.Close()
+	}
+	n.stop()
+	n.start(t)
+	if problems := fmt.Sprint(n.status(t).Problems); !strings.Contains(problems, file) {
+		t.Errorf("after a start with half a file: %s", problems)
 	}
 	access, err := n.client().CreateAccess(ctx, api.NewAccess{Name: "ci", Role: api.Viewer})
 	if err != nil {

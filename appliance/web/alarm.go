@@ -47,6 +47,8 @@ func stateOf(n api.Node) nodeState {
 		return nodeState{"silent", bad, true}
 	case slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.State == "failed" }):
 		return nodeState{"brick failed", warning, false}
+	case slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.State == "missing" }):
+		return nodeState{"brick missing", warning, false}
 	case n.Draining:
 		return nodeState{"draining", neutral, false}
 	case n.Maintenance:
@@ -104,7 +106,10 @@ func (a *alarm) addNodes(nodes []api.Node, st api.Status) {
 	for _, kind := range []struct {
 		word, one, many string
 		tone            tone
-	}{{"down", "is down", "are down", bad}, {"silent", "does not answer", "do not answer", bad}, {"off", "is off for maintenance", "are off for maintenance", warning}} {
+	}{
+		{"down", "is down", "are down", bad}, {"silent", "does not answer", "do not answer", bad}, {"off", "is off for maintenance", "are off for maintenance", warning},
+		{"brick failed", "has a brick that has failed", "have bricks that have failed", warning}, {"brick missing", "has a brick that is not open", "have bricks that are not open", warning},
+	} {
 		names, verb := away[kind.word], kind.many
 		if len(names) == 1 {
 			verb = kind.one
@@ -115,6 +120,9 @@ func (a *alarm) addNodes(nodes []api.Node, st api.Status) {
 	}
 	if silent := away["silent"]; len(silent) > 0 && st.Cluster.Quorum {
 		a.Why = append(a.Why, fmt.Sprintf("%s hears nothing from %s; if the other nodes do not either, the cluster goes on without it in a few seconds", st.Node, some(silent)))
+	}
+	if lacking := append(away["brick failed"], away["brick missing"]...); len(lacking) > 0 {
+		a.Fix = append(a.Fix, fmt.Sprintf("`petal status` on %s says which brick, and why", some(lacking)))
 	}
 	if gone := append(away["down"], away["silent"]...); len(gone) > 0 {
 		a.Fix = append(a.Fix, fmt.Sprintf("look at %s: is the machine on, and its network up? There `systemctl status petal` says why petal has ended, and `systemctl start petal` starts it", some(gone)))
@@ -128,7 +136,7 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 		state := u.Health.State
 		if u.Health.LostLinks > 0 {
 			in["lost"] = append(in["lost"], u.Disk)
-			if state == "degraded" {
+			if state == "degraded" && len(u.Health.Why) == 1 {
 				continue // its own page says how much; st.Problems has the advice
 			}
 		}

@@ -14,6 +14,11 @@ type fate struct {
 	Stops    diskGroup
 	Runs     diskGroup
 	Unserved diskGroup // already
+	// Earlier is the disks that would lose snapshots which they have from another scheme.
+	Earlier diskGroup
+	// Unsure says that data is not served already. Its risks are not told, though the node may
+	// have the last copy of it.
+	Unsure bool
 	// Hosts that are logged in at the node: those that have a target at no other one, and the rest.
 	CutOff, Rerouted []string
 }
@@ -41,14 +46,19 @@ func (g *diskGroup) add(name string, percent int) {
 }
 
 // riskOf returns what the death of a node would do to a disk, if anything.
-func riskOf(d api.Disk, node string) (api.Risk, bool) {
-	return find(d.Health.Risks, func(r api.Risk) bool { return r.Node == node })
+func riskOf(h api.Health, node string) (api.Risk, bool) {
+	return find(h.Risks, func(r api.Risk) bool { return r.Node == node })
 }
 
 func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	f := fate{Majority: n.Needed}
 	for _, d := range disks {
-		risk, atRisk := riskOf(d, n.Name)
+		unserved := func(h api.Health) bool { return h.State == "unavailable" }
+		f.Unsure = f.Unsure || unserved(d.Health) || slices.ContainsFunc(d.Earlier, unserved)
+		if slices.ContainsFunc(d.Earlier, func(h api.Health) bool { r, _ := riskOf(h, n.Name); return r.Lost }) {
+			f.Earlier.add(d.Name, 0)
+		}
+		risk, atRisk := riskOf(d.Health, n.Name)
 		if risk.Majority {
 			risk.Percent = 0 // all of it stops, which is not the share that is lost
 		}
@@ -57,7 +67,7 @@ func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 			f.Lost.add(d.Name, risk.Percent)
 		case atRisk:
 			f.Stops.add(d.Name, risk.Percent)
-		case d.Health.State == "unavailable":
+		case unserved(d.Health):
 			f.Unserved.add(d.Name, 100-d.Health.Served)
 		default:
 			f.Runs.add(d.Name, 0)

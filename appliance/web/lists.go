@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -115,7 +116,14 @@ func (k *kept[T]) renew() (last, next *answer[T]) {
 func (k *kept[T]) fill(a *answer[T]) {
 	ctx, cancel := context.WithTimeout(context.Background(), fetchLimit)
 	defer cancel()
-	a.value, a.err = k.fetch(ctx)
+	func() {
+		defer func() { // as net/http does for the API: a page must not end the node
+			if p := recover(); p != nil {
+				a.err = fmt.Errorf("a list could not be made: %v", p)
+			}
+		}()
+		a.value, a.err = k.fetch(ctx)
+	}()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	close(a.done)

@@ -69,9 +69,9 @@ func rowOf(n api.Node, a api.Activity, disks []api.Disk, sessions []api.NodeSess
 
 func nodesPage(v *view) page {
 	var rows []nodeRow
-	activity, disks := v.activity(), read(v, &v.d.lists.disks)
+	activity, disks, sessions := v.activity(), read(v, &v.d.lists.disks), read(v, &v.d.lists.sessions)
 	for _, n := range read(v, &v.d.lists.nodes) {
-		rows = append(rows, rowOf(n, activity, disks, nil))
+		rows = append(rows, rowOf(n, activity, disks, sessions))
 	}
 	return page{Title: "Nodes", template: "nodes", Section: "Nodes", Data: rows}
 }

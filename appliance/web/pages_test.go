@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petal/appliance/api"
@@ -129,7 +130,7 @@ func TestFate(t *testing.T) {
 		disk("behind", "degraded", api.Risk{Node: "a", Percent: 20}), disk("broken", "unavailable"),
 	}, []api.NodeSession{at("a", "both", "t"), at("b", "both", "t"), at("a", "half", "t"), at("a", "half", "u"), at("b", "half", "u"), at("b", "far", "t"), at("a", "looks", "")})
 	want := fate{Lost: diskGroup{1, []diskShare{{"stripe", 33}}}, Stops: diskGroup{1, []diskShare{{"behind", 20}}}, Runs: diskGroup{2, []diskShare{{"mirror", 0}, {"elsewhere", 0}}},
-		Unserved: diskGroup{1, []diskShare{{"broken", 30}}}, CutOff: []string{"half"}, Rerouted: []string{"both"}}
+		Unsure: true, Unserved: diskGroup{1, []diskShare{{"broken", 30}}}, CutOff: []string{"half"}, Rerouted: []string{"both"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
@@ -175,5 +176,30 @@ func TestRingOfAnySize(t *testing.T) {
 		if a, b := r.Nodes[0], r.Nodes[n-1]; n > 1 && (a.At.X-b.At.X)*(a.At.X-b.At.X)+(a.At.Y-b.At.Y)*(a.At.Y-b.At.Y) < 4*a.Radius*a.Radius {
 			t.Errorf("%d nodes touch", n)
 		}
+	}
+}
+
+// TestNoFalseComfort: a page says that all is safe or quiet only if it knows so.
+func TestNoFalseComfort(t *testing.T) {
+	for _, c := range []struct {
+		page, comfort string
+		spoil         func(*site)
+	}{
+		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Disks[0].Health.State = "unavailable" }},
+		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Disks[0].Earlier = []api.Health{{Risks: []api.Risk{{Node: "n1", Lost: true}}}} }},
+		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Status.Cluster.Quorum = false }},
+		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "failed"}} }},
+		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "missing"}} }},
+		{"disk?name=data", "No host is logged in", func(s *site) { s.Lists.Activity.Silent = []string{"n1"} }},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t).as(api.Viewer)
+			s.expect(s.get(root+c.page), 200, c.comfort)
+			c.spoil(s)
+			<-time.After(freshLong)
+			if w := s.get(root + c.page); w.Code != 200 || strings.Contains(w.Body.String(), c.comfort) {
+				t.Errorf("%d, %q with %+v", w.Code, c.comfort, s.Lists)
+			}
+		})
 	}
 }

@@ -95,7 +95,7 @@ type point struct {
 //	tick  the page is to be fetched again; the data are the new points of its charts
 //	beat  the node is there
 //	out   the login has ended
-//	full  the node has too many streams; the browser tries again later
+//	wait  the node has too many streams, or wrong tokens from this address; the browser tries again
 func (d *dashboard) stream(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	send := func(event, data string) bool {
@@ -104,29 +104,35 @@ func (d *dashboard) stream(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "event: %s\ndata: %s\n\n", event, data)
 		return control.Flush() == nil
 	}
-	if _, _, err := d.identify(r); err == errLoggedOut {
-		send("out", "-")
+	admitted := func() bool {
+		switch _, _, err := d.identify(r); err {
+		case nil:
+			return true
+		case errLoggedOut:
+			send("out", "-")
+		default:
+			send("wait", "-")
+		}
+		return false
+	}
+	if !admitted() {
 		return
 	}
 	select {
 	case d.streams <- struct{}{}:
 		defer func() { <-d.streams }()
 	default:
-		send("full", "-")
+		send("wait", "-")
 		return
 	}
 	news := d.news(subject{r.FormValue("kind"), r.FormValue("name")})
 	beats := time.NewTicker(beat)
 	defer beats.Stop()
-	for send(news()) {
+	for admitted() && send(news()) {
 		select {
 		case <-r.Context().Done():
 			return
 		case <-beats.C:
-		}
-		if _, _, err := d.identify(r); err == errLoggedOut {
-			send("out", "-")
-			return
 		}
 	}
 }

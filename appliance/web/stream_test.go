@@ -89,7 +89,7 @@ func TestStreamsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t).as(api.Viewer)
 		for i := range maxStreams + 1 {
-			if got := s.listen("/ui/live")(0); strings.Contains(got, "event: full") != (i == maxStreams) {
+			if got := s.listen("/ui/live")(0); strings.Contains(got, "event: wait") != (i == maxStreams) {
 				t.Errorf("stream %d: %q", i, got)
 			}
 		}
@@ -124,4 +124,11 @@ func TestKept(t *testing.T) {
 			t.Errorf("%d fetches; %+v is kept", fetches.Load(), k.last)
 		}
 	})
+}
+
+func TestPanicIsAnError(t *testing.T) {
+	k := &kept[int]{fetch: func(context.Context) (int, error) { panic("mistake") }}
+	if _, err := k.get(t.Context()); err == nil || !strings.Contains(err.Error(), "mistake") {
+		t.Error(err)
+	}
 }

@@ -75,7 +75,7 @@ func (t table[T]) list(v *view) listing[T] {
 	return l
 }
 
-// serveCSV answers with all rows that the search finds, or with an error: never with some.
+// serveCSV answers with all rows that the search finds, or with an error if the list can't be read.
 func (t table[T]) serveCSV(v *view) {
 	rows := t.found(v)
 	if len(v.unread) > 0 {

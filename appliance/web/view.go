@@ -68,6 +68,7 @@ type frame struct {
 	Alarm    alarm
 	Others   []api.NodeActivity // the other nodes that have a dashboard
 	Unread   []string
+	Untold   string // the nodes that are up, and have not told of their hosts
 	Said     *outcome
 	Refresh  string // the address of the page without what its filter adds; empty if it is still
 	Sections []string
@@ -96,8 +97,13 @@ func (d *dashboard) page(fill func(*view) page) http.Handler {
 func (v *view) show(p page) {
 	f := frame{page: p, Who: strings.TrimPrefix(v.who.Name, "token ") + ", " + string(v.who.Role), role: v.who.Role, Sections: sections, Now: time.Now()}
 	f.Status = read(v, &v.d.lists.status)
-	f.Alarm = alarmOf(f.Status, read(v, &v.d.lists.nodes))
-	for _, n := range v.activity().Nodes {
+	nodes, activity := read(v, &v.d.lists.nodes), v.activity()
+	f.Alarm = alarmOf(f.Status, nodes)
+	f.Untold = some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
+		n, _ := find(nodes, named(name))
+		return stateOf(n).Away
+	}))
+	for _, n := range activity.Nodes {
 		if n.Listen != "" && n.Name != f.Status.Node {
 			f.Others = append(f.Others, n)
 		}

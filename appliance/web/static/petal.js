@@ -91,7 +91,6 @@ function connectLater(why) {
 // alive notes a sign of life. A connection that stays silent for long is made anew.
 function alive() {
   mark("lost", false);
-  mark("crowded", false);
   watch(silenceLimit);
 }
 
@@ -110,7 +109,7 @@ function connect() {
   source = new EventSource(live.dataset.stream);
   source.onerror = () => connectLater("lost");
   source.addEventListener("beat", alive);
-  source.addEventListener("full", () => (alive(), connectLater("crowded")));
+  source.addEventListener("wait", () => (alive(), connectLater("stale")));
   source.addEventListener("out", () => (disconnect(), location.reload()));
   source.addEventListener("tick", (event) => {
     alive();
@@ -119,6 +118,10 @@ function connect() {
   });
   watch(2 * silenceLimit);
 }
+
+// A page that can't be fetched again must not pass for the present.
+for (const failure of ["htmx:responseError", "htmx:sendError", "htmx:timeout"]) addEventListener(failure, () => mark("stale", true));
+addEventListener("htmx:afterSwap", () => mark("stale", false));
 
 const pause = document.getElementById("pause");
 pause.hidden = false;
