@@ -57,8 +57,8 @@ func (a *appliance) reloads(ctx context.Context, r Reload) {
 // reload reads the configuration again and applies everything that can change while the node
 // runs. If some of it can't be applied, it applies nothing.
 func (a *appliance) reload(read func() (*config.Config, error)) error {
-	notify(daemon.SdNotifyReloading)
-	defer notify(daemon.SdNotifyReady)
+	tellSystemd(daemon.SdNotifyReloading)
+	defer tellSystemd(daemon.SdNotifyReady)
 	if read == nil {
 		a.log.Warn(errNoFile.Error())
 		return errNoFile

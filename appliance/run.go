@@ -50,7 +50,7 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	}
 	a.log.Info("ready", "version", Version, "node", conf.Node.Name, "pid", os.Getpid(), "admin", conf.Admin.Socket,
 		"after", a.recovery.Round(time.Millisecond).String())
-	notify(daemon.SdNotifyReady)
+	tellSystemd(daemon.SdNotifyReady)
 	go feedWatchdog(ctx, func() { a.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
 	var besides sync.WaitGroup
@@ -61,7 +61,7 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	if err := a.wait(ctx); err != nil {
 		return err
 	}
-	notify(daemon.SdNotifyStopping)
+	tellSystemd(daemon.SdNotifyStopping)
 	a.log.Info("stopping", "sessions", len(a.server.Sessions()))
 	return a.stop()
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// notify tells the service manager, if there is one (sd_notify(3)).
-func notify(state string) { daemon.SdNotify(false, state) }
+// tellSystemd tells the service manager, if there is one (sd_notify(3)).
+func tellSystemd(state string) { daemon.SdNotify(false, state) }
 
 // startPatience is how much more time the node asks the service manager for while its start makes
 // progress.
@@ -27,12 +27,12 @@ func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) e
 	for {
 		select {
 		case <-over:
-			notify("STATUS=")
+			tellSystemd("STATUS=")
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=opening the bricks", startPatience.Microseconds()))
+			tellSystemd(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=opening the bricks", startPatience.Microseconds()))
 		}
 	}
 }
@@ -53,7 +53,7 @@ func feedWatchdog(ctx context.Context, alive func()) {
 			return
 		case <-tick.C:
 			alive()
-			notify(daemon.SdNotifyWatchdog)
+			tellSystemd(daemon.SdNotifyWatchdog)
 		}
 	}
 }
