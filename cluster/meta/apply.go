@@ -128,6 +128,8 @@ func (n *State) applyCluster(cmd *metapb.Command) error {
 		return n.setCA(k.SetCa)
 	case *metapb.Command_Note:
 		return n.note(k.Note)
+	case *metapb.Command_SetDelivery:
+		return n.setDelivery(k.SetDelivery)
 	}
 	return n.applyLinks(cmd)
 }

@@ -61,6 +61,9 @@ func (s *State) encodeCluster(p *metapb.State) {
 	for _, a := range s.access.all() {
 		p.Access = append(p.Access, &metapb.Access{Name: a.Name, Role: a.Role, Hash: bytes.Clone(a.Hash[:]), Authority: bytes.Clone(a.Authority[:]), CreatedMs: toMs(a.Created), ExpiresMs: toMs(a.Expires)})
 	}
+	for _, d := range s.deliveries.all() {
+		p.Deliveries = append(p.Deliveries, d.encode())
+	}
 	for _, e := range s.events {
 		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Server: uint32(e.Server), Text: e.Text})
 	}
@@ -138,6 +141,9 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			return err
 		}
 		s.access.set(k.Name, k)
+	}
+	for _, d := range p.Deliveries {
+		s.deliveries.set(d.Receiver, deliveryOf(d))
 	}
 	for _, e := range p.Events {
 		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Server: placement.Server(e.Server), Text: e.Text})

@@ -61,7 +61,7 @@ func since(cmd *metapb.Command) uint32 {
 		return 2
 	case *metapb.Command_BrickSpace, *metapb.Command_AddMember, *metapb.Command_DropMember, *metapb.Command_Drain, *metapb.Command_Rebalance,
 		*metapb.Command_OpenBrick, *metapb.Command_Maintain, *metapb.Command_DrainBrick, *metapb.Command_RemoveBrick,
-		*metapb.Command_CreateAccess, *metapb.Command_RemoveAccess,
+		*metapb.Command_CreateAccess, *metapb.Command_RemoveAccess, *metapb.Command_SetDelivery,
 		*metapb.Command_Hold, *metapb.Command_ReleaseHold, *metapb.Command_Cut, *metapb.Command_DeleteSnapshot, *metapb.Command_FoldNode, *metapb.Command_AddReference, *metapb.Command_SetSchedule, *metapb.Command_RemoveSchedule,
 		*metapb.Command_SetReplication, *metapb.Command_RemoveReplication, *metapb.Command_NoteReplicated, *metapb.Command_StepCopy,
 		*metapb.Command_MoveShards, *metapb.Command_ShardsChecked, *metapb.Command_Freeze, *metapb.Command_SetScrub, *metapb.Command_Scrubbed:

@@ -39,6 +39,7 @@ type State struct {
 	tokens      map[string]Token // by hash
 	access      table[string, Access, byText]
 	events      []*Event // oldest first, at most MaxEvents
+	deliveries  table[string, Delivery, byText]
 	caCert      []byte
 	caKey       []byte                      // sealed
 	recovered   []Recovered                 // oldest first; replaced, not modified

@@ -665,6 +665,7 @@ type State struct {
 	Shards          []*Shards              `protobuf:"bytes,150,rep,name=shards,proto3" json:"shards,omitempty"`                                          // of all links with parity
 	Scrub           *Scrub                 `protobuf:"bytes,151,opt,name=scrub,proto3" json:"scrub,omitempty"`                                            // absent: the defaults
 	Scrubbed        []*Scrubbed            `protobuf:"bytes,152,rep,name=scrubbed,proto3" json:"scrubbed,omitempty"`                                      // by link
+	Deliveries      []*Delivery            `protobuf:"bytes,170,rep,name=deliveries,proto3" json:"deliveries,omitempty"`                                  // by receiver
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -958,6 +959,107 @@ func (x *State) GetScrubbed() []*Scrubbed {
 	return nil
 }
 
+func (x *State) GetDeliveries() []*Delivery {
+	if x != nil {
+		return x.Deliveries
+	}
+	return nil
+}
+
+// Delivery says how far a receiver of notifications has been told of the events. As a command it
+// replaces the one of the turn before.
+type Delivery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Receiver      string                 `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	Turn          uint64                 `protobuf:"varint,2,opt,name=turn,proto3" json:"turn,omitempty"`       // from 1
+	Through       uint64                 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"` // the number of an event
+	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"`   // that sends, or has sent or tried last; 0: the turn had no message
+	Sending       bool                   `protobuf:"varint,5,opt,name=sending,proto3" json:"sending,omitempty"`
+	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"` // attempts since the last success
+	Failed        string                 `protobuf:"bytes,7,opt,name=failed,proto3" json:"failed,omitempty"`      // why the last of them failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delivery) Reset() {
+	*x = Delivery{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delivery) ProtoMessage() {}
+
+func (x *Delivery) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
+func (*Delivery) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Delivery) GetReceiver() string {
+	if x != nil {
+		return x.Receiver
+	}
+	return ""
+}
+
+func (x *Delivery) GetTurn() uint64 {
+	if x != nil {
+		return x.Turn
+	}
+	return 0
+}
+
+func (x *Delivery) GetThrough() uint64 {
+	if x != nil {
+		return x.Through
+	}
+	return 0
+}
+
+func (x *Delivery) GetServer() uint32 {
+	if x != nil {
+		return x.Server
+	}
+	return 0
+}
+
+func (x *Delivery) GetSending() bool {
+	if x != nil {
+		return x.Sending
+	}
+	return false
+}
+
+func (x *Delivery) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *Delivery) GetFailed() string {
+	if x != nil {
+		return x.Failed
+	}
+	return ""
+}
+
 // Recovered is where a survivor's history left that of the servers lost.
 type Recovered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -970,7 +1072,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[7]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1084,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[7]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1097,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{7}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Recovered) GetTerm() uint64 {
@@ -1030,7 +1132,7 @@ type Former struct {
 
 func (x *Former) Reset() {
 	*x = Former{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1144,7 @@ func (x *Former) String() string {
 func (*Former) ProtoMessage() {}
 
 func (x *Former) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[8]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1157,7 @@ func (x *Former) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Former.ProtoReflect.Descriptor instead.
 func (*Former) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{8}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Former) GetId() uint32 {
@@ -1086,7 +1188,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1098,7 +1200,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[9]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,7 +1213,7 @@ func (x *Trust) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trust.ProtoReflect.Descriptor instead.
 func (*Trust) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{9}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Trust) GetKeys() []*ServerKey {
@@ -1153,7 +1255,7 @@ type ServerKey struct {
 
 func (x *ServerKey) Reset() {
 	*x = ServerKey{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1267,7 @@ func (x *ServerKey) String() string {
 func (*ServerKey) ProtoMessage() {}
 
 func (x *ServerKey) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[10]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1280,7 @@ func (x *ServerKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKey.ProtoReflect.Descriptor instead.
 func (*ServerKey) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{10}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServerKey) GetServer() uint32 {
@@ -1216,7 +1318,7 @@ type Conf struct {
 
 func (x *Conf) Reset() {
 	*x = Conf{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1330,7 @@ func (x *Conf) String() string {
 func (*Conf) ProtoMessage() {}
 
 func (x *Conf) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[11]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1343,7 @@ func (x *Conf) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conf.ProtoReflect.Descriptor instead.
 func (*Conf) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{11}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Conf) GetVoters() []uint64 {
@@ -1292,7 +1394,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1406,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[12]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1419,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{12}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Session) GetServer() uint32 {
@@ -1379,7 +1481,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1493,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[13]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1506,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{13}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Server) GetId() uint32 {
@@ -1585,7 +1687,7 @@ type Brick struct {
 
 func (x *Brick) Reset() {
 	*x = Brick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1699,7 @@ func (x *Brick) String() string {
 func (*Brick) ProtoMessage() {}
 
 func (x *Brick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1712,7 @@ func (x *Brick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Brick.ProtoReflect.Descriptor instead.
 func (*Brick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{14}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Brick) GetNumber() uint32 {
@@ -1692,7 +1794,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1806,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[15]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1819,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{15}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Link) GetGmap() uint32 {
@@ -1829,7 +1931,7 @@ type LinkMember struct {
 
 func (x *LinkMember) Reset() {
 	*x = LinkMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1943,7 @@ func (x *LinkMember) String() string {
 func (*LinkMember) ProtoMessage() {}
 
 func (x *LinkMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[16]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1956,7 @@ func (x *LinkMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkMember.ProtoReflect.Descriptor instead.
 func (*LinkMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{16}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LinkMember) GetServer() uint32 {
@@ -1884,7 +1986,7 @@ type Shards struct {
 
 func (x *Shards) Reset() {
 	*x = Shards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1896,7 +1998,7 @@ func (x *Shards) String() string {
 func (*Shards) ProtoMessage() {}
 
 func (x *Shards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1909,7 +2011,7 @@ func (x *Shards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shards.ProtoReflect.Descriptor instead.
 func (*Shards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Shards) GetGmap() uint32 {
@@ -1951,7 +2053,7 @@ type ShardPlace struct {
 
 func (x *ShardPlace) Reset() {
 	*x = ShardPlace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2065,7 @@ func (x *ShardPlace) String() string {
 func (*ShardPlace) ProtoMessage() {}
 
 func (x *ShardPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[18]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2078,7 @@ func (x *ShardPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlace.ProtoReflect.Descriptor instead.
 func (*ShardPlace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ShardPlace) GetAt() *LinkMember {
@@ -2013,7 +2115,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2025,7 +2127,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[19]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2140,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Scrub) GetEveryS() uint32 {
@@ -2080,7 +2182,7 @@ type ScrubWindow struct {
 
 func (x *ScrubWindow) Reset() {
 	*x = ScrubWindow{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2194,7 @@ func (x *ScrubWindow) String() string {
 func (*ScrubWindow) ProtoMessage() {}
 
 func (x *ScrubWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[20]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2105,7 +2207,7 @@ func (x *ScrubWindow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubWindow.ProtoReflect.Descriptor instead.
 func (*ScrubWindow) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScrubWindow) GetFromS() uint32 {
@@ -2136,7 +2238,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2250,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[21]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2263,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Token) GetHash() []byte {
@@ -2215,7 +2317,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2329,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[22]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2342,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Access) GetName() string {
@@ -2299,7 +2401,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +2413,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[23]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +2426,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2376,7 +2478,7 @@ type GMap struct {
 
 func (x *GMap) Reset() {
 	*x = GMap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2490,7 @@ func (x *GMap) String() string {
 func (*GMap) ProtoMessage() {}
 
 func (x *GMap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[24]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2503,7 @@ func (x *GMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMap.ProtoReflect.Descriptor instead.
 func (*GMap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GMap) GetId() uint32 {
@@ -2462,7 +2564,7 @@ type Family struct {
 
 func (x *Family) Reset() {
 	*x = Family{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2474,7 +2576,7 @@ func (x *Family) String() string {
 func (*Family) ProtoMessage() {}
 
 func (x *Family) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[25]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2487,7 +2589,7 @@ func (x *Family) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Family.ProtoReflect.Descriptor instead.
 func (*Family) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Family) GetId() uint32 {
@@ -2555,7 +2657,7 @@ type EpochNode struct {
 
 func (x *EpochNode) Reset() {
 	*x = EpochNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2567,7 +2669,7 @@ func (x *EpochNode) String() string {
 func (*EpochNode) ProtoMessage() {}
 
 func (x *EpochNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[26]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2580,7 +2682,7 @@ func (x *EpochNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochNode.ProtoReflect.Descriptor instead.
 func (*EpochNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *EpochNode) GetId() uint32 {
@@ -2655,7 +2757,7 @@ type Reference struct {
 
 func (x *Reference) Reset() {
 	*x = Reference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2769,7 @@ func (x *Reference) String() string {
 func (*Reference) ProtoMessage() {}
 
 func (x *Reference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[27]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2782,7 @@ func (x *Reference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reference.ProtoReflect.Descriptor instead.
 func (*Reference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Reference) GetAt() uint64 {
@@ -2746,7 +2848,7 @@ type AddReference struct {
 
 func (x *AddReference) Reset() {
 	*x = AddReference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2758,7 +2860,7 @@ func (x *AddReference) String() string {
 func (*AddReference) ProtoMessage() {}
 
 func (x *AddReference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2771,7 +2873,7 @@ func (x *AddReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReference.ProtoReflect.Descriptor instead.
 func (*AddReference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AddReference) GetDisk() []byte {
@@ -2830,7 +2932,7 @@ type DiskSnapshot struct {
 
 func (x *DiskSnapshot) Reset() {
 	*x = DiskSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +2944,7 @@ func (x *DiskSnapshot) String() string {
 func (*DiskSnapshot) ProtoMessage() {}
 
 func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +2957,7 @@ func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSnapshot.ProtoReflect.Descriptor instead.
 func (*DiskSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DiskSnapshot) GetDisk() []byte {
@@ -2961,7 +3063,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3075,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3088,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Schedule) GetName() string {
@@ -3062,7 +3164,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3176,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3189,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Replication) GetDisks() [][]byte {
@@ -3162,7 +3264,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3276,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3289,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -3251,7 +3353,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3365,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3378,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -3329,7 +3431,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3443,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3456,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Disk) GetId() []byte {
@@ -3516,7 +3618,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3630,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3643,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -3582,7 +3684,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3696,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3709,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -3677,7 +3779,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3791,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3804,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -3740,7 +3842,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +3854,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +3867,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Chap) GetUser() string {
@@ -3813,7 +3915,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +3927,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +3940,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Target) GetName() string {
@@ -3914,7 +4016,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4028,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4041,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -3967,7 +4069,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4081,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4094,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -4022,7 +4124,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4034,7 +4136,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4047,7 +4149,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -4091,7 +4193,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4103,7 +4205,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4116,7 +4218,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -4159,7 +4261,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4273,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4184,7 +4286,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -4226,7 +4328,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4238,7 +4340,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4251,7 +4353,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -4288,7 +4390,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4402,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4415,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -4361,7 +4463,7 @@ type Reseal struct {
 
 func (x *Reseal) Reset() {
 	*x = Reseal{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4475,7 @@ func (x *Reseal) String() string {
 func (*Reseal) ProtoMessage() {}
 
 func (x *Reseal) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4488,7 @@ func (x *Reseal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
 func (*Reseal) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Reseal) GetSecrets() []*Resealed {
@@ -4408,7 +4510,7 @@ type Resealed struct {
 
 func (x *Resealed) Reset() {
 	*x = Resealed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4420,7 +4522,7 @@ func (x *Resealed) String() string {
 func (*Resealed) ProtoMessage() {}
 
 func (x *Resealed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4433,7 +4535,7 @@ func (x *Resealed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resealed.ProtoReflect.Descriptor instead.
 func (*Resealed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Resealed) GetTarget() string {
@@ -4475,7 +4577,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4487,7 +4589,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4500,7 +4602,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -4537,7 +4639,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4651,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4664,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Retired) GetTarget() string {
@@ -4655,6 +4757,7 @@ type Command struct {
 	//	*Command_SetChapUser
 	//	*Command_RenameTarget
 	//	*Command_Reseal
+	//	*Command_SetDelivery
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	UnixMs        int64          `protobuf:"varint,100,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // when it was proposed: the only time there is in apply
 	unknownFields protoimpl.UnknownFields
@@ -4663,7 +4766,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4778,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4791,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -5283,6 +5386,15 @@ func (x *Command) GetReseal() *Reseal {
 	return nil
 }
 
+func (x *Command) GetSetDelivery() *Delivery {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetDelivery); ok {
+			return x.SetDelivery
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetUnixMs() int64 {
 	if x != nil {
 		return x.UnixMs
@@ -5554,6 +5666,10 @@ type Command_Reseal struct {
 	Reseal *Reseal `protobuf:"bytes,235,opt,name=reseal,proto3,oneof"`
 }
 
+type Command_SetDelivery struct {
+	SetDelivery *Delivery `protobuf:"bytes,240,opt,name=set_delivery,json=setDelivery,proto3,oneof"`
+}
+
 func (*Command_Init) isCommand_Kind() {}
 
 func (*Command_Start) isCommand_Kind() {}
@@ -5684,6 +5800,8 @@ func (*Command_RenameTarget) isCommand_Kind() {}
 
 func (*Command_Reseal) isCommand_Kind() {}
 
+func (*Command_SetDelivery) isCommand_Kind() {}
+
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -5701,7 +5819,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5831,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5844,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -5811,7 +5929,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +5941,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +5954,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -5920,7 +6038,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5932,7 +6050,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5945,7 +6063,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -5987,7 +6105,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6117,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6130,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -6088,7 +6206,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6218,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6113,7 +6231,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Leave) GetName() string {
@@ -6135,7 +6253,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6147,7 +6265,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6160,7 +6278,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -6201,7 +6319,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6331,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6344,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -6290,7 +6408,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6302,7 +6420,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6433,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -6350,7 +6468,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6480,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6375,7 +6493,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -6408,7 +6526,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +6538,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +6551,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -6491,7 +6609,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6503,7 +6621,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6516,7 +6634,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -6554,7 +6672,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6684,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6697,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -6640,7 +6758,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +6770,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6665,7 +6783,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -6731,7 +6849,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6743,7 +6861,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6756,7 +6874,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -6808,7 +6926,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +6938,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +6951,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -6886,7 +7004,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6898,7 +7016,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6911,7 +7029,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -6973,7 +7091,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7103,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6998,7 +7116,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -7059,7 +7177,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7189,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7202,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -7143,7 +7261,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7273,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7286,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -7222,7 +7340,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7234,7 +7352,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7247,7 +7365,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -7309,7 +7427,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7321,7 +7439,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7334,7 +7452,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -7357,7 +7475,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7369,7 +7487,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7382,7 +7500,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -7434,7 +7552,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7446,7 +7564,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7459,7 +7577,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -7560,7 +7678,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7572,7 +7690,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7585,7 +7703,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -7641,7 +7759,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7771,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7784,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Drain) GetName() string {
@@ -7694,7 +7812,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7706,7 +7824,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7719,7 +7837,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Maintain) GetName() string {
@@ -7748,7 +7866,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7760,7 +7878,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7773,7 +7891,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -7813,7 +7931,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7825,7 +7943,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7838,7 +7956,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -7894,7 +8012,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7906,7 +8024,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7919,7 +8037,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -7949,7 +8067,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7961,7 +8079,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8092,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -8017,7 +8135,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8029,7 +8147,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8042,7 +8160,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -8084,7 +8202,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8096,7 +8214,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8109,7 +8227,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -8142,7 +8260,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8154,7 +8272,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8167,7 +8285,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -8186,7 +8304,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8198,7 +8316,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8211,7 +8329,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -8234,7 +8352,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8246,7 +8364,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8259,7 +8377,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -8312,7 +8430,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8324,7 +8442,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8337,7 +8455,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -8399,7 +8517,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8411,7 +8529,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8424,7 +8542,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -8447,7 +8565,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8459,7 +8577,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8472,7 +8590,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -8518,7 +8636,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8530,7 +8648,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8543,7 +8661,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -8601,7 +8719,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8613,7 +8731,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8626,7 +8744,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Note) GetKind() string {
@@ -8684,7 +8802,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8696,7 +8814,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8709,7 +8827,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -8862,7 +8980,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8874,7 +8992,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8887,7 +9005,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -8956,7 +9074,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8968,7 +9086,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8981,7 +9099,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -9007,7 +9125,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9019,7 +9137,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9032,7 +9150,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -9086,7 +9204,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9098,7 +9216,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +9229,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -9180,7 +9298,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9192,7 +9310,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9205,7 +9323,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -9231,7 +9349,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9243,7 +9361,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9256,7 +9374,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -9275,7 +9393,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9287,7 +9405,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9300,7 +9418,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -9322,7 +9440,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9334,7 +9452,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9347,7 +9465,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -9385,7 +9503,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9397,7 +9515,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9410,7 +9528,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -9451,7 +9569,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9463,7 +9581,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9476,7 +9594,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -9511,7 +9629,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9523,7 +9641,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9536,7 +9654,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -9620,7 +9738,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9632,7 +9750,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9645,7 +9763,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -9680,7 +9798,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9692,7 +9810,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9705,7 +9823,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -9738,7 +9856,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +9868,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +9881,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -9783,7 +9901,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9795,7 +9913,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9808,7 +9926,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -9841,7 +9959,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9853,7 +9971,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9866,7 +9984,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -9936,7 +10054,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9948,7 +10066,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9961,7 +10079,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -9996,7 +10114,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10008,7 +10126,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10021,7 +10139,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -10056,7 +10174,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10068,7 +10186,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10081,7 +10199,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -10110,7 +10228,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10122,7 +10240,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10135,7 +10253,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -10189,7 +10307,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10319,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10332,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -10403,7 +10521,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10415,7 +10533,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10428,7 +10546,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -10452,7 +10570,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10464,7 +10582,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10477,7 +10595,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -10531,7 +10649,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10543,7 +10661,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10556,7 +10674,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -10618,7 +10736,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10630,7 +10748,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10643,7 +10761,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -10668,7 +10786,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10680,7 +10798,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10693,7 +10811,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -10753,7 +10871,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10765,7 +10883,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10778,7 +10896,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -10833,7 +10951,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10845,7 +10963,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10858,7 +10976,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -10890,7 +11008,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10902,7 +11020,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10915,7 +11033,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -10970,7 +11088,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10982,7 +11100,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11113,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -11016,7 +11134,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11028,7 +11146,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11041,7 +11159,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -11067,7 +11185,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11079,7 +11197,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11092,7 +11210,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -11111,7 +11229,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11123,7 +11241,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11136,7 +11254,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -11180,7 +11298,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xcb\f\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\x82\r\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
@@ -11225,7 +11343,18 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\freplications\x18\x8c\x01 \x03(\v2\x17.petal.meta.ReplicationR\freplications\x12+\n" +
 	"\x06shards\x18\x96\x01 \x03(\v2\x12.petal.meta.ShardsR\x06shards\x12(\n" +
 	"\x05scrub\x18\x97\x01 \x01(\v2\x11.petal.meta.ScrubR\x05scrub\x121\n" +
-	"\bscrubbed\x18\x98\x01 \x03(\v2\x14.petal.meta.ScrubbedR\bscrubbed\"N\n" +
+	"\bscrubbed\x18\x98\x01 \x03(\v2\x14.petal.meta.ScrubbedR\bscrubbed\x125\n" +
+	"\n" +
+	"deliveries\x18\xaa\x01 \x03(\v2\x14.petal.meta.DeliveryR\n" +
+	"deliveries\"\xba\x01\n" +
+	"\bDelivery\x12\x1a\n" +
+	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
+	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
+	"\athrough\x18\x03 \x01(\x04R\athrough\x12\x16\n" +
+	"\x06server\x18\x04 \x01(\rR\x06server\x12\x18\n" +
+	"\asending\x18\x05 \x01(\bR\asending\x12\x1a\n" +
+	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
+	"\x06failed\x18\a \x01(\tR\x06failed\"N\n" +
 	"\tRecovered\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +
@@ -11556,7 +11685,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x8e\x1d\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\xca\x1d\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -11633,7 +11762,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bmask_lun\x18\xe8\x01 \x01(\v2\x13.petal.meta.MaskLunH\x00R\amaskLun\x12>\n" +
 	"\rset_chap_user\x18\xe9\x01 \x01(\v2\x17.petal.meta.SetChapUserH\x00R\vsetChapUser\x12@\n" +
 	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x12-\n" +
-	"\x06reseal\x18\xeb\x01 \x01(\v2\x12.petal.meta.ResealH\x00R\x06reseal\x12\x17\n" +
+	"\x06reseal\x18\xeb\x01 \x01(\v2\x12.petal.meta.ResealH\x00R\x06reseal\x12:\n" +
+	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMsB\x06\n" +
 	"\x04kind\"\x93\x02\n" +
 	"\x04Init\x12\x1d\n" +
@@ -12113,7 +12243,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ServerKind)(0),             // 0: petal.meta.ServerKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -12126,291 +12256,294 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Proposal)(nil),            // 8: petal.meta.Proposal
 	(*Snapshot)(nil),            // 9: petal.meta.Snapshot
 	(*State)(nil),               // 10: petal.meta.State
-	(*Recovered)(nil),           // 11: petal.meta.Recovered
-	(*Former)(nil),              // 12: petal.meta.Former
-	(*Trust)(nil),               // 13: petal.meta.Trust
-	(*ServerKey)(nil),           // 14: petal.meta.ServerKey
-	(*Conf)(nil),                // 15: petal.meta.Conf
-	(*Session)(nil),             // 16: petal.meta.Session
-	(*Server)(nil),              // 17: petal.meta.Server
-	(*Brick)(nil),               // 18: petal.meta.Brick
-	(*Link)(nil),                // 19: petal.meta.Link
-	(*LinkMember)(nil),          // 20: petal.meta.LinkMember
-	(*Shards)(nil),              // 21: petal.meta.Shards
-	(*ShardPlace)(nil),          // 22: petal.meta.ShardPlace
-	(*Scrub)(nil),               // 23: petal.meta.Scrub
-	(*ScrubWindow)(nil),         // 24: petal.meta.ScrubWindow
-	(*Token)(nil),               // 25: petal.meta.Token
-	(*Access)(nil),              // 26: petal.meta.Access
-	(*Event)(nil),               // 27: petal.meta.Event
-	(*GMap)(nil),                // 28: petal.meta.GMap
-	(*Family)(nil),              // 29: petal.meta.Family
-	(*EpochNode)(nil),           // 30: petal.meta.EpochNode
-	(*Reference)(nil),           // 31: petal.meta.Reference
-	(*AddReference)(nil),        // 32: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 33: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 34: petal.meta.Schedule
-	(*Replication)(nil),         // 35: petal.meta.Replication
-	(*Replicated)(nil),          // 36: petal.meta.Replicated
-	(*Hold)(nil),                // 37: petal.meta.Hold
-	(*Disk)(nil),                // 38: petal.meta.Disk
-	(*Limits)(nil),              // 39: petal.meta.Limits
-	(*DiskCopy)(nil),            // 40: petal.meta.DiskCopy
-	(*Lun)(nil),                 // 41: petal.meta.Lun
-	(*Chap)(nil),                // 42: petal.meta.Chap
-	(*Target)(nil),              // 43: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 44: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 45: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 46: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 47: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 48: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 49: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 50: petal.meta.RenameTarget
-	(*Reseal)(nil),              // 51: petal.meta.Reseal
-	(*Resealed)(nil),            // 52: petal.meta.Resealed
-	(*Reservation)(nil),         // 53: petal.meta.Reservation
-	(*Retired)(nil),             // 54: petal.meta.Retired
-	(*Command)(nil),             // 55: petal.meta.Command
-	(*Init)(nil),                // 56: petal.meta.Init
-	(*Start)(nil),               // 57: petal.meta.Start
-	(*SeenLink)(nil),            // 58: petal.meta.SeenLink
-	(*Join)(nil),                // 59: petal.meta.Join
-	(*Leave)(nil),               // 60: petal.meta.Leave
-	(*Confirm)(nil),             // 61: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 62: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 63: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 64: petal.meta.RemoveBrick
-	(*Reopen)(nil),              // 65: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 66: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 67: petal.meta.LinkChange
-	(*Fence)(nil),               // 68: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 69: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 70: petal.meta.Rejoined
-	(*Filled)(nil),              // 71: petal.meta.Filled
-	(*AddMember)(nil),           // 72: petal.meta.AddMember
-	(*DropMember)(nil),          // 73: petal.meta.DropMember
-	(*MoveShards)(nil),          // 74: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 75: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 76: petal.meta.Freeze
-	(*SetScrub)(nil),            // 77: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 78: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 79: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 80: petal.meta.Drain
-	(*Maintain)(nil),            // 81: petal.meta.Maintain
-	(*Rebalance)(nil),           // 82: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 83: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 84: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 85: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 86: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 87: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 88: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 89: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 90: petal.meta.SetCA
-	(*UpdateServer)(nil),        // 91: petal.meta.UpdateServer
-	(*Hosts)(nil),               // 92: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 93: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 94: petal.meta.BrickSpace
-	(*Note)(nil),                // 95: petal.meta.Note
-	(*CreateDisk)(nil),          // 96: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 97: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 98: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 99: petal.meta.Cut
-	(*CutDisk)(nil),             // 100: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 101: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 102: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 103: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 104: petal.meta.NoteReplicated
-	(*FoldNode)(nil),            // 105: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),      // 106: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 107: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 108: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 109: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 110: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 111: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 112: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 113: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 114: petal.meta.SetAcl
-	(*SetChap)(nil),             // 115: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 116: petal.meta.SwapReservation
-	(*Message)(nil),             // 117: petal.meta.Message
-	(*Forgot)(nil),              // 118: petal.meta.Forgot
-	(*Renew)(nil),               // 119: petal.meta.Renew
-	(*Grant)(nil),               // 120: petal.meta.Grant
-	(*Propose)(nil),             // 121: petal.meta.Propose
-	(*Refused)(nil),             // 122: petal.meta.Refused
-	(*Piece)(nil),               // 123: petal.meta.Piece
-	(*PieceAck)(nil),            // 124: petal.meta.PieceAck
-	(*Complaint)(nil),           // 125: petal.meta.Complaint
-	(*Release)(nil),             // 126: petal.meta.Release
-	(*Death)(nil),               // 127: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 128: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 129: petal.meta.LimitTarget.Numbers
+	(*Delivery)(nil),            // 11: petal.meta.Delivery
+	(*Recovered)(nil),           // 12: petal.meta.Recovered
+	(*Former)(nil),              // 13: petal.meta.Former
+	(*Trust)(nil),               // 14: petal.meta.Trust
+	(*ServerKey)(nil),           // 15: petal.meta.ServerKey
+	(*Conf)(nil),                // 16: petal.meta.Conf
+	(*Session)(nil),             // 17: petal.meta.Session
+	(*Server)(nil),              // 18: petal.meta.Server
+	(*Brick)(nil),               // 19: petal.meta.Brick
+	(*Link)(nil),                // 20: petal.meta.Link
+	(*LinkMember)(nil),          // 21: petal.meta.LinkMember
+	(*Shards)(nil),              // 22: petal.meta.Shards
+	(*ShardPlace)(nil),          // 23: petal.meta.ShardPlace
+	(*Scrub)(nil),               // 24: petal.meta.Scrub
+	(*ScrubWindow)(nil),         // 25: petal.meta.ScrubWindow
+	(*Token)(nil),               // 26: petal.meta.Token
+	(*Access)(nil),              // 27: petal.meta.Access
+	(*Event)(nil),               // 28: petal.meta.Event
+	(*GMap)(nil),                // 29: petal.meta.GMap
+	(*Family)(nil),              // 30: petal.meta.Family
+	(*EpochNode)(nil),           // 31: petal.meta.EpochNode
+	(*Reference)(nil),           // 32: petal.meta.Reference
+	(*AddReference)(nil),        // 33: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 34: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 35: petal.meta.Schedule
+	(*Replication)(nil),         // 36: petal.meta.Replication
+	(*Replicated)(nil),          // 37: petal.meta.Replicated
+	(*Hold)(nil),                // 38: petal.meta.Hold
+	(*Disk)(nil),                // 39: petal.meta.Disk
+	(*Limits)(nil),              // 40: petal.meta.Limits
+	(*DiskCopy)(nil),            // 41: petal.meta.DiskCopy
+	(*Lun)(nil),                 // 42: petal.meta.Lun
+	(*Chap)(nil),                // 43: petal.meta.Chap
+	(*Target)(nil),              // 44: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 45: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 46: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 47: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 48: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 49: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 50: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 51: petal.meta.RenameTarget
+	(*Reseal)(nil),              // 52: petal.meta.Reseal
+	(*Resealed)(nil),            // 53: petal.meta.Resealed
+	(*Reservation)(nil),         // 54: petal.meta.Reservation
+	(*Retired)(nil),             // 55: petal.meta.Retired
+	(*Command)(nil),             // 56: petal.meta.Command
+	(*Init)(nil),                // 57: petal.meta.Init
+	(*Start)(nil),               // 58: petal.meta.Start
+	(*SeenLink)(nil),            // 59: petal.meta.SeenLink
+	(*Join)(nil),                // 60: petal.meta.Join
+	(*Leave)(nil),               // 61: petal.meta.Leave
+	(*Confirm)(nil),             // 62: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 63: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 64: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 65: petal.meta.RemoveBrick
+	(*Reopen)(nil),              // 66: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 67: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 68: petal.meta.LinkChange
+	(*Fence)(nil),               // 69: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 70: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 71: petal.meta.Rejoined
+	(*Filled)(nil),              // 72: petal.meta.Filled
+	(*AddMember)(nil),           // 73: petal.meta.AddMember
+	(*DropMember)(nil),          // 74: petal.meta.DropMember
+	(*MoveShards)(nil),          // 75: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 76: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 77: petal.meta.Freeze
+	(*SetScrub)(nil),            // 78: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 79: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 80: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 81: petal.meta.Drain
+	(*Maintain)(nil),            // 82: petal.meta.Maintain
+	(*Rebalance)(nil),           // 83: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 84: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 85: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 86: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 87: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 88: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 89: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 90: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 91: petal.meta.SetCA
+	(*UpdateServer)(nil),        // 92: petal.meta.UpdateServer
+	(*Hosts)(nil),               // 93: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 94: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 95: petal.meta.BrickSpace
+	(*Note)(nil),                // 96: petal.meta.Note
+	(*CreateDisk)(nil),          // 97: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 98: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 99: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 100: petal.meta.Cut
+	(*CutDisk)(nil),             // 101: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 102: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 103: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 104: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 105: petal.meta.NoteReplicated
+	(*FoldNode)(nil),            // 106: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),      // 107: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 108: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 109: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 110: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 111: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 112: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 113: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 114: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 115: petal.meta.SetAcl
+	(*SetChap)(nil),             // 116: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 117: petal.meta.SwapReservation
+	(*Message)(nil),             // 118: petal.meta.Message
+	(*Forgot)(nil),              // 119: petal.meta.Forgot
+	(*Renew)(nil),               // 120: petal.meta.Renew
+	(*Grant)(nil),               // 121: petal.meta.Grant
+	(*Propose)(nil),             // 122: petal.meta.Propose
+	(*Refused)(nil),             // 123: petal.meta.Refused
+	(*Piece)(nil),               // 124: petal.meta.Piece
+	(*PieceAck)(nil),            // 125: petal.meta.PieceAck
+	(*Complaint)(nil),           // 126: petal.meta.Complaint
+	(*Release)(nil),             // 127: petal.meta.Release
+	(*Death)(nil),               // 128: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 129: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 130: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	55,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	56,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	17,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
-	28,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	29,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	38,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	43,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	42,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	53,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	54,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
-	19,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
-	15,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
-	16,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
-	25,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
-	27,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
-	13,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
-	11,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
-	12,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	54,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
-	26,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	44,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	33,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	37,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	34,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	35,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
-	21,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
-	23,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	78,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
-	14,  // 31: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
-	0,   // 32: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
-	18,  // 33: petal.meta.Server.further:type_name -> petal.meta.Brick
-	20,  // 34: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	22,  // 35: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	20,  // 36: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	20,  // 37: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	24,  // 38: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	30,  // 39: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	31,  // 40: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
-	31,  // 41: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	36,  // 42: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	40,  // 43: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	39,  // 44: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	41,  // 45: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	42,  // 46: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	45,  // 47: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	42,  // 48: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	128, // 49: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	129, // 50: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
-	129, // 51: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	45,  // 52: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	52,  // 53: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
-	52,  // 54: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
-	56,  // 55: petal.meta.Command.init:type_name -> petal.meta.Init
-	57,  // 56: petal.meta.Command.start:type_name -> petal.meta.Start
-	96,  // 57: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	107, // 58: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	108, // 59: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	109, // 60: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	110, // 61: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	111, // 62: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	112, // 63: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	113, // 64: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	114, // 65: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	115, // 66: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	116, // 67: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	59,  // 68: petal.meta.Command.join:type_name -> petal.meta.Join
-	60,  // 69: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	61,  // 70: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	65,  // 71: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	66,  // 72: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	68,  // 73: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	69,  // 74: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	70,  // 75: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	71,  // 76: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	83,  // 77: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	84,  // 78: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	85,  // 79: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	87,  // 80: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	88,  // 81: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	90,  // 82: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	91,  // 83: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	95,  // 84: petal.meta.Command.note:type_name -> petal.meta.Note
-	93,  // 85: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	94,  // 86: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	72,  // 87: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	73,  // 88: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	80,  // 89: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	82,  // 90: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	81,  // 91: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	62,  // 92: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	63,  // 93: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	64,  // 94: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	26,  // 95: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	89,  // 96: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	37,  // 97: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	98,  // 98: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	99,  // 99: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	106, // 100: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	105, // 101: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	32,  // 102: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	34,  // 103: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	102, // 104: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	35,  // 105: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	103, // 106: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	104, // 107: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	97,  // 108: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	74,  // 109: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	75,  // 110: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	76,  // 111: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	77,  // 112: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	78,  // 113: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	46,  // 114: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	47,  // 115: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	48,  // 116: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	49,  // 117: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	50,  // 118: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	51,  // 119: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
-	0,   // 120: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	58,  // 121: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 122: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	58,  // 123: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	65,  // 124: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	67,  // 125: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	68,  // 126: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	69,  // 127: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	70,  // 128: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	71,  // 129: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	72,  // 130: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	73,  // 131: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	20,  // 132: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	74,  // 133: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	24,  // 134: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	79,  // 135: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 136: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	86,  // 137: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	14,  // 138: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	92,  // 139: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
-	58,  // 140: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 141: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	100, // 142: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	101, // 143: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 144: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	36,  // 145: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	39,  // 146: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 147: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	42,  // 148: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	119, // 149: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	120, // 150: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	121, // 151: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	122, // 152: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	123, // 153: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	124, // 154: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	125, // 155: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	126, // 156: petal.meta.Message.release:type_name -> petal.meta.Release
-	127, // 157: petal.meta.Message.death:type_name -> petal.meta.Death
-	118, // 158: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	159, // [159:159] is the sub-list for method output_type
-	159, // [159:159] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	18,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
+	29,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	30,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	39,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	44,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	43,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	54,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	55,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	20,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
+	16,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
+	17,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
+	26,  // 16: petal.meta.State.tokens:type_name -> petal.meta.Token
+	28,  // 17: petal.meta.State.events:type_name -> petal.meta.Event
+	14,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
+	12,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
+	13,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
+	55,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	27,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
+	45,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	34,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	38,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	35,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	36,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
+	22,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
+	24,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
+	79,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
+	15,  // 32: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
+	0,   // 33: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
+	19,  // 34: petal.meta.Server.further:type_name -> petal.meta.Brick
+	21,  // 35: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	23,  // 36: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	21,  // 37: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	21,  // 38: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	25,  // 39: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	31,  // 40: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
+	32,  // 41: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
+	32,  // 42: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	37,  // 43: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	41,  // 44: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	40,  // 45: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	42,  // 46: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	43,  // 47: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	46,  // 48: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	43,  // 49: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	129, // 50: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	130, // 51: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	130, // 52: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	46,  // 53: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	53,  // 54: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
+	53,  // 55: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
+	57,  // 56: petal.meta.Command.init:type_name -> petal.meta.Init
+	58,  // 57: petal.meta.Command.start:type_name -> petal.meta.Start
+	97,  // 58: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	108, // 59: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	109, // 60: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	110, // 61: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	111, // 62: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	112, // 63: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	113, // 64: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	114, // 65: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	115, // 66: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	116, // 67: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	117, // 68: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	60,  // 69: petal.meta.Command.join:type_name -> petal.meta.Join
+	61,  // 70: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	62,  // 71: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	66,  // 72: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	67,  // 73: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	69,  // 74: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	70,  // 75: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	71,  // 76: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	72,  // 77: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	84,  // 78: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	85,  // 79: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	86,  // 80: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	88,  // 81: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	89,  // 82: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	91,  // 83: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	92,  // 84: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	96,  // 85: petal.meta.Command.note:type_name -> petal.meta.Note
+	94,  // 86: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	95,  // 87: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	73,  // 88: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	74,  // 89: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	81,  // 90: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	83,  // 91: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	82,  // 92: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	63,  // 93: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	64,  // 94: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	65,  // 95: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	27,  // 96: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	90,  // 97: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	38,  // 98: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	99,  // 99: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	100, // 100: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	107, // 101: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	106, // 102: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	33,  // 103: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	35,  // 104: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	103, // 105: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	36,  // 106: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	104, // 107: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	105, // 108: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	98,  // 109: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	75,  // 110: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	76,  // 111: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	77,  // 112: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	78,  // 113: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	79,  // 114: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	47,  // 115: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	48,  // 116: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	49,  // 117: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	50,  // 118: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	51,  // 119: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	52,  // 120: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
+	11,  // 121: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	0,   // 122: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	59,  // 123: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 124: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	59,  // 125: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	66,  // 126: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	68,  // 127: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	69,  // 128: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	70,  // 129: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	71,  // 130: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	72,  // 131: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	73,  // 132: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	74,  // 133: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	21,  // 134: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	75,  // 135: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	25,  // 136: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	80,  // 137: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 138: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	87,  // 139: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	15,  // 140: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	93,  // 141: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
+	59,  // 142: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	3,   // 143: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	101, // 144: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	102, // 145: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 146: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	37,  // 147: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	40,  // 148: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 149: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	43,  // 150: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	120, // 151: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	121, // 152: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	122, // 153: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	123, // 154: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	124, // 155: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	125, // 156: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	126, // 157: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	127, // 158: petal.meta.Message.release:type_name -> petal.meta.Release
+	128, // 159: petal.meta.Message.death:type_name -> petal.meta.Death
+	119, // 160: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	161, // [161:161] is the sub-list for method output_type
+	161, // [161:161] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -12418,8 +12551,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[35].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[51].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[36].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[52].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -12485,13 +12618,14 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetChapUser)(nil),
 		(*Command_RenameTarget)(nil),
 		(*Command_Reseal)(nil),
+		(*Command_SetDelivery)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[68].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[69].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[87].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[70].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[88].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[104].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -12510,7 +12644,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   126,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
