@@ -182,7 +182,7 @@ func TestTidyConfiguration(t *testing.T) {
 }
 
 // statusTexts are the functions that make what petal status and petal cluster status say.
-var statusTexts = []string{"Problems", "Status", "clusterProblems", "drainProblems", "spaceProblems", "voteProblem", "resyncProblems", "brickProblems", "introduce", "reasons", "explainAway", "explainShards", "scrubProblems", "explainUnserved", "explainLost"}
+var statusTexts = []string{"Problems", "Status", "clusterProblems", "drainProblems", "spaceProblems", "voteProblem", "resyncProblems", "brickProblems", "notifyProblems", "introduce", "reasons", "explainAway", "explainShards", "scrubProblems", "explainUnserved", "explainLost"}
 
 var breaks = regexp.MustCompile("%[a-z]|%%|[;:,`\"]")
 

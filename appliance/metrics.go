@@ -3,6 +3,7 @@ package appliance
 import (
 	"context"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -230,6 +231,11 @@ var (
 	descDiskParity   = prometheus.NewDesc("petal_disk_parity_bytes", "What a disk with parity takes on all bricks: hot, sealed, overhead.", []string{"disk", "kind"}, nil)
 	descUpkeep       = prometheus.NewDesc("petal_upkeep_bytes_total", "What this node has done for the links that it leads: sealed, rebuilt, collected (shards that nobody needs), scrubbed.", []string{"what"}, nil)
 	descDegraded     = prometheus.NewDesc("petal_degraded_reads_total", "Reads of sealed data that this node has computed from other shards.", nil, nil)
+	descNodeInfo     = prometheus.NewDesc("petal_node_info", "Always 1: the name and the version of this node.", []string{"node", "version"}, nil)
+	descNodeUp       = prometheus.NewDesc("petal_node_up", "1 unless the cluster misses a node, or it was never started. Every node tells of all.", []string{"node"}, nil)
+	descNodeRests    = prometheus.NewDesc("petal_node_maintenance", "1 while a node is in maintenance. Every node tells of all.", []string{"node"}, nil)
+	descUnreached    = prometheus.NewDesc("petal_unreached_nodes", "Nodes that another node reaches and this one does not; its portals are closed unless it is 0.", nil, nil)
+	descNotifyFails  = prometheus.NewDesc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", []string{"receiver"}, nil)
 	descProblems     = prometheus.NewDesc("petal_problems", "Number of problems that `petal status` lists.", nil, nil)
 )
 
@@ -269,10 +275,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descNodes, float64(st.Cluster.Up), "up")
 	gauge(descNodes, float64(st.Cluster.Nodes-st.Cluster.Up), "down")
 	state := c.a.node.State()
-	for _, srv := range state.Servers() {
-		gauge(descNodeFull, float64(srv.Fullest()), srv.Name)
-		gauge(descNodeLinks, float64(len(state.PartsOf(srv.ID))), srv.Name)
-	}
+	c.collectNodes(gauge, st, state)
 	gauge(descMoves, float64(len(state.Moves(time.Now()))))
 	for _, r := range describeReplications(state, time.Now()) {
 		for _, disk := range r.Disks {
@@ -292,11 +295,27 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	for target, n := range c.a.sessionsOf() {
-		gauge(descSessions, float64(n), target)
+		if !strings.HasPrefix(target, cutOffMark) {
+			gauge(descSessions, float64(n), target)
+		}
 	}
 	collectScrub(gauge, st.Scrub)
 	c.collectDisks(gauge)
 	c.collectLimits(ch)
+}
+
+func (c nodeCollector) collectNodes(gauge func(*prometheus.Desc, float64, ...string), st api.Status, state *meta.State) {
+	gauge(descNodeInfo, 1, st.Node, st.Version)
+	gauge(descUnreached, float64(len(st.Cluster.CutOff)))
+	for _, srv := range state.Servers() {
+		gauge(descNodeUp, one(srv.Down.IsZero() && srv.Incarnation > 0), srv.Name)
+		gauge(descNodeRests, one(srv.Maintenance), srv.Name)
+		gauge(descNodeFull, float64(srv.Fullest()), srv.Name)
+		gauge(descNodeLinks, float64(len(state.PartsOf(srv.ID))), srv.Name)
+	}
+	for _, o := range c.a.notifier.Outcomes() {
+		gauge(descNotifyFails, one(o.Error != ""), o.Receiver)
+	}
 }
 
 func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...string)) {

@@ -20,6 +20,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/notify"
 	"petal/appliance/web"
 	"petal/cluster"
 	"petal/cluster/meta"
@@ -32,7 +33,7 @@ import (
 // or could not stop cleanly.
 func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
-	a.log, a.talk = newLogFormat(conf.Log, logTo)
+	a.log, a.talk = newLogFormat(conf.Log, io.MultiWriter(&a.recent, logTo))
 	defer a.release()
 	caller := os.Geteuid()
 	if err := actAsOwner(conf); err != nil {
@@ -57,6 +58,7 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	besides.Go(func() { a.watchGrowth(ctx) })
 	besides.Go(func() { a.reloads(ctx, again) })
 	besides.Go(func() { a.replicate(ctx) })
+	besides.Go(func() { a.notifier.Run(ctx) })
 	defer func() { cancel(); besides.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err
@@ -87,6 +89,8 @@ type appliance struct {
 	conf     *config.Config // at the start; live has the later changes
 	log      *slog.Logger
 	talk     *logFormat
+	recent   logTail
+	notifier *notify.Notifier
 	started  time.Time
 	recovery time.Duration // time from start to serving
 
@@ -140,6 +144,7 @@ func (a *appliance) start(ctx context.Context) error {
 		return err
 	}
 	a.onRelease(remove)
+	a.notifier = newNotifier(a)
 	a.metrics = newMetrics(a)
 	a.server = target.New(target.Config{Log: a.log, NopInterval: a.conf.ISCSI.NopInterval, NopTimeout: a.conf.ISCSI.NopTimeout,
 		LoginTimeout: a.conf.ISCSI.LoginTimeout, Observe: a.metrics.session, Current: a.upToDate, Moving: a.moving(),

@@ -304,6 +304,9 @@ func register(api *routes, s Service) {
 	registerScrub(api, s)
 	registerParity(api, s)
 	registerActivity(api, s)
+	if m, ok := s.(MonitorService); ok {
+		registerMonitor(api, m)
+	}
 	if c, ok := s.(ContentsService); ok {
 		registerContents(api, c)
 	}

@@ -77,6 +77,7 @@ type Config struct {
 	Cache   int64    // bytes of the read cache
 	ISCSI   ISCSI
 	Admin   Admin
+	Notify  Notify
 	Log     Log
 	Source  Source
 
@@ -276,6 +277,7 @@ func empty() *Config {
 		Time:    Time{Scale: 1},
 		Cluster: Cluster{CertificateLife: DefaultCertificateLife, ResyncRate: DefaultResyncRate, ColdAfter: DefaultColdAfter},
 		ISCSI:   ISCSI{IQNBase: DefaultIQNBase, NopInterval: DefaultNopInterval, NopTimeout: DefaultNopTimeout, LoginTimeout: DefaultLoginTimeout},
+		Notify:  Notify{Gather: DefaultGather, MailTLS: MailStartTLS},
 		Log:     Log{Level: slog.LevelInfo, Format: "text"},
 	}
 }

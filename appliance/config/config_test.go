@@ -162,6 +162,7 @@ format = "json"
 		Cache:   64 << 20,
 		ISCSI:   ISCSI{IQNBase: "iqn.2001-04.com.example", NopInterval: 3 * time.Second, NopTimeout: 4 * time.Second, LoginTimeout: time.Minute},
 		Admin:   Admin{Socket: "/s", Metrics: ":9260", Listen: "10.1.0.1:3261"},
+		Notify:  Notify{MailTLS: MailStartTLS, Gather: DefaultGather},
 		Log:     Log{Level: slog.LevelWarn, Format: "json"},
 	}
 	if diff := cmp.Diff(want, c, cmpopts.IgnoreFields(Config{}, "Source")); diff != "" {
@@ -199,6 +200,7 @@ func TestJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.Notify.Webhook = "" // it is not shown: see TestWebhookIsSecret
 	text, err := json.Marshal(c)
 	if err != nil {
 		t.Fatal(err)

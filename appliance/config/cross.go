@@ -14,6 +14,7 @@ func (r *reader) crossCheck(c *Config) {
 	r.checkCluster(c)
 	r.checkAddresses(c)
 	r.checkPaths(c)
+	r.checkMail(c.Notify)
 	for i, b := range c.Bricks {
 		if b.Capacity != 0 && b.Capacity <= b.Journal {
 			r.fail(fmt.Sprintf("brick[%d].capacity", i), FormatSize(uint64(b.Capacity)), bad("make the capacity larger or the journal smaller", "no more than its journal of %s", FormatSize(uint64(b.Journal))))

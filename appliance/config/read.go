@@ -24,6 +24,9 @@ func (r *reader) fail(key string, value any, err error) {
 	default:
 		e.Value = fmt.Sprint(v)
 	}
+	if key == webhookKey || key == passwordFileKey || webAddress.MatchString(e.Value) { // it may be a secret, also under a wrong key
+		e.Value = ""
+	}
 	if p, ok := err.(problem); ok {
 		e.Advice = p.hint
 	}

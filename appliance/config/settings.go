@@ -74,6 +74,7 @@ var groups = []group{
 		text("certificate", func(c *Config) *string { return &c.Admin.Certificate }, checkPath),
 		text("key", func(c *Config) *string { return &c.Admin.Key }, checkPath),
 	}},
+	{"notify", nil, notifyRows},
 	{"log", nil, []row{
 		logLevel,
 		text("format", func(c *Config) *string { return &c.Log.Format }, checkFormat),

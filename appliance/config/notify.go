@@ -1,0 +1,162 @@
+package config
+
+import (
+	"net"
+	"net/url"
+	"regexp"
+	"strconv"
+	"time"
+)
+
+// DefaultGather is the default of notify.gather.
+const DefaultGather = 10 * time.Second
+
+// MaxRecipients limits the addresses in notify.mail_to.
+const MaxRecipients = 16
+
+// The values of notify.mail_tls.
+const (
+	MailStartTLS = "starttls"
+	MailTLS      = "tls"
+	MailPlain    = "none"
+)
+
+// Notify says who is told of events that need somebody.
+type Notify struct {
+	Webhook Secret // a URL; empty if there is none
+
+	MailTo           []string // empty if no mail is sent
+	MailFrom         string
+	MailServer       string // host:port
+	MailTLS          string // MailStartTLS, MailTLS or MailPlain
+	MailUser         string // empty if the server wants no login
+	MailPasswordFile string
+
+	Gather time.Duration // events within this time become one message
+}
+
+// Secret is a text that is not printed, logged or written as JSON. A conversion to string
+// reveals it.
+type Secret string
+
+func (s Secret) String() string {
+	if s == "" {
+		return ""
+	}
+	return "(secret)"
+}
+
+// MarshalText hides the secret as String does.
+func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+var notifyRows = []row{
+	webhook,
+	mailTo,
+	text("mail_from", func(c *Config) *string { return &c.Notify.MailFrom }, checkMailbox),
+	text("mail_server", func(c *Config) *string { return &c.Notify.MailServer }, checkMailServer),
+	text("mail_tls", func(c *Config) *string { return &c.Notify.MailTLS }, checkMailTLS),
+	text("mail_user", func(c *Config) *string { return &c.Notify.MailUser }, checkMailUser),
+	mailPasswordFile(),
+	duration("gather", func(c *Config) *time.Duration { return &c.Notify.Gather }, 100*time.Millisecond, longestTimeout),
+}
+
+// The keys whose values are left out of errors: one is a secret, and a secret is easily written
+// into the other.
+const (
+	webhookKey      = "notify.webhook"
+	passwordFileKey = "notify.mail_password_file"
+)
+
+var (
+	webAddress = regexp.MustCompile(`(?i)https?://`)
+	mailbox    = regexp.MustCompile(`^[A-Za-z0-9._%+=/'-]{1,64}@[A-Za-z0-9.-]{1,189}$`)
+	serverName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
+	mailUser   = regexp.MustCompile(`^\P{C}{1,255}$`)
+)
+
+var webhook = row{"webhook", func(c *Config, value any) error {
+	s, _ := value.(string)
+	if u, err := url.Parse(s); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" {
+		return bad(`write one URL in quotes, such as "https://chat.example.com/hooks/SECRET"`, "this is not a URL of HTTP or HTTPS")
+	}
+	c.Notify.Webhook = Secret(s)
+	return nil
+}, func(c *Config) any { return c.Notify.Webhook }}
+
+var mailTo = row{"mail_to", func(c *Config, value any) error {
+	const form = `write ["storage@example.com"]`
+	list, ok := value.([]any)
+	if !ok {
+		return bad(form, "a list of mail addresses is wanted here, this is %s", kindOf(value))
+	}
+	if len(list) > MaxRecipients {
+		return bad("use a mailing list", "more than %d addresses", MaxRecipients)
+	}
+	c.Notify.MailTo = nil
+	for i, v := range list {
+		s, _ := v.(string)
+		if err := checkMailbox(s); err != nil {
+			return bad(err.(problem).hint, "number %d: %v", i+1, err)
+		}
+		c.Notify.MailTo = append(c.Notify.MailTo, s)
+	}
+	return nil
+}, func(c *Config) any { return append([]string{}, c.Notify.MailTo...) }}
+
+func mailPasswordFile() row {
+	r := text("mail_password_file", func(c *Config) *string { return &c.Notify.MailPasswordFile }, checkPath)
+	set := r.set
+	r.set = func(c *Config, value any) error {
+		if set(c, value) != nil {
+			return bad(`put the password into a file, and name that: "/etc/petal/mail-password"`, "this is not the whole path of a file")
+		}
+		return nil
+	}
+	return r
+}
+
+func checkMailbox(s string) error {
+	if !mailbox.MatchString(s) {
+		return bad(`write the address alone, without a name: "storage@example.com"`, "this is not a mail address")
+	}
+	return nil
+}
+
+func checkMailServer(s string) error {
+	host, port, err := net.SplitHostPort(s)
+	if n, _ := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || !serverName.MatchString(host) && net.ParseIP(host) == nil {
+		return bad(`write HOST:PORT, such as "mail.example.com:587"`, "this is not a host with a port")
+	}
+	return nil
+}
+
+func checkMailTLS(s string) error {
+	if s != MailStartTLS && s != MailTLS && s != MailPlain {
+		return bad(`write "starttls" (usually port 587), "tls" (465) or "none"`, "no such way")
+	}
+	return nil
+}
+
+func checkMailUser(s string) error {
+	if !mailUser.MatchString(s) {
+		return bad("leave the key out if the server wants no login", "a user has 1 to 255 characters that can be printed")
+	}
+	return nil
+}
+
+// checkMail checks the combination of the keys for mail.
+func (r *reader) checkMail(n Notify) {
+	needs := func(key string, has bool, other string, hasOther bool) {
+		if has && !hasOther {
+			r.fail("notify."+key, nil, bad("add "+other+" to [notify]; `petal config example` shows it", "it needs notify.%s", other))
+		}
+	}
+	needs("mail_to", len(n.MailTo) > 0, "mail_from", n.MailFrom != "")
+	needs("mail_to", len(n.MailTo) > 0, "mail_server", n.MailServer != "")
+	needs("mail_server", n.MailServer != "", "mail_to", len(n.MailTo) > 0)
+	needs("mail_user", n.MailUser != "", "mail_password_file", n.MailPasswordFile != "")
+	needs("mail_password_file", n.MailPasswordFile != "", "mail_user", n.MailUser != "")
+	if n.MailUser != "" && n.MailTLS == MailPlain {
+		r.fail("notify.mail_tls", n.MailTLS, bad(`write "starttls" or "tls", or leave mail_user out`, "the password would cross the network in the clear"))
+	}
+}

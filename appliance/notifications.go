@@ -1,0 +1,79 @@
+package appliance
+
+import (
+	"context"
+	"fmt"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/notify"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+var _ api.MonitorService = (*appliance)(nil)
+
+// releaseOfDeliveries is the release from which on nodes agree on what was notified.
+const releaseOfDeliveries = 3
+
+func newNotifier(a *appliance) *notify.Notifier {
+	return notify.New(notifiedNode{a}, Times(a.conf.Time).Lease, a.log)
+}
+
+// TestNotify sends a test message to each receiver in the node's configuration.
+func (a *appliance) TestNotify(ctx context.Context) ([]api.Notified, error) {
+	out := a.notifier.Test(ctx)
+	if len(out) == 0 {
+		return nil, &api.Error{Kind: api.Invalid, Message: "this node has no webhook and no mail address to notify", Advice: "set them under [notify] in petal.toml, as `petal config example` shows, and `systemctl reload petal`"}
+	}
+	return out, nil
+}
+
+// notifyProblems lists the receivers of this node that are not told what they should be.
+func (a *appliance) notifyProblems(s *meta.State) (out []string) {
+	outcomes := a.notifier.Outcomes()
+	for _, o := range outcomes {
+		if o.Error != "" {
+			out = append(out, fmt.Sprintf("notifications by %s are not delivered: %s; they are tried again, and `petal notify test` tries at once", o.Receiver, o.Error))
+		}
+	}
+	if len(outcomes) > 0 && len(s.Servers()) > 0 && s.Release() < releaseOfDeliveries {
+		out = append(out, "events are not sent to webhook or mail until all nodes are upgraded")
+	}
+	return out
+}
+
+// notifiedNode is the notify.Node of a running node.
+type notifiedNode struct{ a *appliance }
+
+func (n notifiedNode) Config() config.Notify { return n.a.live.Load().Notify }
+
+func (n notifiedNode) Events(after uint64) []api.Event {
+	return describeEvents(n.a.node.State(), after)
+}
+
+func (n notifiedNode) Status() api.Status {
+	st, _ := n.a.Status(context.Background()) // it can't fail
+	return st
+}
+
+func (n notifiedNode) View(receiver string) notify.View {
+	node := n.a.node
+	s := node.State()
+	d := s.Delivery(receiver)
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Agrees: len(s.Servers()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
+		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Server), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
+	for _, srv := range s.Servers() {
+		if srv.ID < node.Self() && node.Connected(srv.ID) {
+			v.Before++
+		}
+		v.SenderUp = v.SenderUp || srv.ID == d.Server && srv.Down.IsZero()
+	}
+	return v
+}
+
+func (n notifiedNode) Agree(ctx context.Context, receiver string, p notify.Progress) error {
+	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Server: placement.Server(p.Sender), Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
+	_, err := n.a.node.Propose(ctx, d.Command())
+	return err
+}

@@ -1,0 +1,229 @@
+package notify
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+)
+
+// The times of a courier. Those without a unit are multiples of notify.gather.
+const (
+	lookEvery     = time.Second
+	betweenSends  = 6               // at least, so that a long storm does not become many messages
+	longestRetry  = 30              // after a failure the pause doubles up to this
+	turnLimit     = 3 * sendLimit   // after this, a node that has the turn and is not missed loses it
+	quorumStagger = 5 * time.Minute // a node without quorum waits so long for each one that should speak before it
+)
+
+// The bounds of a courier, in events.
+const (
+	maxPending = 1000
+	maxOwn     = 10
+	skipAfter  = 200 // so many that need nobody are recorded as dealt with, long before they leave the log
+)
+
+// courier tells one receiver. Only ownFailure is used by other goroutines than that of run.
+type courier struct {
+	receiver
+	node   Node
+	outage time.Duration
+	log    *slog.Logger
+
+	ownFailure atomic.Pointer[string] // why own could not be delivered; nil if it was
+
+	conf config.Notify // at the last look
+	backlog
+	quorumWatch
+}
+
+// backlog is what a courier knows of the cluster's events.
+type backlog struct {
+	turn    uint64    // of the Progress that was seen last
+	changed time.Time // when that was first seen; zero if there is no reason to pause
+
+	seen     uint64      // the events up to this number have been looked at
+	sent     uint64      // those up to this number were delivered from here
+	pending  []api.Event // those up to seen that are still to be told
+	since    time.Time   // since when there is something to tell
+	missed   uint64      // events that were gone before anybody was told of them
+	missedTo uint64      // the number of the last of them
+}
+
+// quorumWatch is what a courier knows of its node's quorum.
+type quorumWatch struct {
+	lost     time.Time   // since when there is none; zero if there is one
+	told     bool        // the loss is in own, or was delivered
+	own      []api.Event // still to be told
+	failures uint32
+	tried    time.Time
+}
+
+func (c *courier) run(ctx context.Context) {
+	for {
+		c.look(ctx)
+		select {
+		case <-time.After(min(lookEvery, c.conf.Gather/2)):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// look does what is due.
+func (c *courier) look(ctx context.Context) {
+	conf := c.node.Config()
+	if !reflect.DeepEqual(conf, c.conf) { // it may mend what has failed
+		c.conf, c.changed, c.tried = conf, time.Time{}, time.Time{}
+	}
+	if !c.set(conf) {
+		c.quorumWatch = quorumWatch{}
+		c.ownFailure.Store(nil)
+		return
+	}
+	v := c.node.View(c.name)
+	c.watchQuorum(v)
+	if len(c.own) > 0 && time.Since(c.tried) >= c.retryAfter(c.failures) {
+		c.tellOwn(ctx)
+	} else if v.Quorum && v.Agrees {
+		c.tellEvents(ctx, v)
+	}
+}
+
+// retryAfter returns the pause after so many failures.
+func (c *courier) retryAfter(failures uint32) time.Duration {
+	return min(c.conf.Gather<<min(failures, 16)/2, longestRetry*c.conf.Gather)
+}
+
+// watchQuorum adds the loss of the quorum, and its return, to own.
+func (c *courier) watchQuorum(v View) {
+	add := func(at time.Time, text string) {
+		name := c.node.Status().Node
+		c.own = append(c.own[max(0, len(c.own)+1-maxOwn):], api.Event{Time: at, Kind: "quorum", Node: name, Text: "node " + name + text,
+			Attention: !v.Quorum, Resolved: v.Quorum, Subject: "quorum " + name})
+	}
+	switch {
+	case v.Quorum:
+		if c.told {
+			add(time.Now(), " has the quorum again")
+		}
+		c.lost, c.told = time.Time{}, false
+	case c.lost.IsZero():
+		c.lost = time.Now()
+	case !c.told && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
+		add(c.lost, " has lost the quorum, and serves no disks")
+		c.told = true
+	}
+}
+
+func (c *courier) tellOwn(ctx context.Context) {
+	err := c.deliver(ctx, c.own, 0)
+	if c.tried = time.Now(); err != nil {
+		c.failures++
+		c.ownFailure.Store(new(err.Error()))
+		return
+	}
+	c.own, c.failures = nil, 0
+	c.ownFailure.Store(nil)
+}
+
+func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64) error {
+	m := newMessage(c.node.Status(), events, missed)
+	err := c.tell(ctx, c.conf, m)
+	if errors.As(err, new(partlyError)) {
+		c.log.Warn("a notification has not reached everybody", "by", c.name, "id", m.ID, "err", err)
+		return nil
+	}
+	if err == nil {
+		c.log.Info("a notification was delivered", "by", c.name, "id", m.ID)
+	} else if ctx.Err() == nil {
+		c.log.Warn("a notification could not be delivered; trying again", "by", c.name, "err", err)
+	}
+	return err
+}
+
+// tellEvents takes the next step for the cluster's events. If the cluster does not agree to it,
+// the next look begins anew.
+func (c *courier) tellEvents(ctx context.Context, v View) {
+	p := v.Progress
+	next := func(to Progress) bool {
+		to.Turn = p.Turn + 1
+		p = to
+		return c.node.Agree(ctx, c.name, to) == nil
+	}
+	if p.Turn == 0 { // a new receiver is not told of the past
+		next(Progress{Through: v.LastEvent})
+		return
+	}
+	if p.Turn != c.turn {
+		c.turn, c.changed = p.Turn, time.Now()
+	}
+	c.collect(max(p.Through, c.sent), v.LastEvent)
+	switch {
+	case c.sent > p.Through:
+		next(Progress{Through: c.sent, Sender: v.Self})
+	case c.since.IsZero():
+		if c.seen >= p.Through+skipAfter {
+			next(Progress{Through: c.seen})
+		}
+	case time.Since(c.since) < c.conf.Gather || time.Since(c.changed) < c.pause(v):
+	case next(Progress{Through: p.Through, Sender: v.Self, Sending: true, Failures: p.Failures, Failed: p.Failed}):
+		if err := c.deliver(ctx, c.pending, c.missed); err == nil {
+			c.sent = c.seen
+			next(Progress{Through: c.sent, Sender: v.Self})
+		} else if ctx.Err() == nil {
+			next(Progress{Through: p.Through, Sender: v.Self, Failures: p.Failures + 1, Failed: err.Error()})
+		}
+	}
+}
+
+// pause returns how long a Progress must stay as it is before this node takes the next turn.
+func (c *courier) pause(v View) time.Duration {
+	switch p := v.Progress; {
+	case p.Sending && v.SenderUp && p.Sender != v.Self:
+		return turnLimit
+	case p.Sending || p.Sender == 0:
+		return 0
+	case p.Failures == 0:
+		return betweenSends * c.conf.Gather
+	case p.Sender == v.Self: // another node may reach the receiver
+		return c.retryAfter(p.Failures) + 2*c.conf.Gather
+	default:
+		return c.retryAfter(p.Failures)
+	}
+}
+
+// collect brings pending up to date. The events up to through are dealt with.
+func (c *courier) collect(through, last uint64) {
+	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through })
+	if through >= c.missedTo {
+		c.missed = 0
+	}
+	if len(c.pending) == 0 && c.missed == 0 {
+		c.since = time.Time{}
+	}
+	if c.seen = max(c.seen, through); last <= c.seen {
+		return
+	}
+	for _, e := range c.node.Events(c.seen) {
+		if gap := e.Number - c.seen - 1; gap > 0 {
+			c.missed, c.missedTo = c.missed+gap, e.Number-1
+		}
+		if c.seen = e.Number; e.Attention || e.Resolved {
+			c.pending = append(c.pending, e)
+		}
+	}
+	if over := len(c.pending) - maxPending; over > 0 {
+		c.missed, c.missedTo = c.missed+uint64(over), max(c.missedTo, c.pending[over-1].Number)
+		c.pending = slices.Delete(c.pending, 0, over)
+	}
+	if c.since.IsZero() && (len(c.pending) > 0 || c.missed > 0) {
+		c.since = time.Now()
+	}
+}

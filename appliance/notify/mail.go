@@ -1,0 +1,232 @@
+package notify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"mime/quotedprintable"
+	"net"
+	"net/smtp"
+	"net/textproto"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+)
+
+// The bounds of what is read, in bytes.
+const (
+	maxDialogue = 1 << 20 // all that a mail server says
+	maxPassword = 4 << 10
+)
+
+// mailer sends messages by SMTP.
+type mailer struct {
+	roots *x509.CertPool // nil: those of the machine
+}
+
+// partlyError lists the recipients that a server has refused for good, while it took the message
+// for the others. That is not tried again, so that one address that is gone silences nobody else.
+type partlyError []string
+
+func (e partlyError) Error() string {
+	return "delivered, but the server refused " + strings.Join(e, " and ")
+}
+
+// send delivers a message to the mail server. The error has no secrets.
+func (x mailer) send(ctx context.Context, conf config.Notify, m *Message) error {
+	password, err := readPassword(conf.MailPasswordFile)
+	if err != nil {
+		return err
+	}
+	step, err := x.talk(ctx, conf, password, compose(conf, m))
+	var (
+		answer *textproto.Error
+		lacks  lackError
+	)
+	switch {
+	case err == nil, errors.As(err, new(partlyError)):
+		return err
+	case errors.As(err, &lacks):
+		return fmt.Errorf("%s: %w", conf.MailServer, lacks)
+	case !errors.As(err, &answer):
+		return fmt.Errorf("%s: %s", conf.MailServer, whyUnreached(ctx, err))
+	case step == stepLogin: // the answer may repeat what was sent
+		return fmt.Errorf("%s refused %s (%d): check notify.mail_user and the password", conf.MailServer, step, answer.Code)
+	}
+	return fmt.Errorf("%s refused %s: %d %.200s", conf.MailServer, step, answer.Code, api.OneLine(answer.Msg))
+}
+
+const stepLogin = "the login"
+
+// lackError says what a server does not offer.
+type lackError string
+
+func (e lackError) Error() string { return string(e) }
+
+// talk has the dialogue with the server. It returns the step that has failed.
+func (x mailer) talk(ctx context.Context, conf config.Notify, password string, letter []byte) (step string, err error) {
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", conf.MailServer)
+	if err != nil {
+		return "the connection", err
+	}
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	host, _, _ := net.SplitHostPort(conf.MailServer)
+	secure := &tls.Config{ServerName: host, RootCAs: x.roots}
+	var conn net.Conn = boundedConn{raw, io.LimitReader(raw, maxDialogue)}
+	if conf.MailTLS == config.MailTLS {
+		conn = tls.Client(conn, secure)
+	}
+	c, err := smtp.NewClient(conn, host)
+	if err != nil {
+		return "the connection", err
+	}
+	self, _ := os.Hostname()
+	if err := c.Hello(cmp.Or(self, "localhost")); err != nil {
+		return "the greeting", err
+	}
+	if conf.MailTLS == config.MailStartTLS {
+		if offered, _ := c.Extension("STARTTLS"); !offered {
+			return "TLS", lackError("the server does not offer STARTTLS: see notify.mail_tls")
+		}
+		if err := c.StartTLS(secure); err != nil {
+			return "TLS", err
+		}
+	}
+	if conf.MailUser != "" {
+		if err := c.Auth(&login{user: conf.MailUser, password: password}); err != nil {
+			return stepLogin, err
+		}
+	}
+	return submit(c, conf, letter)
+}
+
+func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err error) {
+	if err := c.Mail(conf.MailFrom); err != nil {
+		return "the sender", err
+	}
+	var refused partlyError
+	for _, to := range conf.MailTo {
+		var answer *textproto.Error
+		if err = c.Rcpt(to); errors.As(err, &answer) && answer.Code >= 500 {
+			refused = append(refused, to)
+		} else if err != nil { // it may work later
+			return "the recipient " + to, err
+		}
+	}
+	if len(refused) == len(conf.MailTo) {
+		return "all recipients", err
+	}
+	w, err := c.Data()
+	if err == nil {
+		_, err = w.Write(letter)
+	}
+	if err == nil {
+		err = w.Close()
+	}
+	if err != nil {
+		return "the message", err
+	}
+	c.Quit() // it has the message, whatever it says now
+	if len(refused) > 0 {
+		return "", refused
+	}
+	return "", nil
+}
+
+// boundedConn is a connection that is read through a limit.
+type boundedConn struct {
+	net.Conn
+	in io.Reader
+}
+
+func (c boundedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
+
+// login is the smtp.Auth of PLAIN (RFC 4616), or of LOGIN for servers that have only that.
+type login struct {
+	user, password string
+	answers        []string // to the questions of LOGIN
+}
+
+// Start chooses the mechanism. It sends no password without TLS.
+func (l *login) Start(server *smtp.ServerInfo) (string, []byte, error) {
+	switch {
+	case server.TLS && slices.Contains(server.Auth, "PLAIN"):
+		return "PLAIN", []byte("\x00" + l.user + "\x00" + l.password), nil
+	case server.TLS && slices.Contains(server.Auth, "LOGIN"):
+		l.answers = []string{l.user, l.password}
+		return "LOGIN", nil, nil
+	}
+	return "", nil, lackError("the server offers no login by password over TLS (PLAIN or LOGIN): see notify.mail_user")
+}
+
+// Next answers a question of the server.
+func (l *login) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
+	}
+	if len(l.answers) == 0 {
+		return nil, lackError("the server asks for more than a user and a password")
+	}
+	answer := l.answers[0]
+	l.answers = l.answers[1:]
+	return []byte(answer), nil
+}
+
+// readPassword returns the first line of a file, or nothing if there is no path.
+func readPassword(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	info, err := os.Stat(path)
+	if err == nil && (!info.Mode().IsRegular() || info.Size() > maxPassword) {
+		err = fmt.Errorf("%s is not a file of at most %d bytes", path, maxPassword)
+	}
+	var data []byte
+	if err == nil {
+		data, err = os.ReadFile(path)
+	}
+	text := ""
+	if err == nil {
+		text, err = config.Text(data)
+	}
+	if err != nil {
+		return "", fmt.Errorf("notify.mail_password_file: %w", err)
+	}
+	line, _, _ := strings.Cut(text, "\n")
+	return strings.TrimSuffix(line, "\r"), nil
+}
+
+// compose returns a message as plain text mail (RFC 5322).
+func compose(conf config.Notify, m *Message) []byte {
+	var b bytes.Buffer
+	_, domain, _ := strings.Cut(conf.MailFrom, "@")
+	for _, h := range [][2]string{
+		{"From", conf.MailFrom}, {"To", strings.Join(conf.MailTo, ",\r\n ")}, {"Subject", encodeHeader(m.Title)},
+		{"Date", time.Now().Format(time.RFC1123Z)}, {"Message-ID", "<" + m.ID + "@" + domain + ">"}, {"Auto-Submitted", "auto-generated"},
+		{"MIME-Version", "1.0"}, {"Content-Type", "text/plain; charset=utf-8"}, {"Content-Transfer-Encoding", "quoted-printable"},
+	} {
+		fmt.Fprintf(&b, "%s: %s\r\n", h[0], h[1])
+	}
+	b.WriteString("\r\n")
+	body := quotedprintable.NewWriter(&b)
+	io.WriteString(body, m.text())
+	body.Close()
+	return b.Bytes()
+}
+
+// encodeHeader encodes a line as RFC 2047 says. What looks encoded already gets a blank, or a
+// reader would decode it.
+func encodeHeader(line string) string {
+	return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", strings.ReplaceAll(line, "=?", "= ?")), "?= =?", "?=\r\n =?")
+}
