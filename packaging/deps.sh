@@ -37,4 +37,5 @@ for need in "${needs[@]}"; do
 done
 "$(dirname "$0")/guest.sh" fetch >/dev/null || echo "SKIPPED: TestKernel: guest.sh cannot fetch its packages" >&2
 "$(dirname "$0")/axe.sh" fetch >/dev/null || echo "SKIPPED: TestDashboardPages: axe.sh cannot fetch axe-core" >&2
+"$(dirname "$0")/prometheus.sh" fetch >/dev/null || echo "SKIPPED: TestAlertRules: prometheus.sh cannot fetch its package" >&2
 exit 0

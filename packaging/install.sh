@@ -25,6 +25,11 @@ put 644 packaging/firewalld.xml "$PREFIX/lib/firewalld/services/petal.xml"
 put 644 packaging/ufw "/etc/ufw/applications.d/petal"
 [ -e "$DESTDIR/etc/petal/petal.toml" ] || put 640 packaging/petal.toml /etc/petal/petal.toml
 
+# For Prometheus and Grafana, wherever these run.
+for file in alerts.yml grafana.json; do
+	put 644 "packaging/monitoring/$file" "$PREFIX/share/petal/monitoring/$file"
+done
+
 # An example, since it is for hosts, and changes how they treat other disks, too.
 put 644 packaging/multipath/petal.conf "$PREFIX/share/doc/petal/examples/multipath.conf"
 put 644 packaging/copyright "$PREFIX/share/doc/petal/copyright"

@@ -154,6 +154,8 @@ func TestInstall(t *testing.T) {
 		"opt/lib/sysusers.d/petal.conf":               "u " + unit["User"][0] + " - ",
 		"opt/lib/tmpfiles.d/petal.conf":               "\nd " + config.DefaultDir + " " + unit["StateDirectoryMode"][0] + " " + unit["User"][0],
 		"opt/lib/firewalld/services/petal.xml":        `port="` + port + `"`,
+		"opt/share/petal/monitoring/alerts.yml":       "alert: PetalNodeDown",
+		"opt/share/petal/monitoring/grafana.json":     `"uid": "petal"`,
 		"etc/ufw/applications.d/petal":                "," + port + "/tcp",
 		config.DefaultFile:                            "[[portal]]",
 	} {

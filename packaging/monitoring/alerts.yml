@@ -1,0 +1,166 @@
+# Prometheus alert rules for petal. Scrape all nodes of a cluster in one job, whose name is
+# "petal" or begins with that; each cluster has a job of its own.
+#
+# Every node tells of the whole cluster, and a node without quorum tells what is out of date. So
+# rules about the cluster listen only to nodes with quorum, and make one alert of what they say.
+groups:
+  - name: petal-nodes
+    rules:
+      - alert: PetalClusterUnreachable
+        expr: max by (job) (up{job=~"petal.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers Prometheus."
+          description: "Run `petal status` on the nodes. If they are well, check admin.metrics in petal.toml and the network to them."
+
+      - alert: PetalNoQuorum
+        expr: max by (job) (petal_quorum) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no quorum and serves no disks."
+          description: "Start the nodes that are down, or mend the network between them. `petal status` names the voters."
+
+      - alert: PetalNoLease
+        expr: max by (job) (petal_lease) == 0 and max by (job) (petal_quorum) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} may serve disks, although there is a quorum."
+          description: "Look for a physical disk that hardly answers, in the log of the nodes and in that of their kernels."
+
+      - alert: PetalNodeDown
+        expr: |
+          max by (job, node) (petal_node_up and on (job, instance) petal_quorum == 1) == 0
+          unless max by (job, node) (petal_node_maintenance and on (job, instance) petal_quorum == 1) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} is down or cut off."
+          description: "Start it, or mend its network. `petal cluster status` says what one more failure would do."
+
+      - alert: PetalNodeCutOff
+        expr: count by (job) (petal_unreached_nodes > 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes of {{ $labels.job }} that do not reach all others, and have closed their portals: {{ $value }}."
+          description: "Mend the network between them. `petal events` says which they are."
+
+      - alert: PetalNodeNotScraped
+        expr: |
+          count by (job) (up{job=~"petal.*"} == 0)
+          - sum by (job) (1 - max by (job, node) (petal_node_up and on (job, instance) petal_quorum == 1)) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nodes of {{ $labels.job }} that are up, but do not answer Prometheus: {{ $value }}."
+          description: "Their bricks are not watched. Check admin.metrics in their petal.toml, and that Prometheus has no target of a removed node."
+
+  - name: petal-bricks
+    rules:
+      - alert: PetalBrickFailed
+        expr: (petal_brick_up == 0) * on (job, instance) group_left (node) petal_node_info
+        for: 3m # a brick also counts as failed while it is opened
+        labels: {severity: critical}
+        annotations:
+          summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has failed."
+          description: "The kernel's log says why. Restart the node if the physical disk is well again, or else replace it."
+
+      - alert: PetalBrickChecksumErrors
+        expr: (increase(petal_brick_checksum_errors_total[1h]) > 0) * on (job, instance) group_left (node) petal_node_info
+        labels: {severity: warning}
+        annotations:
+          summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has returned other data than was written."
+          description: "Run `petal scrub now --wait`. Replace a physical disk that does this again."
+
+      - alert: PetalNodeFilling
+        expr: max by (job, node) (petal_node_full_percent and on (job, instance) petal_quorum == 1) == 80
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A brick of node {{ $labels.node }} is more than 80 % full."
+          description: "Delete disks or snapshots, discard on hosts what they do not need, or add a physical disk or a node."
+
+      - alert: PetalNodeFull
+        expr: max by (job, node) (petal_node_full_percent and on (job, instance) petal_quorum == 1) >= 95
+        labels: {severity: critical}
+        annotations:
+          summary: "A brick of node {{ $labels.node }} is more than 95 % full."
+          description: "Make room now: when it is full, writes to new places fail on every disk that has a part there."
+
+  - name: petal-disks
+    rules:
+      - alert: PetalDisksUnavailable
+        expr: count by (job) (max by (job, disk) (petal_disk_served_ratio and on (job, instance) petal_quorum == 1) < 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Disks of {{ $labels.job }} of which a part is not served: {{ $value }}."
+          description: "Hosts wait or get errors. `petal cluster status` says which nodes must come back."
+
+      - alert: PetalDisksDegraded
+        expr: |
+          count by (job) (max by (job, disk) (petal_disk_healthy and on (job, instance) petal_quorum == 1) == 0
+            unless max by (job, disk) (petal_disk_lost_links) > 0
+            unless max by (job, disk) (petal_disk_served_ratio and on (job, instance) petal_quorum == 1) < 1)
+          unless on (job) ALERTS{alertname=~"PetalNodeDown|PetalBrickFailed"}
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Disks of {{ $labels.job }} that have lacked copies for an hour: {{ $value }}."
+          description: "`petal cluster status` says why: a maintenance that goes on, copying that is slow, or no node with room."
+
+      - alert: PetalDataLost
+        expr: |
+          count by (job) (petal_disk_lost_links > 0 and on (job, instance) petal_quorum == 1
+            or petal_scrub_damage_bytes{kind=~"lost|differing"} > 0 and on (job, instance) petal_quorum == 1
+            or petal_unrecoverable_bytes > 0) > bool 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has data of which no good copy is known."
+          description: "`petal cluster status` and `petal scrub status` say where. Restore it from a backup."
+
+      - alert: PetalSlowCommands
+        expr: |
+          histogram_quantile(0.99, sum by (job, le) (rate(petal_io_duration_seconds_bucket{op=~"read|write"}[5m])
+            unless on (job, disk) petal_disk_limit)) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than one in a hundred reads and writes of {{ $labels.job }} takes over a second."
+          description: "Look for a slow physical disk or network, or a host that sends too much. The dashboard shows the latency of each node and disk."
+
+  - name: petal-upkeep
+    rules:
+      - alert: PetalScrubCannotMend
+        expr: max by (job) (petal_scrub_damage_bytes{kind="unmended"} and on (job, instance) petal_quorum == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A scrub of {{ $labels.job }} could not mend damage that other nodes make up for."
+          description: "`petal scrub status` names the node. Make room on its brick or replace that, then run `petal scrub now`."
+
+      - alert: PetalScrubOverdue
+        expr: max by (job) (petal_scrub_links{state="overdue"} and on (job, instance) petal_quorum == 1) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrub of {{ $labels.job }} is overdue, so damage may go unnoticed."
+          description: "Give it a higher rate, more hours or more days with `petal scrub set`."
+
+      - alert: PetalReplicationFailing
+        expr: count by (job) (max by (job, disk) (petal_replication_failures and on (job, instance) petal_quorum == 1) > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Disks of {{ $labels.job }} whose snapshots do not reach the other cluster: {{ $value }}."
+          description: "`petal replicate list` says why, and what to do."
+
+      - alert: PetalNotificationsFailing
+        expr: max by (job, receiver) (petal_notify_failing and on (job, instance) petal_quorum == 1) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Notifications of {{ $labels.job }} by {{ $labels.receiver }} are not delivered."
+          description: "`petal status` says why, and `petal notify test` tries again."
