@@ -52,8 +52,8 @@ func metricsInCode(t *testing.T) map[string]string {
 		found[m[2]] = shapeOf(m[1], lists[m[3]])
 	}
 	for _, m := range metricDesc.FindAllStringSubmatch(code, -1) {
-		if use := regexp.MustCompile(fmt.Sprintf(`(gauge|counter)\(%s,|\(%[1]s, prometheus\.(\w+)Value`, m[1])).FindStringSubmatch(code); use != nil {
-			found[m[2]] = shapeOf(use[1]+use[2], m[3]+lists[m[3]])
+		if use := regexp.MustCompile(fmt.Sprintf(`(gauge|counter)\(%s,|\(%[1]s, prometheus\.(\w+)Value|Const(Histogram)\w*\(%[1]s,`, m[1])).FindStringSubmatch(code); use != nil {
+			found[m[2]] = shapeOf(use[1]+use[2]+use[3], m[3]+lists[m[3]])
 		}
 	}
 	return found
