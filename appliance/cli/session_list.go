@@ -18,7 +18,7 @@ func (s streams) sessionList() *cli.Command {
 var sessionHeaders = []string{"id", "initiator", "target", "from", "portal", ">age", ">in flight"}
 
 func sessionRow(s api.Session) []string {
-	return []string{s.ID, printable(s.Initiator), s.Target, s.Remote, s.Portal, ago(s.Since), fmt.Sprint(s.Outstanding)}
+	return []string{s.ID, api.OneLine(s.Initiator), s.Target, s.Remote, s.Portal, ago(s.Since), fmt.Sprint(s.Outstanding)}
 }
 
 func runSessionList(c *call) error {

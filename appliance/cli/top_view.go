@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/jedib0t/go-pretty/v6/text"
 
@@ -77,16 +76,6 @@ func latency(s float64) string {
 		return fmt.Sprintf("%.0fms", s*1e3)
 	}
 	return fmt.Sprintf("%.1fs", s)
-}
-
-// printable replaces what a terminal would not show as text.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, s)
 }
 
 // fitName makes a name exactly so wide. It keeps the end, where the names of hosts differ.
@@ -168,11 +157,11 @@ const topHeader = 2
 // lines returns the health and the table for a terminal so wide, or whole with 0.
 func (v *topView) lines(width int) []string {
 	if v.err != nil {
-		return []string{printable(v.err.Error()), "trying again each second"}
+		return []string{api.OneLine(v.err.Error()), "trying again each second"}
 	}
 	rows, columns, names := v.rows(), topColumns, 0
 	for i := range rows {
-		rows[i].Name = printable(rows[i].Name)
+		rows[i].Name = api.OneLine(rows[i].Name)
 		names = max(names, text.StringWidth(rows[i].Name))
 	}
 	if width > 0 {
@@ -185,7 +174,7 @@ func (v *topView) lines(width int) []string {
 		}
 		return out
 	}
-	lines := []string{printable(v.health()), "", line(strings.ToUpper(v.by), func(c topColumn) string { return c.header })}
+	lines := []string{api.OneLine(v.health()), "", line(strings.ToUpper(v.by), func(c topColumn) string { return c.header })}
 	for _, r := range rows {
 		lines = append(lines, line(r.Name, func(c topColumn) string { return c.cell(r.Load) }))
 	}
