@@ -294,6 +294,7 @@ func register(api *routes, s Service) {
 	registerDisks(api, s)
 	registerTargets(api, s)
 	registerHosts(api, s)
+	registerSync(api, s)
 	route(api, Viewer, "GET", "/v1/discovery/chap", "show discovery chap", func(ctx context.Context, _ *none) (CHAP, error) { return s.DiscoveryCHAP(ctx) })
 	routeEmpty(api, Operator, "PUT", "/v1/discovery/chap", "set discovery chap", func(ctx context.Context, in *onlyBody[CHAPAccount]) error {
 		return s.SetDiscoveryCHAP(ctx, in.Body)
