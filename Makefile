@@ -34,10 +34,10 @@ ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsCo
 ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory
 RACESKIP    := ^Test($(CLUSTERS)|$(ONETHREAD))$$
 
-.PHONY: help build install deb rpm trial demo quick test unit race integration sim bench soak fuzz lint deps proto clean
+.PHONY: help build csi install deb rpm trial demo quick test unit unit-csi race integration sim bench soak fuzz lint deps proto clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: bin/petal ## the static binary bin/petal
 
@@ -45,6 +45,9 @@ build: bin/petal ## the static binary bin/petal
 .PHONY: bin/petal
 bin/petal:
 	@go build -trimpath -ldflags '$(LDFLAGS)' -o $@ ./appliance/cmd/petal
+
+csi: ## the static binary bin/petal-csi, the driver for Kubernetes
+	@go -C appliance/csi build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(CURDIR)/bin/petal-csi ./cmd/petal-csi
 
 install: $(if $(shell command -v go),build) ## bin/petal, its service and manual, as PREFIX=/usr/local and DESTDIR= say
 	DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' packaging/install.sh
@@ -79,13 +82,18 @@ quick: ## before each commit, under a minute: go vet, quick unit tests, a little
 test: SIMFIRST = 8300000
 test: SIMTIME = 90s
 test: export RAPID_SEED = 1
-test: deps lint unit race sim integration ## everything that CI runs, under 35 minutes on two cores
+test: deps lint unit unit-csi race sim integration ## everything that CI runs, under 35 minutes on two cores
 
 deps: ## the Debian packages that the tests use (installs them when root)
 	@packaging/deps.sh
 
 unit: ## unit tests, with the dear invariants checked
 	packaging/gotest.sh -tags invariants $$(go list $(LONGEST) ./... | grep -v appliance/integration)
+
+# It also compiles what TestCSI runs in its guest, which would otherwise hold up the tests beside that.
+unit-csi: build ## tests of the driver for Kubernetes, a module of its own, against a real cluster
+	cd appliance/csi && PETAL_BIN=$(CURDIR)/bin/petal ../../packaging/gotest.sh -trimpath ./...
+	@go -C appliance/csi test -trimpath -vet=off -tags guest -c -o /dev/null
 
 race: ## unit tests of what runs concurrently, under the race detector
 	@echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || { echo "SKIPPED: the race detector needs a C compiler (apt install gcc libc6-dev)" >&2; exit 0; }; \
@@ -106,7 +114,7 @@ bench: build ## petal beside tgtd and gotgt, alternating; BENCHTIME=10s a job; N
 
 soak: build ## nodes of the first release are upgraded, nodes are killed, stopped, paused, cut off, 100 kills at least, and slowed down under verified load, fresh seeds, SOAKTIME=1h for each; make test and trial on a bare Debian
 	packaging/released.sh || true
-	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestChains|TestLimits|OnePath|TestShared|TestManyDisks|TestPrometheus|TellsOfDeath|Figures' ./appliance/integration
+	PETAL_BIN=$(CURDIR)/bin/petal PETAL_SOAK=$(SOAKTIME) go test -count=1 -timeout 0 -v -run 'TestUpgrade|TestDowngrade|TestNodeDeath|TestWithoutQuorum|TestKillUnderLoad|TestKills$$|TestSlowDisk|TestParity|TestNodesComeAndGo|TestChains|TestLimits|OnePath|TestShared|TestManyDisks|TestPrometheus|TellsOfDeath|TestCSISoak|Figures' ./appliance/integration
 	$(MAKE) sim SIMTIME=$(SOAKTIME)
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -v -run 'TestLarge|TestEachStep' ./cluster/explore ./cluster/sim
 	PETAL_SOAK=1 go test -count=1 -timeout 0 -run TestTree ./cluster ./cluster/brick

@@ -65,6 +65,9 @@ appliance/cli             > appliance, appliance/api, appliance/config, applianc
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
+appliance/csi/host        > target/scsi
+appliance/csi             > appliance/csi/host, appliance/api, appliance/config, placement
+appliance/csi/cmd/petal-csi > appliance/csi
 target/peers/gotgt
 `
 
@@ -119,6 +122,12 @@ var modules = map[string]string{
 	"google.golang.org/protobuf":          "the agreed state",
 	"github.com/gostor/gotgt":             "a peer that the bench measures; not in the binary petal",
 	"github.com/sirupsen/logrus":          "gotgt's log; not in the binary petal",
+
+	// These are in the module appliance/csi only.
+	"github.com/container-storage-interface/spec": "the calls of Kubernetes to a driver",
+	"google.golang.org/grpc":                      "which carries them",
+	"k8s.io/mount-utils":                          "mounting and growing file systems",
+	"k8s.io/utils":                                "by which mount-utils runs programs",
 }
 
 // maxLines is the length of a file from which on it is two files.

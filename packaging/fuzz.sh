@@ -8,9 +8,9 @@ found=()
 while read -r package; do
 	while read -r name; do
 		echo "== $package $name for $time"
-		go test -run '^$' -fuzz "^$name\$" -fuzztime "$time" "$package" || found+=("$package $name")
-	done < <(go test -list '^Fuzz' "$package" | grep '^Fuzz')
-done < <(go list ./...)
+		go -C "$package" test -run '^$' -fuzz "^$name\$" -fuzztime "$time" || found+=("$package $name")
+	done < <(go -C "$package" test -list '^Fuzz' | grep '^Fuzz')
+done < <(for module in . appliance/csi; do go -C $module list -f '{{.Dir}}' ./...; done)
 if [ ${#found[@]} -gt 0 ]; then
 	printf 'found something: %s\n' "${found[@]}" >&2
 	exit 1

@@ -10,10 +10,12 @@ if [ -n "$unformatted" ]; then
 	exit 1
 fi
 go vet ./...
+go -C appliance/csi vet -trimpath -tags guest ./...
 if [ -f tools/go.mod ]; then
 	mkdir -p bin
 	if (cd tools && go build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck); then
 		bin/staticcheck ./...
+		(cd appliance/csi && GOFLAGS="${GOFLAGS:-} -trimpath" ../../bin/staticcheck -tags guest ./...)
 	else
 		echo "SKIPPED: staticcheck cannot be built (no module proxy?)" >&2
 	fi

@@ -1,0 +1,49 @@
+// Command petal-csi is petal's driver for Kubernetes: the controller, the node service, or both.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"petal/appliance/csi"
+)
+
+// version is set at link time (see Makefile).
+var version = "dev"
+
+func main() {
+	conf := csi.Config{Version: version, Log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
+	flag.StringVar(&conf.Socket, "socket", "/csi/csi.sock", "listen on this unix socket")
+	flag.Func("nodes", "serve the controller, through the API of petal's nodes at these `addresses`, separated by commas", func(list string) error {
+		conf.Nodes = strings.Split(strings.ReplaceAll(list, " ", ""), ",")
+		return nil
+	})
+	flag.StringVar(&conf.TokenFile, "token-file", "/etc/petal/token", "controller: `file` with an access token of the role operator")
+	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: the names of its disks begin with this")
+	flag.BoolVar(&conf.Topology, "topology", false, "controller: the node services have sites")
+	flag.StringVar(&conf.StateDir, "state", "", "serve the node service, which notes attached volumes in this `directory`")
+	flag.StringVar(&conf.HostRoot, "host-root", "", "node service: the machine's root `directory`, if this is a container")
+	flag.StringVar(&conf.Site, "site", "", "node service: the site of this machine")
+	onlyVersion := flag.Bool("version", false, "print the version")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		fmt.Fprintf(os.Stderr, "petal-csi: unexpected argument %q; see petal-csi --help\n", flag.Arg(0))
+		os.Exit(2)
+	}
+	if *onlyVersion {
+		fmt.Println("petal-csi", version)
+		return
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := csi.Serve(ctx, conf); err != nil {
+		fmt.Fprintln(os.Stderr, "petal-csi:", err)
+		os.Exit(1)
+	}
+}

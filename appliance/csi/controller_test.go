@@ -1,0 +1,354 @@
+package csi
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"petal/appliance/api"
+	"petal/target/initiator"
+)
+
+const hostA, hostB = "iqn.2026-11.test:a", "iqn.2026-11.test:b"
+
+// TestController has what csi-sanity does not look at, against a real cluster. Each part has a
+// controller with its own prefix, and leaves nothing.
+func TestController(t *testing.T) {
+	p := startPetal(t)
+	for _, part := range []struct {
+		prefix string
+		test   func(*testing.T, *petal, client)
+	}{
+		{"access", testAccess}, {"modes", testModes}, {"foreign", testForeign}, {"class", testClass}, {"outlive", testOutlive},
+		{"group", testGroup}, {"changes", testChanges}, {"cut", testCutShort}, {"token", testToken}, {"dead", testDeadNode},
+	} {
+		t.Run(part.prefix, func(t *testing.T) {
+			part.test(t, p, p.serve(t, Config{Prefix: part.prefix, Topology: true}))
+			p.wantNothingOf(t, part.prefix)
+		})
+	}
+}
+
+// testAccess: before, while and after a volume is published, only its host gets in.
+func testAccess(t *testing.T, p *petal, c client) {
+	id := c.create("v", mib, "", nil)
+	shutOut := func(when string, hosts ...string) {
+		t.Helper()
+		for _, host := range append(hosts, "iqn.2026-11.petal.csi:nobody") {
+			if _, err := p.login(t, id, host); err == nil {
+				t.Errorf("%s logs in %s", host, when)
+			}
+		}
+	}
+	shutOut("to a new volume", hostA)
+	told, err := c.publish(id, hostA, capability("", oneNode))
+	if check(t, err); told[wwidKey] != p.disk(t, id).WWID || strings.Count(told[portalsKey], ",") != 2 {
+		t.Errorf("the node is told %v", told)
+	}
+	disk, err := p.login(t, id, hostA)
+	check(t, err)
+	c.refuses(codes.FailedPrecondition, hostA)(c.publish(id, hostB, capability("", oneNode)))
+	c.refuses(codes.FailedPrecondition, "still published")(c.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id}))
+	c.unpublish(id, hostB)
+	shutOut("beside another host", hostB)
+	check(t, disk.Write(t.Context(), 0, make([]byte, 512)))
+	c.unpublish(id, hostA)
+	eventually(t, "the host's writes fail", func() bool { return disk.Write(t.Context(), 0, make([]byte, 512)) != nil })
+	shutOut("after it was unpublished", hostA, hostB)
+	c.delete(id)
+}
+
+// testModes: hosts share a volume as readers or as writers, and the disk keeps readers from writing.
+func testModes(t *testing.T, p *petal, c client) {
+	id := c.create("v", mib, "", nil)
+	c.refuses(codes.InvalidArgument, "several nodes")(c.publish(id, hostA, capability("ext4", manyWrite)))
+	for _, x := range []struct {
+		mode, other spec.VolumeCapability_AccessMode_Mode
+	}{{manyRead, manyWrite}, {manyWrite, manyRead}} {
+		c.ok(c.publish(id, hostA, capability("raw", x.mode)))
+		c.refuses(codes.FailedPrecondition, hostA)(c.publish(id, hostB, capability("raw", x.other)))
+		c.ok(c.publish(id, strings.ToUpper(hostB), capability("raw", x.mode)))
+		list, err := c.ListVolumes(t.Context(), &spec.ListVolumesRequest{})
+		if check(t, err); !slices.Equal(slices.Sorted(slices.Values(list.Entries[0].Status.PublishedNodeIds)), []string{hostA, hostB}) {
+			t.Errorf("the list is %v", list)
+		}
+		c.unpublish(id, hostA)
+		disk, err := p.login(t, id, hostB)
+		check(t, err)
+		if err := disk.Write(t.Context(), 0, make([]byte, 512)); (err == nil) != (x.mode == manyWrite) {
+			t.Errorf("%v: a write ends with %v", x.mode, err)
+		}
+		c.unpublish(id, "")
+	}
+	c.delete(id)
+}
+
+// testForeign: the driver leaves alone what people and other controllers have made.
+func testForeign(t *testing.T, p *petal, c client) {
+	ctx, other := t.Context(), p.serve(t, Config{Prefix: "other"})
+	const lookalike = "foreign-data-123456"
+	c.ok(p.CreateDisk(ctx, api.NewDisk{Name: lookalike, Size: mib}))
+	theirs, ours := other.create("v", mib, "", nil), c.create("v", mib, "", nil)
+	c.ok(p.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{ours}, Name: "monday"}))
+	snapshot := other.snapshot("s", theirs)
+
+	if list, err := c.ListVolumes(ctx, &spec.ListVolumesRequest{}); err != nil || len(list.Entries) != 1 {
+		t.Errorf("volumes: %v, %v", list, err)
+	}
+	if list, err := c.ListSnapshots(ctx, &spec.ListSnapshotsRequest{}); err != nil || len(list.Entries) != 0 {
+		t.Errorf("snapshots: %v, %v", list, err)
+	}
+	for _, id := range []string{lookalike, theirs, snapshot, ours + "@monday"} {
+		c.refuses(codes.NotFound, id)(c.CreateVolume(ctx, newVolume("copy", 0, id, nil)))
+		c.refuses(codes.NotFound, id)(c.publish(id, hostA, capability("", oneNode)))
+		c.delete(id)
+		c.deleteSnapshot(id)
+	}
+	c.refuses(codes.FailedPrecondition, "Kubernetes has not made")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
+
+	check(t, p.DeleteSnapshot(ctx, theirs, "s"))
+	check(t, p.DeleteSnapshot(ctx, ours, "monday"))
+	check(t, p.DeleteDisk(ctx, lookalike, api.DeleteDisk{}))
+	c.delete(ours)
+}
+
+// testClass: parameters reach the disk, and a volume that can't have them is not left behind.
+func testClass(t *testing.T, p *petal, c client) {
+	ctx, class := t.Context(), map[string]string{"scheme": "mirror3", "blockSize": "4096", "iops": "500", "bandwidth": "2MiB", "burst": "1m", "paths": "2"}
+	made, err := c.CreateVolume(ctx, newVolume("Any name/ü", mib+1, "", class))
+	check(t, err)
+	id := made.Volume.VolumeId
+	if d := p.disk(t, id); d.Size != mib+4096 || d.Scheme != "mirror3" || d.BlockSize != 4096 || *d.Limits != (api.Limits{IOPS: 500, Bandwidth: 2 * mib, Burst: 60}) {
+		t.Errorf("%+v, %+v", d, d.Limits)
+	}
+	told, err := c.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{VolumeId: id, NodeId: hostA, VolumeCapability: capability("", oneNode), VolumeContext: made.Volume.VolumeContext})
+	if check(t, err); strings.Count(told.PublishContext[portalsKey], ",") != 1 {
+		t.Errorf("the node is told %v", told)
+	}
+	c.unpublish(id, hostA)
+	c.ok(c.ControllerModifyVolume(ctx, &spec.ControllerModifyVolumeRequest{VolumeId: id, MutableParameters: map[string]string{"iops": "none"}}))
+	if d := p.disk(t, id); *d.Limits != (api.Limits{Bandwidth: 2 * mib, Burst: 60}) {
+		t.Errorf("%+v", d.Limits)
+	}
+
+	c.refuses(codes.AlreadyExists, "another scheme")(c.CreateVolume(ctx, newVolume("Any name/ü", mib, "", map[string]string{"scheme": "stripe"})))
+	c.refuses(codes.InvalidArgument, "use 10 to")(c.CreateVolume(ctx, newVolume("slow", mib, "", map[string]string{"iops": "1"})))
+	c.refuses(codes.InvalidArgument, "blocks of 4096")(c.CreateVolume(ctx, newVolume("small", 0, id, map[string]string{"blockSize": "512"})))
+	c.refuses(codes.FailedPrecondition, "no portal")(c.CreateVolume(ctx, newVolume("far", mib, "", map[string]string{"site": "moon"})))
+
+	capacity := func(scheme string) int64 {
+		answer, err := c.GetCapacity(ctx, &spec.GetCapacityRequest{Parameters: map[string]string{"scheme": scheme}})
+		check(t, err)
+		return answer.AvailableCapacity
+	}
+	if one, three, wide := capacity("stripe"), capacity("mirror3"), capacity("parity:8+2"); three == 0 || one < 2*three || wide != 0 {
+		t.Errorf("%d bytes fit with one copy, %d with three, and %d over ten nodes", one, three, wide)
+	}
+
+	other := map[string]string{"scheme": "mirror"}
+	clone := c.create("clone", 0, id, other)
+	c.create("clone", 0, id, other)
+	eventually(t, "the clone has the scheme of its class", func() bool {
+		d := p.disk(t, clone)
+		return d.Scheme == "mirror" && d.CopiedTo == ""
+	})
+	c.delete(id, clone)
+}
+
+// withDisk publishes a volume to a host that uses it.
+func withDisk(t *testing.T, p *petal, c client, volume string, use func(*initiator.Disk)) {
+	t.Helper()
+	c.ok(c.publish(volume, hostA, capability("raw", oneNode)))
+	disk, err := p.login(t, volume, hostA)
+	check(t, err)
+	use(disk)
+	check(t, disk.Session.Logout(t.Context()))
+	c.unpublish(volume, hostA)
+}
+
+// testOutlive: snapshots outlive their volume, under their IDs.
+func testOutlive(t *testing.T, p *petal, c client) {
+	ctx, id, data := t.Context(), c.create("v", mib, "", nil), bytes.Repeat([]byte("petal 1."), 512)
+	withDisk(t, p, c, id, func(d *initiator.Disk) { check(t, d.Write(ctx, 8, data)) })
+	first, second := c.snapshot("first", id), c.snapshot("second", id)
+	c.delete(id, id)
+	c.deleteSnapshot(second)
+	if list, err := c.ListVolumes(ctx, &spec.ListVolumesRequest{}); err != nil || len(list.Entries) != 0 {
+		t.Errorf("volumes: %v, %v", list, err)
+	}
+	if list, err := c.ListSnapshots(ctx, &spec.ListSnapshotsRequest{SourceVolumeId: id}); err != nil || len(list.Entries) != 1 || list.Entries[0].Snapshot.SnapshotId != first {
+		t.Errorf("snapshots: %v, %v", list, err)
+	}
+	c.refuses(codes.NotFound, id)(c.publish(id, hostA, capability("", oneNode)))
+	c.refuses(codes.AlreadyExists, "still has snapshots")(c.CreateVolume(ctx, newVolume("v", mib, "", nil)))
+	restored := c.create("restored", 0, first, nil)
+	c.deleteSnapshot(first)
+	withDisk(t, p, c, restored, func(d *initiator.Disk) {
+		got := make([]byte, len(data))
+		if check(t, d.Read(ctx, 8, got)); !bytes.Equal(got, data) {
+			t.Error("the restored volume has other data")
+		}
+	})
+	c.delete(restored)
+}
+
+// testGroup: a group is one cut, and goes as a whole.
+func testGroup(t *testing.T, p *petal, c client) {
+	ctx, a, b := t.Context(), c.create("a", mib, "", nil), c.create("b", mib, "", nil)
+	create := func(volumes ...string) (*spec.CreateVolumeGroupSnapshotResponse, error) {
+		return c.CreateVolumeGroupSnapshot(ctx, &spec.CreateVolumeGroupSnapshotRequest{Name: "g", SourceVolumeIds: volumes})
+	}
+	c.refuses(codes.NotFound, "group-c-")(create(a, volumeID("group", "c")))
+	c.ok(create(a, b))
+	c.refuses(codes.AlreadyExists, "other volumes")(create(a))
+	made, err := create(b, a)
+	check(t, err)
+	group, ids, cuts := made.GroupSnapshot.GroupSnapshotId, []string{}, map[string]bool{}
+	for _, s := range made.GroupSnapshot.Snapshots {
+		p.disk(t, s.SourceVolumeId)
+		there, err := p.Snapshot(ctx, s.SourceVolumeId, s.GroupSnapshotId)
+		check(t, err)
+		ids, cuts[there.Cut] = append(ids, s.SnapshotId), true
+	}
+	if len(ids) != 2 || len(cuts) != 1 {
+		t.Fatalf("%d snapshots of %d moments", len(ids), len(cuts))
+	}
+	c.delete(a, b)
+	c.ok(c.GetVolumeGroupSnapshot(ctx, &spec.GetVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids}))
+	c.delete(c.create("restored", 0, ids[1], nil))
+	c.refuses(codes.InvalidArgument, "part of the group")(c.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: ids[0]}))
+	c.refuses(codes.InvalidArgument, ids[1])(c.DeleteVolumeGroupSnapshot(ctx, &spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids[:1]}))
+	c.ok(c.DeleteVolumeGroupSnapshot(ctx, &spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids}))
+}
+
+type rangesMessage interface {
+	GetVolumeCapacityBytes() int64
+	GetBlockMetadata() []*spec.BlockMetadata
+}
+
+// textOf returns the messages of a stream as text, in KiB: "SIZE: OFFSET+LENGTH ...;" for each.
+func textOf[M rangesMessage](stream interface{ Recv() (M, error) }, err error) (text string, _ error) {
+	for err == nil {
+		var m M
+		if m, err = stream.Recv(); err == io.EOF {
+			return text, nil
+		}
+		text += fmt.Sprint(m.GetVolumeCapacityBytes()>>10, ":")
+		for _, r := range m.GetBlockMetadata() {
+			text += fmt.Sprint(" ", r.ByteOffset>>10, "+", r.SizeBytes>>10)
+		}
+		text += ";"
+	}
+	return text, err
+}
+
+// testChanges: the ranges of snapshots are those that a host has written and discarded.
+func testChanges(t *testing.T, p *petal, c client) {
+	ctx, id, other := t.Context(), c.create("v", mib, "", nil), c.create("other", mib, "", nil)
+	var first, second string
+	withDisk(t, p, c, id, func(d *initiator.Disk) {
+		write := func(kib uint64, n int) { check(t, d.Write(ctx, 2*kib, bytes.Repeat([]byte{1}, n<<10))) }
+		write(0, 8)
+		write(128, 64)
+		write(512, 4)
+		first = c.snapshot("first", id)
+		write(4, 4)
+		check(t, d.Unmap(ctx, initiator.Extent{LBA: 256, Blocks: 128}))
+		second = c.snapshot("second", id)
+		write(900, 4)
+	})
+	blank := c.snapshot("blank", other)
+	c.delete(id, other)
+	allocated := func(id string, from int64, most int32) (string, error) {
+		return textOf[*spec.GetMetadataAllocatedResponse](c.GetMetadataAllocated(ctx, &spec.GetMetadataAllocatedRequest{SnapshotId: id, StartingOffset: from, MaxResults: most}))
+	}
+	delta := func(base, id string) (string, error) {
+		return textOf[*spec.GetMetadataDeltaResponse](c.GetMetadataDelta(ctx, &spec.GetMetadataDeltaRequest{BaseSnapshotId: base, TargetSnapshotId: id}))
+	}
+	want := func(want string) func(string, error) {
+		return func(got string, err error) {
+			if t.Helper(); got != want || err != nil {
+				t.Errorf("got %q, %v, want %q", got, err, want)
+			}
+		}
+	}
+	want("1024: 0+8 128+64 512+4;")(allocated(first, 0, 0))
+	want("1024: 0+8 128+64;1024: 512+4;")(allocated(first, 0, 2))
+	want("1024: 160+32 512+4;")(allocated(first, 161<<10, 0))
+	want("1024:;")(allocated(blank, 0, 0))
+	want("1024: 4+4 128+64;")(delta(first, second))
+	c.refuses(codes.OutOfRange, "starting offset")(allocated(first, mib+1, 0))
+	c.refuses(codes.InvalidArgument, "not a later one")(delta(second, first))
+	c.refuses(codes.InvalidArgument, "different volumes")(delta(blank, first))
+	c.deleteSnapshot(first, second, blank)
+}
+
+// testCutShort cuts each call short after one request to petal, then after two, until it gets through.
+func testCutShort(t *testing.T, p *petal, _ client) {
+	g := newGate(t, p.addresses[0])
+	ctx, c := t.Context(), p.serve(t, Config{Prefix: "cut", Nodes: []string{g.address}})
+	again := func(call func() (any, error)) {
+		t.Helper()
+		for requests := int64(1); ; requests++ {
+			g.left.Store(requests)
+			if _, err := call(); status.Code(err) != codes.Unavailable || requests > 20 {
+				check(t, err)
+				return
+			}
+		}
+	}
+	id, clone := volumeID("cut", "v"), volumeID("cut", "clone")
+	again(func() (any, error) { return c.CreateVolume(ctx, newVolume("v", mib, "", nil)) })
+	again(func() (any, error) {
+		return c.CreateVolume(ctx, newVolume("clone", 2*mib, id, map[string]string{"iops": "100"}))
+	})
+	if d, source := p.disk(t, clone), p.disk(t, id); d.Size != 2*mib || d.Limits == nil || source.Snapshots != 0 {
+		t.Errorf("%+v of %+v", d, source)
+	}
+	again(func() (any, error) { return c.publish(id, hostA, capability("", manyRead)) })
+	again(func() (any, error) {
+		return c.ControllerUnpublishVolume(ctx, &spec.ControllerUnpublishVolumeRequest{VolumeId: id, NodeId: hostA})
+	})
+	again(func() (any, error) {
+		return c.CreateSnapshot(ctx, &spec.CreateSnapshotRequest{Name: "s", SourceVolumeId: id})
+	})
+	c.ok(p.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{clone}, Name: "for:a-clone-given-up", Labels: map[string]string{kindLabel: kindClone}}))
+	for _, id := range []string{id, clone} {
+		again(func() (any, error) { return c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: id}) })
+	}
+	again(func() (any, error) { return c.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: id + "@s"}) })
+}
+
+// testToken: a token that may too little is named, and another one counts without a restart.
+func testToken(t *testing.T, p *petal, _ client) {
+	file := p.newToken(t, api.Viewer)
+	c := p.serve(t, Config{Prefix: "token", TokenFile: file})
+	c.refuses(codes.PermissionDenied, "--role operator")(c.CreateVolume(t.Context(), newVolume("v", mib, "", nil)))
+	token, err := os.ReadFile(p.tokenFile)
+	check(t, err)
+	check(t, os.WriteFile(file, token, 0o600))
+	c.delete(c.create("v", mib, "", nil))
+}
+
+// testDeadNode: the driver goes on without its node, and believes none that is cut off from the others.
+func testDeadNode(t *testing.T, p *petal, c client) {
+	id := c.create("v", mib, "", nil)
+	lone := p.serve(t, Config{Prefix: "dead", Nodes: p.addresses[2:]})
+	check(t, p.Cut(t.Context(), true))
+	c.refuses(codes.Unavailable, p.addresses[2])(lone.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: volumeID("dead", "made-meanwhile")}))
+	check(t, p.Cut(t.Context(), false))
+	eventually(t, "n3 is back", func() bool { return p.Sync(t.Context()) == nil })
+	check(t, p.kill("1"))
+	eventually(t, "the volume is deleted", func() bool { // the others may have to elect a leader
+		_, err := c.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id})
+		return err == nil
+	})
+}

@@ -1,0 +1,226 @@
+package csi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// Name is that of the driver, which storage classes name as their provisioner.
+const Name = "csi.petal"
+
+// siteKey is the key of the topology, and so a label of the nodes of Kubernetes.
+const siteKey = Name + "/site"
+
+// Config says what a driver serves: the controller if it has Nodes, the node service if it has a
+// StateDir, or both.
+type Config struct {
+	Socket  string // path of the unix socket to listen on
+	Version string
+	Log     *slog.Logger
+
+	Nodes     []string // addresses of petal's API, with or without a port
+	TokenFile string   // holds an access token of the role operator
+	Prefix    string   // of the names of its disks; each cluster of Kubernetes needs its own
+	Topology  bool     // the node services have sites
+
+	StateDir string // for a note of each attached volume; it has to outlive the process
+	HostRoot string // root directory of the machine, if the driver runs in a container
+	Site     string // of this machine; may be empty
+}
+
+// Serve runs a driver until ctx ends, and then waits for the calls that are under way. Whoever can
+// open the socket may do everything.
+func Serve(ctx context.Context, conf Config) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	server, err := newServer(ctx, conf)
+	if err != nil {
+		return err
+	}
+	if info, err := os.Lstat(conf.Socket); err == nil && info.Mode().Type() == fs.ModeSocket {
+		os.Remove(conf.Socket) // of a driver that was killed; if this fails, so does Listen
+	}
+	l, err := net.Listen("unix", conf.Socket)
+	if err != nil {
+		return err
+	}
+	conf.Log.Info("serving", "driver", Name, "version", conf.Version, "socket", conf.Socket)
+	defer context.AfterFunc(ctx, server.GracefulStop)()
+	if err := server.Serve(l); !errors.Is(err, grpc.ErrServerStopped) {
+		return err
+	}
+	return nil
+}
+
+func newServer(ctx context.Context, conf Config) (*grpc.Server, error) {
+	if len(conf.Nodes) == 0 && conf.StateDir == "" {
+		return nil, errors.New("there is nothing to serve: the controller needs --nodes, and the node service --state")
+	}
+	calls := newCalls(conf.Log)
+	server := grpc.NewServer(grpc.UnaryInterceptor(calls.unary), grpc.StreamInterceptor(calls.stream))
+	spec.RegisterIdentityServer(server, &identity{conf: conf})
+	if len(conf.Nodes) > 0 {
+		c, err := newController(conf)
+		if err != nil {
+			return nil, err
+		}
+		spec.RegisterControllerServer(server, c)
+		spec.RegisterGroupControllerServer(server, c)
+		spec.RegisterSnapshotMetadataServer(server, c)
+	}
+	if conf.StateDir != "" {
+		n, err := newNode(conf)
+		if err != nil {
+			return nil, err
+		}
+		spec.RegisterNodeServer(server, n)
+		go n.keepPaths(ctx, calls)
+	}
+	return server, nil
+}
+
+// calls does what all calls have in common. Those about one thing take turns, since Kubernetes
+// repeats a call that it has given up while that may still run. The log has no requests, which may
+// hold secrets.
+type calls struct {
+	log  *slog.Logger
+	mu   sync.Mutex
+	busy map[string]chan struct{} // by subject; closed when the call has ended
+}
+
+func newCalls(log *slog.Logger) *calls { return &calls{log: log, busy: map[string]chan struct{}{}} }
+
+// subjectOf returns the volume, snapshot or name that a request changes, or "".
+func subjectOf(request any) string {
+	switch r := request.(type) {
+	case *spec.NodeGetVolumeStatsRequest, *spec.ListSnapshotsRequest, *spec.ValidateVolumeCapabilitiesRequest:
+	case interface{ GetVolumeId() string }:
+		return r.GetVolumeId()
+	case interface{ GetName() string }:
+		return r.GetName()
+	case *spec.DeleteSnapshotRequest:
+		return r.SnapshotId
+	case *spec.DeleteVolumeGroupSnapshotRequest:
+		return r.GroupSnapshotId
+	}
+	return ""
+}
+
+func (c *calls) unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	began, subject := time.Now(), subjectOf(request)
+	if subject != "" {
+		leave, err := c.enter(ctx, subject)
+		if err != nil {
+			return nil, c.ended(info.FullMethod, subject, began, err)
+		}
+		defer leave()
+	}
+	answer, err := handle(ctx, request)
+	return answer, c.ended(info.FullMethod, subject, began, err)
+}
+
+func (c *calls) stream(server any, s grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	began := time.Now()
+	return c.ended(info.FullMethod, "", began, handle(server, s))
+}
+
+// enter waits until no other call has the subject.
+func (c *calls) enter(ctx context.Context, subject string) (leave func(), err error) {
+	for {
+		c.mu.Lock()
+		ended, busy := c.busy[subject]
+		if !busy {
+			ended = make(chan struct{})
+			c.busy[subject] = ended
+		}
+		c.mu.Unlock()
+		if !busy {
+			return func() {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				delete(c.busy, subject)
+				close(ended)
+			}, nil
+		}
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return nil, status.Errorf(codes.Aborted, "an earlier call about %q has not ended yet", subject)
+		}
+	}
+}
+
+// ended logs failures and changes, and returns the error as a status.
+func (c *calls) ended(method, subject string, began time.Time, err error) error {
+	log := c.log.With("call", path.Base(method), "about", subject, "took", time.Since(began).Round(time.Millisecond))
+	if err = asStatus(err); err != nil {
+		log.Warn("failed", "code", status.Code(err), "error", status.Convert(err).Message())
+	} else if subject != "" {
+		log.Info("done")
+	}
+	return err
+}
+
+type identity struct {
+	spec.UnimplementedIdentityServer
+	conf Config
+}
+
+func (i *identity) GetPluginInfo(context.Context, *spec.GetPluginInfoRequest) (*spec.GetPluginInfoResponse, error) {
+	return &spec.GetPluginInfoResponse{Name: Name, VendorVersion: i.conf.Version}, nil
+}
+
+// Probe does not ask petal: starting the driver again would not bring a cluster back.
+func (i *identity) Probe(context.Context, *spec.ProbeRequest) (*spec.ProbeResponse, error) {
+	return &spec.ProbeResponse{Ready: wrapperspb.Bool(true)}, nil
+}
+
+// GetPluginCapabilities describes the driver as a whole, whichever part this process serves.
+func (i *identity) GetPluginCapabilities(context.Context, *spec.GetPluginCapabilitiesRequest) (*spec.GetPluginCapabilitiesResponse, error) {
+	services := []spec.PluginCapability_Service_Type{spec.PluginCapability_Service_CONTROLLER_SERVICE,
+		spec.PluginCapability_Service_GROUP_CONTROLLER_SERVICE, spec.PluginCapability_Service_SNAPSHOT_METADATA_SERVICE}
+	if i.conf.Topology || i.conf.Site != "" {
+		services = append(services, spec.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)
+	}
+	list := []*spec.PluginCapability{{Type: &spec.PluginCapability_VolumeExpansion_{
+		VolumeExpansion: &spec.PluginCapability_VolumeExpansion{Type: spec.PluginCapability_VolumeExpansion_ONLINE}}}}
+	for _, s := range services {
+		list = append(list, &spec.PluginCapability{Type: &spec.PluginCapability_Service_{Service: &spec.PluginCapability_Service{Type: s}}})
+	}
+	return &spec.GetPluginCapabilitiesResponse{Capabilities: list}, nil
+}
+
+// page returns the part of a list that a request asks for, and the token of the rest. The list is
+// sorted by ID, and a token names the last ID before, so entries may come and go between pages.
+func page[T any](list []T, id func(T) string, token string, most int32) (part []T, next string, err error) {
+	const mark = "after:"
+	after, ok := strings.CutPrefix(token, mark)
+	switch {
+	case most < 0:
+		return nil, "", invalid("max_entries is %d: it can't be negative", most)
+	case token != "" && !ok:
+		return nil, "", status.Errorf(codes.Aborted, "%q is no token of this driver: begin the list again", token)
+	}
+	for len(list) > 0 && id(list[0]) <= after {
+		list = list[1:]
+	}
+	if most == 0 || len(list) <= int(most) {
+		return list, "", nil
+	}
+	return list[:most], fmt.Sprint(mark, id(list[most-1])), nil
+}

@@ -1,0 +1,274 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// Disk says where a disk is found. It is the only one of its target.
+type Disk struct {
+	Target  string   `json:"target"`
+	WWID    string   `json:"wwid"`    // as petal tells it: 32 hexadecimal digits
+	Portals []string `json:"portals"` // ADDRESS:PORT
+}
+
+var (
+	validTarget = regexp.MustCompile(`^(iqn|eui|naa)\.[a-z0-9.:_-]{1,219}$`)
+	validWWID   = regexp.MustCompile(`^[0-9a-f]{32}$`)
+	validPortal = regexp.MustCompile(`^[0-9A-Za-z\[][0-9A-Za-z.:\]-]{2,270}$`)
+)
+
+// Check refuses what is not fit to be an argument of iscsiadm or multipath.
+func (d Disk) Check() error {
+	switch {
+	case !validTarget.MatchString(d.Target):
+		return fmt.Errorf("%q is not the name of a target", d.Target)
+	case !validWWID.MatchString(d.WWID):
+		return fmt.Errorf("%q is no WWID", d.WWID)
+	case len(d.Portals) == 0:
+		return errors.New("it has no portals")
+	}
+	for _, p := range d.Portals {
+		if _, _, err := net.SplitHostPort(p); err != nil || !validPortal.MatchString(p) {
+			return fmt.Errorf("portal %q is no ADDRESS:PORT", p)
+		}
+	}
+	return nil
+}
+
+// multipathID is the WWID as multipath writes it, after the digit that stands for NAA.
+func (d Disk) multipathID() string { return "3" + d.WWID }
+
+// Account is one of CHAP. The zero value logs in without authentication.
+type Account struct{ User, Secret string }
+
+// Exit codes of iscsiadm.
+const (
+	recordsFailed = 6
+	sessionExists = 15
+	nothingFound  = 21
+)
+
+// iscsiadm runs that for the records of a disk's target. It goes through those of all targets, and fails
+// if another one is deleted meanwhile, so it gets several tries.
+func (h Host) iscsiadm(d Disk, args ...string) (err error) {
+	for range 10 {
+		if err = h.run("iscsiadm", append([]string{"-m", "node", "-T", d.Target}, args...)...); err == nil || except(err, recordsFailed) != nil {
+			break
+		}
+	}
+	return err
+}
+
+// Attach logs in at the disk's portals and returns its multipath device. One portal that answers is
+// enough; missed then says what is wrong with the others.
+func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, missed, err error) {
+	if len(d.sessions()) < len(d.Portals) {
+		if err := h.prepare(d, account); err != nil {
+			return dev, nil, err
+		}
+		answering, silent, refused := d.probe()
+		if missed = errors.Join(refused, h.Login(d, append(answering, silent...))); len(d.sessions()) == 0 {
+			return dev, nil, fmt.Errorf("no portal lets this machine log in to %s; is iscsid running? `petal events` tells of refusals: %w", d.Target, missed)
+		}
+	}
+	began := time.Now()
+	err = await(ctx, func() error {
+		if len(d.paths()) == 0 {
+			return fmt.Errorf("target %s shows no disk with the WWID %s", d.Target, d.WWID)
+		}
+		want := len(d.sessions())
+		if time.Since(began) > pathPatience {
+			want = 1
+		}
+		var found bool
+		if dev, found = d.Device(); !found || !dev.ready(want) {
+			return fmt.Errorf("disk %s has paths, and no multipath device: is multipathd running? See `multipath -v3`", d.multipathID())
+		}
+		return nil
+	})
+	return dev, missed, err
+}
+
+const (
+	pathPatience   = 30 * time.Second // for a map to get all its paths, and not only one
+	portalPatience = 5 * time.Second  // for a portal to take a connection
+)
+
+// probe sorts the portals by how they take a connection. iscsiadm would need 15 s to give up even one
+// that refuses it.
+func (d Disk) probe() (answering, silent []string, refused error) {
+	errs := make([]error, len(d.Portals))
+	var wg sync.WaitGroup
+	for i, portal := range d.Portals {
+		wg.Go(func() {
+			var conn net.Conn
+			if conn, errs[i] = net.DialTimeout("tcp", portal, portalPatience); errs[i] == nil {
+				conn.Close()
+			}
+		})
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
+			silent = append(silent, d.Portals[i])
+		} else if refused = errors.Join(refused, err); err == nil {
+			answering = append(answering, d.Portals[i])
+		}
+	}
+	return answering, silent, refused
+}
+
+// Login logs in at those of some portals that have no session yet, with the account that Attach had.
+func (h Host) Login(d Disk, portals []string) (err error) {
+	if len(portals) == len(d.Portals) {
+		return except(h.iscsiadm(d, "--login"), sessionExists)
+	}
+	for _, portal := range portals {
+		err = errors.Join(err, except(h.iscsiadm(d, "-p", portal, "--login"), sessionExists))
+	}
+	return err
+}
+
+// Sessions counts the machine's sessions by target.
+func Sessions() map[string]int {
+	count := map[string]int{}
+	for _, dir := range glob(sessionDirs) {
+		count[attribute(dir, "targetname")]++
+	}
+	return count
+}
+
+// Answering returns the portals that take a connection at present. It may take seconds.
+func (d Disk) Answering() []string {
+	answering, _, _ := d.probe()
+	return answering
+}
+
+// prepare makes the disk known to multipath, whatever its find_multipaths says, and to open-iscsi.
+// The sessions do not come back by themselves when the machine starts, and a portal that is silent
+// holds a login up only once.
+func (h Host) prepare(d Disk, account Account) error {
+	if err := h.run("multipath", "-a", d.multipathID()); err != nil {
+		return err
+	}
+	for _, portal := range d.Portals {
+		if err := h.iscsiadm(d, "-p", portal, "-o", "new"); except(err, sessionExists) != nil {
+			return err
+		}
+	}
+	settings := [][2]string{{"node.startup", "manual"}, {"node.conn[0].startup", "manual"}, {"node.session.initial_login_retry_max", "1"},
+		{"node.session.nr_sessions", "1"}, {"node.session.scan", "auto"}, {"node.session.auth.authmethod", "None"}}
+	if account.User != "" {
+		settings[len(settings)-1][1] = "CHAP"
+		settings = append(settings, [2]string{"node.session.auth.username", account.User}, [2]string{"node.session.auth.password", account.Secret})
+	}
+	args := []string{"-o", "update"}
+	for _, s := range settings {
+		args = append(args, "-n", s[0], "-v", s[1])
+	}
+	return h.iscsiadm(d, args...)
+}
+
+// Detach writes out what the machine holds of a disk, and removes its map, its sessions and what
+// open-iscsi has noted of it. It fails, and leaves the paths alone, while the disk is in use.
+func (h Host) Detach(ctx context.Context, d Disk) error {
+	if err := h.removeMap(ctx, d); err != nil {
+		return err
+	}
+	if err := await(ctx, func() error {
+		if len(d.sessions()) == 0 {
+			return nil
+		}
+		err := h.iscsiadm(d, "--logout")
+		if len(d.sessions()) > 0 {
+			return cmp.Or(err, fmt.Errorf("the sessions with %s do not end", d.Target))
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	if err := except(h.iscsiadm(d, "-o", "delete"), nothingFound); err != nil {
+		return err
+	}
+	if err := h.removeMap(ctx, d); err != nil { // multipathd makes it again for a path that has come late
+		return err
+	}
+	return except(h.run("multipath", "-w", d.multipathID()), 1) // it was not in the list
+}
+
+// removeMap tries for a while, because udev opens a device after each change.
+func (h Host) removeMap(ctx context.Context, d Disk) error {
+	return await(ctx, func() error {
+		dev, found := d.Device()
+		if !found {
+			return nil
+		}
+		dev.flush()
+		err := h.run("multipath", "-f", dev.mapName())
+		if _, found := d.Device(); found {
+			return fmt.Errorf("device %s is still in use: %w", dev.Path(), cmp.Or(err, errors.New("its map stays")))
+		}
+		return nil
+	})
+}
+
+// Grow has the paths and the map of a disk take on its present size, which is least bytes or more.
+func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
+	return await(ctx, func() error {
+		size := int64(0)
+		paths := d.paths()
+		for _, path := range paths {
+			if err := os.WriteFile(filepath.Join(path, "device/rescan"), []byte("1"), 0); err != nil {
+				return err
+			}
+			size = max(size, sizeOf(path))
+		}
+		if at := slices.IndexFunc(paths, func(path string) bool { return sizeOf(path) < max(size, least) }); at >= 0 {
+			return fmt.Errorf("path %s still has %d bytes, and not %d: is its node down?", filepath.Base(paths[at]), sizeOf(paths[at]), max(size, least))
+		}
+		var err error
+		if dev.Size() < size {
+			err = h.run("multipathd", "resize", "map", dev.mapName())
+		}
+		if dev.Size() < max(size, least) {
+			return cmp.Or(err, fmt.Errorf("device %s still has %d bytes", dev.Path(), dev.Size()))
+		}
+		return nil
+	})
+}
+
+const sessionDirs = "/sys/class/iscsi_session/session*"
+
+// sessions returns the directories in /sys of the sessions with the disk's target.
+func (d Disk) sessions() []string {
+	return slices.DeleteFunc(glob(sessionDirs), func(dir string) bool { return attribute(dir, "targetname") != d.Target })
+}
+
+// paths returns the directories in /sys of the SCSI disks that are this one.
+func (d Disk) paths() (dirs []string) {
+	for _, session := range d.sessions() {
+		for _, dir := range glob(session + "/device/target*/*:*/block/*") {
+			if attribute(dir, "device/wwid") == "naa."+d.WWID {
+				dirs = append(dirs, dir)
+			}
+		}
+	}
+	return dirs
+}
+
+// sizeOf returns the bytes of the block device with that directory in /sys.
+func sizeOf(dir string) int64 {
+	sectors, _ := strconv.ParseInt(attribute(dir, "size"), 10, 64)
+	return sectors * 512
+}

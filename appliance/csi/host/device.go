@@ -1,0 +1,133 @@
+package host
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"petal/target/scsi"
+)
+
+// Device is the multipath device of an attached disk.
+type Device struct{ dir string } // in /sys
+
+// Device returns the disk's multipath device, if it has one.
+func (d Disk) Device() (dev Device, found bool) {
+	for _, dir := range glob("/sys/block/dm-*") {
+		if attribute(dir, "dm/uuid") == "mpath-"+d.multipathID() {
+			return Device{dir}, true
+		}
+	}
+	return Device{}, false
+}
+
+// Path returns the name of the device's file.
+func (d Device) Path() string { return "/dev/" + filepath.Base(d.dir) }
+
+// Size returns the device's bytes.
+func (d Device) Size() int64 { return sizeOf(d.dir) }
+
+func (d Device) mapName() string { return attribute(d.dir, "dm/name") }
+
+// ready reports whether the device can be used, with so many paths or more.
+func (d Device) ready(paths int) bool {
+	return d.Size() > 0 && attribute(d.dir, "dm/suspended") == "0" && len(glob(d.dir+"/slaves/*")) >= paths && d.IsAt(d.Path())
+}
+
+// IsAt reports whether a path is a file of this device, or lies in the file system that is on it.
+func (d Device) IsAt(path string) bool {
+	var st unix.Stat_t
+	if unix.Stat(path, &st) != nil {
+		return false
+	}
+	number := st.Dev
+	if st.Mode&unix.S_IFMT == unix.S_IFBLK {
+		number = st.Rdev
+	}
+	return attribute(d.dir, "dev") == fmt.Sprintf("%d:%d", unix.Major(uint64(number)), unix.Minor(uint64(number)))
+}
+
+// flush writes out what the kernel holds of the device. That fails only if no path is left, as when
+// the host has been shut out. The disk has to be let go then, too.
+func (d Device) flush() {
+	if f, err := os.Open(d.Path()); err == nil {
+		f.Sync()
+		f.Close()
+	}
+}
+
+// blank reports whether no block of the device holds data. Disks are thin, so petal knows that
+// without reading them.
+func (d Device) blank(ctx context.Context) (bool, error) {
+	f, err := os.Open(d.Path())
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	blockSize, err := strconv.ParseUint(attribute(d.dir, "queue/logical_block_size"), 10, 32)
+	if err != nil {
+		return false, fmt.Errorf("the block size of %s: %w", d.Path(), err)
+	}
+	for at, end := uint64(0), uint64(d.Size())/blockSize; at < end; {
+		var s scsi.LBAStatus
+		// A path's first command may get a unit attention instead of an answer.
+		if err := await(ctx, func() (err error) { s, err = lbaStatus(f, at); return err }); err != nil {
+			return false, fmt.Errorf("GET LBA STATUS of %s: %w", d.Path(), err)
+		}
+		if s.Status != scsi.Deallocated {
+			return false, nil
+		}
+		at += uint64(s.Blocks)
+	}
+	return true, nil
+}
+
+// sgHeader is struct sg_io_hdr of Linux's <scsi/sg.h>.
+type sgHeader struct {
+	interfaceID, direction   int32
+	cdbLen, senseMax         uint8
+	iovecs                   uint16
+	dataLen                  uint32
+	data, cdb, sense         *byte
+	timeoutMillis, flags     uint32
+	packID                   int32
+	user                     *byte
+	status, _, _, senseLen   uint8
+	hostStatus, driverStatus uint16
+	residual                 int32
+	_, info                  uint32
+}
+
+const (
+	sgIO         = 0x2285
+	sgFromDevice = -3
+	sgInfoCheck  = 1 // something has gone wrong
+)
+
+// lbaStatus describes the blocks from lba on that are alike, or some of them.
+func lbaStatus(f *os.File, lba uint64) (scsi.LBAStatus, error) {
+	data, cdb := make([]byte, scsi.LBAStatusHeaderLen+scsi.LBAStatusLen), make([]byte, 16)
+	cdb[0], cdb[1] = byte(scsi.OpServiceActionIn16), byte(scsi.SAGetLBAStatus)
+	binary.BigEndian.PutUint64(cdb[2:], lba)
+	binary.BigEndian.PutUint32(cdb[10:], uint32(len(data)))
+	h := &sgHeader{interfaceID: 'S', direction: sgFromDevice, cdb: &cdb[0], cdbLen: uint8(len(cdb)), data: &data[0], dataLen: uint32(len(data)), timeoutMillis: 30_000}
+	var pinned runtime.Pinner
+	pinned.Pin(h.cdb)
+	pinned.Pin(h.data)
+	defer pinned.Unpin()
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), sgIO, uintptr(unsafe.Pointer(h))); errno != 0 {
+		return scsi.LBAStatus{}, errno
+	}
+	list, _ := scsi.ParseLBAStatus(data)
+	if h.info&sgInfoCheck != 0 || len(list) != 1 || list[0].LBA != lba || list[0].Blocks == 0 {
+		return scsi.LBAStatus{}, fmt.Errorf("status %#x, host status %#x, answer %x", h.status, h.hostStatus, data)
+	}
+	return list[0], nil
+}

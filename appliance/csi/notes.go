@@ -1,0 +1,71 @@
+package csi
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"petal/appliance/csi/host"
+)
+
+// note is what the node service remembers of a volume from staging to unstaging, since the later
+// calls name only its ID. It has no secrets.
+type note struct {
+	host.Disk
+	ReadOnly bool   `json:"read_only,omitempty"` // the disk refuses writes
+	OnlyAt   string `json:"only_at,omitempty"`   // where a volume for one pod was published last
+}
+
+// notes is a directory with a file for each note.
+type notes string
+
+func (n notes) file(volume string) string { return filepath.Join(string(n), volume+".json") }
+
+// volumes lists those that have a note.
+func (n notes) volumes() (ids []string) {
+	files, _ := os.ReadDir(string(n))
+	for _, f := range files {
+		if id, ok := strings.CutSuffix(f.Name(), ".json"); ok {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+func (n notes) read(volume string) (out note, found bool, err error) {
+	if !isVolumeID(volume) {
+		return out, false, nil
+	}
+	text, err := os.ReadFile(n.file(volume))
+	if errors.Is(err, fs.ErrNotExist) {
+		return out, false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &out)
+	}
+	if err == nil {
+		err = out.Check()
+	}
+	if err != nil {
+		return note{}, false, fmt.Errorf("%s: %w", n.file(volume), err)
+	}
+	return out, true, nil
+}
+
+// write replaces a note. After a power cut it is the old one or the new one.
+func (n notes) write(volume string, x note) error {
+	f, err := os.Create(n.file(volume) + ".new")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(json.NewEncoder(f).Encode(x), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), n.file(volume))
+}
+
+func (n notes) remove(volume string) error { return os.Remove(n.file(volume)) }

@@ -1,0 +1,223 @@
+package csi
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/placement"
+)
+
+// class is what the parameters of a storage class say.
+type class struct {
+	scheme    string // empty: the cluster's default
+	blockSize int    // 0: the cluster's default
+	limits    api.LimitsChange
+	paths     int          // sessions of a host, at most
+	network   netip.Prefix // of the portals that hosts use; the zero value: any
+	site      string       // of the hosts that may use a volume and the nodes that they log in to; empty: any
+}
+
+const (
+	defaultPaths = 4 // as many as discovery names
+	maxPaths     = 16
+)
+
+// stage says when a parameter counts.
+type stage int
+
+const (
+	atCreation   stage = iota
+	atAnyTime          // a VolumeAttributesClass may set it, too
+	atPublishing       // it travels in the volume's context
+)
+
+var parameters = map[string]struct {
+	counts stage
+	parse  func(c *class, text string) error
+}{
+	"scheme": {atAnyTime, func(c *class, text string) error {
+		c.scheme = text
+		if _, err := placement.ParseScheme(text); err != nil && text != api.AnyParity {
+			return errors.New("use stripe, mirror, mirror3, parity, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
+		}
+		return nil
+	}},
+	"blockSize": {atCreation, func(c *class, text string) error {
+		if c.blockSize, _ = strconv.Atoi(text); c.blockSize != 512 && c.blockSize != 4096 {
+			return errors.New("use 512 or 4096")
+		}
+		return nil
+	}},
+	"iops": {atAnyTime, func(c *class, text string) error {
+		return parseLimit(&c.limits.IOPS, text, "a number such as 5000", func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
+	}},
+	"bandwidth": {atAnyTime, func(c *class, text string) error {
+		return parseLimit(&c.limits.Bandwidth, text, "bytes a second, such as 200MiB", config.ParseSize)
+	}},
+	"burst": {atAnyTime, func(c *class, text string) error {
+		return parseLimit(&c.limits.Burst, text, "whole seconds, such as 30s", parseSeconds)
+	}},
+	"paths": {atPublishing, func(c *class, text string) error {
+		if c.paths, _ = strconv.Atoi(text); c.paths < 1 || c.paths > maxPaths {
+			return fmt.Errorf("use 1 to %d", maxPaths)
+		}
+		return nil
+	}},
+	"network": {atPublishing, func(c *class, text string) (err error) {
+		if c.network, err = netip.ParsePrefix(text); err != nil {
+			return errors.New("use a subnet such as 192.0.2.0/24")
+		}
+		return nil
+	}},
+	"site": {atPublishing, func(c *class, text string) error {
+		if c.site = text; text == "" {
+			return errors.New("name a site of `petal node list`, or leave the parameter out")
+		}
+		return nil
+	}},
+}
+
+func parseLimit(to **uint64, text, example string, parse func(string) (uint64, error)) (err error) {
+	if *to = new(uint64); text != "none" {
+		if **to, err = parse(text); err != nil {
+			return fmt.Errorf("use %s, or none", example)
+		}
+	}
+	return nil
+}
+
+func parseSeconds(text string) (uint64, error) {
+	d, err := time.ParseDuration(text)
+	if err == nil && (d < 0 || d%time.Second != 0) {
+		err = strconv.ErrRange
+	}
+	return uint64(d / time.Second), err
+}
+
+// isForeign reports whether Kubernetes has added a parameter for its own ends.
+func isForeign(key string) bool {
+	return strings.HasPrefix(key, "csi.storage.k8s.io/") || strings.HasPrefix(key, "storage.kubernetes.io/")
+}
+
+// parseClass parses the parameters of a storage class, and those of an attributes class, which win.
+func parseClass(fixed, mutable map[string]string) (class, error) {
+	c := class{paths: defaultPaths}
+	return c, cmp.Or(c.set(fixed, false), c.set(mutable, true))
+}
+
+func (c *class) set(values map[string]string, onlyMutable bool) error {
+	known := slices.DeleteFunc(slices.Sorted(maps.Keys(parameters)), func(key string) bool { return onlyMutable && parameters[key].counts != atAnyTime })
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if isForeign(key) {
+			continue
+		}
+		if !slices.Contains(known, key) {
+			return invalid("parameter %q is not known here: there are %s", key, strings.Join(known, ", "))
+		}
+		if err := parameters[key].parse(c, values[key]); err != nil {
+			return invalid("parameter %s is %q: %v", key, values[key], err)
+		}
+	}
+	return nil
+}
+
+// volumeContext returns the parameters that publishing needs.
+func volumeContext(values map[string]string) map[string]string {
+	out := maps.Clone(values)
+	maps.DeleteFunc(out, func(key, _ string) bool { return parameters[key].counts != atPublishing })
+	return out
+}
+
+// noParameters refuses those of a class of snapshots.
+func noParameters(values map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if !isForeign(key) {
+			return invalid("parameter %q is not known here: snapshots have none", key)
+		}
+	}
+	return nil
+}
+
+// allows reports whether a disk of that scheme is what the class asks for.
+func (c class) allows(scheme string) bool {
+	return c.scheme == "" || c.scheme == scheme || strings.HasPrefix(scheme, c.scheme+":")
+}
+
+const (
+	defaultSize = 1 << 30
+	sizeStep    = 4096 // suits both block sizes
+)
+
+// sizeFor returns the bytes of a volume that has to hold at least least.
+func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
+	if r.GetRequiredBytes() < 0 || r.GetLimitBytes() < 0 {
+		return 0, invalid("a capacity can't be negative")
+	}
+	limit := uint64(cmp.Or(r.GetLimitBytes(), math.MaxInt64))
+	want := cmp.Or(max(uint64(r.GetRequiredBytes()), least), min(defaultSize, limit/sizeStep*sizeStep), sizeStep)
+	size := (want + sizeStep - 1) / sizeStep * sizeStep
+	if size > limit {
+		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, and may have %d at most", size, limit)
+	}
+	return size, nil
+}
+
+// use is how a volume is used.
+type use struct {
+	block    bool
+	fsType   string // empty: what the volume has, or ext4
+	shared   bool   // by several hosts
+	readOnly bool
+	onePod   bool
+}
+
+// parseUse refuses the ways of using a volume that would damage it.
+func parseUse(c *spec.VolumeCapability) (use, error) {
+	u := use{block: c.GetBlock() != nil, fsType: c.GetMount().GetFsType()}
+	switch {
+	case !u.block && c.GetMount() == nil:
+		return u, invalid("the request has no volume capability that says block or mount")
+	case u.fsType != "" && u.fsType != "ext4" && u.fsType != "xfs":
+		return u, invalid("file system %q: use ext4 or xfs", u.fsType)
+	}
+	switch mode := c.GetAccessMode().GetMode(); mode {
+	case spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER, spec.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER:
+	case spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER:
+		u.onePod = true
+	case spec.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY:
+		u.readOnly = true
+	case spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY:
+		u.shared, u.readOnly = true, true
+	case spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER:
+		if u.shared = true; !u.block {
+			return u, invalid("ext4 and XFS break when several nodes write to them: use ReadWriteOnce, or volumeMode Block")
+		}
+	default:
+		return u, invalid("access mode %v is not supported", mode)
+	}
+	return u, nil
+}
+
+// checkUses is parseUse for each of a list.
+func checkUses(list []*spec.VolumeCapability) error {
+	for _, c := range list {
+		if _, err := parseUse(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,224 @@
+package csi
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/target/initiator"
+)
+
+// petal is a real cluster of three nodes.
+type petal struct {
+	program, dir string
+	addresses    []string // of the API
+	tokenFile    string
+	*api.Client  // of the third node's socket
+}
+
+func startPetal(t *testing.T) *petal {
+	t.Helper()
+	p := &petal{program: os.Getenv("PETAL_BIN"), dir: t.TempDir()}
+	if p.program == "" {
+		p.program = filepath.Join(t.TempDir(), "petal")
+		if out, err := exec.Command("go", "-C", "../..", "build", "-o", p.program, "./appliance/cmd/petal").CombinedOutput(); err != nil {
+			t.Fatalf("go build: %v\n%s", err, out)
+		}
+	}
+	port := freePorts(t)
+	demo := exec.Command(p.program, "demo", "--dir", p.dir, "--nodes", "3", "--size", "16MiB", "--scale", "5", "--port", fmt.Sprint(port))
+	demo.SysProcAttr, demo.Stderr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, t.Output()
+	out, err := demo.StdoutPipe()
+	check(t, err)
+	check(t, demo.Start())
+	t.Cleanup(func() {
+		for _, node := range []string{"1", "2", "3"} { // stopping them in order would take seconds
+			p.kill(node)
+		}
+		demo.Process.Signal(syscall.SIGTERM)
+		demo.Wait()
+	})
+	if line, err := bufio.NewReader(out).ReadString('\n'); !strings.HasPrefix(line, "ready ") {
+		t.Fatalf("petal demo: %q, %v", line, err)
+	}
+	for i := 1; i <= 3; i++ {
+		p.serveAPI(t, filepath.Join(p.dir, fmt.Sprint("n", i)), fmt.Sprintf("127.0.0.%d:%d", i, port+1))
+	}
+	p.tokenFile = p.newToken(t, api.Operator)
+	return p
+}
+
+// freePorts returns a port for a demo, and the next one for its API. They are below those that the
+// kernel hands out.
+func freePorts(t *testing.T) int {
+	for range 1000 {
+		port, free := 10000+rand.IntN(20000), true
+		for i := range 2 {
+			l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port+i))
+			if free = free && err == nil; err == nil {
+				l.Close()
+			}
+		}
+		if free {
+			return port
+		}
+	}
+	t.Fatal("no free port")
+	return 0
+}
+
+// serveAPI has a node serve the API at an address, unless it has one.
+func (p *petal) serveAPI(t *testing.T, dir, address string) {
+	file := filepath.Join(dir, "petal.toml")
+	text, err := os.ReadFile(file)
+	check(t, err)
+	conf, err := config.Parse(file, string(text))
+	check(t, err)
+	if p.Client = api.NewClient(conf.Admin.Socket); conf.Admin.Listen != "" {
+		address = conf.Admin.Listen
+	} else {
+		check(t, os.WriteFile(file, bytes.Replace(text, []byte("[admin]\n"), fmt.Appendf(nil, "[admin]\nlisten = %q\n", address), 1), 0o600))
+		check(t, p.Reload(t.Context()))
+	}
+	p.addresses = append(p.addresses, address)
+}
+
+func (p *petal) newToken(t *testing.T, role api.Role) (file string) {
+	access, err := p.CreateAccess(t.Context(), api.NewAccess{Name: "csi-" + string(role), Role: role})
+	check(t, err)
+	file = filepath.Join(t.TempDir(), "token")
+	check(t, os.WriteFile(file, []byte(access.Token+"\n"), 0o600))
+	return file
+}
+
+func (p *petal) kill(node string) error {
+	return exec.Command(p.program, "demo", "kill", "--dir", p.dir, node).Run()
+}
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("not within two minutes: ", what)
+		}
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// serve starts a controller. Unless conf says otherwise, it has all nodes and the operator's token.
+func (p *petal) serve(t *testing.T, conf Config) client {
+	t.Helper()
+	conf.Socket, conf.Log = filepath.Join(t.TempDir(), "s"), slog.New(slog.NewTextHandler(t.Output(), nil))
+	if conf.Nodes == nil {
+		conf.Nodes = p.addresses
+	}
+	if conf.TokenFile == "" {
+		conf.TokenFile = p.tokenFile
+	}
+	server, err := newServer(t.Context(), conf)
+	check(t, err)
+	l, err := net.Listen("unix", conf.Socket)
+	check(t, err)
+	go server.Serve(l)
+	t.Cleanup(server.GracefulStop)
+	return connect(t, conf.Socket)
+}
+
+// disk returns a disk, which has to be there.
+func (p *petal) disk(t *testing.T, name string) api.Disk {
+	t.Helper()
+	check(t, p.Sync(t.Context()))
+	d, err := p.Disk(t.Context(), name)
+	check(t, err)
+	return d
+}
+
+// wantNothingOf checks that no disk and no target of a controller is left.
+func (p *petal) wantNothingOf(t *testing.T, prefix string) {
+	t.Helper()
+	check(t, p.Sync(t.Context()))
+	disks, err := p.Disks(t.Context())
+	check(t, err)
+	targets, err := p.Targets(t.Context())
+	check(t, err)
+	for _, d := range disks {
+		if strings.HasPrefix(d.Name, prefix+"-") {
+			t.Errorf("disk %s is left", d.Name)
+		}
+	}
+	for _, x := range targets {
+		if strings.Contains(x.Name, ":"+prefix+"-") {
+			t.Errorf("target %s is left", x.Name)
+		}
+	}
+}
+
+// login logs in to a volume's disk as a host.
+func (p *petal) login(t *testing.T, volume, host string) (*initiator.Disk, error) {
+	t.Helper()
+	url, err := initiator.ParseURL(p.disk(t, volume).URLs[0])
+	check(t, err)
+	s, err := initiator.Dial(t.Context(), url, initiator.Options{Name: host})
+	if err != nil {
+		return nil, err
+	}
+	t.Cleanup(s.Close)
+	return initiator.OpenDisk(t.Context(), s)
+}
+
+// gate passes so many requests on to a node, and breaks off the later ones.
+type gate struct {
+	address string
+	left    atomic.Int64
+}
+
+func newGate(t *testing.T, to string) *gate {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	context.AfterFunc(t.Context(), func() { l.Close() })
+	g := &gate{address: l.Addr().String()}
+	go func() {
+		for {
+			from, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go g.pass(from, to)
+		}
+	}()
+	return g
+}
+
+// pass passes one connection on, which the API's client makes for each request.
+func (g *gate) pass(from net.Conn, address string) {
+	defer from.Close()
+	if g.left.Add(-1) < 0 {
+		return
+	}
+	if to, err := net.Dial("tcp", address); err == nil {
+		defer to.Close()
+		go io.Copy(to, from)
+		io.Copy(from, to)
+	}
+}

@@ -1,0 +1,203 @@
+package csi
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"petal/appliance/api"
+)
+
+// The keys of what the controller tells the node service, and of the secrets of both.
+const (
+	targetKey   = "target"
+	wwidKey     = "wwid"
+	portalsKey  = "portals"  // separated by commas
+	readOnlyKey = "readOnly" // "true": the disk refuses writes
+	userKey     = "user"
+	secretKey   = "secret"
+)
+
+// nobody is the name of a group without initiators. It stays in the access list of each volume's
+// target, because an empty list admits everybody.
+func (c *controller) nobody() string { return c.prefix + "-nobody" }
+
+// makeNobody makes that group if it is missing. A group can only be made with a member.
+func (c *controller) makeNobody(ctx context.Context, petal *api.Client) error {
+	founder := []string{"iqn.2026-11.petal.csi:nobody"}
+	groups, err := petal.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(groups, func(g api.Group) bool { return g.Name == c.nobody() })
+	if at >= 0 && !slices.Contains(groups[at].Initiators, founder[0]) {
+		return nil
+	}
+	if _, err = petal.ChangeGroup(ctx, c.nobody(), api.GroupChange{Add: founder}); err == nil {
+		_, err = petal.ChangeGroup(ctx, c.nobody(), api.GroupChange{Remove: founder})
+	}
+	return unlessMissing(err) // another call was faster
+}
+
+func isInitiator(name string) bool {
+	return strings.HasPrefix(name, "iqn.") || strings.HasPrefix(name, "eui.") || strings.HasPrefix(name, "naa.")
+}
+
+// hostsOf returns the initiators that a target's access list names, without its groups.
+func hostsOf(t api.Target) []string {
+	return slices.DeleteFunc(slices.Clone(t.Initiators), func(name string) bool { return !isInitiator(name) })
+}
+
+// ControllerPublishVolume lets a host log in, and tells it where.
+func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.ControllerPublishVolumeRequest) (*spec.ControllerPublishVolumeResponse, error) {
+	u, badUse := parseUse(r.VolumeCapability)
+	want, badClass := parseClass(volumeContext(r.VolumeContext), nil)
+	if err := cmp.Or(require("volume ID", r.VolumeId, "node ID", r.NodeId), badUse, badClass, checkSecrets(r.Secrets)); err != nil {
+		return nil, err
+	}
+	host := strings.ToLower(r.NodeId)
+	if !isInitiator(host) {
+		return nil, status.Errorf(codes.NotFound, "node %q: the ID of a node is the name of its iSCSI initiator", r.NodeId)
+	}
+	u.readOnly = u.readOnly || r.Readonly
+	return ask(ctx, c.cluster, func(petal *api.Client) (*spec.ControllerPublishVolumeResponse, error) {
+		share, err := c.admit(ctx, petal, r, host, u)
+		if err != nil {
+			return nil, err
+		}
+		nodes, err := petal.Nodes(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for i := range nodes {
+			nodes[i].Portals = slices.DeleteFunc(nodes[i].Portals, func(p string) bool { return !slices.Contains(share.Portals, p) })
+		}
+		portals, err := choosePortals(nodes, want, r.VolumeId)
+		return &spec.ControllerPublishVolumeResponse{PublishContext: map[string]string{targetKey: share.Target,
+			wwidKey: share.WWID, portalsKey: strings.Join(portals, ","), readOnlyKey: strconv.FormatBool(u.readOnly)}}, err
+	})
+}
+
+func checkSecrets(secrets map[string]string) error {
+	if len(secrets) > 0 && (secrets[userKey] == "" || secrets[secretKey] == "") {
+		return invalid("the Secret for CHAP needs the keys %q and %q", userKey, secretKey)
+	}
+	return nil
+}
+
+// admit adds a host to the access list, after the disk has become fit for the use.
+func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.ControllerPublishVolumeRequest, host string, u use) (none api.Share, _ error) {
+	d, err := c.disk(ctx, petal, r.VolumeId)
+	if err != nil {
+		return none, err
+	}
+	t, err := ownTarget(ctx, petal, d)
+	if err != nil {
+		return none, err
+	}
+	if err := checkAdmission(d, hostsOf(t), host, u); err != nil {
+		return none, err
+	}
+	if d.ReadOnly != u.readOnly {
+		if _, err := petal.ChangeDisk(ctx, d.Name, api.DiskChange{ReadOnly: &u.readOnly}); err != nil {
+			return none, err
+		}
+	}
+	if len(r.Secrets) > 0 {
+		if _, err := petal.SetCHAP(ctx, t.Name, api.CHAPAccount{User: r.Secrets[userKey], Secret: r.Secrets[secretKey]}); err != nil {
+			return none, err
+		}
+	}
+	return petal.ShareDisk(ctx, d.Name, append(hostsOf(t), host, c.nobody()))
+}
+
+// ownTarget returns the target of a volume. If there are other ways to the disk, or other disks in
+// the target, its access list does not say who has the volume.
+func ownTarget(ctx context.Context, petal *api.Client, d api.Disk) (t api.Target, err error) {
+	if len(d.Exports) == 1 {
+		if t, err = petal.Target(ctx, d.Exports[0].Target); err != nil || len(t.LUNs) == 1 {
+			return t, err
+		}
+	}
+	return t, status.Errorf(codes.FailedPrecondition, "volume %s has to be the only disk of exactly one target: see `petal disk show %[1]s`, and `petal target map` and `unmap`", d.Name)
+}
+
+// checkAdmission says whether a host may join those that have a disk. They are all readers or all
+// writers, as the disk's flag tells.
+func checkAdmission(d api.Disk, hosts []string, host string, u use) error {
+	others := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == host })
+	how := map[bool]string{true: "reading only", false: "writing"}[d.ReadOnly]
+	switch {
+	case len(others) > 0 && (!u.shared || d.ReadOnly != u.readOnly):
+		return status.Errorf(codes.FailedPrecondition, "volume %s is published to node %s, for %s: that has to end first", d.Name, others[0], how)
+	case len(hosts) > 0 && d.ReadOnly != u.readOnly:
+		return status.Errorf(codes.AlreadyExists, "volume %s is published to this node already, for %s", d.Name, how)
+	}
+	return nil
+}
+
+// ControllerUnpublishVolume takes a host out of the access list, or all hosts. That ends their
+// sessions, so a machine that Kubernetes has given up cannot write any more.
+func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.ControllerUnpublishVolumeRequest) (*spec.ControllerUnpublishVolumeResponse, error) {
+	if err := require("volume ID", r.VolumeId); err != nil {
+		return nil, err
+	}
+	leaves := func(host string) bool { return r.NodeId == "" || host == strings.ToLower(r.NodeId) }
+	return &spec.ControllerUnpublishVolumeResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+		d, err := c.disk(ctx, petal, r.VolumeId)
+		if err != nil || len(d.Exports) == 0 {
+			return unlessMissing(err)
+		}
+		t, err := ownTarget(ctx, petal, d)
+		if err == nil {
+			_, err = petal.SetACL(ctx, t.Name, append(slices.DeleteFunc(hostsOf(t), leaves), c.nobody()))
+		}
+		return err
+	})
+}
+
+// choosePortals returns the portals at which hosts log in to a volume. They are of as many nodes and
+// sites as possible, with nodes that serve first. Volumes differ in their choice, which spreads the load.
+func choosePortals(nodes []api.Node, want class, volume string) ([]string, error) {
+	type candidate struct {
+		portal               string
+		away, ofNode, ofSite int
+	}
+	away := func(n api.Node) int {
+		if n.State != "up" || n.Draining {
+			return 1
+		}
+		return 0
+	}
+	nodes = slices.SortedFunc(slices.Values(nodes), func(a, b api.Node) int {
+		return cmp.Or(away(a)-away(b), cmp.Compare(checkDigits(volume+a.Name), checkDigits(volume+b.Name)))
+	})
+	var list []candidate
+	inSite := map[string]int{}
+	for _, n := range nodes {
+		portals := slices.DeleteFunc(slices.Clone(n.Portals), func(p string) bool {
+			at, _ := netip.ParseAddrPort(p)
+			return n.Kind != "data" || want.site != "" && n.Site != want.site || want.network.IsValid() && !want.network.Contains(at.Addr())
+		})
+		for i, p := range portals {
+			list = append(list, candidate{p, away(n), i, inSite[n.Site]})
+		}
+		inSite[n.Site] += min(len(portals), 1)
+	}
+	if len(list) == 0 {
+		return nil, status.Errorf(codes.FailedPrecondition, "no portal suits volume %s: compare the parameters site and network of its class with `petal node list`", volume)
+	}
+	slices.SortStableFunc(list, func(a, b candidate) int { return cmp.Or(a.ofNode-b.ofNode, a.away-b.away, a.ofSite-b.ofSite) })
+	var out []string
+	for _, c := range list[:min(len(list), want.paths)] {
+		out = append(out, c.portal)
+	}
+	return out, nil
+}

@@ -1,0 +1,246 @@
+package csi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"petal/appliance/api"
+)
+
+// The label of the snapshots that the driver makes, and its values.
+const (
+	kindLabel  = "csi"
+	kindSingle = "snapshot"
+	kindGroup  = "group"
+	kindClone  = "clone" // is there only while a volume is cloned
+)
+
+// maxGroup is how many disks petal cuts at one moment.
+const maxGroup = 256
+
+func snapshotID(s api.Snapshot) string { return volumeOf(s.Disk) + "@" + s.Name }
+
+// knows reports whether a snapshot is one that Kubernetes has.
+func (c *controller) knows(s api.Snapshot) bool {
+	kind := s.Labels[kindLabel]
+	return c.owns(volumeOf(s.Disk)) && (kind == kindSingle || kind == kindGroup)
+}
+
+// atDisk calls f with the name of a volume's disk, and with that of a deleted one if something is not
+// found. Disks only go from the first name to the second, so it can't miss one.
+func atDisk[T any](volume string, f func(disk string) (T, error)) (T, error) {
+	answer, err := f(volume)
+	if isKind(err, api.NotFound) {
+		if answer, second := f(volume + goneSuffix); !isKind(second, api.NotFound) {
+			return answer, second
+		}
+	}
+	return answer, err
+}
+
+// snapshot returns the snapshot of an ID. To the driver, those that it has not made are not there.
+func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string) (api.Snapshot, error) {
+	if volume, name, _ := strings.Cut(id, "@"); c.owns(volume) && name != "" && name[0] != '.' {
+		s, err := atDisk(volume, func(disk string) (api.Snapshot, error) { return petal.Snapshot(ctx, disk, name) })
+		if err != nil || c.knows(s) {
+			return s, err
+		}
+	}
+	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q: this driver has made none of that ID", id)}
+}
+
+// snapshots returns those that match, by ID.
+func (c *controller) snapshots(ctx context.Context, petal *api.Client, match func(api.Snapshot) bool) ([]api.Snapshot, error) {
+	list, err := petal.Snapshots(ctx, "")
+	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
+	slices.SortFunc(list, func(a, b api.Snapshot) int { return cmp.Compare(snapshotID(a), snapshotID(b)) })
+	return list, err
+}
+
+func named(kind, name string) func(api.Snapshot) bool {
+	return func(s api.Snapshot) bool { return s.Name == name && s.Labels[kindLabel] == kind }
+}
+
+func describeSnapshot(s api.Snapshot) *spec.Snapshot {
+	out := &spec.Snapshot{SnapshotId: snapshotID(s), SourceVolumeId: volumeOf(s.Disk), SizeBytes: int64(s.Size), CreationTime: timestamppb.New(s.Created), ReadyToUse: true}
+	if s.Labels[kindLabel] == kindGroup {
+		out.GroupSnapshotId = s.Name
+	}
+	return out
+}
+
+// cut makes snapshots of volumes at one moment, or returns those that an earlier try has made.
+func (c *controller) cut(ctx context.Context, kind, name string, volumes []string) ([]api.Snapshot, error) {
+	volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
+	short := shortName(name, maxSnapshotName)
+	return ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
+		made, err := c.snapshots(ctx, petal, named(kind, short))
+		if err != nil {
+			return nil, err
+		}
+		if len(made) > 0 {
+			if len(made) != len(volumes) || slices.ContainsFunc(made, func(s api.Snapshot) bool { return !slices.Contains(volumes, volumeOf(s.Disk)) }) {
+				return nil, status.Errorf(codes.AlreadyExists, "snapshot %q is there already, of other volumes", name)
+			}
+			return made, nil
+		}
+		if at := slices.IndexFunc(volumes, func(id string) bool { return !c.owns(id) }); at >= 0 {
+			return nil, errNoVolume(volumes[at])
+		}
+		return petal.CreateSnapshots(ctx, api.NewSnapshots{Disks: volumes, Name: short, Labels: map[string]string{kindLabel: kind}})
+	})
+}
+
+// deleteSnapshot deletes a snapshot if it is there, and a deleted volume's disk with its last one.
+func (c *controller) deleteSnapshot(ctx context.Context, petal *api.Client, volume, name string) error {
+	_, err := atDisk(volume, func(disk string) (any, error) { return nil, petal.DeleteSnapshot(ctx, disk, name) })
+	if err := unlessMissing(err); err != nil {
+		return err
+	}
+	return c.reap(ctx, petal, volume)
+}
+
+// CreateSnapshot returns a snapshot that can be used at once.
+func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotRequest) (*spec.CreateSnapshotResponse, error) {
+	if err := cmp.Or(require("name", r.Name, "source volume ID", r.SourceVolumeId), noParameters(r.Parameters)); err != nil {
+		return nil, err
+	}
+	made, err := c.cut(ctx, kindSingle, r.Name, []string{r.SourceVolumeId})
+	if err != nil {
+		return nil, err
+	}
+	return &spec.CreateSnapshotResponse{Snapshot: describeSnapshot(made[0])}, nil
+}
+
+// DeleteSnapshot leaves the volumes that were made of the snapshot as they are.
+func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotRequest) (*spec.DeleteSnapshotResponse, error) {
+	volume, _, _ := strings.Cut(r.SnapshotId, "@")
+	if err := require("snapshot ID", r.SnapshotId); err != nil || !c.owns(volume) {
+		return &spec.DeleteSnapshotResponse{}, err
+	}
+	return &spec.DeleteSnapshotResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+		switch s, err := c.snapshot(ctx, petal, r.SnapshotId); {
+		case isKind(err, api.NotFound):
+			return c.reap(ctx, petal, volume) // an earlier try may not have come so far
+		case err != nil:
+			return err
+		case s.Labels[kindLabel] == kindGroup:
+			return invalid("snapshot %s is part of the group snapshot %s: delete that", r.SnapshotId, s.Name)
+		default:
+			return c.deleteSnapshot(ctx, petal, volume, s.Name)
+		}
+	})
+}
+
+func (c *controller) GetSnapshot(ctx context.Context, r *spec.GetSnapshotRequest) (*spec.GetSnapshotResponse, error) {
+	if err := require("snapshot ID", r.SnapshotId); err != nil {
+		return nil, err
+	}
+	s, err := ask(ctx, c.cluster, func(petal *api.Client) (api.Snapshot, error) { return c.snapshot(ctx, petal, r.SnapshotId) })
+	return &spec.GetSnapshotResponse{Snapshot: describeSnapshot(s)}, err
+}
+
+// ListSnapshots lists snapshots by ID, also those of deleted volumes.
+func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsRequest) (*spec.ListSnapshotsResponse, error) {
+	list, err := ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
+		return c.snapshots(ctx, petal, func(s api.Snapshot) bool {
+			return (r.SnapshotId == "" || r.SnapshotId == snapshotID(s)) && (r.SourceVolumeId == "" || r.SourceVolumeId == volumeOf(s.Disk))
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := &spec.ListSnapshotsResponse{}
+	list, out.NextToken, err = page(list, snapshotID, r.StartingToken, r.MaxEntries)
+	for _, s := range list {
+		out.Entries = append(out.Entries, &spec.ListSnapshotsResponse_Entry{Snapshot: describeSnapshot(s)})
+	}
+	return out, err
+}
+
+func (c *controller) GroupControllerGetCapabilities(context.Context, *spec.GroupControllerGetCapabilitiesRequest) (*spec.GroupControllerGetCapabilitiesResponse, error) {
+	can := &spec.GroupControllerServiceCapability_RPC{Type: spec.GroupControllerServiceCapability_RPC_CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT}
+	return &spec.GroupControllerGetCapabilitiesResponse{Capabilities: []*spec.GroupControllerServiceCapability{{Type: &spec.GroupControllerServiceCapability_Rpc{Rpc: can}}}}, nil
+}
+
+func describeGroup(members []api.Snapshot) *spec.VolumeGroupSnapshot {
+	out := &spec.VolumeGroupSnapshot{GroupSnapshotId: members[0].Name, CreationTime: timestamppb.New(members[0].Created), ReadyToUse: true}
+	for _, s := range members {
+		out.Snapshots = append(out.Snapshots, describeSnapshot(s))
+	}
+	return out
+}
+
+// CreateVolumeGroupSnapshot makes all snapshots at one moment, or none.
+func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.CreateVolumeGroupSnapshotRequest) (*spec.CreateVolumeGroupSnapshotResponse, error) {
+	if err := cmp.Or(require("name", r.Name), noParameters(r.Parameters)); err != nil {
+		return nil, err
+	}
+	if n := len(r.SourceVolumeIds); n == 0 || n > maxGroup {
+		return nil, invalid("a group snapshot of %d volumes: it takes 1 to %d", n, maxGroup)
+	}
+	made, err := c.cut(ctx, kindGroup, r.Name, r.SourceVolumeIds)
+	if err != nil {
+		return nil, err
+	}
+	return &spec.CreateVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(made)}, nil
+}
+
+// members returns the snapshots of a group. If the caller lists them, it has to know them all.
+func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
+	members, err := c.snapshots(ctx, petal, named(kindGroup, group))
+	for _, s := range members {
+		if len(listed) > 0 && !slices.Contains(listed, snapshotID(s)) {
+			return nil, invalid("group snapshot %s also has the snapshot %s, which the request leaves out", group, snapshotID(s))
+		}
+	}
+	return members, err
+}
+
+// GetVolumeGroupSnapshot fails for a group that has lost a snapshot.
+func (c *controller) GetVolumeGroupSnapshot(ctx context.Context, r *spec.GetVolumeGroupSnapshotRequest) (*spec.GetVolumeGroupSnapshotResponse, error) {
+	if err := require("group snapshot ID", r.GroupSnapshotId); err != nil {
+		return nil, err
+	}
+	members, err := ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
+		return c.members(ctx, petal, r.GroupSnapshotId, r.SnapshotIds)
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(members) == 0:
+		return nil, status.Errorf(codes.NotFound, "group snapshot %q is not there", r.GroupSnapshotId)
+	case len(members) < len(r.SnapshotIds):
+		return nil, invalid("group snapshot %s has %d snapshots, and the request names %d", r.GroupSnapshotId, len(members), len(r.SnapshotIds))
+	}
+	return &spec.GetVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(members)}, nil
+}
+
+// DeleteVolumeGroupSnapshot deletes the snapshots of a group one by one.
+func (c *controller) DeleteVolumeGroupSnapshot(ctx context.Context, r *spec.DeleteVolumeGroupSnapshotRequest) (*spec.DeleteVolumeGroupSnapshotResponse, error) {
+	if err := require("group snapshot ID", r.GroupSnapshotId); err != nil {
+		return nil, err
+	}
+	return &spec.DeleteVolumeGroupSnapshotResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+		members, err := c.members(ctx, petal, r.GroupSnapshotId, r.SnapshotIds)
+		for _, s := range members {
+			if err := c.deleteSnapshot(ctx, petal, volumeOf(s.Disk), s.Name); err != nil {
+				return err
+			}
+		}
+		for _, id := range r.SnapshotIds { // an earlier try may have deleted a snapshot, and not its disk
+			if volume, _, _ := strings.Cut(id, "@"); err == nil && c.owns(volume) {
+				err = c.reap(ctx, petal, volume)
+			}
+		}
+		return err
+	})
+}

@@ -1,0 +1,121 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/appliance/api"
+)
+
+// csiHost is a guest in which petal-csi serves the controller and the node, for a cluster of three.
+// The tests that drive it are in appliance/csi/guest_test.go, since they need gRPC.
+type csiHost struct {
+	*guest
+	cluster *demo
+}
+
+const csiLimit = 3 * time.Hour // for one run of those tests
+
+func startCSI(t *testing.T) csiHost {
+	t.Helper()
+	root, dir := needGuests(t), t.TempDir()
+	must(t, csiLimit, "go", "-C", "../csi", "build", "-trimpath", "-o", dir, "./cmd/petal-csi")
+	must(t, csiLimit, "go", "-C", "../csi", "test", "-trimpath", "-vet=off", "-tags", "guest", "-c", "-o", dir)
+	d := startDemo(t, t.TempDir(), "--nodes", "3", "--size", "16MiB", "--scale", "5")
+	access, err := d.clientOf(1).CreateAccess(context.Background(), api.NewAccess{Name: "kubernetes", Role: api.Operator})
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "token"), []byte(access.Token), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := csiHost{startGuest(t, root, 1), d}
+	h.startMultipath(t)
+	h.must(t, fmt.Sprintf(`
+		mkdir /run/csi && mount -t hostfs -o ro,%s none /run/csi || return
+		/run/csi/petal-csi --socket /run/csi.sock --nodes %s --token-file /run/csi/token --topology \
+			--state /run/notes --host-root /proc/1/root --site rack-1 >/run/csi.log 2>&1 &
+		await test -S /run/csi.sock`, dir, strings.Join([]string{d.serveAPI(1), d.serveAPI(2), d.serveAPI(3)}, ",")))
+	t.Cleanup(func() {
+		if t.Failed() {
+			_, out, _ := h.do("grep -v 'msg=done' /run/csi.log | tail -30; multipath -ll; iscsiadm -m session", time.Minute)
+			t.Log(out)
+		}
+	})
+	return h
+}
+
+var adminListen = regexp.MustCompile(`(?m)^\[admin\]\n(?:[^\[].*\n)*?listen = "(.+)"`)
+
+// serveAPI has a node serve the API over the network, unless it does, and returns the address.
+func (d *demo) serveAPI(number int) string {
+	d.t.Helper()
+	n := node{dir: filepath.Join(d.dir, fmt.Sprint("n", number))}
+	text, _ := os.ReadFile(n.file())
+	if m := adminListen.FindSubmatch(text); m != nil {
+		return string(m[1])
+	}
+	address := fmt.Sprintf("127.0.0.%d:%d", number, freePort(d.t))
+	n.edit(d.t, "[admin]\n", fmt.Sprintf("[admin]\nlisten = %q\n", address))
+	if err := n.client().Reload(context.Background()); err != nil {
+		d.t.Fatal(err)
+	}
+	return address
+}
+
+var csiSummary = regexp.MustCompile(`(?m)^(--- |SUCCESS!).*`)
+
+// passes runs tests in the guest. Afterwards nothing of their volumes may be left, there or in the cluster.
+func (h csiHost) passes(t *testing.T, tests, args string) {
+	t.Helper()
+	status, out, err := h.do(fmt.Sprintf("/run/csi/csi.test -test.v -ginkgo.no-color -test.run '^TestGuest(%s)$' %s", tests, args), csiLimit)
+	summary := csiSummary.FindAllString(out, -1)
+	if err != nil || status != 0 || len(summary) <= strings.Count(tests, "|") {
+		t.Fatalf("%s %s: status %d, %v\n%s", tests, args, status, err, out)
+	}
+	t.Log(args, "\n", strings.Join(summary, "\n"))
+	if _, left := h.run(t, `
+		shopt -s nullglob
+		echo /sys/class/iscsi_session/* /sys/block/{sd,dm-}* /etc/iscsi/nodes/* /var/lib/iscsi/nodes/* /run/notes/* /run/kubelet/*
+		shopt -u nullglob
+		grep -e kubelet -e csi- /proc/mounts; grep ^/ /etc/multipath/wwids`); left != "" {
+		t.Errorf("left in the host: %s", left)
+	}
+	ctx, c := context.Background(), h.cluster.clientOf(3)
+	if err := c.Sync(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if st, err := c.Status(ctx); err != nil || st.Disks != 1 || st.Targets != 1 || st.Snapshots != 0 {
+		t.Errorf("%d disks, %d targets and %d snapshots, where the demo has one disk with its target (%v)", st.Disks, st.Targets, st.Snapshots, err)
+	}
+}
+
+// TestCSI: the driver for Kubernetes passes csi-sanity on a real kernel, keeps data, and goes on
+// without the node that it talks to.
+func TestCSI(t *testing.T) {
+	h := startCSI(t)
+	h.passes(t, "Sanity", "-repeats 2")
+	h.passes(t, "Grow|LatePath|KeepsData|ReadOnly", "-test.parallel 5")
+	h.cluster.play("kill", 1)
+	h.cluster.awaitHealth(3, "n1 is missed", func(h api.Health) bool { return h.State == "degraded" && h.Served == 100 })
+	h.passes(t, "Cycles", "-cycles 2 -paths 2")
+}
+
+// TestCSISoak: csi-sanity with file systems and with raw volumes; then 200 volumes are made, attached,
+// written, snapshotted, restored, cloned and deleted, ten at a time; then a host is shut out.
+func TestCSISoak(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: takes an hour; PETAL_SOAK=1 runs it")
+	}
+	h := startCSI(t)
+	h.passes(t, "Sanity", "-access mount")
+	h.passes(t, "Sanity", "-access block")
+	h.passes(t, "Cycles", "-cycles 200")
+	h.passes(t, "ShutOut", "")
+}
