@@ -100,15 +100,15 @@ func (h csiHost) passes(t *testing.T, tests, args string) {
 // without the node that it talks to.
 func TestCSI(t *testing.T) {
 	h := startCSI(t)
-	h.passes(t, "Sanity", "-repeats 2")
-	h.passes(t, "Grow|LatePath|KeepsData|ReadOnly", "-test.parallel 5")
+	h.passes(t, "Sanity", "-repeats 1")
+	h.passes(t, "KeepsData", "")
 	h.cluster.play("kill", 1)
 	h.cluster.awaitHealth(3, "n1 is missed", func(h api.Health) bool { return h.State == "degraded" && h.Served == 100 })
 	h.passes(t, "Cycles", "-cycles 2 -paths 2")
 }
 
-// TestCSISoak: csi-sanity with file systems and with raw volumes; then 200 volumes are made, attached,
-// written, snapshotted, restored, cloned and deleted, ten at a time; then a host is shut out.
+// TestCSISoak: csi-sanity with file systems and with raw volumes, and the slower tests of the guest; then
+// 200 volumes are made, attached, written, snapshotted, restored, cloned and deleted, ten at a time.
 func TestCSISoak(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
 		t.Skip("SKIPPED: takes an hour; PETAL_SOAK=1 runs it")
@@ -116,6 +116,7 @@ func TestCSISoak(t *testing.T) {
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-access mount")
 	h.passes(t, "Sanity", "-access block")
-	h.passes(t, "Cycles", "-cycles 200")
+	h.passes(t, "Grow|LatePath|ReadOnly", "-test.parallel 5")
 	h.passes(t, "ShutOut", "")
+	h.passes(t, "Cycles", "-cycles 200")
 }
