@@ -341,6 +341,10 @@ func testToken(t *testing.T, p *petal, _ client) {
 // testDeadNode: the driver goes on without its node, and believes none that is cut off from the others.
 func testDeadNode(t *testing.T, p *petal, c client) {
 	id := c.create("v", mib, "", nil)
+	eventually(t, "all three nodes vote", func() bool {
+		st, err := p.Status(t.Context())
+		return err == nil && len(st.Cluster.Voters) == 3
+	})
 	lone := p.serve(t, Config{Prefix: "dead", Nodes: p.addresses[2:]})
 	check(t, p.Cut(t.Context(), true))
 	c.refuses(codes.Unavailable, p.addresses[2])(lone.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: volumeID("dead", "made-meanwhile")}))

@@ -102,6 +102,10 @@ func TestCSI(t *testing.T) {
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-repeats 1")
 	h.passes(t, "KeepsData", "")
+	eventually(t, healLimit, "all three nodes vote", func() bool {
+		st, err := h.cluster.clientOf(3).Status(context.Background())
+		return err == nil && len(st.Cluster.Voters) == 3
+	})
 	h.cluster.play("kill", 1)
 	h.cluster.awaitHealth(3, "n1 is missed", func(h api.Health) bool { return h.State == "degraded" && h.Served == 100 })
 	h.passes(t, "Cycles", "-cycles 2 -paths 2")
