@@ -150,7 +150,7 @@ func TestGuestCycles(t *testing.T) {
 		wg.Go(func() {
 			for i := range numbers {
 				kind := []string{"ext4", "raw", "xfs", "ext4", "raw", "ext4", "raw", "ext4", "raw", "ext4"}[i%10] // XFS writes a log of 64 MiB
-				t.Run(fmt.Sprint(i, "-", kind), func(t *testing.T) { cycle(connect(t, *socket), fmt.Sprint("cycle-", i), kind) })
+				t.Run(fmt.Sprint(i, "-", kind), func(t *testing.T) { cycle(connect(t, *socket), fmt.Sprint("cycle-", i), kind, i%3 == 0) })
 			}
 		})
 	}
@@ -162,8 +162,9 @@ func TestGuestCycles(t *testing.T) {
 }
 
 // cycle restores a snapshot beside the volume in use, and clones the volume after it has been unstaged
-// with data that only the kernel had. The volume is deleted before its snapshot.
-func cycle(c client, name, kind string) {
+// with data that only the kernel had. The volume is deleted before its snapshot. Attaching takes most
+// of the time, so the restored volume is attached only with useRestored.
+func cycle(c client, name, kind string, useRestored bool) {
 	first := c.start(c.create(name, sizes[kind], "", nil), kind)
 	if n := first.sessions(); n != *paths {
 		c.t.Errorf("%d sessions, want %d", n, *paths)
@@ -172,12 +173,14 @@ func cycle(c client, name, kind string) {
 	snapshot := c.snapshot(name, first.volume)
 	after := first.write(false)
 
-	restored := c.start(c.create(name+"-restored", 2*sizes[kind], snapshot, nil), kind)
-	restored.verify(before)
-	if restored.size() <= sizes[kind] {
-		c.t.Errorf("a snapshot was restored to twice its size, and has %d bytes", restored.size())
+	restored := c.create(name+"-restored", 2*sizes[kind], snapshot, nil)
+	if useRestored {
+		p := c.start(restored, kind)
+		if p.verify(before); p.size() <= sizes[kind] {
+			c.t.Errorf("a snapshot was restored to twice its size, and has %d bytes", p.size())
+		}
+		p.stop()
 	}
-	restored.stop()
 	first.stop()
 
 	clone := c.create(name+"-clone", 0, first.volume, nil)
@@ -186,7 +189,7 @@ func cycle(c client, name, kind string) {
 	cloned.verify(after)
 	cloned.stop()
 	c.deleteSnapshot(snapshot)
-	c.delete(restored.volume, clone)
+	c.delete(restored, clone)
 }
 
 // TestGuestGrow expands volumes in use.

@@ -41,7 +41,7 @@ func startCSI(t *testing.T) csiHost {
 		mkdir /run/csi && mount -t hostfs -o ro,%s none /run/csi || return
 		/run/csi/petal-csi --socket /run/csi.sock --nodes %s --token-file /run/csi/token --topology \
 			--state /run/notes --host-root /proc/1/root --site rack-1 >/run/csi.log 2>&1 &
-		await test -S /run/csi.sock`, dir, strings.Join([]string{d.serveAPI(1), d.serveAPI(2), d.serveAPI(3)}, ",")))
+		await test -S /run/csi.sock`, dir, strings.Join([]string{d.dashboard(1), d.dashboard(2), d.dashboard(3)}, ",")))
 	t.Cleanup(func() {
 		if t.Failed() {
 			_, out, _ := h.do("grep -v 'msg=done' /run/csi.log | tail -30; multipath -ll; iscsiadm -m session", time.Minute)
@@ -49,24 +49,6 @@ func startCSI(t *testing.T) csiHost {
 		}
 	})
 	return h
-}
-
-var adminListen = regexp.MustCompile(`(?m)^\[admin\]\n(?:[^\[].*\n)*?listen = "(.+)"`)
-
-// serveAPI has a node serve the API over the network, unless it does, and returns the address.
-func (d *demo) serveAPI(number int) string {
-	d.t.Helper()
-	n := node{dir: filepath.Join(d.dir, fmt.Sprint("n", number))}
-	text, _ := os.ReadFile(n.file())
-	if m := adminListen.FindSubmatch(text); m != nil {
-		return string(m[1])
-	}
-	address := fmt.Sprintf("127.0.0.%d:%d", number, freePort(d.t))
-	n.edit(d.t, "[admin]\n", fmt.Sprintf("[admin]\nlisten = %q\n", address))
-	if err := n.client().Reload(context.Background()); err != nil {
-		d.t.Fatal(err)
-	}
-	return address
 }
 
 var csiSummary = regexp.MustCompile(`(?m)^(--- |SUCCESS!).*`)
@@ -111,16 +93,23 @@ func TestCSI(t *testing.T) {
 	h.passes(t, "Cycles", "-cycles 2 -paths 2")
 }
 
-// TestCSISoak: csi-sanity with file systems and with raw volumes, and the slower tests of the guest; then
-// 200 volumes are made, attached, written, snapshotted, restored, cloned and deleted, ten at a time.
+// TestCSISoak: csi-sanity with file systems and with raw volumes, and the slower tests of the guest.
 func TestCSISoak(t *testing.T) {
 	if os.Getenv("PETAL_SOAK") == "" {
-		t.Skip("SKIPPED: takes an hour; PETAL_SOAK=1 runs it")
+		t.Skip("SKIPPED: takes minutes; PETAL_SOAK=1 runs it")
 	}
 	h := startCSI(t)
 	h.passes(t, "Sanity", "-access mount")
 	h.passes(t, "Sanity", "-access block")
 	h.passes(t, "Grow|LatePath|ReadOnly", "-test.parallel 5")
 	h.passes(t, "ShutOut", "")
-	h.passes(t, "Cycles", "-cycles 200")
+}
+
+// TestCSISoakCycles: 200 volumes are made, attached, written, snapshotted, restored, cloned and deleted,
+// ten at a time.
+func TestCSISoakCycles(t *testing.T) {
+	if os.Getenv("PETAL_SOAK") == "" {
+		t.Skip("SKIPPED: takes most of an hour; PETAL_SOAK=1 runs it")
+	}
+	startCSI(t).passes(t, "Cycles", "-cycles 200")
 }
