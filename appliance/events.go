@@ -39,11 +39,13 @@ func rule(kind, text string, e effect, topic string) eventRule {
 
 const topicDown = "down"
 
+var goesDown = rule("member", `node \S+ does not answer`, needsSomebody, topicDown)
+
 // eventRules say which events need somebody. They go by the texts because these are all that the
 // agreed state has, also of events that an older release has written. The first rule that fits
 // counts. docs/monitoring.md lists them.
 var eventRules = []eventRule{
-	rule("member", `node \S+ does not answer`, needsSomebody, topicDown),
+	goesDown,
 	rule("member", `node \S+ answers again`, resolves, topicDown),
 	rule("member", `node \S+ is no longer a member`, mayResolve, topicDown),
 	rule("member", `node \S+ is lost for good`, mayResolve, topicDown),
@@ -78,6 +80,11 @@ func describeEvents(s *meta.State, after uint64) []api.Event {
 		return out
 	}
 	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.Server]bool{}}
+	for _, srv := range s.Servers() { // the event that it went down may have left the log
+		t.excused[srv.ID] = t.maintained[srv.ID] && !srv.Down.IsZero() && !slices.ContainsFunc(all, func(e *meta.Event) bool {
+			return e.Server == srv.ID && goesDown.text.MatchString(e.Text)
+		})
+	}
 	for _, e := range all {
 		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: e.Text}
 		if t.judge(e, &x); e.Number <= after {

@@ -65,7 +65,11 @@ func eventsThatNeedSomebody(t *testing.T) {
 	for i := range meta.MaxEvents {
 		agree(note("disk", fmt.Sprint(i)))
 	}
-	after("-down 3", up(3), down(2), up(2))
+	after("-down 3", up(3), down(2))
+	for i := range meta.MaxEvents {
+		agree(note("disk", fmt.Sprint("later ", i)))
+	}
+	after("+down 2", maintain(false))
 }
 
 // TestEventRulesFitTheTexts fails when an event is reworded, and its rule is not.

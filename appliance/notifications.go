@@ -30,15 +30,11 @@ func (a *appliance) TestNotify(ctx context.Context) ([]api.Notified, error) {
 }
 
 // notifyProblems lists the receivers of this node that are not told what they should be.
-func (a *appliance) notifyProblems(s *meta.State) (out []string) {
-	outcomes := a.notifier.Outcomes()
-	for _, o := range outcomes {
+func (a *appliance) notifyProblems() (out []string) {
+	for _, o := range a.notifier.Outcomes() {
 		if o.Error != "" {
 			out = append(out, fmt.Sprintf("notifications by %s are not delivered: %s; they are tried again, and `petal notify test` tries at once", o.Receiver, o.Error))
 		}
-	}
-	if len(outcomes) > 0 && len(s.Servers()) > 0 && s.Release() < releaseOfDeliveries {
-		out = append(out, "events are not sent to webhook or mail until all nodes are upgraded")
 	}
 	return out
 }
@@ -61,7 +57,7 @@ func (n notifiedNode) View(receiver string) notify.View {
 	node := n.a.node
 	s := node.State()
 	d := s.Delivery(receiver)
-	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Agrees: len(s.Servers()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Servers()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Server), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
 	for _, srv := range s.Servers() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {

@@ -33,7 +33,7 @@ func (a *appliance) Status(context.Context) (api.Status, error) {
 	out.Problems = append(out.Problems, replicationProblems(state)...)
 	out.Problems = append(out.Problems, offerProblems(state)...)
 	out.Problems = append(out.Problems, certificateProblems(a.admin.certificate.Load())...)
-	out.Problems = append(out.Problems, a.notifyProblems(state)...)
+	out.Problems = append(out.Problems, a.notifyProblems()...)
 	scrub := describeScrub(state, a.started, time.Now())
 	out.Problems = append(out.Problems, scrubProblems(scrub)...)
 	out.Scrub, scrub.Findings = &scrub, nil

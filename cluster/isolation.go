@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"petal/placement"
 )
@@ -48,10 +49,11 @@ func (n *Node) leasesChanged(ids []placement.Server, better bool) {
 	if same {
 		return
 	}
+	at := n.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
 	if len(is) > 0 {
-		n.logEvent("cut-off", fmt.Sprintf("%s does not reach %s, which another node does: its portals are closed", n.opt.Name, strings.Join(n.serverNames(is), " and ")), nil)
+		n.logEvent("cut-off", fmt.Sprintf("%s does not reach %s, which another node does: its portals are closed since %s UTC", n.opt.Name, strings.Join(n.serverNames(is), " and "), at), nil)
 	} else {
-		n.logEvent("cut-off", fmt.Sprintf("%s reaches %s again, or no other node does: its portals are open", n.opt.Name, strings.Join(n.serverNames(was), " and ")), nil)
+		n.logEvent("cut-off", fmt.Sprintf("%s reaches %s again, or no other node does: its portals are open since %s UTC", n.opt.Name, strings.Join(n.serverNames(was), " and "), at), nil)
 	}
 	for _, f := range told {
 		f()

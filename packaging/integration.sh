@@ -8,13 +8,15 @@ export PETAL_BIN=$PWD/bin/petal
 logs=$(mktemp -d)
 trap 'rm -rf "$logs"' EXIT
 go test -vet=off -c -o bin/petal-integration.run ./appliance/integration
+export limit=30m # for one test
+[ -n "${PETAL_SOAK:-}" ] && limit=0
 at_a_time=1
 [ "$(id -u)" = 0 ] && at_a_time=3
 cd appliance/integration
 
 # The longest tests start first, so that none of them is left to run alone at the end. Those with
 # guests come before those with loads, which would slow them down.
-longest="TestKernelCluster TestKernel TestOffload TestKernelThin TestConformanceOfFour TestDisksComeAndGo TestParity TestThreeCopies TestNodesComeAndGo"
+longest="TestKernelCluster TestKernel TestCSI TestOffload TestKernelThin TestConformanceOfFour TestDisksComeAndGo TestParity TestThreeCopies TestNodesComeAndGo TestDashboardPages"
 tests=$(../../bin/petal-integration.run -test.list "${1:-.}")
 ordered() {
 	for test in $longest; do grep -x "$test" <<<"$tests" || true; done
@@ -24,7 +26,7 @@ ordered() {
 # one LOGS TEST leaves a log only if the test fails.
 one() {
 	local log=$1/$2 code=0
-	../../bin/petal-integration.run -test.v -test.timeout 30m -test.run "^$2\$" >"$log" 2>&1 || code=1
+	../../bin/petal-integration.run -test.v -test.timeout "$limit" -test.run "^$2\$" >"$log" 2>&1 || code=1
 	grep -av -e '^=== ' -e '^    --- PASS' -e '^        --- PASS' -e '^PASS$' "$log" || true
 	[ $code = 0 ] && rm "$log"
 }

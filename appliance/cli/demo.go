@@ -48,7 +48,8 @@ CMD finds in its environment: PETAL_URL (as in the ready line), PETAL_PORTALS
 (ADDRESS:PORT of each node, separated by spaces), PETAL_DIR, and PETAL_ADMIN (the
 first node's admin socket, so that "petal status" works). DIR/nI holds node I:
 petal.toml, pid, log, and its data. A DIR that is kept starts again with its data;
-without --dir everything is removed at the end.`,
+without --dir everything is removed at the end. SIGHUP has a node read its
+petal.toml again, which the next demo writes anew.`,
 		flags: []cli.Flag{
 			&cli.IntFlag{Name: "nodes", Usage: "start `N` nodes, 1 to 64", DefaultText: "those that DIR has, else 4", Value: 4},
 			&cli.StringFlag{Name: "dir", Usage: "keep everything in `DIR`", DefaultText: "a temporary directory"},

@@ -68,7 +68,7 @@ const (
 )
 
 var (
-	webAddress = regexp.MustCompile(`(?i)https?://`)
+	webAddress = regexp.MustCompile(`://`)
 	mailbox    = regexp.MustCompile(`^[A-Za-z0-9._%+=/'-]{1,64}@[A-Za-z0-9.-]{1,189}$`)
 	serverName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
 	mailUser   = regexp.MustCompile(`^\P{C}{1,255}$`)

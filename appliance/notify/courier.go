@@ -29,7 +29,7 @@ const (
 	skipAfter  = 200 // so many that need nobody are recorded as dealt with, long before they leave the log
 )
 
-// courier tells one receiver. Only ownFailure is used by other goroutines than that of run.
+// courier tells one receiver. Only ownFailure and works are used by other goroutines than that of run.
 type courier struct {
 	receiver
 	node   Node
@@ -37,6 +37,7 @@ type courier struct {
 	log    *slog.Logger
 
 	ownFailure atomic.Pointer[string] // why own could not be delivered; nil if it was
+	works      atomic.Bool            // a test has arrived since the last look
 
 	conf config.Notify // at the last look
 	backlog
@@ -79,7 +80,7 @@ func (c *courier) run(ctx context.Context) {
 // look does what is due.
 func (c *courier) look(ctx context.Context) {
 	conf := c.node.Config()
-	if !reflect.DeepEqual(conf, c.conf) { // it may mend what has failed
+	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // what has failed may be mended
 		c.conf, c.changed, c.tried = conf, time.Time{}, time.Time{}
 	}
 	if !c.set(conf) {
@@ -114,6 +115,7 @@ func (c *courier) watchQuorum(v View) {
 			add(time.Now(), " has the quorum again")
 		}
 		c.lost, c.told = time.Time{}, false
+	case v.Removed: // as its operator has wanted
 	case c.lost.IsZero():
 		c.lost = time.Now()
 	case !c.told && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:

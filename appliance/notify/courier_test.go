@@ -35,8 +35,8 @@ type testNode struct {
 	notifier *Notifier
 	stop     func()
 
-	conf              config.Notify
-	down, cut, before bool
+	conf                       config.Notify
+	down, cut, before, removed bool
 	// send decides on a message, if it is not nil. It is called without the lock.
 	send func(context.Context) (delivered bool, err error)
 }
@@ -143,7 +143,7 @@ func (n *testNode) Status() api.Status { return api.Status{Node: fmt.Sprint("n",
 func (n *testNode) View(string) (v View) {
 	n.w.do(func() {
 		p := n.w.progress
-		v = View{Self: n.id, Quorum: !n.cut, Agrees: true, LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
+		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true, LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
 		if n.before {
 			v.Before = 1
 		}
@@ -321,5 +321,29 @@ func TestQuorumIsLost(t *testing.T) {
 		w.do(func() { w.nodes[1].cut, w.nodes[1].send = false, nil })
 		w.after(6*time.Minute, "petal n1: resolved: node n1 has the quorum again (and 1 more)")
 		w.wantFailure("")
+	})
+}
+
+func TestRemovedNodeSaysNothing(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.do(func() { w.nodes[1].cut, w.nodes[1].removed = true, true })
+		w.after(time.Hour, "")
+	})
+}
+
+// TestTestEndsThePause: what waits is sent as soon as a test message has arrived.
+func TestTestEndsThePause(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.each(func(n *testNode) { n.send = func(context.Context) (bool, error) { return false, errors.New("away") } })
+		w.log(1, api.Event{Attention: true})
+		w.after(time.Hour, "")
+		for attempts, was := 0, 0; was == 0 || attempts == was; time.Sleep(time.Second) { // until the next long pause begins
+			w.do(func() { was, attempts = attempts, w.attempts })
+		}
+		time.Sleep(10 * time.Second)
+		w.each(func(n *testNode) { n.send = nil })
+		w.nodes[1].notifier.Test(w.t.Context())
+		w.do(func() { w.got = nil })
+		w.after(10*time.Second, "4-4")
 	})
 }

@@ -118,9 +118,9 @@ func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err
 	var refused partlyError
 	for _, to := range conf.MailTo {
 		var answer *textproto.Error
-		if err = c.Rcpt(to); errors.As(err, &answer) && answer.Code >= 500 {
+		if err = c.Rcpt(to); errors.As(err, &answer) { // even if only for now: one full mailbox must not keep all from being told
 			refused = append(refused, to)
-		} else if err != nil { // it may work later
+		} else if err != nil {
 			return "the recipient " + to, err
 		}
 	}

@@ -40,6 +40,7 @@ type Node interface {
 type View struct {
 	Self      uint32
 	Quorum    bool
+	Removed   bool // other nodes say that this one is no member any more
 	Agrees    bool // all nodes know Progress
 	Before    int  // the nodes with lower numbers that this one is connected to
 	LastEvent uint64
@@ -134,6 +135,8 @@ func (n *Notifier) Test(ctx context.Context) []api.Notified {
 		all.Go(func() {
 			if err := c.tell(ctx, conf, m); err != nil {
 				outcome.Error = err.Error()
+			} else {
+				c.works.Store(true)
 			}
 		})
 	}

@@ -184,7 +184,7 @@ func TestMail(t *testing.T) {
 		{server: "starttls", offers: "PLAIN", client: "starttls", user: "user", untrusted: true, want: "the certificate"},
 		{server: "tls", offers: "PLAIN", client: "tls", user: "other", want: "refused the login (535)"},
 		{server: "none", client: "none", to: "gone@example.com", arrives: true, want: "delivered, but the server refused gone@example.com"},
-		{server: "none", client: "none", to: "later@example.com", want: "refused the recipient later@example.com: 451 not now"},
+		{server: "none", client: "none", to: "later@example.com", arrives: true, want: "delivered, but the server refused later@example.com"},
 	} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {

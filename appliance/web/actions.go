@@ -65,7 +65,7 @@ func createDisk(v *view) (form, error) {
 	return form{title: "Create a disk", role: api.Operator, Button: "Create", Back: link("disks"),
 		About: []string{"The disk gets a target of its own. It takes only the space that hosts write."},
 		Fields: []field{nameField, {Name: "size", Label: "Size", Help: "Such as 100 GiB or 2 TB.", Required: true},
-			{Name: "scheme", Label: "Scheme", Options: schemes, Help: "stripe has one copy, mirror two and mirror3 three. The default is mirror where there are two nodes."},
+			{Name: "scheme", Label: "Scheme", Options: schemes, Help: "stripe has one copy, mirror two and mirror3 three. The default is mirror from two nodes on."},
 			{Name: "block", Label: "Block size", Options: []string{"512", "4096"}}, hostsField},
 		do: func(ctx context.Context, c *api.Client, in entries) (_, _ string, err error) {
 			d := api.NewDisk{Name: in.text("name"), Scheme: in.text("scheme"), BlockSize: 512, Initiators: in.words("hosts")}
@@ -83,7 +83,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 	return form{title: "Resize " + d.Name, Button: "Resize",
 		About: []string{fmt.Sprintf("The disk has %s now. Hosts are told of the new size; the file system on it is grown on the host.", size(d.Size))},
 		Fields: []field{{Name: "size", Label: "New size", Help: "Such as 200 GiB.", Required: true},
-			{Name: "confirm", Label: "Only to make it smaller, type " + d.Name, Help: "All data beyond the new size is lost."}},
+			{Name: "confirm", Label: "Only to make it smaller, type " + d.Name, Help: "All data beyond the new size is lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			bytes, err := in.size("size", d.BlockSize)
 			shrink := in.confirm(d.Name) == nil
@@ -93,7 +93,7 @@ func resizeDisk(_ *view, d api.Disk) form {
 				err = &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%s is less than the %s that %s has, and the data beyond it would be lost.", size(bytes), size(d.Size), d.Name),
 					Advice: "Type the disk's name if this is what you want."}
 			default:
-				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink})
+				_, err = c.ChangeDisk(ctx, d.Name, api.DiskChange{Size: &bytes, Shrink: shrink, Force: shrink && in.ticked("force")})
 			}
 			return fmt.Sprintf("Disk %s has %s now.", d.Name, size(bytes)), diskLink(d.Name), err
 		}}
@@ -174,7 +174,7 @@ func makeSnapshot(_ *view, d api.Disk) form {
 
 func cloneSnapshot(s api.Snapshot) form {
 	return form{title: "Clone " + s.String(), Button: "Clone", Fields: []field{nameField, hostsField},
-		About: []string{"The clone is a new disk with a target of its own. It shares the snapshot's data until it is written."},
+		About: []string{"The clone is a new disk with a target of its own. It shares the snapshot's data until it is written, but not the list of hosts that may use it."},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			d, err := c.CreateDisk(ctx, api.NewDisk{Name: in.text("name"), From: s.String(), Initiators: in.words("hosts")})
 			return fmt.Sprintf("Disk %s is a clone of %s.", d.Name, s), diskLink(d.Name), err
@@ -183,7 +183,7 @@ func cloneSnapshot(s api.Snapshot) form {
 
 func rollBack(s api.Snapshot) form {
 	return form{title: "Roll back to " + s.String(), Button: "Roll back", Confirm: s.Disk,
-		About:  []string{fmt.Sprintf("%s becomes as it was at %s. What was written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created))},
+		About:  []string{fmt.Sprintf("%s becomes as it was at %s, with a size of %s. What was written since its latest snapshot is lost, unless you keep it.", s.Disk, when(s.Created), size(s.Size))},
 		Fields: []field{{Name: "keep", Label: "Keep the present contents as the snapshot", Help: "A name. Empty: they are lost."}, forceField},
 		do: func(ctx context.Context, c *api.Client, in entries) (string, string, error) {
 			_, err := c.RollBack(ctx, s.Disk, api.Rollback{Snapshot: s.Name, KeepAs: in.text("keep"), Force: in.ticked("force")})
@@ -228,9 +228,15 @@ func drainBrick(v *view, n api.Node, on bool) form {
 	})
 }
 
-func maintainNode(_ *view, n api.Node, on bool) form {
+func maintainNode(v *view, n api.Node, on bool) form {
 	f := form{title: "Maintenance of " + n.Name, role: api.Operator, Button: "Begin the maintenance",
 		About: []string{"The node will be off for a while and come back with its data, so its copies are not made anew elsewhere. This does not stop it."}}
+	switch fate := fateOf(n, read(v, &v.d.lists.disks), nil); {
+	case fate.Majority:
+		f.About = append(f.About, "As things are now, the other nodes have no majority without it, and nothing is served while it is off.")
+	case fate.Lost.Count+fate.Stops.Count > 0:
+		f.About = append(f.About, fmt.Sprintf("As things are now, %s would not be served while it is off.", count(fate.Lost.Count+fate.Stops.Count, "disk")))
+	}
 	if !on {
 		f.Button, f.About = "End the maintenance", []string{"If the node is down for long from now on, other nodes get its copies."}
 	}

@@ -3,6 +3,7 @@ package web
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"petal/appliance/api"
 )
@@ -76,6 +77,7 @@ func alarmOf(st api.Status, nodes []api.Node) alarm {
 	}
 	if !st.Cluster.Quorum {
 		a.Tone, a.Headline = bad, fmt.Sprintf("%s hears from no majority of the nodes. It serves no disks, and what it shows may be old.", st.Node)
+		a.Fix = slices.Insert(a.Fix, 0, fmt.Sprintf("ask another node first: if the others run, it is %s that is cut off, and they go on without it", st.Node))
 	}
 	return a
 }
@@ -160,7 +162,8 @@ func (a *alarm) addDisks(unwell []api.Unwell) {
 
 // reasons gathers the sentences of disks, most of which say the same.
 type reasons struct {
-	all   int // disks
+	all   int  // disks
+	more  bool // some are left out
 	order []string
 	disks map[string][]string // that say each
 }
@@ -170,6 +173,10 @@ func (r *reasons) add(disk string, sentences []string) {
 		r.disks = map[string][]string{}
 	}
 	for _, s := range sentences {
+		if strings.Contains(s, "--accept-loss") { // what loses data is to be read on the disk's page, with all that belongs to it
+			r.more = true
+			continue
+		}
 		if r.disks[s] == nil {
 			r.order = append(r.order, s)
 		}
@@ -186,6 +193,9 @@ func (r *reasons) sentences() (out []string) {
 			s = some(r.disks[s]) + ": " + s
 		}
 		out = append(out, s)
+	}
+	if r.more || len(r.order) > most {
+		out = append(out, "the pages of the disks say more")
 	}
 	return out
 }

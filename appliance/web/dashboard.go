@@ -26,6 +26,7 @@ type Source interface {
 	Disks(ctx context.Context) ([]api.Disk, error)
 	Disk(ctx context.Context, name string) (api.Disk, error)
 	Snapshots(ctx context.Context, disk string) ([]api.Snapshot, error)
+	Target(ctx context.Context, name string) (api.Target, error)
 	Replications(ctx context.Context) ([]api.Replication, error)
 	Events(ctx context.Context, after uint64) ([]api.Event, error)
 }

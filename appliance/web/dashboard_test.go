@@ -34,6 +34,7 @@ type cluster struct {
 		Events       []api.Event
 		Activity     api.Activity
 		Sessions     []api.NodeSession
+		Target       api.Target
 	}
 	mu      sync.Mutex
 	hangs   chan struct{} // if set, Moves waits for it
@@ -71,6 +72,8 @@ func (c *cluster) Replications(ctx) ([]api.Replication, error)   { return c.List
 func (c *cluster) Events(ctx, uint64) ([]api.Event, error)       { return c.Lists.Events, nil }
 func (c *cluster) Activity(ctx) (api.Activity, error)            { return locked(c, &c.Lists.Activity) }
 func (c *cluster) AllSessions(ctx) ([]api.NodeSession, error)    { return c.Lists.Sessions, nil }
+
+func (c *cluster) Target(ctx, string) (api.Target, error) { return c.Lists.Target, nil }
 
 func (c *cluster) Moves(ctx) (api.Moves, error) {
 	if hangs, _ := locked(c, &c.hangs); hangs != nil {

@@ -40,6 +40,9 @@ type field struct {
 	Check, Required   bool
 }
 
+// inPageWords turns advice about the flags of commands into advice about fields.
+var inPageWords = strings.NewReplacer("use --force", `tick "`+forceField.Label+`"`, "leave --lun out", "leave the LUN empty")
+
 // outcome is what the page after a form says of it.
 type outcome struct {
 	Done     string
@@ -87,7 +90,8 @@ func (a action) submit(v *view) {
 		v.d.lists.changed()
 	}
 	if err != nil {
-		f.Refusal = asError(err)
+		f.Refusal = new(*asError(err))
+		f.Refusal.Advice = inPageWords.Replace(f.Refusal.Advice)
 		for i := range f.Fields {
 			f.Fields[i].Value = in.text(f.Fields[i].Name)
 		}
@@ -115,6 +119,9 @@ func (e entries) size(name string, block int) (uint64, error) {
 	bytes, err := config.ParseSize(strings.ReplaceAll(e.text(name), "\u00a0", " ")) // as copied from a page
 	if err != nil {
 		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + err.Error(), Advice: "Write a size such as 100 GiB or 1.5 TB."}
+	}
+	if strings.Trim(e.text(name), "0123456789.") == "" { // nobody means bytes here, and a disk that shrinks to so few has lost all
+		return 0, &api.Error{Kind: api.Invalid, Message: "Size: " + e.text(name) + " has no unit.", Advice: "Write a size such as 100 GiB or 1.5 TB."}
 	}
 	if b := uint64(block); bytes%b != 0 && bytes < math.MaxUint64-b {
 		bytes += b - bytes%b

@@ -58,6 +58,7 @@ func TestFormsTakeWhatPeopleType(t *testing.T) {
 	s.expect(w, 422, "a fraction has a point")
 	s.expect(w, 422, `value="iqn.a, iqn.b`)
 	s.expect(s.send("POST", "/ui/do/create", create(strings.Repeat("1", maxForm))), 422, "longer than 64")
+	s.expect(s.send("POST", "/ui/do/resize?disk=data", url.Values{"size": {"500"}, "confirm": {"data"}}), 422, "500 has no unit")
 	s.expect(s.send("POST", "/ui/do/map?disk=data", url.Values{"target": {"t"}, "lun": {"256"}}), 422, "0 to 255")
 	s.changed()
 	s.expect(s.send("POST", "/ui/do/create", create("1.5\u00a0GB")), 303, "/ui/disk?name=web")

@@ -25,6 +25,7 @@ type lists struct {
 	space        kept[api.Space]
 	activity     kept[api.Activity]
 	history      history
+	addresses    sync.Map // of the nodes' dashboards by their names; they are needed when these do not answer
 }
 
 // For how long lists are taken as they are: those that tell of failures, those that change each
@@ -56,6 +57,13 @@ func newLists(s Source) *lists {
 		a, err := s.Activity(ctx)
 		if err == nil {
 			l.history.add(a)
+		}
+		for _, n := range a.Nodes {
+			if n.Listen == "" {
+				l.addresses.Delete(n.Name)
+			} else {
+				l.addresses.Store(n.Name, n.Listen)
+			}
 		}
 		return a, err
 	}, freshLoad)

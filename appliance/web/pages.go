@@ -177,8 +177,34 @@ func diskPage(v *view) page {
 		Load     api.Load
 		Latest   []api.Snapshot
 		Logins   []api.NodeSession
-	}{d, p.draw(), holdings(p.links), of.loadIn(p.activity), first(v.snapshots(d.Name), fewRows), first(sessions, rowsOnPage)}
+		Mapped   []mapping
+	}{d, p.draw(), holdings(p.links), of.loadIn(p.activity), first(v.snapshots(d.Name), fewRows), first(sessions, rowsOnPage), v.mappings(d)}
 	return page{Title: "Disk " + d.Name, template: "disk", Section: "Disks", Of: of, Data: data}
+}
+
+// mapping is where hosts find a disk, and which of them do.
+type mapping struct {
+	api.Export
+	Who string
+}
+
+func (v *view) mappings(d api.Disk) (out []mapping) {
+	for _, x := range d.Exports {
+		t, err := v.d.Source.Target(v.r.Context(), x.Target)
+		if v.note(err); err != nil {
+			continue
+		}
+		lun, _ := find(t.LUNs, func(l api.LUN) bool { return l.Number == x.LUN })
+		who := cmp.Or(some(lun.Initiators), some(t.Initiators), "every host")
+		if len(t.Subnets) > 0 {
+			who += ", from " + some(t.Subnets)
+		}
+		if t.CHAP.User != "" || len(t.Users) > 0 {
+			who += ", with CHAP"
+		}
+		out = append(out, mapping{x, who})
+	}
+	return out
 }
 
 func snapshotsPage(v *view) page {
@@ -234,6 +260,9 @@ func brickRows(nodes []api.Node, a api.Activity) (out []brickRow) {
 	for _, n := range nodes {
 		for _, b := range n.Bricks {
 			space, _ := find(activityOf(a, n.Name).Bricks, func(s api.BrickSpace) bool { return s.Number == b.Number })
+			if n.Draining || b.Draining { // however it has grown, it gets no more
+				space.FullAt = nil
+			}
 			out = append(out, brickRow{b, n.Name, space, percent(usedOf([]api.BrickSpace{space}))})
 		}
 	}

@@ -190,6 +190,7 @@ func TestNoFalseComfort(t *testing.T) {
 		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Status.Cluster.Quorum = false }},
 		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "failed"}} }},
 		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "missing"}} }},
+		{"disk?name=data", "every host", func(s *site) { s.Lists.Target.LUNs = []api.LUN{{Number: 3, Initiators: []string{"db"}}} }},
 		{"disk?name=data", "No host is logged in", func(s *site) { s.Lists.Activity.Silent = []string{"n1"} }},
 	} {
 		synctest.Test(t, func(t *testing.T) {

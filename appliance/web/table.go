@@ -155,9 +155,11 @@ var sessionTable = table[api.NodeSession]{
 }
 
 var eventTable = table[api.Event]{
-	name: "events", columns: []string{"kind", "node", "text", "time", "number"}, text: 3,
-	rows:  func(v *view) []api.Event { return reversed(read(v, &v.d.lists.events)) },
-	cells: func(e api.Event) []string { return []string{e.Kind, e.Node, e.Text, stamp(e.Time), decimal(e.Number)} },
+	name: "events", columns: []string{"kind", "node", "text", "mark", "time", "number"}, text: 4,
+	rows: func(v *view) []api.Event { return reversed(read(v, &v.d.lists.events)) },
+	cells: func(e api.Event) []string {
+		return []string{e.Kind, e.Node, e.Text, strings.TrimSuffix(e.Mark(), ": "), stamp(e.Time), decimal(e.Number)}
+	},
 }
 
 // snapshots returns those of a disk, or of all if it is empty, newest first.

@@ -68,7 +68,7 @@ type frame struct {
 	Alarm    alarm
 	Others   []api.NodeActivity // the other nodes that have a dashboard
 	Unread   []string
-	Untold   string // the nodes that are up, and have not told of their hosts
+	Untold   string // the nodes that may be up, and have not told of their hosts
 	Said     *outcome
 	Refresh  string // the address of the page without what its filter adds; empty if it is still
 	Sections []string
@@ -101,11 +101,11 @@ func (v *view) show(p page) {
 	f.Alarm = alarmOf(f.Status, nodes)
 	f.Untold = some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
 		n, _ := find(nodes, named(name))
-		return stateOf(n).Away
+		return stateOf(n).Away && f.Status.Cluster.Quorum
 	}))
-	for _, n := range activity.Nodes {
-		if n.Listen != "" && n.Name != f.Status.Node {
-			f.Others = append(f.Others, n)
+	for _, n := range nodes {
+		if address, ok := v.d.lists.addresses.Load(n.Name); ok && !n.Self {
+			f.Others = append(f.Others, api.NodeActivity{Name: n.Name, Listen: address.(string)})
 		}
 	}
 	if f.Unread = v.unread; !p.still {

@@ -21,6 +21,10 @@ type peer struct {
 	all    *Peers
 	id     placement.Server
 	bundle [2]*bundle // bundleData, bundleRaft
+
+	// When a process that claimed to be the peer was refused first and last, of those times that
+	// followed each other closely. all.mu guards them.
+	doubledSince, doubledLast time.Duration
 }
 
 const (

@@ -84,9 +84,26 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no member of this cluster any more; stop it, or let it join again with an empty directory", t.server, host))
 	case t.why == oldIncarnation:
 		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has been started as that node since; stop one of the two, and delete its copy of the node", t.server, host))
-	case t.why == duplicateProcess:
+	case t.why == duplicateProcess && p.staysDoubled(t.server):
 		p.opt.Refused(fmt.Sprintf("a second process at %s says that it is node %d, and was refused: stop one of the two, and delete its copy of the node", host, t.server))
 	case t.why == otherVersion:
 		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no version of the protocol in common with this node; upgrade one release at a time", t.server, host))
 	}
+}
+
+// staysDoubled notes that a process was refused as a second one of a server, and reports whether
+// that has gone on for two leases. A true second process inquires without end. But after a pause or
+// a broken network, inquiries of the one process arrive late, when it is connected again.
+func (p *Peers) staysDoubled(id placement.Server) bool {
+	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Lease
+	if peer == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if peer.doubledLast == 0 || now-peer.doubledLast > long {
+		peer.doubledSince = now
+	}
+	peer.doubledLast = now
+	return now-peer.doubledSince >= long
 }

@@ -4,6 +4,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petal/placement"
@@ -82,6 +83,12 @@ func twinOfTheLowest(f *fleet) {
 	two.SetPeers(f.members)
 	r1.want("up")
 	r2.want("up")
+	for range 3 { // as if they had waited in the socket of a server that stood still
+		(*one.table.Load())[2].bundle[bundleRaft].inquire(two.Addrs()[0].String())
+	}
+	if synctest.Wait(); len(refused) > 0 {
+		t.Errorf("late inquiries of the first one: %s", <-refused)
+	}
 	opt := f.telling(1, 0, newRecorder(t), nil) // has no incarnation yet
 	opt.Listeners = []net.Listener{f.pipes.listen("10.0.0.1:2")}
 	second := f.start(opt)

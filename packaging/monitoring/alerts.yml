@@ -105,7 +105,7 @@ groups:
           count by (job) (max by (job, disk) (petal_disk_healthy and on (job, instance) petal_quorum == 1) == 0
             unless max by (job, disk) (petal_disk_lost_links) > 0
             unless max by (job, disk) (petal_disk_served_ratio and on (job, instance) petal_quorum == 1) < 1)
-          unless on (job) ALERTS{alertname=~"PetalNodeDown|PetalBrickFailed"}
+          unless on (job) ALERTS{alertname=~"PetalNodeDown|PetalBrickFailed", alertstate="firing"}
         for: 1h
         labels: {severity: warning}
         annotations:
