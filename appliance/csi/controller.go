@@ -112,6 +112,7 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 		switch s.Labels[kindLabel] {
 		case kindSingle, kindGroup:
 			kept = true
+			d.Snapshots--
 		case kindClone: // of a clone that was given up
 			if err := unlessMissing(petal.DeleteSnapshot(ctx, id, s.Name)); err != nil {
 				return err
@@ -119,14 +120,14 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 			d.Snapshots--
 		}
 	}
+	if d.Snapshots > 0 { // also if it is kept: nothing would delete a disk that is left with only these
+		return status.Errorf(codes.FailedPrecondition, "volume %s has snapshots which Kubernetes has not made: delete them and their schedule first; see `petal snapshot list %[1]s`", id)
+	}
 	if kept {
 		_, err = petal.ChangeDisk(ctx, id, api.DiskChange{Name: new(id + goneSuffix)})
 		return err
 	}
-	if err = petal.DeleteDisk(ctx, id, api.DeleteDisk{}); isKind(err, api.InUse) && d.Snapshots > 0 {
-		return status.Errorf(codes.FailedPrecondition, "%v, which Kubernetes has not made: delete them first; see `petal snapshot list %s`", err, id)
-	}
-	return err
+	return petal.DeleteDisk(ctx, id, api.DeleteDisk{})
 }
 
 // reap deletes what is left of a deleted volume, unless that has snapshots.

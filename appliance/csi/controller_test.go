@@ -61,7 +61,9 @@ func testAccess(t *testing.T, p *petal, c client) {
 	shutOut("beside another host", hostB)
 	check(t, disk.Write(t.Context(), 0, make([]byte, 512)))
 	c.unpublish(id, hostA)
-	eventually(t, "the host's writes fail", func() bool { return disk.Write(t.Context(), 0, make([]byte, 512)) != nil })
+	if logins, err := p.Logins(t.Context(), told[targetKey]); err != nil || len(logins) > 0 || disk.Write(t.Context(), 0, make([]byte, 512)) == nil {
+		t.Errorf("the host can still write: %v, %v", logins, err)
+	}
 	shutOut("after it was unpublished", hostA, hostB)
 	c.delete(id)
 }
@@ -113,6 +115,9 @@ func testForeign(t *testing.T, p *petal, c client) {
 		c.deleteSnapshot(id)
 	}
 	c.refuses(codes.FailedPrecondition, "Kubernetes has not made")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
+	beside := c.snapshot("s", ours)
+	c.refuses(codes.FailedPrecondition, "Kubernetes has not made")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
+	c.deleteSnapshot(beside)
 
 	check(t, p.DeleteSnapshot(ctx, theirs, "s"))
 	check(t, p.DeleteSnapshot(ctx, ours, "monday"))

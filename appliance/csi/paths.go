@@ -39,12 +39,13 @@ func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessio
 		return
 	}
 	defer leave()
-	if have := host.Sessions()[note.Target]; have == 0 || have >= len(portals) {
+	had := host.Sessions()[note.Target] // these may be at other portals, which are dead now
+	if had == 0 || len(portals) == 0 {
 		return
 	}
 	if err := n.host.Login(note.Disk, portals); err != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", volume, "error", err)
-	} else {
-		n.log.Info("a volume has got more paths", "volume", volume, "paths", len(portals))
+	} else if has := host.Sessions()[note.Target]; has > had {
+		n.log.Info("a volume has got more paths", "volume", volume, "paths", has)
 	}
 }

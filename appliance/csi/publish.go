@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+	"unicode"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -89,6 +91,9 @@ func checkSecrets(secrets map[string]string) error {
 	if len(secrets) > 0 && (secrets[userKey] == "" || secrets[secretKey] == "") {
 		return invalid("the Secret for CHAP needs the keys %q and %q", userKey, secretKey)
 	}
+	if strings.ContainsFunc(secrets[userKey]+secrets[secretKey], unicode.IsControl) {
+		return invalid("the Secret for CHAP has a line end or another control character: make it with --from-literal")
+	}
 	return nil
 }
 
@@ -103,6 +108,9 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 		return none, err
 	}
 	if err := checkAdmission(d, hostsOf(t), host, u); err != nil {
+		return none, err
+	}
+	if err := awaitShutOut(ctx, petal, t); err != nil { // unpublishing may have failed in that
 		return none, err
 	}
 	if d.ReadOnly != u.readOnly {
@@ -143,8 +151,8 @@ func checkAdmission(d api.Disk, hosts []string, host string, u use) error {
 	return nil
 }
 
-// ControllerUnpublishVolume takes a host out of the access list, or all hosts. That ends their
-// sessions, so a machine that Kubernetes has given up cannot write any more.
+// ControllerUnpublishVolume takes a host out of the access list, or all hosts. It returns when their
+// sessions have ended, so a machine that Kubernetes has given up cannot write any more.
 func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.ControllerUnpublishVolumeRequest) (*spec.ControllerUnpublishVolumeResponse, error) {
 	if err := require("volume ID", r.VolumeId); err != nil {
 		return nil, err
@@ -156,11 +164,44 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.Cont
 			return unlessMissing(err)
 		}
 		t, err := ownTarget(ctx, petal, d)
-		if err == nil {
-			_, err = petal.SetACL(ctx, t.Name, append(slices.DeleteFunc(hostsOf(t), leaves), c.nobody()))
+		if err != nil {
+			return err
 		}
-		return err
+		if t, err = petal.SetACL(ctx, t.Name, append(slices.DeleteFunc(hostsOf(t), leaves), c.nobody())); err != nil {
+			return err
+		}
+		return awaitShutOut(ctx, petal, t)
 	})
+}
+
+// shutOutPatience is longer than the cluster needs to give up a node that does not answer.
+const shutOutPatience = 30 * time.Second
+
+// awaitShutOut returns nil when all nodes that serve have said that only the hosts of a target's
+// access list have sessions. A session is listed until the last of its commands has ended.
+func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
+	asking, obstacle := *petal, ""
+	asking.OnWarning = func(text string) { obstacle = text } // of a node that did not answer
+	for began := time.Now(); ; {
+		obstacle = ""
+		logins, err := asking.Logins(ctx, t.Name)
+		for _, l := range logins {
+			if !slices.Contains(t.Initiators, l.Initiator) {
+				obstacle = l.Initiator + " still has a session at " + l.Node
+			}
+		}
+		if err != nil || obstacle == "" {
+			return err
+		}
+		if time.Since(began) > shutOutPatience {
+			return status.Errorf(codes.Unavailable, "target %s may still be written by a machine that has lost it: %s", t.Name, obstacle)
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // choosePortals returns the portals at which hosts log in to a volume. They are of as many nodes and

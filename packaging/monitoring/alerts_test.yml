@@ -390,3 +390,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PetalReplicationFailing", alertstate="firing", severity="warning", job="petal"}', value: 1}
           - {labels: 'ALERTS{alertname="PetalNotificationsFailing", alertstate="firing", severity="warning", job="petal", receiver="mail"}', value: 1}
+
+  - name: a node that keeps dropping out, never for a minute, does not hide that disks lack copies
+    interval: 1m
+    input_series:
+      - {series: 'petal_quorum{job="petal", instance="a"}', values: 1x62}
+      - {series: 'up{job="petal", instance="a"}', values: 1x62}
+      - {series: 'petal_node_up{job="petal", instance="a", node="n3"}', values: 1x28 0 1x32}
+      - {series: 'petal_node_maintenance{job="petal", instance="a", node="n3"}', values: 0x62}
+      - {series: 'petal_disk_healthy{job="petal", instance="a", disk="d"}', values: 0x62}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 62m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PetalDisksDegraded", alertstate="firing", severity="warning", job="petal"}', value: 1}

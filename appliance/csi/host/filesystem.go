@@ -57,7 +57,7 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 	}
 	if err := f.Mount(dev.Path(), dir, kind, options); err != nil {
 		if readOnly {
-			return fmt.Errorf("%w; if the file system was not unmounted, as in a snapshot of a volume in use, mount it for writing once", err)
+			return fmt.Errorf("%w; if the file system was not unmounted, as in a snapshot of a volume in use, restore it as ReadWriteOnce, let a pod mount that once, and clone it", err)
 		}
 		return err
 	}
