@@ -44,7 +44,8 @@ func (b *browser) memory() (m browserMemory) {
 }
 
 // TestDashboardFiguresOfMemory leaves the overview open for PETAL_SOAK, under load and with new events
-// all the time, and compares the last quarter with the second.
+// all the time, and compares the last quarter with the second. It takes the least of each, since a
+// renewal that is under way holds memory and listeners, and a leak raises the least, too.
 func TestDashboardFiguresOfMemory(t *testing.T) {
 	length, err := time.ParseDuration(os.Getenv("PETAL_SOAK"))
 	if err != nil || length < 10*time.Minute {
@@ -79,17 +80,16 @@ func TestDashboardFiguresOfMemory(t *testing.T) {
 		"heap": func(m browserMemory) int { return m.heap }, "elements": func(m browserMemory) int { return m.elements },
 		"listeners": func(m browserMemory) int { return m.listeners }, "renderers": func(m browserMemory) int { return m.renderers },
 	} {
-		middle := func(quarter int) int {
+		least := func(quarter int) int {
 			var values []int
 			for _, m := range all[quarter*samples/4:][:samples/4] {
 				values = append(values, of(m))
 			}
-			slices.Sort(values)
-			return values[len(values)/2]
+			return slices.Min(values)
 		}
-		t.Logf("%s: %d, then %d, after %d renewals", name, middle(1), middle(3), renewals)
-		if middle(1) == 0 || float64(middle(3)) > 1.1*float64(middle(1)) {
-			t.Errorf("%s: from %d to %d", name, middle(1), middle(3))
+		t.Logf("%s: %d, then %d, after %d renewals", name, least(1), least(3), renewals)
+		if least(1) == 0 || float64(least(3)) > 1.1*float64(least(1)) {
+			t.Errorf("%s: from %d to %d", name, least(1), least(3))
 		}
 	}
 }
