@@ -31,7 +31,7 @@ RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/.
 CLUSTERS    := DamagedFiles|TwoOfThreeLost|LostBrickIsMadeUpFor|OneOfTwoBricksStandsStill|KillAndRestart|BackAtOnce|BrickIsEmptied|Schedule|TreeWhileLinksMove
 # Long searches that step replicas, raft or a brick in one thread, where it can find nothing.
 ONETHREAD   := MovesAtRandom|Random|ResendAfterAllRestartedIsKnown|LostRecordsComeBack|MoveBetweenBricks|DataFollows|DataFollowsBricks|LeaseEndsBeforeExclusion|FarBehindFollower|TreeCrashAtEveryCall|MemberCrashAtEveryCall
-ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory
+ONETHREAD   := $(ONETHREAD)|GiveBack|ReserveHolds|LUNsTakenAwayInUse|DeadVoterIsReplaced|LostDirectoryOfOlderLeader|ProposalsTakeEffectOnce|SameSeedSameStory|MentionedCommands
 RACESKIP    := ^Test($(CLUSTERS)|$(ONETHREAD))$$
 
 .PHONY: help build csi install deb rpm trial demo quick test unit unit-csi race integration sim bench soak fuzz lint deps proto clean

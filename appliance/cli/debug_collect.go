@@ -99,7 +99,10 @@ func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *
 func (b *bundle) addState(ctx context.Context, node *api.Client) {
 	var doc struct {
 		Paths map[string]struct {
-			Get *struct{ Security []map[string][]api.Role }
+			Get *struct {
+				Security  []map[string][]api.Role
+				Responses map[string]*struct{} // without 200 there is nothing to keep
+			}
 		}
 	}
 	text, err := node.Fetch(ctx, "/openapi.json", 0)
@@ -113,7 +116,7 @@ func (b *bundle) addState(ctx context.Context, node *api.Client) {
 	var all sync.WaitGroup
 	for path, to := range doc.Paths {
 		list := listPath.FindStringSubmatch(path)
-		if list == nil || to.Get == nil || slices.ContainsFunc(to.Get.Security, needsMoreThanViewer) {
+		if list == nil || to.Get == nil || to.Get.Responses["200"] == nil || slices.ContainsFunc(to.Get.Security, needsMoreThanViewer) {
 			continue
 		}
 		all.Go(func() {

@@ -380,7 +380,7 @@ func TestStrangers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n3"), twin, "127.0.0.3:", "127.0.0.7:", "127.0.1.3:", "127.0.1.7:").Replace(string(text)))
+	text = []byte(strings.NewReplacer(filepath.Join(d.dir, "n3"), twin, "127.0.0.3:", "127.0.0.7:", "127.0.1.3:", "127.0.1.7:", "127.0.2.3:", "127.0.2.7:").Replace(string(text)))
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestReplicate(t *testing.T) {
 	ctx, dir := context.Background(), t.TempDir()
 	first := startDemo(t, dir, "--nodes", "3", "--size", "64MiB")
 	second := startNode(t, "")
-	toSecond, toFirst := fmt.Sprintf("127.0.0.1:%d", freePort(t)), fmt.Sprintf("127.0.0.1:%d", freePort(t))
+	toSecond, toFirst := fmt.Sprintf("127.0.0.1:%d", freePort(t)), first.dashboard(2)
 	second.edit(t, "", "listen = \""+toSecond+"\"\n") // goes on in [admin], the last table
 	if err := second.client().Reload(ctx); err != nil {
 		t.Fatal(err)
@@ -108,17 +108,6 @@ func TestReplicate(t *testing.T) {
 		t.Error("what was written after the takeover is gone")
 	}
 
-	config := filepath.Join(dir, "n2", "petal.toml")
-	text, err := os.ReadFile(config)
-	if err == nil {
-		err = os.WriteFile(config, bytes.Replace(text, []byte("[admin]\n"), []byte("[admin]\nlisten = \""+toFirst+"\"\n"), 1), 0o600)
-	}
-	if err == nil {
-		err = api.NewClient(there).Reload(ctx)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	token := access(there)
 	well(there, "replicate", "yield", "demo")
 	well(here, "replicate", "set", "copy", "--to", toFirst, "--to-token-file", token, "--as", "demo")
