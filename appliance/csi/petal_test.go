@@ -2,7 +2,6 @@ package csi
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -19,7 +18,6 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
 	"petal/target/initiator"
 )
 
@@ -40,7 +38,7 @@ func startPetal(t *testing.T) *petal {
 			t.Fatalf("go build: %v\n%s", err, out)
 		}
 	}
-	port := freePorts(t)
+	port := freePort(t)
 	demo := exec.Command(p.program, "demo", "--dir", p.dir, "--nodes", "3", "--size", "16MiB", "--scale", "5", "--port", fmt.Sprint(port))
 	demo.SysProcAttr, demo.Stderr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}, t.Output()
 	out, err := demo.StdoutPipe()
@@ -57,45 +55,24 @@ func startPetal(t *testing.T) *petal {
 		t.Fatalf("petal demo: %q, %v", line, err)
 	}
 	for i := 1; i <= 3; i++ {
-		p.serveAPI(t, filepath.Join(p.dir, fmt.Sprint("n", i)), fmt.Sprintf("127.0.0.%d:%d", i, port+1))
+		p.addresses = append(p.addresses, fmt.Sprintf("127.0.2.%d:%d", i, port))
 	}
+	p.Client = api.NewClient(filepath.Join(p.dir, "n3", "admin.sock"))
 	p.tokenFile = p.newToken(t, api.Operator)
 	return p
 }
 
-// freePorts returns a port for a demo, and the next one for its API. They are below those that the
-// kernel hands out.
-func freePorts(t *testing.T) int {
+// freePort returns a port for a demo. It is below those that the kernel hands out.
+func freePort(t *testing.T) int {
 	for range 1000 {
-		port, free := 10000+rand.IntN(20000), true
-		for i := range 2 {
-			l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port+i))
-			if free = free && err == nil; err == nil {
-				l.Close()
-			}
-		}
-		if free {
+		port := 10000 + rand.IntN(20000)
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			l.Close()
 			return port
 		}
 	}
 	t.Fatal("no free port")
 	return 0
-}
-
-// serveAPI has a node serve the API at an address, unless it has one.
-func (p *petal) serveAPI(t *testing.T, dir, address string) {
-	file := filepath.Join(dir, "petal.toml")
-	text, err := os.ReadFile(file)
-	check(t, err)
-	conf, err := config.Parse(file, string(text))
-	check(t, err)
-	if p.Client = api.NewClient(conf.Admin.Socket); conf.Admin.Listen != "" {
-		address = conf.Admin.Listen
-	} else {
-		check(t, os.WriteFile(file, bytes.Replace(text, []byte("[admin]\n"), fmt.Appendf(nil, "[admin]\nlisten = %q\n", address), 1), 0o600))
-		check(t, p.Reload(t.Context()))
-	}
-	p.addresses = append(p.addresses, address)
 }
 
 func (p *petal) newToken(t *testing.T, role api.Role) (file string) {
