@@ -71,22 +71,15 @@ func alarmOf(st api.Status, nodes []api.Node) alarm {
 	a := alarm{Tone: good}
 	a.addNodes(nodes, st)
 	a.addDisks(st.Unhealthy)
-	if len(st.Problems) > 0 {
-		a.head(warning, "Something needs a look.")
-		a.Why = appendNew(a.Why, st.Problems...)
+	a.Why = appendNew(a.Why, st.Problems...)
+	if len(st.Problems) > 0 && a.Headline == "" {
+		a.say(warning, "Something needs a look.")
 	}
 	if !st.Cluster.Quorum {
 		a.Tone, a.Headline = bad, fmt.Sprintf("%s hears from no majority of the nodes. It serves no disks, and what it shows may be old.", st.Node)
 		a.Fix = slices.Insert(a.Fix, 0, fmt.Sprintf("ask another node first: if the others run, it is %s that is cut off, and they go on without it", st.Node))
 	}
 	return a
-}
-
-// head sets the headline if there is none.
-func (a *alarm) head(t tone, headline string) {
-	if a.Headline == "" {
-		a.Tone, a.Headline = t, headline
-	}
 }
 
 // say adds a sentence to the headline.

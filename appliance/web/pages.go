@@ -120,7 +120,6 @@ func (v *view) disk(name string) (api.Disk, error) { return v.d.Source.Disk(v.r.
 // holding is the links of a disk that lie alike.
 type holding struct {
 	api.Link // the first of them
-	Links    int
 	Percent  int
 }
 
@@ -138,7 +137,6 @@ func holdings(links []api.Link) (out []holding) {
 		if i < 0 {
 			i, out = len(out), append(out, holding{Link: l})
 		}
-		out[i].Links++
 		out[i].Percent += l.Percent
 	}
 	for i := range out {
@@ -164,9 +162,8 @@ func diskPage(v *view) page {
 		return refused("Disk "+v.param("name"), err)
 	}
 	of := subject{"disk", d.Name}
-	p := v.picture(of)
-	p.links = slices.DeleteFunc(slices.Clone(p.links), func(l api.Link) bool { return !slices.Contains(l.Disks, d.Name) })
-	p.moves = nil // they are not told by disk
+	links := slices.DeleteFunc(slices.Clone(read(v, &v.d.lists.links)), func(l api.Link) bool { return !slices.Contains(l.Disks, d.Name) })
+	p := picture{nodes: read(v, &v.d.lists.nodes), links: links, activity: v.activity(), picked: of} // moves are not told by disk
 	sessions := slices.DeleteFunc(slices.Clone(read(v, &v.d.lists.sessions)), func(s api.NodeSession) bool {
 		return !slices.ContainsFunc(d.Exports, func(x api.Export) bool { return x.Target == s.Target })
 	})

@@ -3,7 +3,6 @@ package web
 import (
 	"bytes"
 	"html/template"
-	"maps"
 	"net/http"
 	"net/url"
 	"path"
@@ -109,7 +108,7 @@ func (v *view) show(p page) {
 		}
 	}
 	if f.Unread = v.unread; !p.still {
-		query := maps.Clone(v.r.URL.Query())
+		query := v.r.URL.Query()
 		delete(query, "q")
 		f.Refresh = (&url.URL{Path: v.r.URL.Path, RawQuery: query.Encode()}).String()
 	}
