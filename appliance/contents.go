@@ -59,7 +59,7 @@ func (a *appliance) contents(disk string, of api.Contents) (*contents, error) {
 
 // after returns the epoch node behind which changes count, or 0. A snapshot may get another node
 // when others are deleted.
-func (c *contents) after() (placement.Node, error) {
+func (c *contents) after() (placement.Epoch, error) {
 	if c.since == nil {
 		return 0, nil
 	}
@@ -68,21 +68,21 @@ func (c *contents) after() (placement.Node, error) {
 	if d == nil || since == nil || since.Cut != c.since.Cut {
 		return 0, notFound("snapshot", c.disk.Name+"@"+c.since.Name, "petal snapshot list")
 	}
-	family, at := d.Family, d.Node
+	family, at := d.Family, d.Epoch
 	if c.snapshot != nil {
 		if now := state.Snapshot(d.ID, c.snapshot.Name); now != nil {
-			family, at = now.Family, now.Node
+			family, at = now.Family, now.Epoch
 		}
 	}
 	if since.Family != family {
 		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the disk has been copied to another scheme or placement after it", d.Name, since.Name),
 			Advice: "send all, or name a snapshot that was made since then: `petal snapshot list`"}
 	}
-	if !slices.Contains(state.Family(family).Lineage(at), since.Node) {
+	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
 		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the second state is not a later one of that snapshot", d.Name, since.Name),
 			Advice: "name the earlier snapshot first; after a rollback, one that is no later than what it went back to"}
 	}
-	return since.Node, nil
+	return since.Epoch, nil
 }
 
 // changed lists in order what holds data, or has changed, from an offset on, in whole blocks of

@@ -270,7 +270,7 @@ func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 
 // baseOf returns the latest snapshot from which another one was made and that is in a list, or nil.
 func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot {
-	for _, base := range before(s, x.Disk, x.Family, x.Node) {
+	for _, base := range before(s, x.Disk, x.Family, x.Epoch) {
 		if base != x && hasContents(list, base) {
 			return base
 		}

@@ -142,7 +142,7 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 func readers(s *meta.State) func(epoch) []string {
 	snapshots, disks, children, known := treeOf(s).snapshots, map[epoch]string{}, map[epoch][]epoch{}, map[epoch][]string{}
 	for _, d := range s.Disks() {
-		disks[epoch{d.Family, d.Node}] = d.Name
+		disks[epoch{d.Family, d.Epoch}] = d.Name
 	}
 	for _, f := range s.Families() {
 		for _, n := range f.Nodes {

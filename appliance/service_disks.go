@@ -40,7 +40,7 @@ func (a *appliance) Disk(ctx context.Context, name string) (api.Disk, error) {
 // describeDisk calls tree only for a clone.
 func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, health healths) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
-	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Node), BlockSize: d.BlockSize,
+	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health.of(d), Earlier: health.earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	if _, out.Clone = beginning(state, d); out.Clone {

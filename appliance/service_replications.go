@@ -94,15 +94,15 @@ func latestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 // pastOf returns the snapshots from which a disk has become what it is, the latest first.
 func pastOf(s *meta.State, disk meta.ID) []*meta.Snapshot {
 	if d := s.DiskByID(disk); d != nil {
-		return before(s, disk, d.Family, d.Node)
+		return before(s, disk, d.Family, d.Epoch)
 	}
 	return nil // it was deleted meanwhile
 }
 
 // before returns the snapshots of a disk from which an epoch node was made, the latest first.
-func before(s *meta.State, disk meta.ID, family placement.Family, node placement.Node) []*meta.Snapshot {
-	line := s.Family(family).Lineage(node)
-	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Node) })
+func before(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*meta.Snapshot {
+	line := s.Family(family).Lineage(epoch)
+	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Epoch) })
 	slices.Reverse(all)
 	return all
 }

@@ -63,7 +63,7 @@ func (a *appliance) baseOf(t tree, at epoch) base {
 		for _, x := range t.state.Family(at.family).Nodes { // parents come first
 			var b base
 			if up := (epoch{at.family, x.Parent}); x.Parent != 0 {
-				b = base{cmp.Or(t.snapshots[up], t.bases[up].snapshot), t.bases[up].bytes + a.node.Stored(up.family, up.node)}
+				b = base{cmp.Or(t.snapshots[up], t.bases[up].snapshot), t.bases[up].bytes + a.node.Stored(up.family, up.epoch)}
 			}
 			t.bases[epoch{at.family, x.ID}] = b
 		}
@@ -74,7 +74,7 @@ func (a *appliance) baseOf(t tree, at epoch) base {
 // epoch is an epoch node of any family.
 type epoch struct {
 	family placement.Family
-	node   placement.Node
+	epoch  placement.Epoch
 }
 
 // treeOf returns the tree of all disks.
@@ -90,7 +90,7 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
 	for _, d := range disks {
 		for _, snap := range s.Snapshots(d.ID) {
-			t.snapshots[epoch{snap.Family, snap.Node}] = d.Name + "@" + snap.Name
+			t.snapshots[epoch{snap.Family, snap.Epoch}] = d.Name + "@" + snap.Name
 		}
 	}
 	for _, d := range disks {
@@ -104,7 +104,7 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 // beginning returns where a clone has its first blocks from.
 func beginning(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
 	nodes := s.Family(d.Family).Nodes
-	at := slices.IndexFunc(nodes, func(x meta.EpochNode) bool { return x.ID == d.FirstNode })
+	at := slices.IndexFunc(nodes, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
 	if at < 0 || nodes[at].Parent == 0 {
 		return from, false
 	}
@@ -134,8 +134,8 @@ func (a *appliance) describeSnapshots(state *meta.State, list ...*meta.Snapshot)
 }
 
 func (a *appliance) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
-	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Node), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Node}], Contents: contentsID(s)}
-	on := a.baseOf(t, epoch{s.Family, s.Node})
+	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created, Labels: map[string]string{}, Cut: uuid(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: contentsID(s)}
+	on := a.baseOf(t, epoch{s.Family, s.Epoch})
 	out.Parent, out.Shared = on.snapshot, on.bytes
 	if out.Deleting = s.Ending; s.IsSource() { // nothing refers to others
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
@@ -184,7 +184,7 @@ func (a *appliance) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]
 }
 
 // fewSnapshots is when people are told that a disk will have no more soon.
-const fewSnapshots = meta.MaxEpochNodes / 16
+const fewSnapshots = meta.MaxEpochs / 16
 
 // snapshotsLeft is how many snapshots and clones a disk and its clones can still have together.
 func snapshotsLeft(s *meta.State, d *meta.Disk) int {

@@ -64,7 +64,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 		return
 	}
 	b.vver = d.VVer
-	b.fanout = fanout{request: wire.Message{Kind: wire.Barrier, Key: placement.Key{Family: d.Family, Node: d.FirstNode}, VVer: d.VVer}, limit: limit, urgent: true,
+	b.fanout = fanout{request: wire.Message{Kind: wire.Barrier, Key: placement.Key{Family: d.Family, Node: d.FirstEpoch}, VVer: d.VVer}, limit: limit, urgent: true,
 		missing: b.missing, accept: b.accept, overdue: b.complete, done: func(silent []placement.Server) {
 			if len(silent) > 0 {
 				done(b, ErrBarrier)
@@ -75,7 +75,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 	for _, id := range disks[1:] {
 		if d := s.DiskByID(id); d != nil {
 			b.others = append(b.others, id)
-			b.fanout.request.Body = appendVer(b.fanout.request.Body, uint32(d.Family), uint32(d.FirstNode), d.VVer)
+			b.fanout.request.Body = appendVer(b.fanout.request.Body, uint32(d.Family), uint32(d.FirstEpoch), d.VVer)
 		}
 	}
 	n.fanOut(&b.fanout)
@@ -85,7 +85,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 // of their links.
 func (b *barrier) missing() []placement.Server {
 	s := b.n.State()
-	if d := s.DiskByID(b.disk); d != nil && (placement.Key{Family: d.Family, Node: d.FirstNode}) != b.fanout.request.Key {
+	if d := s.DiskByID(b.disk); d != nil && (placement.Key{Family: d.Family, Node: d.FirstEpoch}) != b.fanout.request.Key {
 		return nil // before it went on there, nothing older was left here
 	}
 	if slices.ContainsFunc(b.others, func(id meta.ID) bool { return s.DiskByID(id) == nil }) {
@@ -152,12 +152,12 @@ func (b *barrier) complete() {
 func (n *Node) answerBarrier(from placement.Server, m *wire.Message) {
 	s := n.storage.Load()
 	more, ok := parseVers(m.Body, func(family, node uint32, vver uint64) replica.DiskVer {
-		return replica.DiskVer{Family: placement.Family(family), Node: placement.Node(node), VVer: vver}
+		return replica.DiskVer{Family: placement.Family(family), Epoch: placement.Epoch(node), VVer: vver}
 	})
 	if s == nil || !ok {
 		return // it asks again
 	}
-	disks := append(more, replica.DiskVer{Family: m.Key.Family, Node: m.Key.Node, VVer: m.VVer})
+	disks := append(more, replica.DiskVer{Family: m.Key.Family, Epoch: m.Key.Node, VVer: m.VVer})
 	reply := wire.Message{Kind: wire.BarrierDone, Key: m.Key, VVer: m.VVer, Index: m.Index}
 	s.replica.Barrier(replica.BarrierID{Asker: from, Number: m.Index}, disks, func(links []replica.LinkVer) {
 		reply.Body = appendLinkVers(nil, links)

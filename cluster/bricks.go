@@ -83,7 +83,7 @@ func (l localBricks) Missing(link placement.LinkID) error {
 }
 
 // Usage implements volume.Brick.
-func (l localBricks) Usage(f placement.Family, n placement.Node) (sum int64) {
+func (l localBricks) Usage(f placement.Family, n placement.Epoch) (sum int64) {
 	for _, b := range l.n.storage.Load().bricks {
 		sum += b.Usage(f, n)
 	}

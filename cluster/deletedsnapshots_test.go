@@ -43,19 +43,19 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.takes(3*2*size, 0)
 	d.kill(2)
 	d.without(2)
-	for i := 1; i < meta.MaxEpochNodes+20; i++ {
+	for i := 1; i < meta.MaxEpochs+20; i++ {
 		if i%32 == 0 {
 			d.write(i/32%16*placement.ChunkSize, placement.ChunkSize)
 		}
 		d.snapshot(fmt.Sprint(i))
 		d.deleteSnapshots(fmt.Sprint(i - 1))
 	}
-	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Family(d.family)) != meta.MaxEpochNodes-3 {
+	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Family(d.family)) != meta.MaxEpochs-3 {
 		t.Errorf("with two snapshots, %d more are possible", s.SnapshotsLeft(s.Family(d.family)))
 	}
 	d.hasEpochNodes(3)
 	d.holds("data", d.want)
-	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxEpochNodes + 19)})
+	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxEpochs + 19)})
 	_, err := d.nodes[0].Cut(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
 	d.must(err)
 
@@ -64,7 +64,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.holds("clone", d.want)
 	d.holds("data", first)
 	d.propose(&metapb.DeleteDisk{Name: "clone"})
-	d.deleteSnapshots(fmt.Sprint(meta.MaxEpochNodes + 19))
+	d.deleteSnapshots(fmt.Sprint(meta.MaxEpochs + 19))
 	d.takes(3*size, 0)
 }
 

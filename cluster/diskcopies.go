@@ -286,7 +286,7 @@ func (c *copier) progress(d *meta.Disk, pass uint32, at uint64) error {
 }
 
 // since returns the epoch node behind which changes count in a pass, 0 in the first one.
-func (c *copier) since(d *meta.Disk, pass uint32) (placement.Node, error) {
+func (c *copier) since(d *meta.Disk, pass uint32) (placement.Epoch, error) {
 	if pass == 1 {
 		return 0, nil
 	}
@@ -294,7 +294,7 @@ func (c *copier) since(d *meta.Disk, pass uint32) (placement.Node, error) {
 	if err != nil {
 		return 0, err
 	}
-	return x.Node, nil
+	return x.Epoch, nil
 }
 
 // snapshotOf returns the snapshot of a pass as it is now: it may get another node when others are

@@ -130,14 +130,14 @@ func (x *fold) list() {
 }
 
 // ending lists the chunks of the references that end, as ChangedAsync would.
-func (x *fold) ending(_ placement.Node, from placement.Chunk, done func([]replica.MappedChunk, placement.Chunk, error)) {
+func (x *fold) ending(_ placement.Epoch, from placement.Chunk, done func([]replica.MappedChunk, placement.Chunk, error)) {
 	s := x.n.State()
 	if !slices.Contains(s.Folds(s.Family(x.Family)), x.Fold) {
 		done(nil, 0, volume.ErrClosed)
 		return
 	}
 	var found []replica.MappedChunk
-	for _, r := range s.Family(x.Family).Node(x.Into).References.From(from) {
+	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {
 		for c := max(from, r.At); r.Ending && c < r.End && len(found) < endingAtOnce; c++ {
 			found, from = append(found, replica.MappedChunk{Chunk: c, Mask: placement.Full}), c+1
 		}

@@ -24,7 +24,7 @@ func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 
 // Stored returns how many bytes the disk or snapshot at an epoch node takes by itself, by this node's
 // estimate and without further copies: what was written since the snapshot before and is still kept.
-func (n *Node) Stored(f placement.Family, at placement.Node) uint64 { return n.coord.Stored(f, at) }
+func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
 // Reservations returns where the disk's reservations are kept.
 func (n *Node) Reservations(id meta.ID) *Reservations {
@@ -51,7 +51,7 @@ func (n *Node) freeDropped(s, old *meta.State) {
 		if then != nil && now != nil && n.missedDrop(then, now) {
 			for _, b := range st.bricks {
 				if b.Failed() == nil {
-					n.freeForgottenNodes(&b, now)
+					n.freeForgottenEpochs(&b, now)
 				}
 			}
 		}
@@ -78,14 +78,14 @@ func (n *Node) freeDropped(s, old *meta.State) {
 // missedDrop reports whether an epoch node has left the agreed state before this server began to free it. That
 // happens while the server counts as down.
 func (n *Node) missedDrop(then, now *meta.Family) bool {
-	for id := then.NextNode; id < now.NextNode; id++ {
+	for id := then.NextEpoch; id < now.NextEpoch; id++ {
 		if !now.Has(id) {
 			return true
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.ContainsFunc(then.Nodes, func(x meta.EpochNode) bool {
+	return slices.ContainsFunc(then.Nodes, func(x meta.Epoch) bool {
 		return !now.Has(x.ID) && !slices.Contains(x.Freed, n.self) && !n.freeing[placement.Key{Family: now.ID, Node: x.ID}]
 	})
 }
@@ -132,7 +132,7 @@ func (b *openBrick) drop(what placement.Key, done func(error)) {
 		b.DropFamily(what.Family, done)
 		return
 	}
-	b.DropNode(what.Family, what.Node, done)
+	b.DropEpoch(what.Family, what.Node, done)
 }
 
 func (n *Node) reportFreed(what placement.Key) {
@@ -187,7 +187,7 @@ func (n *Node) freeForgotten(s *meta.State) {
 		for _, f := range found {
 			switch known := s.Family(f); {
 			case known != nil:
-				n.freeForgottenNodes(&b, known)
+				n.freeForgottenEpochs(&b, known)
 			case f > 1 && f < latest:
 				b.DropFamily(f, func(error) {}) // the next start tries again
 			}
@@ -195,16 +195,16 @@ func (n *Node) freeForgotten(s *meta.State) {
 	}
 }
 
-func (n *Node) freeForgottenNodes(b *openBrick, f *meta.Family) {
-	found, err := b.Nodes(f.ID, nil)
+func (n *Node) freeForgottenEpochs(b *openBrick, f *meta.Family) {
+	found, err := b.Epochs(f.ID, nil)
 	if err != nil {
 		n.opt.Log.Error("looking for the space of deleted snapshots", "brick", b.number, "error", err)
 		return
 	}
 	for _, x := range found {
-		i := slices.IndexFunc(f.Nodes, func(n meta.EpochNode) bool { return n.ID == x })
-		if x < f.NextNode && (i < 0 || slices.Contains(f.Nodes[i].Freed, n.self)) {
-			b.DropNode(f.ID, x, func(error) {})
+		i := slices.IndexFunc(f.Nodes, func(n meta.Epoch) bool { return n.ID == x })
+		if x < f.NextEpoch && (i < 0 || slices.Contains(f.Nodes[i].Freed, n.self)) {
+			b.DropEpoch(f.ID, x, func(error) {})
 		}
 	}
 }

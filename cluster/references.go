@@ -58,7 +58,7 @@ func (n *Node) findSource(disk meta.ID, ranges []Range, done func(snapshot strin
 		default:
 			r := ranges[0]
 			ranges = ranges[1:]
-			v.Untouched(x.Node, r.Off, r.N, next)
+			v.Untouched(x.Epoch, r.Off, r.N, next)
 		}
 	}
 	next(true)
@@ -70,9 +70,9 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	if !s.CopiesByMap(d) {
 		return nil
 	}
-	lineage := s.Family(d.Family).Lineage(d.Node)
+	lineage := s.Family(d.Family).Lineage(d.Epoch)
 	for _, x := range slices.Backward(s.Sources(disk)) {
-		if !x.Ending && x.Family == d.Family && slices.Contains(lineage, x.Node) {
+		if !x.Ending && x.Family == d.Family && slices.Contains(lineage, x.Epoch) {
 			return x
 		}
 	}
@@ -149,7 +149,7 @@ type referral struct {
 	done      func(bool, error)
 
 	family placement.Family
-	node   meta.EpochNode // at which the disk was found
+	node   meta.Epoch // at which the disk was found
 }
 
 func (x *referral) decline() { x.done(false, nil) }
@@ -162,7 +162,7 @@ func (x *referral) ifBlank(otherwise func()) {
 		x.decline()
 		return
 	}
-	if x.family, x.node = d.Family, s.Family(d.Family).Node(d.Node); x.node.Parent == 0 {
+	if x.family, x.node = d.Family, s.Family(d.Family).Epoch(d.Epoch); x.node.Parent == 0 {
 		otherwise()
 		return
 	}
@@ -201,7 +201,7 @@ func (x *referral) confirm(err error) {
 	}
 	x.v.Untouched(x.node.Parent|replica.Written, x.to.Off, x.to.N, func(blank bool) {
 		d := x.n.State().DiskByID(x.disk)
-		x.done(blank && d != nil && d.Family == x.family && d.Node == x.node.ID, nil)
+		x.done(blank && d != nil && d.Family == x.family && d.Epoch == x.node.ID, nil)
 	})
 }
 

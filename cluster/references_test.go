@@ -69,7 +69,7 @@ func references(t *testing.T) {
 	d.takes(8*mebi, 0)
 	d.holds("data", d.want) // the caches have what the copy replaces
 	source := d.copyByMap(512, 2*mebi, mebi)
-	if next := d.copyByMap(512+mebi, 3*mebi, mebi/2); next != source || len(d.nodes[0].State().Family(d.family).Node(2).References) != 1 {
+	if next := d.copyByMap(512+mebi, 3*mebi, mebi/2); next != source || len(d.nodes[0].State().Family(d.family).Epoch(2).References) != 1 {
 		t.Errorf("a copy that goes on makes another source or reference: %+v", d.nodes[0].State().Family(d.family))
 	}
 	d.takes(8*mebi, 0)

@@ -14,7 +14,7 @@ func scheduled(s *meta.State, disk meta.ID, name string) []*meta.Snapshot {
 	label := meta.ScheduleLabel + name
 	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, label) })
 	slices.SortFunc(all, func(a, b *meta.Snapshot) int {
-		return cmp.Or(cmp.Compare(b.Family, a.Family), cmp.Compare(cmp.Or(b.First, b.Node), cmp.Or(a.First, a.Node)))
+		return cmp.Or(cmp.Compare(b.Family, a.Family), cmp.Compare(cmp.Or(b.First, b.Epoch), cmp.Or(a.First, a.Epoch)))
 	})
 	return all
 }

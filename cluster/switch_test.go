@@ -68,9 +68,9 @@ func (n *Node) copyTo(to string, disk meta.ID, snapshot, since string) error {
 	if err != nil {
 		return err
 	}
-	var after placement.Node
+	var after placement.Epoch
 	if since != "" {
-		after = s.Snapshot(disk, since).Node
+		after = s.Snapshot(disk, since).Epoch
 	}
 	for at := placement.Chunk(0); uint64(at)*placement.ChunkSize < from.Size(); {
 		found, next, err := from.Changed(after, at)

@@ -27,9 +27,9 @@ const (
 // family.
 type Family uint32
 
-// Node is a node of a family's epoch tree. It says at which point in the family's history data
+// Epoch is a node of a family's epoch tree. It says at which point in the family's history data
 // was written. Zero means no node; the first node of a family is 1.
-type Node uint32
+type Epoch uint32
 
 // Chunk is the index of a 64 KiB chunk in a virtual disk's address space:
 // byte offset / ChunkSize, so 0 <= Chunk < 2^48.
@@ -67,7 +67,7 @@ func (m Mask) All() iter.Seq[int] {
 // Key identifies the version of a chunk that was written at one node of its family's epoch tree.
 type Key struct {
 	Family Family
-	Node   Node
+	Node   Epoch
 	Chunk  Chunk
 }
 
@@ -93,3 +93,8 @@ func rot(f Family) uint32 {
 	h ^= h >> 16
 	return h
 }
+
+// Node is the former name of Epoch.
+//
+// Deprecated: Use Epoch.
+type Node = Epoch

@@ -75,7 +75,7 @@ func (f Family) Disks() Family { return f & MaxFamily }
 //	node    the seal's version
 //	chunk   position of the link << 28 | i << 24 | the seal's count
 func ShardKey(f Family, position uint32, s Seal, i, k int) Key {
-	key := Key{Family: f.DataShards(), Node: Node(s.Ver()), Chunk: Chunk(position)<<28 | Chunk(i)<<24 | Chunk(s.Number()&MaxSealCount)}
+	key := Key{Family: f.DataShards(), Node: Epoch(s.Ver()), Chunk: Chunk(position)<<28 | Chunk(i)<<24 | Chunk(s.Number()&MaxSealCount)}
 	if i >= k {
 		key.Family = f.ParityShards()
 	}

@@ -84,11 +84,11 @@ func openBench(b *testing.B, o Options) *Brick {
 }
 
 // benchWrite writes n blocks at a time at random places of the first chunks.
-func benchWrite(b *testing.B, k *Brick, node placement.Node, chunks, n, total int) {
+func benchWrite(b *testing.B, k *Brick, epoch placement.Epoch, chunks, n, total int) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	free := make(chan *Record, 64)
 	for range cap(free) {
-		r := record(k, rng, placement.Key{Family: 1, Node: node}, placement.Span(0, n), Write)
+		r := record(k, rng, placement.Key{Family: 1, Node: epoch}, placement.Span(0, n), Write)
 		r.Done = func(r *Record, err error) {
 			if err != nil {
 				b.Error(err)
@@ -178,7 +178,7 @@ func BenchmarkRead(b *testing.B) {
 				k := openBench(b, o)
 				defer k.Close()
 				benchWrite(b, k, 1, chunks, 16, 8*chunks)
-				lineage := []placement.Node{1}
+				lineage := []placement.Epoch{1}
 				for i := range 8 {
 					if i < epochs {
 						lineage = slices.Insert(lineage, 0, lineage[0]+1)
@@ -204,7 +204,7 @@ func BenchmarkRead(b *testing.B) {
 }
 
 // benchRead reads n random blocks, 16 at a time.
-func benchRead(b *testing.B, k *Brick, lineage []placement.Node, chunks, n int) {
+func benchRead(b *testing.B, k *Brick, lineage []placement.Epoch, chunks, n int) {
 	var wg sync.WaitGroup
 	for i := range 16 {
 		wg.Go(func() {

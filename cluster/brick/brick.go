@@ -147,7 +147,7 @@ type Brick struct {
 
 	usageMu          sync.Mutex
 	usage            usage                  // of the extent area, by the map
-	dropped          map[placement.Key]bool // families and nodes (nodeOf) dropped since the start; nothing of them is written to the map any more
+	dropped          map[placement.Key]bool // families and nodes (epochOf) dropped since the start; nothing of them is written to the map any more
 	missingBlocks    map[LinkID]int64       // blocks that are missing, in the map
 	markedChunks     map[memberKey]int64    // chunks with marks, in the map
 	dirtyCounts      map[countKey]int64     // counts that have changed and that the map's inventory does not have yet

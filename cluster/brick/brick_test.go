@@ -82,7 +82,7 @@ func write(t testing.TB, b *Brick, r *Record) {
 }
 
 // read reads a whole chunk.
-func read(b *Brick, f placement.Family, lineage []placement.Node, c placement.Chunk) ([]byte, error) {
+func read(b *Brick, f placement.Family, lineage []placement.Epoch, c placement.Chunk) ([]byte, error) {
 	done := make(chan struct{})
 	op := &ReadOp{Family: f, Lineage: lineage, Chunk: c, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { close(done) }}
 	b.Read(op)
@@ -118,7 +118,7 @@ func TestWriteReadReopen(t *testing.T) {
 	}
 	check := func(when string) {
 		t.Helper()
-		got, err := read(b, 1, []placement.Node{1}, 7)
+		got, err := read(b, 1, []placement.Epoch{1}, 7)
 		if err != nil || !bytes.Equal(got, want) {
 			t.Fatalf("%s: %v, equal %v", when, err, bytes.Equal(got, want))
 		}

@@ -231,7 +231,7 @@ func (c *checker) entry(k placement.Key, e *entry) {
 	if fe := (*FormatError)(nil); errors.As(c.b.alloc.readEntry(k, e), &fe) {
 		c.report(Problem{Thing: "map", Key: k, Blocks: e.Valid, Why: fe.Why})
 	}
-	if e.Valid &^= c.inJournal[k]; !c.gone.has(k) && !c.gone.hasNode(k) {
+	if e.Valid &^= c.inJournal[k]; !c.gone.has(k) && !c.gone.hasEpoch(k) {
 		c.compare(k, e)
 	}
 }

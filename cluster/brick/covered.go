@@ -10,8 +10,8 @@ import (
 
 // Over is an epoch node through which an older one is read.
 type Over struct {
-	Node, Parent placement.Node
-	Read         bool // a disk or a snapshot is at it; else it has others above it
+	Epoch, Parent placement.Epoch
+	Read          bool // a disk or a snapshot is at it; else it has others above it
 }
 
 // Covered calls f, in order, for each chunk from that of a key to last of which the key's node has
@@ -25,17 +25,17 @@ type Over struct {
 // missing there cover nothing, since it may turn out that they were never written. Covered takes time
 // by what one of the ways has, and may wait for the disk.
 func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
-	nodes := make([]placement.Node, 0, len(over)+1)
-	var way []placement.Node // of the youngest, which has none above it
+	epochs := make([]placement.Epoch, 0, len(over)+1)
+	var way []placement.Epoch // of the youngest, which has none above it
 	for _, o := range over {
-		nodes = append(nodes, o.Node)
-		if len(way) == 0 || over[slices.Index(nodes, way[len(way)-1])].Parent == o.Node {
-			way = append(way, o.Node)
+		epochs = append(epochs, o.Epoch)
+		if len(way) == 0 || over[slices.Index(epochs, way[len(way)-1])].Parent == o.Epoch {
+			way = append(way, o.Epoch)
 		}
 	}
-	nodes = append(nodes, from.Node)
-	return b.scanNodes(from, way, last, func(k placement.Key) (more bool, err error) {
-		m, err := b.coveredAt(k, nodes, over, others)
+	epochs = append(epochs, from.Node)
+	return b.scanEpochs(from, way, last, func(k placement.Key) (more bool, err error) {
+		m, err := b.coveredAt(k, epochs, over, others)
 		if err != nil || m == 0 {
 			return true, err
 		}
@@ -50,22 +50,22 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 
 // coveredAt returns the blocks of a chunk that are covered at the last of nodes, by the map, or others.
 // The other nodes are those of over.
-func (b *Brick) coveredAt(k placement.Key, nodes []placement.Node, over []Over, others bool) (placement.Mask, error) {
-	has, extent := make([]placement.Mask, len(nodes)), false
-	err := b.pmap.lookupAlong(k, nodes, func(n placement.Node, e *entry) bool {
-		has[slices.Index(nodes, n)] = e.Valid | e.Sealed | e.Zero
-		extent = extent || n == nodes[0] && (e.Kind == kindExtent || e.Sealed != 0)
+func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over, others bool) (placement.Mask, error) {
+	has, extent := make([]placement.Mask, len(epochs)), false
+	err := b.pmap.lookupAlong(k, epochs, func(n placement.Epoch, e *entry) bool {
+		has[slices.Index(epochs, n)] = e.Valid | e.Sealed | e.Zero
+		extent = extent || n == epochs[0] && (e.Kind == kindExtent || e.Sealed != 0)
 		if n == k.Node {
 			has[len(over)] = e.held()
 		}
 		return true
 	})
-	above := slices.Repeat([]placement.Mask{placement.Full}, len(nodes)) // what all children cover
+	above := slices.Repeat([]placement.Mask{placement.Full}, len(epochs)) // what all children cover
 	for i, o := range over {
 		if !o.Read {
 			has[i] |= above[i]
 		}
-		above[slices.Index(nodes, o.Parent)] &= has[i]
+		above[slices.Index(epochs, o.Parent)] &= has[i]
 	}
 	switch {
 	case !others:
@@ -76,27 +76,27 @@ func (b *Brick) coveredAt(k placement.Key, nodes []placement.Node, over []Over, 
 	return 0, err
 }
 
-// scanNodes calls f with the key's node for each chunk that the map has at any of some nodes, from the
+// scanEpochs calls f with the key's node for each chunk that the map has at any of some nodes, from the
 // key's chunk to last, in order, until f returns false.
-func (b *Brick) scanNodes(from placement.Key, nodes []placement.Node, last placement.Chunk, f func(placement.Key) (more bool, err error)) error {
+func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last placement.Chunk, f func(placement.Key) (more bool, err error)) error {
 	if err := b.pmap.beginRead(); err != nil {
 		return err
 	}
 	defer b.pmap.endRead()
-	lists, at := make([]*pebble.Iterator, len(nodes)), make([]placement.Chunk, len(nodes))
+	lists, at := make([]*pebble.Iterator, len(epochs)), make([]placement.Chunk, len(epochs))
 	arrive := func(i int, ok bool) error {
 		if at[i] = maxChunk + 1; !ok {
 			return lists[i].Error()
 		}
-		k, err := parseNodeKey(lists[i].Key())
+		k, err := parseEpochKey(lists[i].Key())
 		at[i] = k.Chunk
 		return err
 	}
-	for i, n := range nodes {
+	for i, n := range epochs {
 		k := placement.Key{Family: from.Family, Node: n, Chunk: from.Chunk}
-		o := &pebble.IterOptions{LowerBound: appendNodeKey(nil, k)}
+		o := &pebble.IterOptions{LowerBound: appendEpochKey(nil, k)}
 		k.Chunk = min(last, maxChunk) + 1
-		o.UpperBound = appendNodeKey(nil, k)
+		o.UpperBound = appendEpochKey(nil, k)
 		it, err := b.pmap.db.NewIter(o)
 		if err != nil {
 			return mapError(err)

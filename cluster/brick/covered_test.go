@@ -14,15 +14,15 @@ import (
 )
 
 // unname deletes the snapshot at a node: from now on it is read only through others.
-func (g *rig) unname(n placement.Node) {
+func (g *rig) unname(n placement.Epoch) {
 	if g.tree.unnamed == nil {
-		g.tree.unnamed, g.tree.covered = map[placement.Node]bool{}, map[placement.Key]placement.Mask{}
+		g.tree.unnamed, g.tree.covered = map[placement.Epoch]bool{}, map[placement.Key]placement.Mask{}
 	}
 	g.tree.unnamed[n] = true
 }
 
 // parent returns the node that one is built upon, or 0.
-func (g *rig) parent(n placement.Node) placement.Node {
+func (g *rig) parent(n placement.Epoch) placement.Epoch {
 	if l := g.lineage(n); len(l) > 1 {
 		return l[1]
 	}
@@ -30,10 +30,10 @@ func (g *rig) parent(n placement.Node) placement.Node {
 }
 
 // over returns the nodes through which one is read.
-func (g *rig) over(node placement.Node) (all []Over) {
+func (g *rig) over(epoch placement.Epoch) (all []Over) {
 	for _, n := range g.live() {
 		up := g.parent(n)
-		if up == node || slices.ContainsFunc(all, func(o Over) bool { return o.Node == up && !o.Read }) {
+		if up == epoch || slices.ContainsFunc(all, func(o Over) bool { return o.Epoch == up && !o.Read }) {
 			all = append(all, Over{n, up, !g.tree.unnamed[n]})
 		}
 	}
@@ -100,14 +100,14 @@ func (g *rig) checkCovered() error {
 func (g *rig) auditCovered() error {
 	const chunks = 6
 	for _, n := range g.live() {
-		if n != g.node {
+		if n != g.epoch {
 			g.unname(n)
 		}
 	}
 	for again := true; again; {
 		again = false
 		for _, n := range g.leaves() {
-			if n != g.node {
+			if n != g.epoch {
 				again = true
 				g.beginDrop(n)
 			}
@@ -117,7 +117,7 @@ func (g *rig) auditCovered() error {
 		return err
 	}
 	for c := range placement.Chunk(chunks) {
-		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: g.node, Chunk: c}, Bucket: placement.BucketOf(1, c)}, mask: placement.Full}); err != nil {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: g.epoch, Chunk: c}, Bucket: placement.BucketOf(1, c)}, mask: placement.Full}); err != nil {
 			return err
 		}
 	}
@@ -154,7 +154,7 @@ func TestCoveredWhileRead(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	add := func(n placement.Node, first, count int, kind Kind) *modelRecord {
+	add := func(n placement.Epoch, first, count int, kind Kind) *modelRecord {
 		t.Helper()
 		r := &modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: n}, Kind: kind}, mask: placement.Span(first, count)}
 		if err := g.append(r); err != nil {
@@ -163,7 +163,7 @@ func TestCoveredWhileRead(t *testing.T) {
 		return r
 	}
 	add(1, 0, 16, Write)
-	g.node = 2
+	g.epoch = 2
 	add(2, 0, 1, Write)
 	if err := g.destageAll(); err != nil {
 		t.Fatal(err)

@@ -373,7 +373,7 @@ func (b *Brick) applyBatch() error {
 	}
 	stale.end()
 	for _, p := range d.batch {
-		b.addUsage(nodeOf(p.key), p.after.blocks()-p.before.blocks())
+		b.addUsage(epochOf(p.key), p.after.blocks()-p.before.blocks())
 		b.addUsage(sealsOf(p.key), int64(p.after.Sealed.Len()-p.before.Sealed.Len()))
 		b.alloc.replaceMapped(&p.before, &p.after)
 	}
@@ -459,12 +459,12 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 }
 
 // addUsage counts what a node takes more than before.
-func (b *Brick) addUsage(node placement.Key, blocks int64) {
+func (b *Brick) addUsage(epoch placement.Key, blocks int64) {
 	if blocks == 0 {
 		return
 	}
 	b.usageMu.Lock()
-	b.usage.add(node, blocks)
-	b.dirtyCounts[nodeCount(node)] = b.usage[node]
+	b.usage.add(epoch, blocks)
+	b.dirtyCounts[epochCount(epoch)] = b.usage[epoch]
 	b.usageMu.Unlock()
 }

@@ -61,9 +61,9 @@ func (b *Brick) journalOwn(h head, then, destaged func(error)) {
 // newControlRecord makes the pending index's entry for a control record.
 func (b *Brick) newControlRecord(h *head) *pendingRecord {
 	p := &pendingRecord{typ: h.Type, key: h.Key, extent: h.Target, created: b.now(), excluded: h.Excluded, buckets: h.Buckets}
-	if h.Type == typeDrop || h.Type == typeDropNode {
+	if h.Type == typeDrop || h.Type == typeDropEpoch {
 		b.usageMu.Lock()
-		b.dropped[nodeOf(h.Key)] = true
+		b.dropped[epochOf(h.Key)] = true
 		b.usageMu.Unlock()
 	} else {
 		p.progress = b.progress.get(h.Link, h.Bucket)
@@ -130,12 +130,12 @@ func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 func (b *Brick) isDropped(k placement.Key) bool {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
-	return len(b.dropped) > 0 && (b.dropped[placement.Key{Family: k.Family}] || b.dropped[nodeOf(k)])
+	return len(b.dropped) > 0 && (b.dropped[placement.Key{Family: k.Family}] || b.dropped[epochOf(k)])
 }
 
-// nodeOf returns the part of a key that stands for all chunks of its node, or for all of its family
+// epochOf returns the part of a key that stands for all chunks of its node, or for all of its family
 // if it names no node.
-func nodeOf(k placement.Key) placement.Key { return placement.Key{Family: k.Family, Node: k.Node} }
+func epochOf(k placement.Key) placement.Key { return placement.Key{Family: k.Family, Node: k.Node} }
 
 // destageControl destages a control record in a batch of its own.
 func (b *Brick) destageControl(p *pendingRecord) error {
@@ -153,8 +153,8 @@ func (b *Brick) destageControl(p *pendingRecord) error {
 			err = errStop
 		}
 		p.onDestaged(err)
-	case typeDropNode:
-		err := b.destageDropNode(p)
+	case typeDropEpoch:
+		err := b.destageDropEpoch(p)
 		if err == nil && p.onDestaged != nil { // nil, if a crash came between
 			p.onDestaged(nil)
 		}
@@ -176,7 +176,7 @@ type erasure struct {
 	slots   []slot
 	seen    map[uint64]bool // the extents in rest
 	done    []*pendingRecord
-	freed   map[placement.Key]int64 // blocks, by nodeOf
+	freed   map[placement.Key]int64 // blocks, by epochOf
 	marks   map[memberKey]int64
 	missing map[LinkID]int64
 }
@@ -191,7 +191,7 @@ func (x *erasure) entries(f placement.Family) error {
 	if err := x.b.pmap.scan(lo, hi, func(k placement.Key, e *entry) error { x.entry(k, e); return nil }); err != nil {
 		return err
 	}
-	listed := appendNodeKey(nil, placement.Key{Family: f})[:5]
+	listed := appendEpochKey(nil, placement.Key{Family: f})[:5]
 	return errors.Join(x.batch.DeleteRange(lo, hi, nil), x.batch.DeleteRange(listed, keyAfter(listed), nil))
 }
 
@@ -205,7 +205,7 @@ func (x *erasure) entry(k placement.Key, e *entry) {
 			x.slots = append(x.slots, e.Slot[i])
 		}
 	}
-	e.count(k, func(node placement.Key, n int64) { x.freed[node] += n })
+	e.count(k, func(epoch placement.Key, n int64) { x.freed[epoch] += n })
 }
 
 func (x *erasure) extent(e uint64) {
@@ -241,8 +241,8 @@ func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool)
 // apply commits the batch and puts the extents and slots that it has freed to rest.
 func (x *erasure) apply() error {
 	b := x.b
-	for node, n := range x.freed {
-		b.addUsage(node, -n)
+	for epoch, n := range x.freed {
+		b.addUsage(epoch, -n)
 	}
 	b.addCounts(x.missing, x.marks)
 	b.alloc.unmap(x.rest, x.slots)

@@ -223,7 +223,7 @@ func TestWriteDuringFill(t *testing.T) {
 			b = reopen(t, o)
 		}
 		for c := range want {
-			if got, err := read(b, 1, []placement.Node{1}, placement.Chunk(c)); err != nil || !bytes.Equal(got, want[c]) {
+			if got, err := read(b, 1, []placement.Epoch{1}, placement.Chunk(c)); err != nil || !bytes.Equal(got, want[c]) {
 				t.Fatalf("opened again: %v: chunk %d is not what was written to it last: %v", again, c, err)
 			}
 		}

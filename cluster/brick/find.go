@@ -22,7 +22,7 @@ func (b *Brick) find(op *ReadOp, at *places) error {
 		return err
 	}
 	for before := placement.Mask(0); ; {
-		zeros := at.ofKind(placeZero) & placement.Span(op.First, op.Count) &^ at.atNode(op.Lineage[0])
+		zeros := at.ofKind(placeZero) & placement.Span(op.First, op.Count) &^ at.atEpoch(op.Lineage[0])
 		if zeros&^before == 0 {
 			return nil
 		}
@@ -73,20 +73,20 @@ func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 }
 
 // found sets the node of some blocks.
-func (at *places) found(node placement.Node, m placement.Mask) {
+func (at *places) found(epoch placement.Epoch, m placement.Mask) {
 	for ; m != 0; m &= m - 1 {
-		at[bits.TrailingZeros16(uint16(m))].node = node
+		at[bits.TrailingZeros16(uint16(m))].epoch = epoch
 	}
 }
 
 // busy returns how many nodes of a lineage have to be looked at to find all committed records of a
 // chunk that are in the index.
-func (x *pendingIndex) busy(k placement.Key, lineage []placement.Node) (n int) {
+func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) {
 	s := x.shard(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i, node := range lineage {
-		k.Node = node
+	for i, epoch := range lineage {
+		k.Node = epoch
 		if c := s.chunks[k]; c != nil && c.newest != nil {
 			n = i + 1
 		}
@@ -97,11 +97,11 @@ func (x *pendingIndex) busy(k placement.Key, lineage []placement.Node) (n int) {
 // findInMap looks up blocks at nodes that have no pending records, or had none a moment ago. What
 // was committed since is found whole or not at all, because each record belongs to one node. It
 // returns the blocks that are at none of the nodes.
-func (b *Brick) findInMap(k placement.Key, lineage []placement.Node, want placement.Mask, at *places) (placement.Mask, error) {
-	err := b.pmap.lookupAlong(k, lineage, func(node placement.Node, e *entry) (more bool) {
+func (b *Brick) findInMap(k placement.Key, lineage []placement.Epoch, want placement.Mask, at *places) (placement.Mask, error) {
+	err := b.pmap.lookupAlong(k, lineage, func(epoch placement.Epoch, e *entry) (more bool) {
 		var none *overlay
 		left := none.fromMap(e, want, at)
-		at.found(node, want&^left)
+		at.found(epoch, want&^left)
 		want = left
 		return want != 0
 	})

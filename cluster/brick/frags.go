@@ -34,18 +34,18 @@ type fragTable struct {
 	resting []slot
 }
 
-func (t *fragTable) setOpen(node placement.Key, extent uint64) {
+func (t *fragTable) setOpen(epoch placement.Key, extent uint64) {
 	if t.open == nil {
 		t.open, t.opener = map[placement.Key]uint64{}, map[uint64]placement.Key{}
 	}
-	t.open[node], t.opener[extent] = extent, node
+	t.open[epoch], t.opener[extent] = extent, epoch
 }
 
 // close ends the time in which an extent is open, if it is.
 func (t *fragTable) close(extent uint64) {
-	if node, ok := t.opener[extent]; ok {
+	if epoch, ok := t.opener[extent]; ok {
 		delete(t.opener, extent)
-		delete(t.open, node)
+		delete(t.open, epoch)
 	}
 }
 
@@ -69,15 +69,15 @@ func (a *allocator) slotsOf(extent uint64) *slotUse {
 }
 
 // takeSlot takes the next slot for a node. ok is false if that needs one more extent.
-func (a *allocator) takeSlot(node placement.Key) (s slot, ok bool) {
+func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := &a.frags
-	x, ok := t.open[node]
+	x, ok := t.open[epoch]
 	for n := len(t.roomy); !ok && n > 0; n-- {
 		x, t.roomy = t.roomy[n-1], t.roomy[:n-1]
 		if _, taken := t.opener[x]; !taken && a.slotsOf(x).roomy() {
-			t.setOpen(node, x)
+			t.setOpen(epoch, x)
 			ok = true
 		}
 	}
@@ -112,10 +112,10 @@ func (a *allocator) takeGap() (s slot, ok bool) {
 }
 
 // openFrags turns an extent that was taken into a node's open frag extent.
-func (a *allocator) openFrags(node placement.Key, extent uint64) {
+func (a *allocator) openFrags(epoch placement.Key, extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.frags.setOpen(node, extent)
+	a.frags.setOpen(epoch, extent)
 }
 
 // restSlot puts a used slot away until release.

@@ -14,7 +14,7 @@ func TestFrags(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	g.node = 2
+	g.epoch = 2
 	put := func(c, i int) {
 		t.Helper()
 		k := placement.Key{Family: 1, Node: 2, Chunk: placement.Chunk(c)}
@@ -68,8 +68,8 @@ func TestFragsOfNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for c := range 8 {
-		for node := placement.Node(1); node < 4; node++ {
-			k := placement.Key{Family: 1, Node: node, Chunk: placement.Chunk(c)}
+		for epoch := placement.Epoch(1); epoch < 4; epoch++ {
+			k := placement.Key{Family: 1, Node: epoch, Chunk: placement.Chunk(c)}
 			if err := g.append(&modelRecord{r: &Record{Key: k}, mask: 1<<3 | 1<<9}); err != nil {
 				t.Fatal(err)
 			}
@@ -78,20 +78,20 @@ func TestFragsOfNodes(t *testing.T) {
 	if err := g.audit(); err != nil {
 		t.Fatal(err)
 	}
-	nodes := map[uint64]placement.Node{}
+	epochs := map[uint64]placement.Epoch{}
 	err := g.b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
-		if x := e.Slot[3].extent(); nodes[x] != 0 && nodes[x] != k.Node {
-			t.Errorf("extent %d has slots of nodes %d and %d", x, nodes[x], k.Node)
+		if x := e.Slot[3].extent(); epochs[x] != 0 && epochs[x] != k.Node {
+			t.Errorf("extent %d has slots of nodes %d and %d", x, epochs[x], k.Node)
 		} else {
-			nodes[x] = k.Node
+			epochs[x] = k.Node
 		}
 		if e.Slot[9] != e.Slot[3]+1 {
 			t.Errorf("%+v: slots %#x and %#x", k, e.Slot[3], e.Slot[9])
 		}
 		return nil
 	})
-	if err != nil || len(nodes) != 3 {
-		t.Errorf("%d extents, %v", len(nodes), err)
+	if err != nil || len(epochs) != 3 {
+		t.Errorf("%d extents, %v", len(epochs), err)
 	}
 }
 

@@ -26,7 +26,7 @@ import (
 //	64  committed u64  every record up to this LSN was committed when this one was appended
 //	72  settled  u64   the extents of all records up to this LSN were complete
 //	80  target   u64   typeExtent, typeFillExtent: extent number (40 bits); typeAbort: LSN that is void; typeHistory: a version;
-//	                   typeDropNode: the last chunk; else 0
+//	                   typeDropEpoch: the last chunk; else 0
 //	88  gmap     u32   the link: gmap, and position on its ring
 //	92  position u32
 //	96  crc      16 x u32, typeExtent and typeFillExtent only
@@ -74,7 +74,7 @@ const (
 	typeHistory    headType = 18 // ver, seq is the last of ver in the bucket; of versions below target nothing is known
 
 	typeFillExtent headType = 19 // as typeExtent, of the brick's own: the whole chunk was missing at this point
-	typeDropNode   headType = 20 // everything at the node is gone; the map loses its chunks from chunk to target
+	typeDropEpoch  headType = 20 // everything at the node is gone; the map loses its chunks from chunk to target
 	typeSeal       headType = 21 // blocks of mask are read from shards from here on
 	typeFillSeal   headType = 22 // the same, but only for blocks that are missing at this point
 
@@ -86,7 +86,7 @@ var headTypeNames = [...]string{
 	typeDrop: "drop", typeConfig: "config", typeMarks: "marks", typeCheckpoint: "checkpoint", typeMarker: "stamp",
 	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill with nothing",
 	typeRepair: "repair", typeDropMarks: "unmark", typeDiscard: "discard", typeSyncPoint: "cut", typeHistory: "history",
-	typeFillExtent: "extent-fill", typeDropNode: "node drop", typeSeal: "seal", typeFillSeal: "fill with seals",
+	typeFillExtent: "extent-fill", typeDropEpoch: "node drop", typeSeal: "seal", typeFillSeal: "fill with seals",
 	typeErase: "erase",
 }
 
@@ -149,7 +149,7 @@ func (t headType) hides() bool { return t.ordered() || t == typeMissing || t == 
 // control reports whether such records concern more than one chunk. The destager destages each of
 // them alone, after all records before it.
 func (t headType) control() bool {
-	return t == typeDrop || t == typeDropMarks || t == typeDiscard || t == typeDropNode
+	return t == typeDrop || t == typeDropMarks || t == typeDiscard || t == typeDropEpoch
 }
 
 // head is a decoded record head.
@@ -266,7 +266,7 @@ func parseHead(b []byte, h *head) error {
 		Mask: placement.Mask(le.Uint16(b[2:])),
 		Key: placement.Key{
 			Family: placement.Family(le.Uint32(b[4:])),
-			Node:   placement.Node(le.Uint32(b[8:])),
+			Node:   placement.Epoch(le.Uint32(b[8:])),
 			Chunk:  placement.Chunk(le.Uint64(b[16:])),
 		},
 		Bucket:    placement.Bucket(le.Uint16(b[12:])),
@@ -356,7 +356,7 @@ func (h *head) check() error {
 		if h.Key.Family == 0 {
 			return rotten("record head", "of type %s names no family", h.Type)
 		}
-	case typeDropNode:
+	case typeDropEpoch:
 		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
 			return rotten("record head", "of type %s names family %d node %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}

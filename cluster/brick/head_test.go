@@ -43,7 +43,7 @@ func headCases() []head {
 		{Type: typeAbort, Target: 77, Committed: 1, Settled: 2},
 		{Type: typeDrop, Key: placement.Key{Family: 9}, Committed: 3},
 		{Type: typeMarker, Committed: 4, Settled: 5},
-		{Type: typeDropNode, Key: placement.Key{Family: 9, Node: 2, Chunk: 7}, Target: maxChunk, Committed: 3},
+		{Type: typeDropEpoch, Key: placement.Key{Family: 9, Node: 2, Chunk: 7}, Target: maxChunk, Committed: 3},
 		{Type: typeDropMarks, Ver: 8, Excluded: 2, Link: h.Link},
 		{Type: typeSyncPoint, Bucket: 4095, Ver: 8, Seq: 9, Link: h.Link},
 		{Type: typeHistory, Bucket: 4095, Ver: 8, Seq: 9, Target: 3, Link: h.Link},

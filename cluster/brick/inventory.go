@@ -50,18 +50,18 @@ var keyInventory = []byte("minventory2")
 // countKey identifies a count of the inventory.
 type countKey struct {
 	prefix byte          // prefix of the keys that are counted
-	node   placement.Key // by nodeOf
+	epoch  placement.Key // by epochOf
 	space  memberKey
 }
 
-func nodeCount(node placement.Key) countKey { return countKey{prefix: keyData, node: node} }
-func missingCount(l LinkID) countKey        { return countKey{prefix: keyMissing, space: memberKey{link: l}} }
-func marksCount(s memberKey) countKey       { return countKey{prefix: keyMarks, space: s} }
+func epochCount(epoch placement.Key) countKey { return countKey{prefix: keyData, epoch: epoch} }
+func missingCount(l LinkID) countKey          { return countKey{prefix: keyMissing, space: memberKey{link: l}} }
+func marksCount(s memberKey) countKey         { return countKey{prefix: keyMarks, space: s} }
 
 func (c countKey) key() []byte {
 	k := []byte{keyCount, c.prefix}
 	if c.prefix == keyData {
-		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(k, uint32(c.node.Family)), uint32(c.node.Node))
+		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(k, uint32(c.epoch.Family)), uint32(c.epoch.Node))
 	}
 	k = appendLink(k[:1], c.prefix, c.space.link)
 	if c.prefix == keyMarks {
@@ -76,7 +76,7 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 		n = int64(binary.LittleEndian.Uint64(v))
 		switch c.prefix = k[1]; {
 		case c.prefix == keyData && len(k) == 2+4+4:
-			c.node = placement.Key{Family: placement.Family(binary.BigEndian.Uint32(k[2:])), Node: placement.Node(binary.BigEndian.Uint32(k[6:]))}
+			c.epoch = placement.Key{Family: placement.Family(binary.BigEndian.Uint32(k[2:])), Node: placement.Epoch(binary.BigEndian.Uint32(k[6:]))}
 			return c, n, nil
 		case c.prefix == keyMissing && len(k) == 2+8:
 			c.space.link = parseLink(k[1:])
@@ -346,13 +346,13 @@ func (b *Brick) readEntries() error {
 				if n++; n%4096 == 0 && b.stopping() {
 					return errNotScanned
 				}
-				e.count(k, func(node placement.Key, n int64) { taken[node] += n })
+				e.count(k, func(epoch placement.Key, n int64) { taken[epoch] += n })
 				return b.alloc.readEntry(k, e)
 			})
 			b.usageMu.Lock()
 			defer b.usageMu.Unlock()
-			for node, n := range taken {
-				b.usage.add(node, n)
+			for epoch, n := range taken {
+				b.usage.add(epoch, n)
 			}
 		})
 	}
@@ -408,7 +408,7 @@ func (b *Brick) counts() map[countKey]int64 {
 	all := map[countKey]int64{}
 	for k, n := range b.usage {
 		if k.Node != 0 {
-			all[nodeCount(k)] = n
+			all[epochCount(k)] = n
 		}
 	}
 	for l, n := range b.missingBlocks {
@@ -431,7 +431,7 @@ func (b *Brick) loadCounts() error {
 		c, n, err := parseCount(k, v)
 		switch c.prefix {
 		case keyData:
-			b.usage.add(c.node, n)
+			b.usage.add(c.epoch, n)
 		case keyMissing:
 			b.missingBlocks[c.space.link] = n
 		case keyMarks:

@@ -77,7 +77,7 @@ func busy(t *testing.T, trust int64) (*rig, func(*Options)) {
 			t.Fatal(err)
 		}
 		if i%100 == 99 {
-			g.node++
+			g.epoch++
 		}
 	}
 	if err := errors.Join(g.audit(), g.b.Close()); err != nil {
@@ -292,7 +292,7 @@ func TestWritesWhileTheMapIsRead(t *testing.T) {
 			if c%3 == 0 {
 				want += 1000 + 1000*life
 			}
-			data, err := read(b, 1, []placement.Node{1}, c)
+			data, err := read(b, 1, []placement.Epoch{1}, c)
 			if err != nil {
 				t.Fatal(err)
 			}

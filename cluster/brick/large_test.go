@@ -151,7 +151,7 @@ func BenchmarkLargeMap(b *testing.B) {
 		defer stop(k)
 		rng := rand.New(rand.NewPCG(1, 1))
 		done := make(chan struct{}, 1)
-		op := &ReadOp{Lineage: []placement.Node{1}, Count: 1, Done: func(*ReadOp) { done <- struct{}{} }}
+		op := &ReadOp{Lineage: []placement.Epoch{1}, Count: 1, Done: func(*ReadOp) { done <- struct{}{} }}
 		b.ResetTimer()
 		for range b.N {
 			op.Family, op.Chunk, op.First = 1+placement.Family(rng.IntN(largeFamilies)), placement.Chunk(rng.IntN(chunks)), rng.IntN(16)

@@ -52,7 +52,7 @@ func TestTornBeforeALazyWrite(t *testing.T) {
 		t.Fatalf("%d records are torn, want 1", g.recovery.Torn)
 	}
 	var op ReadOp
-	op.Family, op.Lineage, op.Chunk, op.Count = 1, []placement.Node{1}, other, 16
+	op.Family, op.Lineage, op.Chunk, op.Count = 1, []placement.Epoch{1}, other, 16
 	if _, err := g.b.findAt(placement.Key{Family: 1, Node: 1, Chunk: other}, placement.Full, &op.place); err != nil {
 		t.Fatal(err)
 	}

@@ -204,7 +204,7 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 
 // lookupAlong calls f with the entries of a chunk at the nodes of a lineage, newest first, until f
 // returns false. The entries of a chunk are adjacent, so one seek finds all of them.
-func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Node, f func(placement.Node, *entry) bool) error {
+func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(placement.Epoch, *entry) bool) error {
 	if err := m.beginRead(); err != nil {
 		return err
 	}

@@ -200,34 +200,34 @@ func TestDropMarks(t *testing.T) {
 func TestConflict(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 2, Chunk: 9}
-	check := func(when string, lineage []placement.Node, m placement.Mask, want bool) {
+	check := func(when string, lineage []placement.Epoch, m placement.Mask, want bool) {
 		t.Helper()
 		if got := g.b.Conflict(1, lineage, 9, m); got != want {
 			t.Errorf("%s: %v", when, got)
 		}
 	}
-	check("at first", []placement.Node{2, 1}, placement.Full, false)
+	check("at first", []placement.Epoch{2, 1}, placement.Full, false)
 	o := g.enter(&memberOp{typ: typeWrite, key: k, mask: 0x0ff0, stamp: placement.Stamp{Ver: 1, Seq: 1}})
 	o.r = g.record(o)
 	if err := g.b.Append(o.r); err != nil {
 		t.Fatal(err)
 	}
-	check("appended", []placement.Node{2, 1}, 0x0010, true)
+	check("appended", []placement.Epoch{2, 1}, 0x0010, true)
 	g.runSteps()
-	check("durable", []placement.Node{3, 2, 1}, 0x0810, true)
-	check("other blocks", []placement.Node{2, 1}, 0xf00f, false)
-	check("another node", []placement.Node{1}, placement.Full, false)
+	check("durable", []placement.Epoch{3, 2, 1}, 0x0810, true)
+	check("other blocks", []placement.Epoch{2, 1}, 0xf00f, false)
+	check("another node", []placement.Epoch{1}, placement.Full, false)
 	p := g.put(t, k, 0x1000, placement.Stamp{Ver: 1, Seq: 2}, false)
 	g.b.Abandon(p.r, func(error) {})
 	g.runSteps()
-	check("abandoned", []placement.Node{2}, 0x1000, false)
+	check("abandoned", []placement.Epoch{2}, 0x1000, false)
 	g.b.Commit(o.r)
-	check("committed", []placement.Node{2}, placement.Full, false)
+	check("committed", []placement.Epoch{2}, placement.Full, false)
 	f := &Record{Kind: Zero, Key: k, Mask: 1, Link: memberLink, Bucket: o.bucket, Done: func(*Record, error) {}}
 	if err := g.b.AppendFill(f); err != nil {
 		t.Fatal(err)
 	}
-	check("a fill", []placement.Node{2}, placement.Full, false)
+	check("a fill", []placement.Epoch{2}, placement.Full, false)
 }
 
 // TestCheckpoint: records that OnCheckpoint reports are in the map for good, so that the brick

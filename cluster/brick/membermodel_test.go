@@ -83,7 +83,7 @@ func hold(o *Options) { o.HoldPrepared = true }
 
 func (g *memberRig) key() placement.Key {
 	c := placement.Chunk(g.rng.IntN(3) + placement.Buckets*g.rng.IntN(2)) // three buckets of two chunks
-	return placement.Key{Family: 1, Node: g.anyNode(), Chunk: c}
+	return placement.Key{Family: 1, Node: g.anyEpoch(), Chunk: c}
 }
 
 func (g *memberRig) mask() placement.Mask {
@@ -160,7 +160,7 @@ func (g *memberRig) record(o *memberOp) *Record {
 // write appends a record of the link's order.
 func (g *memberRig) write() error {
 	o := &memberOp{typ: typeWrite, key: g.key(), mask: g.mask()}
-	o.key.Node = g.node
+	o.key.Node = g.epoch
 	if g.rng.IntN(3) == 0 {
 		o.typ = []headType{typeZero, typeSeal}[g.rng.IntN(2)]
 	}
@@ -388,7 +388,7 @@ func (g *memberRig) keys() []placement.Key {
 // at reads a chunk at one node from the brick.
 func (g *memberRig) at(k placement.Key) (s state, err error) {
 	over := false
-	op := &ReadOp{Family: k.Family, Lineage: []placement.Node{k.Node}, Chunk: k.Chunk, Count: placement.BlocksPerChunk, Raw: true, Done: func(*ReadOp) { over = true }}
+	op := &ReadOp{Family: k.Family, Lineage: []placement.Epoch{k.Node}, Chunk: k.Chunk, Count: placement.BlocksPerChunk, Raw: true, Done: func(*ReadOp) { over = true }}
 	return s, g.finish(op, &over, func() error { return g.readInto(op, &s) })
 }
 
@@ -486,8 +486,8 @@ func (g *memberRig) memberAct() error {
 		g.abandon(placement.BucketOf(1, g.key().Chunk))
 	case x < 62:
 		g.dropMarks()
-	case x < 63 && g.node > 1:
-		return g.dropNode()
+	case x < 63 && g.epoch > 1:
+		return g.dropEpoch()
 	case x < 74:
 		g.b.StepJournal()
 	case x < 80:
@@ -502,7 +502,7 @@ func (g *memberRig) memberAct() error {
 		return g.b.StepFlushMap()
 	case x < 99:
 		if len(g.live()) < 3 && g.quiet() {
-			g.node++
+			g.epoch++
 		}
 	default:
 		if g.quiet() {
@@ -529,11 +529,11 @@ func (g *memberRig) quiet() bool {
 	return false
 }
 
-// dropNode goes back to what was before the latest snapshot, whatever is under way.
-func (g *memberRig) dropNode() error {
+// dropEpoch goes back to what was before the latest snapshot, whatever is under way.
+func (g *memberRig) dropEpoch() error {
 	g.stats.dropped++
-	g.node++
-	return g.rig.dropNode(g.node - 1)
+	g.epoch++
+	return g.rig.dropEpoch(g.epoch - 1)
 }
 
 func (g *memberRig) runSteps() {

@@ -12,7 +12,7 @@ import (
 )
 
 // prepare appends a record for one block of chunk 0, and leaves it durable and not committed.
-func (g *rig) prepare(t *testing.T, n placement.Node, block int, kind Kind) *modelRecord {
+func (g *rig) prepare(t *testing.T, n placement.Epoch, block int, kind Kind) *modelRecord {
 	t.Helper()
 	r := &modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: n}, Kind: kind, Merge: true}, mask: 1 << block}
 	if err := g.append(r); err != nil {
@@ -83,7 +83,7 @@ func TestEraseWaitsForTheParent(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	has := func(n placement.Node) bool {
+	has := func(n placement.Epoch) bool {
 		t.Helper()
 		for g.b.StepDestage(0) {
 		}

@@ -238,7 +238,7 @@ func (b *Brick) MissingCount(link LinkID) (n int64) {
 // Conflict reports whether an open record of a link's order touches one of these blocks at any node
 // of the lineage (R4). A record is open from Append until it is committed or abandoned. Conflict is
 // fast, because it reads neither the disk nor the map.
-func (b *Brick) Conflict(f placement.Family, lineage []placement.Node, c placement.Chunk, m placement.Mask) bool {
+func (b *Brick) Conflict(f placement.Family, lineage []placement.Epoch, c placement.Chunk, m placement.Mask) bool {
 	k := placement.Key{Family: f, Chunk: c}
 	for _, k.Node = range lineage {
 		s := b.pending.shard(k)

@@ -158,7 +158,7 @@ type rig struct {
 	o     Options
 	b     *Brick
 	clock time.Time
-	node  placement.Node // where writes go
+	epoch placement.Epoch // where writes go
 	tree  epochTree
 	seq   uint64
 	open  []*modelRecord // appended, not committed yet, in order of appending
@@ -180,13 +180,13 @@ type crash struct {
 	peb    *pebblefs.MemFS
 	acked  map[placement.Key]int
 	issued map[placement.Key]int
-	erased map[placement.Node]bool
+	erased map[placement.Epoch]bool
 }
 
 type crashNow struct{}
 
 func newRig(seed uint64, change func(*Options)) *rig {
-	g := &rig{seed: seed, rng: rand.New(rand.NewPCG(seed, 99)), model: newModel(), clock: time.Unix(1e9, 0), node: 1}
+	g := &rig{seed: seed, rng: rand.New(rand.NewPCG(seed, 99)), model: newModel(), clock: time.Unix(1e9, 0), epoch: 1}
 	g.mem, g.peb = vfs.NewMemory(1<<30), pebblefs.NewCrashableMem()
 	g.options(change)
 	return g
@@ -282,9 +282,9 @@ func (g *rig) guard(f func() error) (err error) {
 
 // issue appends a random record.
 func (g *rig) issue() error {
-	k := placement.Key{Family: 1, Node: g.node, Chunk: placement.Chunk(g.rng.IntN(6))}
-	if g.node > 1 && g.rng.IntN(8) == 0 { // after a snapshot, a member may get to know late of what was written before
-		k.Node = placement.Node(1 + g.rng.IntN(int(g.node)))
+	k := placement.Key{Family: 1, Node: g.epoch, Chunk: placement.Chunk(g.rng.IntN(6))}
+	if g.epoch > 1 && g.rng.IntN(8) == 0 { // after a snapshot, a member may get to know late of what was written before
+		k.Node = placement.Epoch(1 + g.rng.IntN(int(g.epoch)))
 	}
 	r := &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, k.Chunk)}}
 	switch g.rng.IntN(8) {
@@ -372,7 +372,7 @@ func (g *rig) commitDone() {
 }
 
 // read reads part of a chunk at a node and returns what it holds.
-func (g *rig) read(n placement.Node, c placement.Chunk, first, count int) (ids []uint64, err error) {
+func (g *rig) read(n placement.Epoch, c placement.Chunk, first, count int) (ids []uint64, err error) {
 	over := false
 	op := &ReadOp{Family: 1, Lineage: g.lineage(n), Chunk: c, First: first, Count: count, Done: func(*ReadOp) { over = true }}
 	g.b.Read(op)
@@ -398,7 +398,7 @@ func (g *rig) read(n placement.Node, c placement.Chunk, first, count int) (ids [
 }
 
 // verify checks a chunk at a node against the model.
-func (g *rig) verify(n placement.Node, c placement.Chunk) error {
+func (g *rig) verify(n placement.Epoch, c placement.Chunk) error {
 	first := g.rng.IntN(16)
 	count := 1 + g.rng.IntN(16-first)
 	got, err := g.read(n, c, first, count)
@@ -432,7 +432,7 @@ func (g *rig) act() error {
 	case x < 65:
 		g.b.StepWrite()
 	case x < 85:
-		return g.verify(g.anyNode(), placement.Chunk(g.rng.IntN(6)))
+		return g.verify(g.anyEpoch(), placement.Chunk(g.rng.IntN(6)))
 	case x < 93:
 		g.b.StepDestage(time.Duration(g.rng.IntN(2)) * time.Second)
 	case x < 96:
@@ -442,8 +442,8 @@ func (g *rig) act() error {
 	case x < 99:
 		for g.b.Step() {
 		}
-		if len(g.open) == 0 && g.node < 4 && !g.tree.grows {
-			g.node++ // a snapshot
+		if len(g.open) == 0 && g.epoch < 4 && !g.tree.grows {
+			g.epoch++ // a snapshot
 		}
 	default:
 		over := false
@@ -544,7 +544,7 @@ func (g *rig) identifyState(k placement.Key, m *modelChunk, possible []state) er
 // entryAt reads a chunk at one node only: absent blocks show.
 func (g *rig) entryAt(k placement.Key) (s state, mask placement.Mask, err error) {
 	var op ReadOp
-	op.Family, op.Lineage, op.Chunk, op.Count = k.Family, []placement.Node{k.Node}, k.Chunk, placement.BlocksPerChunk
+	op.Family, op.Lineage, op.Chunk, op.Count = k.Family, []placement.Epoch{k.Node}, k.Chunk, placement.BlocksPerChunk
 	left, err := g.b.findAt(k, placement.Full, &op.place)
 	if err != nil {
 		return s, 0, err

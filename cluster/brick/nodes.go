@@ -17,23 +17,23 @@ import (
 //
 //	'e' | family u32 | node u32 | chunk u64   big-endian -> nothing
 const (
-	keyNode     = 'e'
-	nodeKeySize = 1 + 4 + 4 + 8
+	keyEpoch     = 'e'
+	epochKeySize = 1 + 4 + 4 + 8
 )
 
-func appendNodeKey(b []byte, k placement.Key) []byte {
-	b = append(b, keyNode)
+func appendEpochKey(b []byte, k placement.Key) []byte {
+	b = append(b, keyEpoch)
 	b = binary.BigEndian.AppendUint32(b, uint32(k.Family))
 	b = binary.BigEndian.AppendUint32(b, uint32(k.Node))
 	return binary.BigEndian.AppendUint64(b, uint64(k.Chunk))
 }
 
-func parseNodeKey(b []byte) (k placement.Key, err error) {
-	if len(b) != nodeKeySize {
+func parseEpochKey(b []byte) (k placement.Key, err error) {
+	if len(b) != epochKeySize {
 		return k, rotten("map", "lists a chunk %x", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
-	k.Node = placement.Node(binary.BigEndian.Uint32(b[5:]))
+	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
 	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[9:]))
 	return k, nil
 }
@@ -44,28 +44,28 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	case root(k) || was == is:
 		return nil
 	case is:
-		return batch.Set(appendNodeKey(nil, k), nil, nil)
+		return batch.Set(appendEpochKey(nil, k), nil, nil)
 	}
-	return batch.Delete(appendNodeKey(nil, k), nil)
+	return batch.Delete(appendEpochKey(nil, k), nil)
 }
 
-// Nodes appends to dst the epoch nodes of a family, ascending and without the first, for which the
+// Epochs appends to dst the epoch nodes of a family, ascending and without the first, for which the
 // brick has anything in the map or not destaged yet.
-func (b *Brick) Nodes(f placement.Family, dst []placement.Node) ([]placement.Node, error) {
+func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.Epoch, error) {
 	first := len(dst)
-	dst = b.pending.nodes(f, dst)
+	dst = b.pending.epochs(f, dst)
 	if err := b.pmap.beginRead(); err != nil {
 		return dst, err
 	}
 	defer b.pmap.endRead()
-	lo := appendNodeKey(nil, placement.Key{Family: f})
+	lo := appendEpochKey(nil, placement.Key{Family: f})
 	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: keyAfter(lo[:5])})
 	if err != nil {
 		return dst, mapError(err)
 	}
 	defer it.Close()
 	for ok := it.First(); ok; {
-		k, err := parseNodeKey(it.Key())
+		k, err := parseEpochKey(it.Key())
 		if err != nil {
 			return dst, err
 		}
@@ -80,8 +80,8 @@ func (b *Brick) Nodes(f placement.Family, dst []placement.Node) ([]placement.Nod
 	return append(dst[:first], slices.Compact(found)...), nil
 }
 
-// nodes appends to dst the nodes of a family, but the first, that have committed records.
-func (x *pendingIndex) nodes(f placement.Family, dst []placement.Node) []placement.Node {
+// epochs appends to dst the nodes of a family, but the first, that have committed records.
+func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []placement.Epoch {
 	for i := range x.shards {
 		s := &x.shards[i]
 		s.mu.Lock()
@@ -95,23 +95,23 @@ func (x *pendingIndex) nodes(f placement.Family, dst []placement.Node) []placeme
 	return dst
 }
 
-// dropNodeEntries is how many entries of the map one record of DropNode erases. Tests change it.
-var dropNodeEntries = 1 << 13
+// dropEpochEntries is how many entries of the map one record of DropEpoch erases. Tests change it.
+var dropEpochEntries = 1 << 13
 
-// DropNode erases everything of an epoch node, which must not be the first of its family: that goes
+// DropEpoch erases everything of an epoch node, which must not be the first of its family: that goes
 // with the family. done is called when all of it is erased, which takes several destages, and that
-// is durable. It must not block, and may be called before DropNode returns if the brick has failed.
-// A crash may leave a part; then DropNode has to be called again. No read may need the node any
+// is durable. It must not block, and may be called before DropEpoch returns if the brick has failed.
+// A crash may leave a part; then DropEpoch has to be called again. No read may need the node any
 // more, and its number must never be used again. Its records may be prepared, or come late, as with
 // DropFamily.
 //
-// DropNode works in pieces, so that other work goes on. It does not wait for the disk.
-func (b *Brick) DropNode(f placement.Family, node placement.Node, done func(error)) {
-	if f == 0 || node == 0 || root(placement.Key{Family: f, Node: node}) {
-		done(fmt.Errorf("brick: node %d of family %d cannot be dropped by itself", node, f))
+// DropEpoch works in pieces, so that other work goes on. It does not wait for the disk.
+func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(error)) {
+	if f == 0 || epoch == 0 || root(placement.Key{Family: f, Node: epoch}) {
+		done(fmt.Errorf("brick: node %d of family %d cannot be dropped by itself", epoch, f))
 		return
 	}
-	b.dropChunks(placement.Key{Family: f, Node: node}, 0, done) // the destager finds out about the others
+	b.dropChunks(placement.Key{Family: f, Node: epoch}, 0, done) // the destager finds out about the others
 }
 
 // dropChunks erases what a node has from one chunk to another, both included, and then the rest.
@@ -119,7 +119,7 @@ func (b *Brick) DropNode(f placement.Family, node placement.Node, done func(erro
 // A piece is a range of chunks and not a number of entries. A crash may bring entries back that were
 // gone when the piece was made, and the piece then erases these, too.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
-	b.appendControl(head{Type: typeDropNode, Key: from, Target: uint64(last)}, func(err error) {
+	b.appendControl(head{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
 		if err != nil || last == maxChunk {
 			done(err)
 			return
@@ -138,8 +138,8 @@ func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(e
 // endOfPiece returns the chunk up to which one record erases a node.
 func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error) {
 	last, n := maxChunk, 0
-	err = b.scanNode(from, maxChunk, func(k placement.Key) error {
-		if n++; n > dropNodeEntries {
+	err = b.scanEpoch(from, maxChunk, func(k placement.Key) error {
+		if n++; n > dropEpochEntries {
 			last = k.Chunk - 1
 			return errStop
 		}
@@ -151,13 +151,13 @@ func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error)
 	return last, err
 }
 
-// scanNode calls f for each chunk that the map has at a node, from one chunk to another, both
+// scanEpoch calls f for each chunk that the map has at a node, from one chunk to another, both
 // included, in order.
-func (b *Brick) scanNode(from placement.Key, last placement.Chunk, f func(placement.Key) error) error {
+func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(placement.Key) error) error {
 	hi := from
 	hi.Chunk = last + 1
-	return b.pmap.scanRaw(appendNodeKey(nil, from), appendNodeKey(nil, hi), func(k, _ []byte) error {
-		key, err := parseNodeKey(k)
+	return b.pmap.scanRaw(appendEpochKey(nil, from), appendEpochKey(nil, hi), func(k, _ []byte) error {
+		key, err := parseEpochKey(k)
 		if err != nil {
 			return err
 		}
@@ -165,13 +165,13 @@ func (b *Brick) scanNode(from placement.Key, last placement.Chunk, f func(placem
 	})
 }
 
-// destageDropNode erases a piece of a node from the map. The node's records that are still in the
+// destageDropEpoch erases a piece of a node from the map. The node's records that are still in the
 // pending index end as others do: since the node is known to be dropped, they leave nothing.
-func (b *Brick) destageDropNode(p *pendingRecord) error {
+func (b *Brick) destageDropEpoch(p *pendingRecord) error {
 	x := b.erase(p)
 	defer x.batch.Close()
 	var e entry
-	err := b.scanNode(p.key, placement.Chunk(p.extent), func(k placement.Key) error {
+	err := b.scanEpoch(p.key, placement.Chunk(p.extent), func(k placement.Key) error {
 		if err := b.pmap.lookup(k, &e); err != nil {
 			return err
 		}

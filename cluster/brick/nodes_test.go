@@ -15,15 +15,15 @@ import (
 // writes go, and a node's parent is the one before it, if nothing else is said.
 type epochTree struct {
 	grows   bool // act changes the tree
-	parents map[placement.Node]placement.Node
-	erased  map[placement.Node]bool          // the dropped nodes, and whether the brick has said that it is done; under model.mu
-	unnamed map[placement.Node]bool          // read only through others
+	parents map[placement.Epoch]placement.Epoch
+	erased  map[placement.Epoch]bool         // the dropped nodes, and whether the brick has said that it is done; under model.mu
+	unnamed map[placement.Epoch]bool         // read only through others
 	covered map[placement.Key]placement.Mask // blocks of these that were erased
 }
 
 // live returns the nodes that are not dropped, ascending.
-func (g *rig) live() (all []placement.Node) {
-	for n := placement.Node(1); n <= g.node; n++ {
+func (g *rig) live() (all []placement.Epoch) {
+	for n := placement.Epoch(1); n <= g.epoch; n++ {
 		if _, dropped := g.tree.erased[n]; !dropped {
 			all = append(all, n)
 		}
@@ -31,14 +31,14 @@ func (g *rig) live() (all []placement.Node) {
 	return all
 }
 
-// anyNode returns a node that is read.
-func (g *rig) anyNode() placement.Node {
-	all := slices.DeleteFunc(g.live(), func(n placement.Node) bool { return g.tree.unnamed[n] })
+// anyEpoch returns a node that is read.
+func (g *rig) anyEpoch() placement.Epoch {
+	all := slices.DeleteFunc(g.live(), func(n placement.Epoch) bool { return g.tree.unnamed[n] })
 	return all[g.rng.IntN(len(all))]
 }
 
 // lineage returns a node and its ancestors that are not dropped.
-func (g *rig) lineage(n placement.Node) (l []placement.Node) {
+func (g *rig) lineage(n placement.Epoch) (l []placement.Epoch) {
 	for n > 0 {
 		if _, dropped := g.tree.erased[n]; !dropped {
 			l = append(l, n)
@@ -57,7 +57,7 @@ func (g *rig) lineage(n placement.Node) (l []placement.Node) {
 func (g *rig) changeTree() error {
 	switch g.rng.IntN(4) {
 	case 0:
-		if n := g.anyNode(); n != g.node {
+		if n := g.anyEpoch(); n != g.epoch {
 			g.unname(n)
 		}
 		return nil
@@ -66,41 +66,41 @@ func (g *rig) changeTree() error {
 	}
 	if leaves := g.leaves(); len(leaves) > 0 && (len(g.live()) > 5 || g.rng.IntN(2) == 0) {
 		n := leaves[g.rng.IntN(len(leaves))]
-		if n == g.node { // the disk goes back to what it was before
+		if n == g.epoch { // the disk goes back to what it was before
 			if g.tree.unnamed[g.parent(n)] {
 				return nil
 			}
-			g.node++
-			g.setParent(g.node, n)
+			g.epoch++
+			g.setParent(g.epoch, n)
 		}
-		return g.dropNode(n)
+		return g.dropEpoch(n)
 	}
-	from := g.node
+	from := g.epoch
 	if g.rng.IntN(3) == 0 {
-		from = g.anyNode()
+		from = g.anyEpoch()
 	}
-	g.node++
-	g.setParent(g.node, from)
+	g.epoch++
+	g.setParent(g.epoch, from)
 	return nil
 }
 
 // leaves returns the live nodes, but the first, that no other one needs.
-func (g *rig) leaves() []placement.Node {
+func (g *rig) leaves() []placement.Epoch {
 	all := g.live()[1:]
-	return slices.DeleteFunc(slices.Clone(all), func(n placement.Node) bool {
-		return slices.ContainsFunc(all, func(m placement.Node) bool { return m != n && slices.Contains(g.lineage(m), n) })
+	return slices.DeleteFunc(slices.Clone(all), func(n placement.Epoch) bool {
+		return slices.ContainsFunc(all, func(m placement.Epoch) bool { return m != n && slices.Contains(g.lineage(m), n) })
 	})
 }
 
-func (g *rig) setParent(n, parent placement.Node) {
+func (g *rig) setParent(n, parent placement.Epoch) {
 	if g.tree.parents == nil {
-		g.tree.parents = map[placement.Node]placement.Node{}
+		g.tree.parents = map[placement.Epoch]placement.Epoch{}
 	}
 	g.tree.parents[n] = parent
 }
 
-// dropNode drops a node, and lets that end or go on.
-func (g *rig) dropNode(n placement.Node) error {
+// dropEpoch drops a node, and lets that end or go on.
+func (g *rig) dropEpoch(n placement.Epoch) error {
 	g.beginDrop(n)
 	if g.rng.IntN(2) == 0 {
 		return nil
@@ -108,14 +108,14 @@ func (g *rig) dropNode(n placement.Node) error {
 	return g.endDrops()
 }
 
-func (g *rig) beginDrop(n placement.Node) {
+func (g *rig) beginDrop(n placement.Epoch) {
 	g.model.mu.Lock()
 	if g.tree.erased == nil {
-		g.tree.erased = map[placement.Node]bool{}
+		g.tree.erased = map[placement.Epoch]bool{}
 	}
 	g.tree.erased[n] = false
 	g.model.mu.Unlock()
-	g.b.DropNode(1, n, func(err error) {
+	g.b.DropEpoch(1, n, func(err error) {
 		g.model.mu.Lock()
 		defer g.model.mu.Unlock()
 		g.tree.erased[n] = err == nil
@@ -147,8 +147,8 @@ func (g *rig) endDrops() error {
 
 // dropAgain does what a node does after a start: it drops what was not said to be erased when
 // the power went, and what of dropped nodes has come late.
-func (g *rig) dropAgain(erased map[placement.Node]bool) error {
-	late, err := g.b.Nodes(1, nil)
+func (g *rig) dropAgain(erased map[placement.Epoch]bool) error {
+	late, err := g.b.Epochs(1, nil)
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (g *rig) auditDropped() error {
 	if err := errors.Join(g.endDrops(), g.audit()); err != nil {
 		return err
 	}
-	left, err := g.b.Nodes(1, nil)
+	left, err := g.b.Epochs(1, nil)
 	if err != nil {
 		return err
 	}
@@ -176,14 +176,14 @@ func (g *rig) auditDropped() error {
 		}
 	}
 	for _, n := range g.live()[1:] {
-		if err := g.dropNode(n); err != nil {
+		if err := g.dropEpoch(n); err != nil {
 			return err
 		}
 	}
 	if err := errors.Join(g.endDrops(), g.audit()); err != nil {
 		return err
 	}
-	if left, err := g.b.Nodes(1, nil); err != nil || len(left) > 0 {
+	if left, err := g.b.Epochs(1, nil); err != nil || len(left) > 0 {
 		return fmt.Errorf("something is left of nodes %v, %v", left, err)
 	}
 	over := false
@@ -196,7 +196,7 @@ func (g *rig) auditDropped() error {
 		return fmt.Errorf("dropped: %v; %d extents are used, counts are %v", over, b.alloc.used, b.counts())
 	}
 	return b.pmap.scanRaw([]byte{0}, []byte{0xff}, func(k, _ []byte) error {
-		if slices.Contains([]byte{keyData, keyNode, keyMissing, keyMarks, keyPiece, keyCount}, k[0]) {
+		if slices.Contains([]byte{keyData, keyEpoch, keyMissing, keyMarks, keyPiece, keyCount}, k[0]) {
 			return fmt.Errorf("the map has %x", k)
 		}
 		return nil
@@ -215,8 +215,8 @@ func (b *Brick) compareLists() error {
 	if err != nil {
 		return err
 	}
-	err = b.pmap.scanRaw([]byte{keyNode}, []byte{keyNode + 1}, func(raw, _ []byte) error {
-		k, err := parseNodeKey(raw)
+	err = b.pmap.scanRaw([]byte{keyEpoch}, []byte{keyEpoch + 1}, func(raw, _ []byte) error {
+		k, err := parseEpochKey(raw)
 		if err == nil && !entries[k] {
 			err = fmt.Errorf("%+v is listed, and has no entry", k)
 		}
@@ -230,9 +230,9 @@ func (b *Brick) compareLists() error {
 }
 
 func smallPieces(t *testing.T) {
-	was := dropNodeEntries
-	dropNodeEntries = 2
-	t.Cleanup(func() { dropNodeEntries = was })
+	was := dropEpochEntries
+	dropEpochEntries = 2
+	t.Cleanup(func() { dropEpochEntries = was })
 }
 
 // TestTreeModel: snapshots are made, gone back to and dropped. Every node reads as it should, and

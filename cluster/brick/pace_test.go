@@ -111,7 +111,7 @@ func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
 	b.put(2, 2, 1)
 	b.put(1, 1, placement.Full)
 	for c, want := range []bool{false, true} {
-		if b.Prefetch(1, []placement.Node{1}, placement.Chunk(c)); b.StepRead() != want {
+		if b.Prefetch(1, []placement.Epoch{1}, placement.Chunk(c)); b.StepRead() != want {
 			t.Errorf("chunk %d is read: %t", c, !want)
 		}
 	}

@@ -177,9 +177,9 @@ func (b *Brick) findHome(p *chunkPlan) error {
 		e.Kind, e.Extent = kindExtent, x
 		return err
 	}
-	node := nodeOf(p.key)
+	epoch := epochOf(p.key)
 	for ; homeless != 0; homeless &= homeless - 1 {
-		s, ok := b.alloc.takeSlot(node)
+		s, ok := b.alloc.takeSlot(epoch)
 		if !ok && p.records[0].merge {
 			s, ok = b.alloc.takeGap()
 		}
@@ -189,8 +189,8 @@ func (b *Brick) findHome(p *chunkPlan) error {
 				return err
 			}
 			reserved = false
-			b.alloc.openFrags(node, x)
-			s, _ = b.alloc.takeSlot(node)
+			b.alloc.openFrags(epoch, x)
+			s, _ = b.alloc.takeSlot(epoch)
 		}
 		e.Slot[bits.TrailingZeros16(uint16(homeless))] = s
 	}
@@ -256,8 +256,8 @@ func (e *entry) blocks() int64 {
 }
 
 // count calls add with what an entry counts for in the usage: its space, and its sealed blocks.
-func (e *entry) count(k placement.Key, add func(node placement.Key, blocks int64)) {
-	add(nodeOf(k), e.blocks())
+func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int64)) {
+	add(epochOf(k), e.blocks())
 	if e.Sealed != 0 {
 		add(sealsOf(k), int64(e.Sealed.Len()))
 	}

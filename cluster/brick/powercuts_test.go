@@ -160,7 +160,7 @@ func (l *powerCutRig) reopen() error {
 // check reads a chunk; what it holds is then certain.
 func (l *powerCutRig) check(c *lifeChunk) error {
 	done := make(chan struct{})
-	op := &ReadOp{Family: lifeFamily, Lineage: []placement.Node{1}, Chunk: c.chunk, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { close(done) }}
+	op := &ReadOp{Family: lifeFamily, Lineage: []placement.Epoch{1}, Chunk: c.chunk, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { close(done) }}
 	l.b.Read(op)
 	<-done
 	defer op.Bufs.Release()

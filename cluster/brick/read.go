@@ -15,7 +15,7 @@ type ReadOp struct {
 	cache.Waiter // used while another read fills the same chunk
 
 	Family  placement.Family
-	Lineage []placement.Node // the node asked for, then its ancestors, newest first
+	Lineage []placement.Epoch // the node asked for, then its ancestors, newest first
 	Chunk   placement.Chunk
 	First   int // block
 	Count   int // 1 .. 16 - First
@@ -54,13 +54,13 @@ type places [placement.BlocksPerChunk]place
 
 // place is where a block was found.
 type place struct {
-	kind placeKind
-	slot slot             // placeDisk; placeSealed: the seal
-	pos  journal.Position // placeJournal
-	rank int              // placeJournal: which block of the record
-	buf  *slab.Buf        // placeMemory: a reference
-	sum  uint32
-	node placement.Node // of the lineage, at which the block was found
+	kind  placeKind
+	slot  slot             // placeDisk; placeSealed: the seal
+	pos   journal.Position // placeJournal
+	rank  int              // placeJournal: which block of the record
+	buf   *slab.Buf        // placeMemory: a reference
+	sum   uint32
+	epoch placement.Epoch // of the lineage, at which the block was found
 }
 
 type placeKind uint8
@@ -136,7 +136,7 @@ func (b *Brick) Read(op *ReadOp) {
 func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
 
 // Prefetch reads a chunk into the cache, unless it is there or the readers are busy.
-func (b *Brick) Prefetch(f placement.Family, lineage []placement.Node, c placement.Chunk) {
+func (b *Brick) Prefetch(f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
 	if b.o.Cache == nil || b.Failed() != nil || b.reads.len() >= b.o.Readers ||
 		b.o.Cache.Has(placement.Key{Family: f, Node: lineage[0], Chunk: c}) == placement.Full {
 		return
@@ -285,10 +285,10 @@ func (op *ReadOp) borrow(f *cache.Fill) {
 		if at[0].kind < placeJournal {
 			continue
 		}
-		for i+n < end && at[n].node == at[0].node && at[n].follows(&at[n-1]) {
+		for i+n < end && at[n].epoch == at[0].epoch && at[n].follows(&at[n-1]) {
 			n++
 		}
-		if !f.Get(at[0].node, i, n, &op.Bufs) {
+		if !f.Get(at[0].epoch, i, n, &op.Bufs) {
 			continue
 		}
 		k := 0
@@ -316,19 +316,19 @@ func (op *ReadOp) fill(f *cache.Fill) {
 			buf = nil
 		}
 		for rest := all; rest != 0 && kind != placeMissing && kind != placeSealed; {
-			node := op.place[bits.TrailingZeros16(uint16(rest))].node
-			found := op.place.atNode(node) & rest
-			f.Put(node, found, all, buf)
+			epoch := op.place[bits.TrailingZeros16(uint16(rest))].epoch
+			found := op.place.atEpoch(epoch) & rest
+			f.Put(epoch, found, all, buf)
 			rest &^= found
 		}
 		i += n
 	}
 }
 
-// atNode returns the blocks that were found at a node.
-func (at *places) atNode(node placement.Node) (m placement.Mask) {
+// atEpoch returns the blocks that were found at a node.
+func (at *places) atEpoch(epoch placement.Epoch) (m placement.Mask) {
 	for i := range at {
-		if at[i].node == node {
+		if at[i].epoch == epoch {
 			m |= 1 << i
 		}
 	}

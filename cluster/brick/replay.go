@@ -231,7 +231,7 @@ type cover struct {
 
 // erased is what control records remove of all records before them.
 type erased struct {
-	dropped   map[placement.Key]bool // families and nodes, see nodeOf
+	dropped   map[placement.Key]bool // families and nodes, see epochOf
 	discarded map[placement.Family]*bucketSet
 	links     map[LinkID]bool // links whose marks and progress were discarded
 }
@@ -239,11 +239,11 @@ type erased struct {
 func (x *erased) add(h *head) {
 	f := h.Key.Family
 	switch {
-	case h.Type == typeDrop || h.Type == typeDropNode:
+	case h.Type == typeDrop || h.Type == typeDropEpoch:
 		if x.dropped == nil {
 			x.dropped = map[placement.Key]bool{}
 		}
-		x.dropped[nodeOf(h.Key)] = true
+		x.dropped[epochOf(h.Key)] = true
 	case h.Type == typeDiscard && f == 0:
 		if x.links == nil {
 			x.links = map[LinkID]bool{}
@@ -267,8 +267,8 @@ func (x *erased) has(k placement.Key) bool {
 	return x.dropped[placement.Key{Family: k.Family}] || s != nil && s.has(placement.BucketOf(k.Family, k.Chunk))
 }
 
-// hasNode reports whether a chunk's node was dropped.
-func (x *erased) hasNode(k placement.Key) bool { return x.dropped[nodeOf(k)] }
+// hasEpoch reports whether a chunk's node was dropped.
+func (x *erased) hasEpoch(k placement.Key) bool { return x.dropped[epochOf(k)] }
 
 // markVoid marks the records that do not count, from the newest to the oldest, and returns the torn
 // ones.
@@ -300,7 +300,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 			continue
 		case r.home || r.void:
 			continue
-		case r.committed && gone.hasNode(h.Key):
+		case r.committed && gone.hasEpoch(h.Key):
 			r.void, r.covered, h.Excluded = true, true, 0
 			continue
 		}

@@ -74,7 +74,7 @@ func TestFlippedBit(t *testing.T) {
 func readAround(t *testing.T, g *rig, k placement.Key, first, count, bad int) {
 	t.Helper()
 	over := false
-	op := &ReadOp{Family: 1, Lineage: []placement.Node{1}, Chunk: k.Chunk, First: first, Count: count, Done: func(*ReadOp) { over = true }}
+	op := &ReadOp{Family: 1, Lineage: []placement.Epoch{1}, Chunk: k.Chunk, First: first, Count: count, Done: func(*ReadOp) { over = true }}
 	g.b.Read(op)
 	for !over && g.b.Step() {
 	}

@@ -13,9 +13,9 @@ func TestCacheAfterSnapshot(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	put := func(node placement.Node, m placement.Mask) {
+	put := func(epoch placement.Epoch, m placement.Mask) {
 		t.Helper()
-		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: node, Chunk: 1}}, mask: m}); err != nil {
+		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: epoch, Chunk: 1}}, mask: m}); err != nil {
 			t.Fatal(err)
 		}
 		if err := g.destageAll(); err != nil {
@@ -24,23 +24,23 @@ func TestCacheAfterSnapshot(t *testing.T) {
 	}
 	put(1, placement.Full)
 	reads := g.b.Stats().Reads
-	check := func(node placement.Node, atOnce bool) {
+	check := func(epoch placement.Epoch, atOnce bool) {
 		t.Helper()
 		over := false
-		op := &ReadOp{Family: 1, Lineage: g.lineage(node), Chunk: 1, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { over = true }}
+		op := &ReadOp{Family: 1, Lineage: g.lineage(epoch), Chunk: 1, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { over = true }}
 		if g.b.Read(op); over != atOnce {
-			t.Errorf("node %d: a hit: %v, want %v", node, over, atOnce)
+			t.Errorf("node %d: a hit: %v, want %v", epoch, over, atOnce)
 		}
 		for g.b.Step() {
 		}
 		op.Bufs.Release()
 		for range 8 {
-			if err := g.verify(node, 1); err != nil {
+			if err := g.verify(epoch, 1); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if n := g.b.Stats().Reads - reads; n != 0 {
-			t.Errorf("node %d: %d reads of the disk", node, n)
+			t.Errorf("node %d: %d reads of the disk", epoch, n)
 		}
 	}
 	check(1, true)

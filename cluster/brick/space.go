@@ -9,12 +9,12 @@ import (
 	"petal/placement"
 )
 
-// usage is how many blocks each epoch node takes, and each family, by nodeOf.
+// usage is how many blocks each epoch node takes, and each family, by epochOf.
 type usage map[placement.Key]int64
 
 // add counts blocks of a node, for its family, too.
-func (u usage) add(node placement.Key, blocks int64) {
-	for _, k := range [...]placement.Key{node, {Family: node.Family}} {
+func (u usage) add(epoch placement.Key, blocks int64) {
+	for _, k := range [...]placement.Key{epoch, {Family: epoch.Family}} {
 		if u[k] += blocks; u[k] == 0 {
 			delete(u, k)
 		}
@@ -24,7 +24,7 @@ func (u usage) add(node placement.Key, blocks int64) {
 // Usage returns how many bytes of the extent area an epoch node takes by itself, or its whole family
 // if the node is 0. Records that are not destaged yet do not count. For f.Seals() it returns the bytes
 // of the sealed blocks of f, which take no space here.
-func (b *Brick) Usage(f placement.Family, n placement.Node) int64 {
+func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
 	return b.usage[placement.Key{Family: f, Node: n}] * placement.BlockSize
@@ -62,7 +62,7 @@ func (b *Brick) Freeing() bool { return b.pending.zeros.Load() > 0 || b.alloc.us
 
 // Provisioned returns which blocks of a chunk have space allocated, as seen along a lineage; with
 // zeros also those that were zeroed at one of its nodes.
-func (b *Brick) Provisioned(f placement.Family, lineage []placement.Node, c placement.Chunk, zeros bool) (placement.Mask, error) {
+func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c placement.Chunk, zeros bool) (placement.Mask, error) {
 	op := ReadOp{Family: f, Lineage: lineage, Chunk: c, Count: placement.BlocksPerChunk, Raw: zeros}
 	if err := b.find(&op, &op.place); err != nil {
 		return 0, err
@@ -84,7 +84,7 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Node, c plac
 // at any node of the family; if nodes is not nil, those that have anything at one of them, zeroed
 // blocks too. The family's first node can't be among these, and what the others have costs nothing. They may be in the map, or committed and not destaged yet: of these some may be of other
 // nodes. Chunks ascend. If an error occurs, it is the last element. Mapped may wait for the disk.
-func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, nodes []placement.Node) iter.Seq2[placement.Chunk, error] {
+func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
 		add := func(c placement.Chunk) error {
@@ -97,7 +97,7 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, nodes []p
 			return nil
 		}
 		// Look into the index before the map, because a destage moves records from the index to the map.
-		waiting := b.pending.mapped(f, from, last, nodes != nil)
+		waiting := b.pending.mapped(f, from, last, epochs != nil)
 		upTo := func(c placement.Chunk) (err error) {
 			for ; err == nil && len(waiting) > 0 && waiting[0] <= c; waiting = waiting[1:] {
 				err = add(waiting[0])
@@ -111,10 +111,10 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, nodes []p
 			return add(c)
 		}
 		var err error
-		if nodes == nil {
+		if epochs == nil {
 			err = b.scanFamily(f, from, min(last, maxChunk), reach)
 		} else {
-			err = b.scanNodes(placement.Key{Family: f, Chunk: from}, nodes, last, func(k placement.Key) (bool, error) { return true, reach(k.Chunk) })
+			err = b.scanEpochs(placement.Key{Family: f, Chunk: from}, epochs, last, func(k placement.Key) (bool, error) { return true, reach(k.Chunk) })
 		}
 		if err == nil {
 			err = upTo(last)

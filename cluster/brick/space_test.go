@@ -111,10 +111,10 @@ func TestMapped(t *testing.T) {
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
-	put := func(node placement.Node, kind Kind, chunks ...placement.Chunk) {
+	put := func(epoch placement.Epoch, kind Kind, chunks ...placement.Chunk) {
 		t.Helper()
 		for _, c := range chunks {
-			if err := g.append(&modelRecord{r: &Record{Kind: kind, Key: placement.Key{Family: 1, Node: node, Chunk: c}}, mask: placement.Full}); err != nil {
+			if err := g.append(&modelRecord{r: &Record{Kind: kind, Key: placement.Key{Family: 1, Node: epoch, Chunk: c}}, mask: placement.Full}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -127,7 +127,7 @@ func TestMapped(t *testing.T) {
 		t.Fatal(err)
 	}
 	var changed []placement.Chunk
-	for at, err := range g.b.Mapped(1, 3, maxChunk, []placement.Node{3, 2}) {
+	for at, err := range g.b.Mapped(1, 3, maxChunk, []placement.Epoch{3, 2}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -392,7 +392,7 @@ func numbered(b *Brick, k placement.Key, id uint64, part bool) *Record {
 
 func checkNumbered(t *testing.T, b *Brick, c int, last *[4]atomic.Uint64) {
 	before := last[c].Load()
-	data, err := read(b, 1, []placement.Node{1}, placement.Chunk(c))
+	data, err := read(b, 1, []placement.Epoch{1}, placement.Chunk(c))
 	if err != nil {
 		if !errors.Is(err, ErrClosed) {
 			t.Errorf("read: %v", err)

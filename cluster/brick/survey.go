@@ -40,7 +40,7 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 		found(k)
 		found(placement.Key{Family: k.Family, Node: 1, Chunk: k.Chunk})
 	}
-	return errors.Join(b.pmap.lastKeys(keyData, 5, parseKey, report), b.pmap.lastKeys(keyNode, 9, parseNodeKey, report), b.surveyJournal(report))
+	return errors.Join(b.pmap.lastKeys(keyData, 5, parseKey, report), b.pmap.lastKeys(keyEpoch, 9, parseEpochKey, report), b.surveyJournal(report))
 }
 
 // lastKeys divides the keys that begin with kind into groups that agree in their first prefix

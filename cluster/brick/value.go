@@ -243,7 +243,7 @@ func parseKey(b []byte) (k placement.Key, err error) {
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[5:]))
-	k.Node = placement.Node(^binary.BigEndian.Uint32(b[13:]))
+	k.Node = placement.Epoch(^binary.BigEndian.Uint32(b[13:]))
 	if k.Family == 0 || k.Node == 0 || k.Chunk > maxChunk {
 		return k, rotten("map key", "names family %d node %d chunk %d", k.Family, k.Node, k.Chunk)
 	}

@@ -123,7 +123,7 @@ func TestKeyOrder(t *testing.T) {
 	var keys []placement.Key
 	for range 500 {
 		keys = append(keys, placement.Key{Family: placement.Family(1 + rng.Uint32()>>rng.UintN(32)),
-			Node: placement.Node(1 + rng.Uint32N(1<<31)), Chunk: placement.Chunk(rng.Uint64() >> (16 + rng.UintN(48)))})
+			Node: placement.Epoch(1 + rng.Uint32N(1<<31)), Chunk: placement.Chunk(rng.Uint64() >> (16 + rng.UintN(48)))})
 	}
 	keys = append(keys, placement.Key{Family: 1<<32 - 1, Node: 1, Chunk: maxChunk})
 	sort.Slice(keys, func(i, j int) bool { return bytes.Compare(appendKey(nil, keys[i]), appendKey(nil, keys[j])) < 0 })

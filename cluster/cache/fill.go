@@ -55,9 +55,9 @@ func (c *Cache) BeginFill(key placement.Key, want placement.Mask, w *Waiter) *Fi
 // Get is Cache.Get for blocks that the fill's reader has found at an older node.
 // It returns false if one of them is not cached there, or has been Put or
 // dropped since BeginFill: what is cached may then be newer than what was found.
-func (f *Fill) Get(node placement.Node, first, count int, dst *Refs) bool {
+func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 	want, key := placement.Span(first, count), f.key
-	key.Node = node
+	key.Node = epoch
 	s, _ := f.c.shard(&key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,14 +76,14 @@ func (f *Fill) Get(node placement.Node, first, count int, dst *Refs) bool {
 // or dropped since BeginFill, or are cached already, are left out, too. The
 // caller keeps its reference; nobody may write to the memory any more. Without
 // buf, Put only shows the reader what is cached at the node.
-func (f *Fill) Put(node placement.Node, found, mask placement.Mask, buf *slab.Buf) {
+func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.Buf) {
 	c, key := f.c, f.key
 	s, h := c.shard(&key)
 	var out evicted
 	s.mu.Lock()
 	if found &^= f.stale; found != 0 {
-		e := c.fill(s, f, node, buf, mask, found, &out)
-		if node != key.Node && e != nil {
+		e := c.fill(s, f, epoch, buf, mask, found, &out)
+		if epoch != key.Node && e != nil {
 			reader := c.insert(s, key, h)
 			reader.lend(e, found)
 			reader.seen |= found & f.want
@@ -99,9 +99,9 @@ func (f *Fill) Put(node placement.Node, found, mask placement.Mask, buf *slab.Bu
 
 // fill puts blocks into the entry of the node where they were found, and returns
 // that entry, or nil if there is none.
-func (c *Cache) fill(s *shard, f *Fill, node placement.Node, buf *slab.Buf, mask, found placement.Mask, out *evicted) *entry {
+func (c *Cache) fill(s *shard, f *Fill, epoch placement.Epoch, buf *slab.Buf, mask, found placement.Mask, out *evicted) *entry {
 	key := f.key
-	key.Node = node
+	key.Node = epoch
 	if buf == nil {
 		return s.find(key)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // parents is a tree of epoch nodes: 1 has a snapshot's child 2, and that has two.
-var parents = [...]placement.Node{2: 1, 3: 2, 4: 2, 5: 4}
+var parents = [...]placement.Epoch{2: 1, 3: 2, 4: 2, 5: 4}
 
 // none stands for a block that was never written at a node.
 const none = 1<<64 - 1
@@ -28,7 +28,7 @@ func (t twin) at(k placement.Key) *[16]uint64 {
 }
 
 // see returns what a reader at a node sees, and at which nodes that is found.
-func (t twin) see(k placement.Key) (tags [16]uint64, found [16]placement.Node) {
+func (t twin) see(k placement.Key) (tags [16]uint64, found [16]placement.Epoch) {
 	for i := range tags {
 		at := k
 		for t.at(at)[i] == none && parents[at.Node] != 0 {
@@ -45,7 +45,7 @@ func (t twin) see(k placement.Key) (tags [16]uint64, found [16]placement.Node) {
 type twinFill struct {
 	f     *Fill
 	tags  [16]uint64
-	found [16]placement.Node
+	found [16]placement.Epoch
 	first int
 	n     int
 }
@@ -55,24 +55,24 @@ func (x *twinFill) end(t *testing.T, pool *slab.Pool) {
 	defer x.f.End()
 	tags := x.tags[x.first:][:x.n]
 	var r Refs
-	if node := x.found[x.first]; x.f.Get(node, x.first, 1, &r) {
+	if epoch := x.found[x.first]; x.f.Get(epoch, x.first, 1, &r) {
 		if got := tagsIn(r); !equal(got, tags[:1]) {
-			t.Fatalf("block %d of node %d: a fill got %v, want %v", x.first, node, got, tags[:1])
+			t.Fatalf("block %d of node %d: a fill got %v, want %v", x.first, epoch, got, tags[:1])
 		}
 		r.Release()
-		x.f.Put(node, placement.Span(x.first, 1), 0, nil)
+		x.f.Put(epoch, placement.Span(x.first, 1), 0, nil)
 	}
 	b := filled(pool, tags...)
 	defer b.Release()
-	for node := range placement.Node(len(parents)) {
+	for epoch := range placement.Epoch(len(parents)) {
 		var found placement.Mask
 		for i := x.first; i < x.first+x.n; i++ {
-			if x.found[i] == node {
+			if x.found[i] == epoch {
 				found |= 1 << i
 			}
 		}
 		if found != 0 {
-			x.f.Put(node, found, placement.Span(x.first, x.n), b)
+			x.f.Put(epoch, found, placement.Span(x.first, x.n), b)
 		}
 	}
 }
@@ -92,14 +92,14 @@ func TestTwin(t *testing.T) {
 		var fills []twinFill
 		tag, hits, inherited := uint64(0), 0, 0
 		for range 20000 {
-			k := placement.Key{Family: placement.Family(1 + r.IntN(2)), Node: placement.Node(1 + r.IntN(nodes)), Chunk: placement.Chunk(r.IntN(40 / nodes))}
+			k := placement.Key{Family: placement.Family(1 + r.IntN(2)), Node: placement.Epoch(1 + r.IntN(nodes)), Chunk: placement.Chunk(r.IntN(40 / nodes))}
 			first := r.IntN(16)
 			n := 1 + r.IntN(16-first)
 			act := r.IntN(10)
 			if nodes > 1 { // most is written at old nodes, and read at all
 				n = 1 + r.IntN(min(n, 3))
 				if act < 3 {
-					k.Node = placement.Node(1 + r.IntN(int(k.Node)))
+					k.Node = placement.Epoch(1 + r.IntN(int(k.Node)))
 					act = r.IntN(6) * 2
 				}
 			}

@@ -89,7 +89,7 @@ func (j *job) here() placement.Brick { return placement.Brick{Server: j.c.Self, 
 // isRead reports whether anybody may still read what is at a key's node. The state may be behind.
 func isRead(s *meta.State, k placement.Key) bool {
 	f := s.Family(k.Family)
-	return f != nil && !f.Dropped && (k.Node >= f.NextNode || slices.ContainsFunc(f.Nodes, func(n meta.EpochNode) bool { return n.ID == k.Node && !n.Dropped }))
+	return f != nil && !f.Dropped && (k.Node >= f.NextEpoch || slices.ContainsFunc(f.Nodes, func(n meta.Epoch) bool { return n.ID == k.Node && !n.Dropped }))
 }
 
 // group is what this brick has of k adjacent chunks at one node: the chunks of a stripe, or of one to be.

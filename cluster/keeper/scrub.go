@@ -186,7 +186,7 @@ func (x *scrub) watched(f placement.Family, look func() (findings, error)) (find
 	defer watch.Stop()
 	found, err := look()
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
-		k := placement.Key{Family: f, Node: placement.Node(one.Node), Chunk: placement.Chunk(one.Chunk)}
+		k := placement.Key{Family: f, Node: placement.Epoch(one.Node), Chunk: placement.Chunk(one.Chunk)}
 		if one.Kind == meta.FoundLost && len(x.result.Findings) < findingsMax {
 			x.head.WatchLoss(k, placement.Mask(one.Mask))
 		}

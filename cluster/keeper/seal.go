@@ -16,23 +16,23 @@ import (
 // seal seals what is worth it at the nodes of a family that take no more writes, and after a cut at all of
 // them. Nodes that are being folded wait for the end of that.
 func (j *job) seal(f *meta.Family, cut bool) error {
-	nodes := map[placement.Node]bool{}
+	epochs := map[placement.Epoch]bool{}
 	for _, n := range f.Nodes {
 		if cut || n.Frozen {
-			nodes[n.ID] = true
+			epochs[n.ID] = true
 		}
 	}
 	for _, x := range j.state.Folds(f) {
 		if !x.Stays {
-			delete(nodes, x.From)
-			delete(nodes, x.Into)
+			delete(epochs, x.From)
+			delete(epochs, x.Into)
 		}
 	}
-	if len(nodes) == 0 {
+	if len(epochs) == 0 {
 		return nil
 	}
 	seen := j.state
-	return j.walk(f.ID, func(g group) bool { return nodes[g[0].Key.Node] && j.selects(g) }, func(run []group) error {
+	return j.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && j.selects(g) }, func(run []group) error {
 		if s := j.c.Replica.State(); s != seen {
 			if seen = s; j.urgent() != nil {
 				return errChanged

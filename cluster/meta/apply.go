@@ -62,7 +62,7 @@ func (n *State) apply(cmd *metapb.Command) error {
 	case *metapb.Command_ReleaseHold:
 		return n.releaseHold(k.ReleaseHold)
 	case *metapb.Command_FoldNode:
-		return n.foldNode(k.FoldNode)
+		return n.mergeEpoch(k.FoldNode)
 	case *metapb.Command_AddReference:
 		return n.addReference(k.AddReference)
 	case *metapb.Command_Cut:
@@ -222,12 +222,12 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint3
 	if err != nil {
 		return nil, err
 	}
-	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextNode: 2, Nodes: []EpochNode{{ID: 1}}}
+	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 2, Nodes: []Epoch{{ID: 1}}}
 	if fam.ID > placement.MaxFamily {
 		return nil, refuse(ErrInUse, "cluster", "it has made as many disks as it can number", "make a clone of a snapshot, which needs no new number")
 	}
 	n.setFamily(fam)
-	return &Disk{Size: size, BlockSize: blockSize, Family: fam.ID, Node: 1, FirstNode: 1}, nil
+	return &Disk{Size: size, BlockSize: blockSize, Family: fam.ID, Epoch: 1, FirstEpoch: 1}, nil
 }
 
 func (n *State) updateDisk(c *metapb.UpdateDisk) error {

@@ -57,7 +57,7 @@ func (n *State) become(d *Disk, other []byte, h Hold) error {
 		return err
 	}
 	n.dropSnapshots(d.asSnapshot())
-	d.Family, d.Node, d.FirstNode, d.VVer = to.Family, to.Node, to.FirstNode, max(d.VVer, to.VVer)+1
+	d.Family, d.Epoch, d.FirstEpoch, d.VVer = to.Family, to.Epoch, to.FirstEpoch, max(d.VVer, to.VVer)+1
 	n.forgetDisk(to)
 	d.Slowed = 0
 	n.disks.set(d.ID, d)
@@ -66,7 +66,7 @@ func (n *State) become(d *Disk, other []byte, h Hold) error {
 }
 
 // asSnapshot names the epoch node that a disk writes to, to give it up.
-func (d *Disk) asSnapshot() *Snapshot { return &Snapshot{Disk: d.ID, Family: d.Family, Node: d.Node} }
+func (d *Disk) asSnapshot() *Snapshot { return &Snapshot{Disk: d.ID, Family: d.Family, Epoch: d.Epoch} }
 
 // forgetDisk removes what is agreed on a disk, but for its data.
 func (n *State) forgetDisk(d *Disk) {

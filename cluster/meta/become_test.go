@@ -46,7 +46,7 @@ func TestBecome(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range []*State{s, again} {
-		if snap := s.Snapshot(d.ID, "last"); snap.Family != was || slices.Equal(s.Family(was).Lineage(snap.Node), nil) {
+		if snap := s.Snapshot(d.ID, "last"); snap.Family != was || slices.Equal(s.Family(was).Lineage(snap.Epoch), nil) {
 			t.Errorf("the snapshot is %+v", snap)
 		}
 	}

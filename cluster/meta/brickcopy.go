@@ -167,8 +167,8 @@ func (s *State) isPast(f *Family) bool {
 	case known == nil || known.Dropped:
 		return s.FamilyGone(f.ID)
 	}
-	return f.NextNode < known.NextNode || slices.ContainsFunc(f.Nodes, func(x EpochNode) bool {
+	return f.NextEpoch < known.NextEpoch || slices.ContainsFunc(f.Nodes, func(x Epoch) bool {
 		at := known.at(x.ID)
-		return !x.Dropped && x.ID < known.NextNode && (at < 0 || known.Nodes[at].Dropped)
+		return !x.Dropped && x.ID < known.NextEpoch && (at < 0 || known.Nodes[at].Dropped)
 	})
 }

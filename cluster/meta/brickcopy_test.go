@@ -22,12 +22,12 @@ func largeState(tb testing.TB) *State {
 		d := *s.Disk(name)
 		f := s.Family(d.Family).clone()
 		for range 10 {
-			x := &Snapshot{Disk: d.ID, Name: fmt.Sprint("hourly-2026-12-26T10:00-", d.Node), Family: f.ID, Node: d.Node, Size: d.Size,
+			x := &Snapshot{Disk: d.ID, Name: fmt.Sprint("hourly-2026-12-26T10:00-", d.Epoch), Family: f.ID, Epoch: d.Epoch, Size: d.Size,
 				Created: unixMs(1e12), Labels: []string{ScheduleLabel + "hourly"}, Cut: d.ID}
 			s.snapshots.set(snapshotKey{d.ID, x.Name}, x)
-			f.Nodes[f.at(d.Node)].Frozen = true
-			f.Nodes = append(f.Nodes, EpochNode{ID: f.NextNode, Parent: d.Node})
-			d.Node, f.NextNode = f.NextNode, f.NextNode+1
+			f.Nodes[f.at(d.Epoch)].Frozen = true
+			f.Nodes = append(f.Nodes, Epoch{ID: f.NextEpoch, Parent: d.Epoch})
+			d.Epoch, f.NextEpoch = f.NextEpoch, f.NextEpoch+1
 		}
 		s.setFamily(f)
 		s.disks.set(d.ID, &d)
@@ -68,7 +68,7 @@ func TestCheckNotOlder(t *testing.T) {
 	for name, later := range map[string]*State{
 		"a new disk":       old.with(t, diskOf("b", 2, "mirror")),
 		"a start":          old.with(t, start(2)),
-		"a snapshot":       family(func(f *Family) { f.NextNode++ }),
+		"a snapshot":       family(func(f *Family) { f.NextEpoch++ }),
 		"an erased node":   family(func(f *Family) { f.Nodes[0].Dropped = true }),
 		"an erased family": family(func(f *Family) { f.Dropped = true }),
 		"a resize":         changed(func(s *State) { d := *s.Disk("a"); d.VVer++; s.disks.set(d.ID, &d) }),
@@ -109,7 +109,7 @@ func TestRecoverySkipsEpochNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if family := s.Disk("a").Family; n.Family(family).NextNode < s.Family(family).NextNode+leapNode {
-		t.Errorf("the next epoch node is %d", n.Family(family).NextNode)
+	if family := s.Disk("a").Family; n.Family(family).NextEpoch < s.Family(family).NextEpoch+leapEpoch {
+		t.Errorf("the next epoch node is %d", n.Family(family).NextEpoch)
 	}
 }

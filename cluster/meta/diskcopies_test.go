@@ -69,7 +69,7 @@ func TestNeedlessSnapshots(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("data", 1, "mirror"), copyOf("new", 2, "data", ""))
 	d, from := s.Disk("new"), s.Disk("data")
 	for _, x := range []Snapshot{{Name: d.PassSnapshot(1), Labels: []string{d.CopyLabel()}}, {Name: d.PassSnapshot(2), Labels: []string{d.CopyLabel()}}, {Name: "copy-1"}} {
-		x.Disk, x.Family, x.Node, x.Created = from.ID, from.Family, 1, time.Unix(100, 0)
+		x.Disk, x.Family, x.Epoch, x.Created = from.ID, from.Family, 1, time.Unix(100, 0)
 		s.snapshots.set(snapshotKey{from.ID, x.Name}, &x)
 	}
 	at := func(pass uint32) *State {
@@ -154,7 +154,7 @@ func TestCopyThatLostData(t *testing.T) {
 func TestCopyOfLostData(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("data", 1, "stripe"), copyOf("new", 2, "data", "mirror")).clone()
 	from, d := s.Disk("data"), s.Disk("new")
-	s.snapshots.set(snapshotKey{from.ID, d.PassSnapshot(1)}, &Snapshot{Disk: from.ID, Name: d.PassSnapshot(1), Family: from.Family, Node: 1})
+	s.snapshots.set(snapshotKey{from.ID, d.PassSnapshot(1)}, &Snapshot{Disk: from.ID, Name: d.PassSnapshot(1), Family: from.Family, Epoch: 1})
 	whole := step(d, &metapb.StepCopy{Whole: true})
 	if d := s.with(t, whole).Disk("new"); !d.LostSince.IsZero() {
 		t.Errorf("nothing was lost: %+v", d)

@@ -28,16 +28,16 @@ type Snapshot struct {
 	Disk      ID
 	Name      string
 	Family    placement.Family
-	Node      placement.Node // of the family: it takes no writes
-	Size      uint64         // bytes
+	Epoch     placement.Epoch // of the family: it takes no writes
+	Size      uint64          // bytes
 	BlockSize int
 	Created   time.Time
 	Labels    []string // "key=value", sorted
 	Cut       ID       // the same for all that were made at one moment
 
 	Loss
-	Ending bool           // of a source: it is deleted when nothing refers to it any more
-	First  placement.Node // the node at which it was made, if it was folded into another one; else 0
+	Ending bool            // of a source: it is deleted when nothing refers to it any more
+	First  placement.Epoch // the node at which it was made, if it was folded into another one; else 0
 }
 
 // Hold has the new writes to some disks wait.
@@ -49,10 +49,10 @@ type Hold struct {
 
 // Bounds of snapshots.
 const (
-	MaxEpochNodes = 512 // of a family: a disk, its snapshots, and their clones; deleted ones do not count
-	MaxCutDisks   = 256
-	maxLabels     = 16
-	maxLabel      = 128
+	MaxEpochs   = 512 // of a family: a disk, its snapshots, and their clones; deleted ones do not count
+	MaxCutDisks = 256
+	maxLabels   = 16
+	maxLabel    = 128
 )
 
 var validSnapshot = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:+-]{0,62}$`)
@@ -100,7 +100,9 @@ func (s *State) Snapshots(disk ID) []*Snapshot {
 		}
 		out = append(out, snap)
 	}
-	slices.SortStableFunc(out, func(a, b *Snapshot) int { return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Node, b.Node)) })
+	slices.SortStableFunc(out, func(a, b *Snapshot) int {
+		return cmp.Or(cmp.Compare(a.Family, b.Family), cmp.Compare(a.Epoch, b.Epoch))
+	})
 	return out
 }
 
@@ -121,9 +123,9 @@ func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
 	})
 }
 
-// readOnlyNode is set in the first node of what AsDisk returns: the disk whose snapshot it
+// readOnlyEpoch is set in the first node of what AsDisk returns: the disk whose snapshot it
 // is may have the same one.
-const readOnlyNode placement.Node = 1 << 31
+const readOnlyEpoch placement.Epoch = 1 << 31
 
 // AsDisk returns a snapshot as a disk that can only be read, and has no name. Of nil it
 // returns nil.
@@ -131,16 +133,16 @@ func (x *Snapshot) AsDisk() *Disk {
 	if x == nil {
 		return nil
 	}
-	as := &Disk{Size: x.Size, BlockSize: x.BlockSize, ReadOnly: true, Family: x.Family, Node: x.Node,
-		FirstNode: x.firstNode() | readOnlyNode, VVer: 1, Created: x.Created}
+	as := &Disk{Size: x.Size, BlockSize: x.BlockSize, ReadOnly: true, Family: x.Family, Epoch: x.Epoch,
+		FirstEpoch: x.firstEpoch() | readOnlyEpoch, VVer: 1, Created: x.Created}
 	for i := range as.ID {
 		as.ID[i] = x.Disk[i] ^ x.Cut[i]
 	}
 	return as
 }
 
-// firstNode returns the node at which the snapshot was made, by which reads name it.
-func (x *Snapshot) firstNode() placement.Node { return cmp.Or(x.First, x.Node) }
+// firstEpoch returns the node at which the snapshot was made, by which reads name it.
+func (x *Snapshot) firstEpoch() placement.Epoch { return cmp.Or(x.First, x.Epoch) }
 
 // Holds returns the holds that there are, oldest first.
 func (s *State) Holds() []Hold { return s.holds }
@@ -332,23 +334,23 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 			return err
 		}
 	}
-	parent, old := d.Node, *d
+	parent, old := d.Epoch, *d
 	if c.BackTo != "" {
 		back := n.Snapshot(d.ID, c.BackTo)
-		parent, d.Size, d.Loss = back.Node, back.Size, back.Loss
+		parent, d.Size, d.Loss = back.Epoch, back.Size, back.Loss
 		d.Revoked = d.VVer + 1 // what hosts sent before is not for what the disk is now
 	}
 	if c.Snapshot != "" {
-		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Node: d.Node, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
+		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
 	f, err := n.grow(d.Family, parent, d.Name, c.Snapshot != "")
 	if err != nil {
 		return err
 	}
-	at := f.at(d.Node)
+	at := f.at(d.Epoch)
 	f.Nodes[at].Frozen, f.Nodes[at].Unnamed = true, c.Snapshot == ""
-	d.Node = f.NextNode - 1
+	d.Epoch = f.NextEpoch - 1
 	d.VVer++
 	n.disks.set(d.ID, d)
 	n.setFamily(n.pruned(f))
@@ -391,13 +393,13 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if snap == nil {
 		return nil, refuse(ErrNotFound, snapshotThing(from.Name, c.FromSnapshot), "", "see `petal snapshot list`")
 	}
-	f, err := n.grow(snap.Family, snap.Node, from.Name, true)
+	f, err := n.grow(snap.Family, snap.Epoch, from.Name, true)
 	if err != nil {
 		return nil, err
 	}
 	n.setFamily(f)
-	node := f.NextNode - 1
-	return &Disk{Size: snap.Size, BlockSize: from.BlockSize, Family: f.ID, Node: node, FirstNode: node, Loss: snap.Loss}, nil
+	epoch := f.NextEpoch - 1
+	return &Disk{Size: snap.Size, BlockSize: from.BlockSize, Family: f.ID, Epoch: epoch, FirstEpoch: epoch, Loss: snap.Loss}, nil
 }
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
@@ -431,7 +433,7 @@ func (n *State) dropSnapshots(snaps ...*Snapshot) {
 		f := n.families.get(snaps[0].Family).clone()
 		for ; len(snaps) > 0 && snaps[0].Family == f.ID; snaps = snaps[1:] {
 			n.snapshots.remove(snapshotKey{snaps[0].Disk, snaps[0].Name})
-			f.Nodes[f.at(snaps[0].Node)].Unnamed = true
+			f.Nodes[f.at(snaps[0].Epoch)].Unnamed = true
 		}
 		n.setFamily(n.pruned(f))
 	}
@@ -441,7 +443,7 @@ func (n *State) dropSnapshots(snaps ...*Snapshot) {
 // disk nor a snapshot is, and that no other node needs. If nothing is left, all of it is
 // dropped.
 func (n *State) pruned(f *Family) *Family {
-	needed := make(map[placement.Node]bool, len(f.Nodes))
+	needed := make(map[placement.Epoch]bool, len(f.Nodes))
 	for i := range slices.Backward(f.Nodes) { // children come after their parents
 		x := &f.Nodes[i]
 		if x.Unnamed && !x.Dropped && !needed[x.ID] {
@@ -449,19 +451,19 @@ func (n *State) pruned(f *Family) *Family {
 		}
 		needed[x.Parent] = needed[x.Parent] || !x.Dropped
 	}
-	if f.Dropped = !slices.ContainsFunc(f.Nodes, func(x EpochNode) bool { return !x.Dropped }); f.Dropped {
+	if f.Dropped = !slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return !x.Dropped }); f.Dropped {
 		for i, x := range f.Nodes { // it goes as a whole, and as the first release knows it
-			f.Nodes[i] = EpochNode{ID: x.ID, Parent: x.Parent}
+			f.Nodes[i] = Epoch{ID: x.ID, Parent: x.Parent}
 		}
 	}
 	return f
 }
 
-// nodeFreed notes that a server has freed its part of a dropped epoch node.
-func (n *State) nodeFreed(f *Family, node placement.Node, who placement.Server) error {
-	at := f.at(node)
+// epochFreed notes that a server has freed its part of a dropped epoch node.
+func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.Server) error {
+	at := f.at(epoch)
 	if at < 0 || !f.Nodes[at].Dropped {
-		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", node, f.ID), "", "")
+		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")
 	}
 	f = f.clone()
 	x := &f.Nodes[at]
@@ -490,7 +492,7 @@ func holdOf(p *metapb.Hold) (h Hold, err error) {
 
 func (s *State) encodeSnapshots(p *metapb.State) {
 	for _, x := range s.snapshots.all() {
-		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Node), Size: x.Size,
+		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
@@ -535,8 +537,8 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		if err != nil {
 			return err
 		}
-		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Node: placement.Node(x.Node), Size: x.Size,
-			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Node(x.First), Ending: x.Ending})
+		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Node), Size: x.Size,
+			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {
 		x, err := scheduleOf(m)

@@ -18,7 +18,7 @@ func (s *State) encode() *metapb.State {
 	s.encodeShards(p)
 	s.encodeScrubs(p)
 	for _, f := range s.Families() {
-		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextNode), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
+		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextEpoch), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
 		for _, n := range f.Nodes {
 			fam.Nodes = append(fam.Nodes, n.encode())
 		}
@@ -26,8 +26,8 @@ func (s *State) encode() *metapb.State {
 	}
 	for _, d := range s.Disks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
-			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Node: uint32(d.Node), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
-			FirstNode: firstNodeOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
+			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Node: uint32(d.Epoch), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
+			FirstNode: firstEpochOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		p.Disks = append(p.Disks, disk)
 	}
@@ -55,13 +55,13 @@ func (s *State) encode() *metapb.State {
 	return p
 }
 
-// firstNodeOf is as the first release knew it where that is the node that all its disks
+// firstEpochOf is as the first release knew it where that is the node that all its disks
 // have.
-func firstNodeOf(d *Disk) uint32 {
-	if d.FirstNode == 1 {
+func firstEpochOf(d *Disk) uint32 {
+	if d.FirstEpoch == 1 {
 		return 0
 	}
-	return uint32(d.FirstNode)
+	return uint32(d.FirstEpoch)
 }
 
 // decode is the inverse of encode. It refuses what encode could not have made.
@@ -79,12 +79,12 @@ func decode(p *metapb.State) (*State, error) {
 		return nil, err
 	}
 	for _, f := range p.Families {
-		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextNode: placement.Node(f.NextNode), Dropped: f.Dropped, Freed: servers(f.Freed), Frozen: unixMs(f.FrozenMs)}
+		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextNode), Dropped: f.Dropped, Freed: servers(f.Freed), Frozen: unixMs(f.FrozenMs)}
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
 		for _, n := range f.Nodes {
-			x, err := epochNodeOf(n)
+			x, err := epochOf(n)
 			if err != nil {
 				return nil, err
 			}
@@ -106,7 +106,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			return err
 		}
 		disk := &Disk{ID: id, Name: d.Name, Size: d.Size, BlockSize: int(d.BlockSize), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-			Family: placement.Family(d.Family), Node: placement.Node(d.Node), FirstNode: max(1, placement.Node(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
+			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Node), FirstEpoch: max(1, placement.Epoch(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}

@@ -11,12 +11,12 @@ import (
 
 // maxUnmerged bounds the epoch nodes of a family together with those of deleted snapshots. Only a family whose
 // folds have been waiting for a long time reaches it.
-const maxUnmerged = 8 * MaxEpochNodes
+const maxUnmerged = 8 * MaxEpochs
 
 // SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count only as long as
 // a server has a release before 4.
 func (s *State) SnapshotsLeft(f *Family) int {
-	left, all := MaxEpochNodes, s.Release() < 4
+	left, all := MaxEpochs, s.Release() < 4
 	for i := range f.Nodes {
 		if all || !f.Nodes[i].Unnamed {
 			left--
@@ -27,18 +27,18 @@ func (s *State) SnapshotsLeft(f *Family) int {
 
 // grow returns a copy of a family with one more node, for the disk of that name. counts says that the family
 // gets one more snapshot or disk with it.
-func (n *State) grow(family placement.Family, parent placement.Node, disk string, counts bool) (*Family, error) {
+func (n *State) grow(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
 	f := n.families.get(family).clone()
 	if (counts || n.Release() < 4) && n.SnapshotsLeft(f) <= 0 {
-		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxEpochNodes),
+		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxEpochs),
 			"delete old snapshots: `petal snapshot list` shows them")
 	}
 	if len(f.Nodes) >= maxUnmerged {
 		return nil, refuse(ErrInUse, diskThing(disk), "thousands of its deleted snapshots have not been merged yet",
 			"`petal cluster status` says what the merge waits for")
 	}
-	f.Nodes = append(f.Nodes, EpochNode{ID: f.NextNode, Parent: parent})
-	f.NextNode++
+	f.Nodes = append(f.Nodes, Epoch{ID: f.NextEpoch, Parent: parent})
+	f.NextEpoch++
 	return f, nil
 }
 
@@ -49,8 +49,8 @@ func (f *Family) clone() *Family {
 }
 
 // at returns the index of a node in Nodes, which ascend, or -1.
-func (f *Family) at(node placement.Node) int {
-	i, found := sort.Find(len(f.Nodes), func(i int) int { return cmp.Compare(node, f.Nodes[i].ID) })
+func (f *Family) at(epoch placement.Epoch) int {
+	i, found := sort.Find(len(f.Nodes), func(i int) int { return cmp.Compare(epoch, f.Nodes[i].ID) })
 	if !found {
 		return -1
 	}
@@ -58,4 +58,4 @@ func (f *Family) at(node placement.Node) int {
 }
 
 // Has reports whether a node is in the family, even if it is dropped.
-func (f *Family) Has(node placement.Node) bool { return f.at(node) >= 0 }
+func (f *Family) Has(epoch placement.Epoch) bool { return f.at(epoch) >= 0 }

@@ -25,9 +25,9 @@ import (
 // A node whose references end is folded into itself: what it reads through them is written to it.
 type Fold struct {
 	Family     placement.Family
-	Into, From placement.Node // From is the youngest child
-	Stays      bool           // all children stay
-	Round      uint32         // of a node that is folded into itself
+	Into, From placement.Epoch // From is the youngest child
+	Stays      bool            // all children stay
+	Round      uint32          // of a node that is folded into itself
 }
 
 // Itself reports whether the fold is to end references.
@@ -89,7 +89,7 @@ func (s *State) Folds(f *Family) (stay []Fold) {
 		if !x.Unnamed || x.Dropped {
 			continue
 		}
-		n, youngest := 0, EpochNode{}
+		n, youngest := 0, Epoch{}
 		for _, c := range f.Nodes[i:] {
 			if c.Parent == x.ID && !c.Dropped {
 				n, youngest = n+1, c
@@ -107,9 +107,9 @@ func (s *State) Folds(f *Family) (stay []Fold) {
 
 // Over returns the nodes through which a fold's node is read, youngest first: those at which there is
 // a disk or a snapshot, and those in between.
-func (f *Family) Over(node placement.Node) (all []EpochNode) {
+func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
 	for _, x := range f.Nodes { // parents come first
-		if !x.Dropped && (x.Parent == node || slices.ContainsFunc(all, func(o EpochNode) bool { return o.ID == x.Parent && o.Unnamed })) {
+		if !x.Dropped && (x.Parent == epoch || slices.ContainsFunc(all, func(o Epoch) bool { return o.ID == x.Parent && o.Unnamed })) {
 			all = append(all, x)
 		}
 	}
@@ -120,11 +120,11 @@ func (f *Family) Over(node placement.Node) (all []EpochNode) {
 // SoleReader returns the disk through which alone a fold's node is read, or nil.
 func (s *State) SoleReader(x Fold) *Disk {
 	over := s.Family(x.Family).Over(x.Into)
-	if slices.ContainsFunc(over[1:], func(n EpochNode) bool { return !n.Unnamed }) {
+	if slices.ContainsFunc(over[1:], func(n Epoch) bool { return !n.Unnamed }) {
 		return nil
 	}
 	for _, d := range s.Disks() {
-		if d.Family == x.Family && d.Node == over[0].ID {
+		if d.Family == x.Family && d.Epoch == over[0].ID {
 			return d
 		}
 	}
@@ -132,15 +132,15 @@ func (s *State) SoleReader(x Fold) *Disk {
 }
 
 // isFirst reports whether a node is the first one of a disk, by which operations name the disk.
-func (s *State) isFirst(f placement.Family, node placement.Node) bool {
-	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return d.Family == f && d.FirstNode == node })
+func (s *State) isFirst(f placement.Family, epoch placement.Epoch) bool {
+	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return d.Family == f && d.FirstEpoch == epoch })
 }
 
 // These are set in the first node of what AsDisk of a fold returns, by which its operations name it.
 const (
-	foldedNode  placement.Node = 1 << 30
-	coveredNode placement.Node = 1 << 29 // if the children stay
-	ownNode     placement.Node = 1 << 28 // if it is folded into itself
+	foldedEpoch  placement.Epoch = 1 << 30
+	coveredEpoch placement.Epoch = 1 << 29 // if the children stay
+	ownEpoch     placement.Epoch = 1 << 28 // if it is folded into itself
 )
 
 // AsDisk returns a fold as a disk: it reads what the child does, and what is written to it goes to
@@ -149,27 +149,27 @@ const (
 // into the node: what was covered until then must not be erased any more. A fold of a node into itself
 // has a version for each round, so that it never writes what it has read before a child was folded in.
 func (x Fold) AsDisk() *Disk {
-	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Node: x.From, FirstNode: x.From | foldedNode, VVer: uint64(math.MaxUint32 - x.Into)}
+	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From, FirstEpoch: x.From | foldedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
 	if x.Stays {
-		d.FirstNode = x.From | coveredNode
+		d.FirstEpoch = x.From | coveredEpoch
 		copy(d.ID[:], "hide")
 	}
 	binary.BigEndian.PutUint32(d.ID[4:], uint32(x.Family))
 	binary.BigEndian.PutUint32(d.ID[8:], uint32(x.Into))
 	binary.BigEndian.PutUint32(d.ID[12:], uint32(x.From))
 	if x.Itself() {
-		d.FirstNode, d.VVer = x.From|ownNode, uint64(x.Round)
+		d.FirstEpoch, d.VVer = x.From|ownEpoch, uint64(x.Round)
 		copy(d.ID[:], "self")
 		binary.BigEndian.PutUint32(d.ID[12:], x.Round)
 	}
 	return d
 }
 
-// foldNode ends a fold: every member in sync has in the node what the child has.
-func (n *State) foldNode(c *metapb.FoldNode) error {
+// mergeEpoch ends a fold: every member in sync has in the node what the child has.
+func (n *State) mergeEpoch(c *metapb.FoldNode) error {
 	f := n.families.get(placement.Family(c.Family))
-	x := Fold{placement.Family(c.Family), placement.Node(c.Into), placement.Node(c.From), false, c.Round}
+	x := Fold{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
 	if !slices.Contains(n.Folds(f), x) {
 		return refuse(ErrStale, "fold", "the nodes are not as they were", "")
 	}
@@ -189,9 +189,9 @@ func (n *State) foldNode(c *metapb.FoldNode) error {
 		}
 	}
 	for _, snap := range n.snapshots.all() {
-		if snap.Family == x.Family && snap.Node == x.From {
+		if snap.Family == x.Family && snap.Epoch == x.From {
 			moved := *snap
-			moved.First, moved.Node = snap.firstNode(), x.Into
+			moved.First, moved.Epoch = snap.firstEpoch(), x.Into
 			n.snapshots.set(snapshotKey{snap.Disk, snap.Name}, &moved)
 		}
 	}

@@ -23,7 +23,7 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 		return refuse(ErrInvalid, serverThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
 	}
 	if c.Node != 0 {
-		return n.nodeFreed(old, placement.Node(c.Node), who)
+		return n.epochFreed(old, placement.Epoch(c.Node), who)
 	}
 	f := *old
 	if at, had := slices.BinarySearch(f.Freed, who); !had {
@@ -41,7 +41,7 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(x EpochNode) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Release() >= 4) })
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Release() >= 4) })
 		if len(c.Nodes) < len(f.Nodes) {
 			n.setFamily(c)
 		}

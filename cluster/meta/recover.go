@@ -30,7 +30,7 @@ const (
 	leapIncarnation = 1 << 20
 	leapVersion     = 1 << 20
 	leapFamily      = 1 << 16
-	leapNode        = 1 << 16
+	leapEpoch        = 1 << 16
 	leapGMap        = 1 << 16
 	leapServer      = 16 // there are few
 )
@@ -227,7 +227,7 @@ func (n *State) leapFamilies() {
 	n.nextFamily += leapFamily
 	for _, f := range n.Families() {
 		f = f.clone()
-		f.NextNode += leapNode
+		f.NextEpoch += leapEpoch
 		n.setFamily(f)
 	}
 }

@@ -96,8 +96,8 @@ func (r *Reference) joins(next *Reference) bool {
 
 func isEnding(r Reference) bool { return r.Ending }
 
-// Node returns a node of the family, which must be there.
-func (f *Family) Node(id placement.Node) EpochNode { return f.Nodes[f.at(id)] }
+// Epoch returns a node of the family, which must be there.
+func (f *Family) Epoch(id placement.Epoch) Epoch { return f.Nodes[f.at(id)] }
 
 // Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
 // refers are left out.
@@ -131,7 +131,7 @@ func (s *State) NeedlessSources(now time.Time) (out []*Snapshot) {
 // AwaitsCut reports whether references are to be written to the node at which the disk is. That has to
 // wait until hosts write elsewhere.
 func (s *State) AwaitsCut(d *Disk) bool {
-	return slices.ContainsFunc(s.Family(d.Family).Node(d.Node).References, isEnding)
+	return slices.ContainsFunc(s.Family(d.Family).Epoch(d.Epoch).References, isEnding)
 }
 
 // CopiesByMap reports whether the disk may be a source or a destination of copies by map at present. One that
@@ -148,7 +148,7 @@ func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 	}
 	references, others := 0, 0
 	for _, x := range s.Family(d.Family).Nodes {
-		if references += len(x.References); len(x.References) > 0 && x.ID != d.Node {
+		if references += len(x.References); len(x.References) > 0 && x.ID != d.Epoch {
 			others++
 		}
 	}
@@ -158,8 +158,8 @@ func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 // depthAt returns how many references a read of n bytes of a snapshot follows at most.
 func (s *State) depthAt(x *Snapshot, off, n uint64) (depth int) {
 	f := s.Family(x.Family)
-	for _, id := range f.Lineage(x.Node) {
-		for _, r := range f.Node(id).References.Within(placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+n-1)/placement.ChunkSize+1)) {
+	for _, id := range f.Lineage(x.Epoch) {
+		for _, r := range f.Epoch(id).References.Within(placement.Chunk(off/placement.ChunkSize), placement.Chunk((off+n-1)/placement.ChunkSize+1)) {
 			depth = max(depth, r.Depth)
 		}
 	}
@@ -184,10 +184,10 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
 		return refuse(ErrInvalid, diskThing(d.Name), "a reference leaves it or its source", "")
 	}
-	x := &f.Nodes[f.at(d.Node)]
+	x := &f.Nodes[f.at(d.Epoch)]
 	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
 	switch {
-	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Node) != c.Node || len(x.References.Within(r.At, r.End)) > 0:
+	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Node || len(x.References.Within(r.At, r.End)) > 0:
 		return refuse(ErrStale, diskThing(d.Name), "it is not as the copy has found it", "")
 	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first node does not keep what was zeroed
 		return refuse(ErrInUse, diskThing(d.Name), "it takes no such reference", "")
@@ -276,7 +276,7 @@ func referenceOf(p *metapb.Reference) (r Reference, err error) {
 	return r, err
 }
 
-func (x EpochNode) encode() *metapb.EpochNode {
+func (x Epoch) encode() *metapb.EpochNode {
 	p := &metapb.EpochNode{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped, Freed: numbers(x.Freed), Round: x.Round}
 	for _, r := range x.References {
 		p.References = append(p.References, r.Encode())
@@ -284,8 +284,8 @@ func (x EpochNode) encode() *metapb.EpochNode {
 	return p
 }
 
-func epochNodeOf(p *metapb.EpochNode) (EpochNode, error) {
-	x := EpochNode{ID: placement.Node(p.Id), Parent: placement.Node(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: servers(p.Freed), Round: p.Round}
+func epochOf(p *metapb.EpochNode) (Epoch, error) {
+	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: servers(p.Freed), Round: p.Round}
 	for _, m := range p.References {
 		r, err := referenceOf(m)
 		if err != nil {

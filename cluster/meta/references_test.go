@@ -37,7 +37,7 @@ func (s *State) withCut(t *testing.T, snapshot string, labels ...string) *State 
 func refer(s *State, at placement.Chunk, source string, off uint64) *metapb.Command {
 	d := s.Disk("data")
 	r := Reference{At: at, End: at + 1, Source: Source{d.ID, source}, Off: off}
-	return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Node: uint32(d.Node), Vver: d.VVer, Reference: r.Encode()}}}
+	return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Node: uint32(d.Epoch), Vver: d.VVer, Reference: r.Encode()}}}
 }
 
 func deleteSnapshotCmd(name string) *metapb.Command {

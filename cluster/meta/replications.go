@@ -129,8 +129,8 @@ func (x *Replication) check() error {
 		return refuse(ErrInvalid, thing, "no access token of the other cluster", "`petal access create` makes one there")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
-	case x.Keep < 1 || x.Keep > MaxEpochNodes/2:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots there", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochNodes/2))
+	case x.Keep < 1 || x.Keep > MaxEpochs/2:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it would keep %d snapshots there", x.Keep), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
 	}
 	for i, name := range x.Names {
 		if err := CheckDiskName(name); err != nil {

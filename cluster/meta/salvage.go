@@ -24,21 +24,21 @@ type Holdings map[placement.Key]placement.Chunk
 
 // Add records that a brick holds the chunk k.
 func (h Holdings) Add(k placement.Key) {
-	node := placement.Key{Family: k.Family, Node: k.Node}
-	h[node] = max(h[node], k.Chunk)
+	epoch := placement.Key{Family: k.Family, Node: k.Node}
+	h[epoch] = max(h[epoch], k.Chunk)
 }
 
 // Unknown returns the nodes of h that s has never given out, ascending, by family. If there are
 // any, s is older than the bricks.
-func (s *State) Unknown(h Holdings) map[placement.Family][]placement.Node {
-	unknown := map[placement.Family][]placement.Node{}
+func (s *State) Unknown(h Holdings) map[placement.Family][]placement.Epoch {
+	unknown := map[placement.Family][]placement.Epoch{}
 	for k := range h {
-		if f := s.families.get(k.Family); f == nil && k.Family >= s.nextFamily || f != nil && !f.Dropped && k.Node >= f.NextNode {
+		if f := s.families.get(k.Family); f == nil && k.Family >= s.nextFamily || f != nil && !f.Dropped && k.Node >= f.NextEpoch {
 			unknown[k.Family] = append(unknown[k.Family], k.Node)
 		}
 	}
-	for _, nodes := range unknown {
-		slices.Sort(nodes)
+	for _, epochs := range unknown {
+		slices.Sort(epochs)
 	}
 	return unknown
 }
@@ -58,7 +58,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 	disks := n.Disks()
 	for _, old := range disks {
 		d := *old
-		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Node}]
+		last := r.Holdings[placement.Key{Family: d.Family, Node: d.Epoch}]
 		if at := uint64(last) * placement.ChunkSize; r.Stale && at >= d.Size && at >= n.largestIn(d.Family, disks) {
 			d.Size, out.Grown = endOfChunk(last), append(out.Grown, d.Name) // a start would erase what lies beyond the end
 		}
@@ -110,9 +110,9 @@ func (n *State) lossEverywhere(family placement.Family) Loss {
 
 // adopt makes a disk of the unknown nodes of a family, and returns its name. Each node becomes the
 // child of the one before it. The last node is the disk, and the others are its snapshots.
-func (n *State) adopt(family placement.Family, nodes []placement.Node, r *Recovery) (string, error) {
-	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstNode: nodes[0], VVer: 1, Created: r.Now.UTC()}
-	f, parent := n.families.get(family), placement.Node(0)
+func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Recovery) (string, error) {
+	d := &Disk{ID: r.NewID(), Name: "found", BlockSize: 512, ReadOnly: true, Family: family, FirstEpoch: epochs[0], VVer: 1, Created: r.Now.UTC()}
+	f, parent := n.families.get(family), placement.Epoch(0)
 	if f == nil {
 		gmap, err := n.likelyPlacement()
 		if err != nil {
@@ -121,22 +121,22 @@ func (n *State) adopt(family placement.Family, nodes []placement.Node, r *Recove
 		f, n.nextFamily = &Family{ID: family, GMap: gmap.ID}, max(n.nextFamily, family+1)
 	}
 	f = f.clone()
-	f.NextNode = nodes[len(nodes)-1] + 1
+	f.NextEpoch = epochs[len(epochs)-1] + 1
 	origin, from := n.likelyOrigin(family)
 	if from != nil {
-		parent, d.Name, d.Size, d.BlockSize = from.Node, origin.Name[:min(len(origin.Name), 50)]+"-found", from.Size, origin.BlockSize
+		parent, d.Name, d.Size, d.BlockSize = from.Epoch, origin.Name[:min(len(origin.Name), 50)]+"-found", from.Size, origin.BlockSize
 	}
-	for _, id := range nodes {
-		f.Nodes = append(f.Nodes, EpochNode{ID: id, Parent: parent, Frozen: id != nodes[len(nodes)-1]})
-		parent, d.Node, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
+	for _, id := range epochs {
+		f.Nodes = append(f.Nodes, Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
+		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
-	if from != nil && origin.Family == family && origin.Node == from.Node { // its writes must not show through in the new disk
-		at, moved := f.at(origin.Node), *origin
+	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its writes must not show through in the new disk
+		at, moved := f.at(origin.Epoch), *origin
 		f.Nodes[at].Frozen, f.Nodes[at].Unnamed = true, true
-		f.NextNode += leapNode
-		f.Nodes = append(f.Nodes, EpochNode{ID: f.NextNode, Parent: origin.Node})
-		moved.Node, moved.VVer = f.NextNode, moved.VVer+1
-		f.NextNode++
+		f.NextEpoch += leapEpoch
+		f.Nodes = append(f.Nodes, Epoch{ID: f.NextEpoch, Parent: origin.Epoch})
+		moved.Epoch, moved.VVer = f.NextEpoch, moved.VVer+1
+		f.NextEpoch++
 		n.disks.set(moved.ID, &moved)
 	}
 	n.setFamily(f)
@@ -146,8 +146,8 @@ func (n *State) adopt(family placement.Family, nodes []placement.Node, r *Recove
 	d.Loss = n.lossEverywhere(family)
 	n.disks.set(d.ID, d)
 	n.diskNames.set(d.Name, d.ID)
-	for i, id := range nodes[:len(nodes)-1] {
-		x := &Snapshot{Disk: d.ID, Name: fmt.Sprint("found-", i+1), Family: family, Node: id, Size: d.Size, BlockSize: d.BlockSize,
+	for i, id := range epochs[:len(epochs)-1] {
+		x := &Snapshot{Disk: d.ID, Name: fmt.Sprint("found-", i+1), Family: family, Epoch: id, Size: d.Size, BlockSize: d.BlockSize,
 			Created: unixMs(n.now), Cut: r.NewID(), Loss: d.Loss}
 		n.snapshots.set(snapshotKey{d.ID, x.Name}, x)
 	}
@@ -158,18 +158,18 @@ func (n *State) adopt(family placement.Family, nodes []placement.Node, r *Recove
 // the node and size at which they do. That is a disk whose snapshot was under way, else the oldest
 // disk of the family, else the disk of its newest snapshot. The results are nil if there is none.
 func (n *State) likelyOrigin(family placement.Family) (origin *Disk, from *Snapshot) {
-	rank := func(d *Disk) placement.Node {
+	rank := func(d *Disk) placement.Epoch {
 		if d.Held {
 			return 0
 		}
-		return d.FirstNode
+		return d.FirstEpoch
 	}
 	if disks := slices.DeleteFunc(n.Disks(), func(d *Disk) bool { return d.Family != family }); len(disks) > 0 {
 		origin = slices.MinFunc(disks, func(a, b *Disk) int { return cmp.Compare(rank(a), rank(b)) })
-		return origin, &Snapshot{Node: origin.Node, Size: origin.Size}
+		return origin, &Snapshot{Epoch: origin.Epoch, Size: origin.Size}
 	}
 	for _, x := range n.snapshots.all() {
-		if x.Family == family && (from == nil || x.Node > from.Node) {
+		if x.Family == family && (from == nil || x.Epoch > from.Epoch) {
 			origin, from = n.disks.get(x.Disk), x
 		}
 	}

@@ -70,8 +70,8 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it has %d disks", len(x.Disks)), fmt.Sprintf("name 1 to %d disks", MaxCutDisks))
 	case x.Every < MinEvery || x.Every > maxEvery:
 		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("a snapshot every %v", x.Every), "use a time from 1 minute to 366 days")
-	case x.Keep.total() == 0 || x.Keep.total() > MaxEpochNodes/2:
-		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxEpochNodes/2))
+	case x.Keep.total() == 0 || x.Keep.total() > MaxEpochs/2:
+		return refuse(ErrInvalid, scheduleThing(x.Name), fmt.Sprintf("it would keep %d snapshots", x.Keep.total()), fmt.Sprintf("keep 1 to %d", MaxEpochs/2))
 	case !had && n.schedules.len() >= MaxSchedules:
 		return refuse(ErrInUse, "schedules", fmt.Sprintf("there are %d", n.schedules.len()), "remove some: `petal snapshot schedule list`")
 	}

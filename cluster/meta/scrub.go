@@ -164,7 +164,7 @@ func linkScrubOf(c *metapb.Scrubbed, endedMs int64) *LinkScrub {
 	x := &LinkScrub{Asked: c.Asked, Began: unixMs(c.BeganMs), Ended: unixMs(endedMs), Bytes: c.Bytes,
 		Mended: c.Mended, Lost: c.Lost, Differing: c.Differing, Unmended: c.Unmended, Partial: c.Partial}
 	for _, f := range c.Findings[:min(len(c.Findings), MaxFindings)] {
-		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Node(f.Node), Chunk: placement.Chunk(f.Chunk)}
+		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Epoch(f.Node), Chunk: placement.Chunk(f.Chunk)}
 		on := slices.Compact(slices.Sorted(slices.Values(servers(f.Servers))))
 		x.Findings = append(x.Findings, Finding{Kind: f.Kind, Key: key, Mask: placement.Mask(f.Mask), Servers: on})
 	}

@@ -285,7 +285,7 @@ func (w *movers) shardsEnded() {
 // shards of its earlier snapshot are not given up with their server.
 func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8).with(t, drainOf("n3"), diskOf("b", 2, "mirror"))
-	old := &Snapshot{Disk: s.Disk("b").ID, Name: "old", Family: s.Disk("a").Family, Node: 1}
+	old := &Snapshot{Disk: s.Disk("b").ID, Name: "old", Family: s.Disk("a").Family, Epoch: 1}
 	s = s.with(t, deleteCmd("a"))
 	s.snapshots.set(snapshotKey{old.Disk, old.Name}, old)
 	refused(t, s, leave("n3"), ErrInUse, "disks b")

@@ -22,7 +22,7 @@ func TestSnapshotLimit(t *testing.T) {
 			}
 			return err
 		}
-		for i := range MaxEpochNodes - 1 {
+		for i := range MaxEpochs - 1 {
 			if err := cut(&metapb.CutDisk{Snapshot: fmt.Sprint(i)}); err != nil {
 				t.Fatal(err)
 			}

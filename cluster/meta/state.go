@@ -89,18 +89,18 @@ func (byTargetLUN) compare(a, b retiredKey) int {
 
 // Family is a disk with its snapshots and clones: a tree of epoch nodes.
 type Family struct {
-	ID       placement.Family
-	GMap     uint32
-	NextNode placement.Node
-	Nodes    []EpochNode
-	Dropped  bool               // no disk uses it; its space is being freed
-	Freed    []placement.Server // of a dropped one: who has nothing of it left, ascending
-	Frozen   time.Time          // when somebody last asked that all of it be sealed; it only rises
+	ID        placement.Family
+	GMap      uint32
+	NextEpoch placement.Epoch
+	Nodes     []Epoch
+	Dropped   bool               // no disk uses it; its space is being freed
+	Freed     []placement.Server // of a dropped one: who has nothing of it left, ascending
+	Frozen    time.Time          // when somebody last asked that all of it be sealed; it only rises
 }
 
-// EpochNode is where one version of a family's data is written.
-type EpochNode struct {
-	ID, Parent placement.Node     // Parent is zero for the first
+// Epoch is where one version of a family's data is written.
+type Epoch struct {
+	ID, Parent placement.Epoch    // Parent is zero for the first
 	Frozen     bool               // takes no more writes
 	Unnamed    bool               // neither a disk nor a snapshot is at it
 	Dropped    bool               // nobody reads it; its space is being freed
@@ -111,41 +111,41 @@ type EpochNode struct {
 
 // Lineage returns the nodes that a read at node sees, newest first: node and
 // its ancestors.
-func (f *Family) Lineage(node placement.Node) []placement.Node {
-	var out []placement.Node
-	for node != 0 {
-		i := slices.IndexFunc(f.Nodes, func(n EpochNode) bool { return n.ID == node })
+func (f *Family) Lineage(epoch placement.Epoch) []placement.Epoch {
+	var out []placement.Epoch
+	for epoch != 0 {
+		i := slices.IndexFunc(f.Nodes, func(n Epoch) bool { return n.ID == epoch })
 		if i < 0 || len(out) > len(f.Nodes) {
 			break
 		}
-		out = append(out, node)
-		node = f.Nodes[i].Parent
+		out = append(out, epoch)
+		epoch = f.Nodes[i].Parent
 	}
 	return out
 }
 
 // Disk is a virtual disk.
 type Disk struct {
-	ID        ID // never changes and is never reused: NAA and serial number come from it
-	Name      string
-	Size      uint64 // bytes, a multiple of BlockSize
-	BlockSize int    // 512 or 4096
-	WriteBack bool
-	ReadOnly  bool
-	Family    placement.Family
-	Node      placement.Node // where new writes go
-	FirstNode placement.Node // its first one of the family: operations name the disk by both
-	Held      bool           // new writes wait for a cut: see Hold
-	ReadsHeld bool           // and so do reads
-	VVer      uint64         // bumped by whatever ops in flight must notice
-	Revoked   uint64         // the VVer at which rights were last taken away (reservations, reset): an op older than that is not resent
-	Resets    uint64         // how often the logical unit was reset
-	Created   time.Time
-	Replica   bool          // of a disk of another cluster: only its next snapshot changes it, and no target has it
-	Slowed    time.Duration // how long each write waits, since the disk is written faster than it is copied
-	Copy      *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
-	Limits    Limits
-	ByMap     bool // hosts' copies from and to it may be references
+	ID         ID // never changes and is never reused: NAA and serial number come from it
+	Name       string
+	Size       uint64 // bytes, a multiple of BlockSize
+	BlockSize  int    // 512 or 4096
+	WriteBack  bool
+	ReadOnly   bool
+	Family     placement.Family
+	Epoch      placement.Epoch // where new writes go
+	FirstEpoch placement.Epoch // its first one of the family: operations name the disk by both
+	Held       bool            // new writes wait for a cut: see Hold
+	ReadsHeld  bool            // and so do reads
+	VVer       uint64          // bumped by whatever ops in flight must notice
+	Revoked    uint64          // the VVer at which rights were last taken away (reservations, reset): an op older than that is not resent
+	Resets     uint64          // how often the logical unit was reset
+	Created    time.Time
+	Replica    bool          // of a disk of another cluster: only its next snapshot changes it, and no target has it
+	Slowed     time.Duration // how long each write waits, since the disk is written faster than it is copied
+	Copy       *DiskCopy     // what it is still being made of; nil: it is whole. Replaced, not modified
+	Limits     Limits
+	ByMap      bool // hosts' copies from and to it may be references
 	Loss
 
 	HardResets uint64 // how many of the Resets were of a whole target
@@ -323,7 +323,7 @@ func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
 // setFamily changes a family, or adds it.
 func (n *State) setFamily(f *Family) {
 	n.families.set(f.ID, f)
-	if f.Dropped || slices.ContainsFunc(f.Nodes, func(x EpochNode) bool { return x.Dropped }) {
+	if f.Dropped || slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return x.Dropped }) {
 		n.dropped.set(f.ID, f)
 	} else {
 		n.dropped.remove(f.ID)

@@ -53,7 +53,7 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 				t.Fatalf("node %d of family %d is freed everywhere, and still there", x.ID, f.ID)
 			}
 		}
-		return !f.Dropped && !slices.ContainsFunc(f.Nodes, func(x EpochNode) bool { return x.Dropped })
+		return !f.Dropped && !slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return x.Dropped })
 	})
 	s.DroppedSince(&State{}, func(f *Family) {
 		if len(dropped) == 0 || dropped[0] != f {
@@ -106,36 +106,36 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 func checkSnapshots(t *rapid.T, s *State) {
 	type place struct {
 		family placement.Family
-		node   placement.Node
+		epoch  placement.Epoch
 	}
 	named := map[place]string{}
 	needed := map[place]bool{}
-	name := func(f placement.Family, node placement.Node, who string) {
-		if other := named[place{f, node}]; other != "" {
-			t.Fatalf("%s and %s share node %d of family %d", other, who, node, f)
+	name := func(f placement.Family, epoch placement.Epoch, who string) {
+		if other := named[place{f, epoch}]; other != "" {
+			t.Fatalf("%s and %s share node %d of family %d", other, who, epoch, f)
 		}
-		named[place{f, node}] = who
-		for _, x := range s.Family(f).Lineage(node) {
+		named[place{f, epoch}] = who
+		for _, x := range s.Family(f).Lineage(epoch) {
 			needed[place{f, x}] = true
 		}
 	}
 	for _, d := range s.Disks() {
-		name(d.Family, d.Node, d.Name)
+		name(d.Family, d.Epoch, d.Name)
 		f := s.Family(d.Family)
-		if x := f.Nodes[f.at(d.Node)]; x.Frozen || x.Unnamed {
+		if x := f.Nodes[f.at(d.Epoch)]; x.Frozen || x.Unnamed {
 			t.Fatalf("disk %q is at %+v", d.Name, x)
 		}
-		if line := f.Lineage(d.Node); !slices.Contains(line, d.FirstNode) || f.Nodes[f.at(line[len(line)-1])].Parent != 0 {
-			t.Fatalf("disk %q, first at node %d, reads nodes %v", d.Name, d.FirstNode, line)
+		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Nodes[f.at(line[len(line)-1])].Parent != 0 {
+			t.Fatalf("disk %q, first at node %d, reads nodes %v", d.Name, d.FirstEpoch, line)
 		}
 		held := slices.ContainsFunc(s.Holds(), func(h Hold) bool { return slices.Contains(h.Disks, d.ID) })
 		if d.Held != held || d.ReadsHeld && !held {
 			t.Fatalf("disk %q is held: %v, and in a hold: %v", d.Name, d.Held, held)
 		}
 		for _, snap := range s.Snapshots(d.ID) {
-			name(snap.Family, snap.Node, d.Name+"@"+snap.Name)
+			name(snap.Family, snap.Epoch, d.Name+"@"+snap.Name)
 			f := s.Family(snap.Family)
-			if x := f.Nodes[f.at(snap.Node)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
+			if x := f.Nodes[f.at(snap.Epoch)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
 				t.Fatalf("snapshot %s@%s is at %+v", d.Name, snap.Name, x)
 			}
 		}
@@ -278,14 +278,14 @@ func TestLUNPairIsNeverReused(t *testing.T) {
 }
 
 func TestLineage(t *testing.T) {
-	f := &Family{Nodes: []EpochNode{{ID: 1}, {ID: 2, Parent: 1}, {ID: 3, Parent: 1}, {ID: 4, Parent: 2}}}
+	f := &Family{Nodes: []Epoch{{ID: 1}, {ID: 2, Parent: 1}, {ID: 3, Parent: 1}, {ID: 4, Parent: 2}}}
 	if got := fmt.Sprint(f.Lineage(4)); got != "[4 2 1]" {
 		t.Errorf("lineage of 4: %s", got)
 	}
 	if got := fmt.Sprint(f.Lineage(3)); got != "[3 1]" {
 		t.Errorf("lineage of 3: %s", got)
 	}
-	loop := &Family{Nodes: []EpochNode{{ID: 1, Parent: 2}, {ID: 2, Parent: 1}}}
+	loop := &Family{Nodes: []Epoch{{ID: 1, Parent: 2}, {ID: 2, Parent: 1}}}
 	if got := len(loop.Lineage(1)); got > 3 {
 		t.Errorf("a loop gives a lineage of %d", got)
 	}

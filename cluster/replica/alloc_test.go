@@ -17,7 +17,7 @@ func TestWriteAllocatesNothing(t *testing.T) {
 	w.opened()
 	n := w.nodes[0]
 	st := &steady{Store: n.s.stores[0].Store}
-	op := &Op{Kind: Write, Key: placement.Key{Family: testFamily, Node: testNode, Chunk: 5}, From: 4096, To: 8192, VVer: 1, Buf: n.pool.Get(4096)}
+	op := &Op{Kind: Write, Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: 5}, From: 4096, To: 8192, VVer: 1, Buf: n.pool.Get(4096)}
 	n.s.stores[0].Store = st
 	op.ID.Coordinator = uint32(n.id)
 	ended := 0

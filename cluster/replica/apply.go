@@ -63,7 +63,7 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 	})
 	disk := func(then, now *meta.Disk) *diskView {
 		if then != nil {
-			delete(change(then.Family).disks, diskKey{then.Family, then.FirstNode})
+			delete(change(then.Family).disks, diskKey{then.Family, then.FirstEpoch})
 		}
 		if now == nil {
 			return nil
@@ -71,9 +71,9 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 		if f := st.Family(now.Family); f != nil && st.GMap(f.GMap) != nil {
 			p := change(now.Family)
 			d := &diskView{vver: now.VVer, held: now.Held, readsHeld: now.ReadsHeld, gmap: st.GMap(f.GMap), family: p.families[f.ID]}
-			d.descend(f, now.Node, now.FirstNode)
+			d.descend(f, now.Epoch, now.FirstEpoch)
 			d.yields = now.Copy != nil || meta.IsPart(now.Name)
-			p.disks[diskKey{now.Family, now.FirstNode}] = d
+			p.disks[diskKey{now.Family, now.FirstEpoch}] = d
 			v.newDisks = append(v.newDisks, d)
 			return d
 		}
@@ -93,7 +93,7 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 				d.into, d.merges, d.yields = x.Into, x.Moves(), x.Itself()
 				if x.Stays {
 					for _, o := range now.Over(x.Into) {
-						d.over = append(d.over, brick.Over{Node: o.ID, Parent: o.Parent, Read: !o.Unnamed})
+						d.over = append(d.over, brick.Over{Epoch: o.ID, Parent: o.Parent, Read: !o.Unnamed})
 					}
 				}
 			}
@@ -103,8 +103,8 @@ func viewOf(st *meta.State, old *view, self placement.Server) *view {
 }
 
 // descend finds the nodes that a disk reads.
-func (d *diskView) descend(f *meta.Family, node, first placement.Node) {
-	d.lineage = f.Lineage(node)
+func (d *diskView) descend(f *meta.Family, epoch, first placement.Epoch) {
+	d.lineage = f.Lineage(epoch)
 	d.layers = layersOf(f, d.lineage)
 	d.own = slices.Index(d.lineage, first) + 1
 }

@@ -78,7 +78,7 @@ func TestBackfillAnswers(t *testing.T) {
 	c := w.chunkOf(0, 0)
 	l := w.nodes[1].s.member(link10)
 	p := &l.backfill
-	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testNode, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 3}
+	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 3}
 	for _, x := range []struct {
 		what   string
 		f      fetch

@@ -78,7 +78,7 @@ func (v *view) mergesInto(k placement.Key) bool {
 		return false
 	}
 	f := v.state.Family(k.Family)
-	return f != nil && f.Has(k.Node) && f.Node(k.Node).Unnamed
+	return f != nil && f.Has(k.Node) && f.Epoch(k.Node).Unnamed
 }
 
 // nearlyFull reports whether a brick of the link has only the space left that background work leaves to hosts.

@@ -28,7 +28,7 @@ type BarrierID struct {
 // DiskVer is a version of the virtual disk that has a family's node as its first one.
 type DiskVer struct {
 	Family placement.Family
-	Node   placement.Node
+	Epoch  placement.Epoch
 	VVer   uint64
 }
 
@@ -130,13 +130,13 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	}
 	vvers := map[diskKey]uint64{}
 	for _, x := range q.disks {
-		d := v.disk(placement.Key{Family: x.Family, Node: x.Node})
+		d := v.disk(placement.Key{Family: x.Family, Node: x.Epoch})
 		if d == nil || d.vver < x.VVer || gmap != nil && gmap.ID != d.gmap.ID {
 			return nil
 		}
 		gmap = d.gmap
-		for _, node := range d.lineage[:d.own] {
-			k := diskKey{x.Family, node}
+		for _, epoch := range d.lineage[:d.own] {
+			k := diskKey{x.Family, epoch}
 			vvers[k] = max(vvers[k], x.VVer)
 		}
 	}

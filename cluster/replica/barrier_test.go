@@ -18,7 +18,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 	n := w.nodes[0]
 	answers := 0
 	ask := func(number uint64, f placement.Family, vver uint64) {
-		n.s.Barrier(BarrierID{2, number}, []DiskVer{{f, testNode, vver}}, func([]LinkVer) { answers++ })
+		n.s.Barrier(BarrierID{2, number}, []DiskVer{{f, testEpoch, vver}}, func([]LinkVer) { answers++ })
 	}
 	for range 50 {
 		ask(1, testFamily+9, 1) // there is no such disk
@@ -104,7 +104,7 @@ func TestBarrierOfSeveralDisks(t *testing.T) {
 	for at := range 2 {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		idle := *w.disks[diskKey1]
-		w.disks[diskKey{testFamily + 1, testNode}] = &idle
+		w.disks[diskKey{testFamily + 1, testEpoch}] = &idle
 		w.opened()
 		n := w.nodes[0]
 		w.nodes[1].slow = 50 * time.Millisecond
@@ -112,7 +112,7 @@ func TestBarrierOfSeveralDisks(t *testing.T) {
 		idle.vver++
 		w.apply()
 		over := false
-		disks := slices.Insert([]DiskVer{{testFamily + 1, testNode, 2}}, at, DiskVer{testFamily, testNode, 2})
+		disks := slices.Insert([]DiskVer{{testFamily + 1, testEpoch, 2}}, at, DiskVer{testFamily, testEpoch, 2})
 		n.s.Barrier(BarrierID{1, 1}, disks, func([]LinkVer) {
 			if over = true; !x.over {
 				t.Errorf("%v: the barrier is over before the write", disks)

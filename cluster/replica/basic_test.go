@@ -21,7 +21,7 @@ type try struct {
 func (w *world) op(n *node, kind OpKind, c placement.Chunk, from, to uint32) *try {
 	w.opNo++
 	x := &try{}
-	x.Kind, x.Key, x.From, x.To = kind, placement.Key{Family: testFamily, Node: testNode, Chunk: c}, from, to
+	x.Kind, x.Key, x.From, x.To = kind, placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, from, to
 	x.ID = placement.OpID{Coordinator: uint32(n.id), Incarnation: uint32(n.life), Number: w.opNo}
 	x.VVer = w.disks[diskKey1].vver
 	x.Done = func(*Op) {

@@ -152,8 +152,8 @@ func (x *blockReader) read() {
 		return
 	}
 	if bad != 0 {
-		for _, node := range t.d.lineage { // it counts for the one that has the blocks
-			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: node, Chunk: t.op.Key.Chunk}, bad, func() {})
+		for _, epoch := range t.d.lineage { // it counts for the one that has the blocks
+			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: epoch, Chunk: t.op.Key.Chunk}, bad, func() {})
 		}
 	}
 	if !x.head || t.op.Local {

@@ -19,8 +19,8 @@ type fetch struct {
 	tag   uint64
 	key   placement.Key
 	mask  placement.Mask
-	raw   bool           // only what the chunk has at this epoch node, not what a reader would see
-	floor placement.Node // the reader looks no further than this node; 0: it does
+	raw   bool            // only what the chunk has at this epoch node, not what a reader would see
+	floor placement.Epoch // the reader looks no further than this node; 0: it does
 	until time.Duration
 	done  func(*fetch)
 
@@ -160,15 +160,15 @@ type fetchReply struct {
 	rd brick.ReadOp
 
 	copies bool // it is for a member that copies one node
-	floor  placement.Node
+	floor  placement.Epoch
 }
 
 // answerFetch answers the request of another member. It gives no block with a record in doubt: the
 // other member may already know that the record is committed (R4).
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
-	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Node(m.VVer)}
+	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer)}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}
-	lineage, known := []placement.Node{m.Key.Node}, true
+	lineage, known := []placement.Epoch{m.Key.Node}, true
 	if !x.copies {
 		d := l.s.view.Load().disk(m.Key)
 		if known = d != nil && !d.family.behind(); known {

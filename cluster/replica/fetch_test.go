@@ -14,7 +14,7 @@ func TestFetchedWithoutData(t *testing.T) {
 	w := newWorld(t, 7, 2, placement.Mirror)
 	w.opened()
 	l := w.nodes[0].s.member(placement.LinkID{GMap: 1, Position: 0})
-	key := placement.Key{Family: testFamily, Node: testNode, Chunk: w.chunkOf(0, 0)}
+	key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: w.chunkOf(0, 0)}
 	var got shard.Blocks
 	ended := false
 	l.lock()

@@ -47,7 +47,7 @@ func TestLateFetchIsIgnored(t *testing.T) {
 	w.opened()
 	c := w.chunkOf(0, 0)
 	l := w.nodes[1].s.member(link10)
-	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testNode, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 1}
+	m := brick.Mark{Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, Bucket: placement.BucketOf(testFamily, c), Mask: 1}
 	for _, ver := range []uint64{l.ver - 1, l.ver} {
 		l.backfill.inFlight, l.backfill.unanswered = 1, 0
 		l.backfill.receive(m, &fetch{l: l, key: m.Key, mask: 1, status: wire.OK, zeros: 1}, ver, 0, true)

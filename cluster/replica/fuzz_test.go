@@ -11,7 +11,7 @@ import (
 
 // FuzzReceive: whatever another server sends, nothing panics.
 func FuzzReceive(f *testing.F) {
-	key := placement.Key{Family: testFamily, Node: testNode, Chunk: 1}
+	key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: 1}
 	bucket := placement.BucketOf(testFamily, 1)
 	for _, m := range []*wire.Message{
 		{Kind: wire.Read, Key: key, To: 4096, VVer: 1},

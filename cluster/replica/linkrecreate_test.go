@@ -48,7 +48,7 @@ func TestLinksAreRecreated(t *testing.T) {
 func TestMembersAreFoundMeanwhile(t *testing.T) {
 	w := newWorld(t, 1, 1, placement.Stripe)
 	w.opened()
-	s, k := w.nodes[0].s, placement.Key{Family: testFamily, Node: testNode}
+	s, k := w.nodes[0].s, placement.Key{Family: testFamily, Node: testEpoch}
 	stop, found := make(chan struct{}), make(chan bool)
 	go func() {
 		ok := true

@@ -98,7 +98,7 @@ func (x *logSender) next() {
 			x.l.store.ReadPrepared(r.task.rec, &x.rd)
 			return
 		default:
-			x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw = r.key.Family, []placement.Node{r.key.Node}, r.key.Chunk, true
+			x.rd.Family, x.rd.Lineage, x.rd.Chunk, x.rd.Raw = r.key.Family, []placement.Epoch{r.key.Node}, r.key.Chunk, true
 			x.rd.First = firstBlock(r.mask)
 			x.rd.Count = lastBlock(r.mask) - x.rd.First + 1
 			x.l.store.Read(&x.rd)

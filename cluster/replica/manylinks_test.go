@@ -143,7 +143,7 @@ func BenchmarkLinks(b *testing.B) {
 				done := false
 				timed(&barrier, func() {
 					w.opNo++
-					n.s.Barrier(BarrierID{2, w.opNo}, []DiskVer{{testFamily, testNode, 1}}, func(l []LinkVer) { done = len(l) == links })
+					n.s.Barrier(BarrierID{2, w.opNo}, []DiskVer{{testFamily, testEpoch, 1}}, func(l []LinkVer) { done = len(l) == links })
 				})
 				if !done {
 					b.Fatal("no answer")

@@ -17,7 +17,7 @@ import (
 // or zeroed after that node, or got a reference, and these blocks. Of a fold whose children stay it lists the blocks of the
 // node that are covered, and without since those that should move into the youngest child. This server has to be the head of all these links, otherwise the status is
 // NotReady. Mapped reads the map before it returns, so it may wait for the disk.
-func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Node, last placement.Chunk, most int, done func(list []MappedChunk, more bool, st wire.Status)) {
+func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done func(list []MappedChunk, more bool, st wire.Status)) {
 	d := s.view.Load().disk(key)
 	ver, bricks := s.leads(d, links)
 	q, ok := d.since(since)
@@ -64,7 +64,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 		})
 		return list, more, err
 	}
-	if len(q.nodes) == 0 { // nothing comes after the node itself
+	if len(q.epochs) == 0 { // nothing comes after the node itself
 		return nil, false, nil
 	}
 	for c, err := range st.candidates(d, key, q, last) {
@@ -91,9 +91,9 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 // candidates yields, in order, the chunks from the key's to last that may have what is asked for. An
 // error is the last element.
 func (st *store) candidates(d *diskView, key placement.Key, q question, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
-	var only []placement.Node
+	var only []placement.Epoch
 	if q.zeros {
-		only = q.nodes
+		only = q.epochs
 	}
 	return func(yield func(placement.Chunk, error) bool) {
 		at := key.Chunk
@@ -121,7 +121,7 @@ func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement
 	r, above := d.referenceAt(c)
 	switch {
 	case r == nil || len(above) > q.layers:
-		return st.Provisioned(f, q.nodes, c, q.zeros)
+		return st.Provisioned(f, q.epochs, c, q.zeros)
 	case q.zeros:
 		return placement.Full, nil
 	}
@@ -134,27 +134,27 @@ func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement
 }
 
 // Written, added to the node after which Mapped lists changes, leaves references out.
-const Written placement.Node = 1 << 31
+const Written placement.Epoch = 1 << 31
 
 // question is what Mapped is asked about a disk.
 type question struct {
-	nodes  []placement.Node // the youngest of its lineage
-	layers int              // of how many of them references count
-	zeros  bool             // blocks count that were zeroed there
+	epochs []placement.Epoch // the youngest of its lineage
+	layers int               // of how many of them references count
+	zeros  bool              // blocks count that were zeroed there
 }
 
 // since returns the question about the nodes that a disk reads before it comes to a node: all of them if
 // that is 0. It returns false if the disk does not read that node.
-func (d *diskView) since(node placement.Node) (question, bool) {
+func (d *diskView) since(epoch placement.Epoch) (question, bool) {
 	switch {
 	case d == nil:
 		return question{}, true
-	case node == 0:
-		return question{nodes: d.lineage, layers: len(d.lineage)}, true
+	case epoch == 0:
+		return question{epochs: d.lineage, layers: len(d.lineage)}, true
 	}
-	i := slices.Index(d.lineage, node&^Written)
-	q := question{nodes: d.lineage[:max(i, 0)], layers: i, zeros: true}
-	if node&Written != 0 {
+	i := slices.Index(d.lineage, epoch&^Written)
+	q := question{epochs: d.lineage[:max(i, 0)], layers: i, zeros: true}
+	if epoch&Written != 0 {
 		q.layers = 0
 	}
 	return q, i >= 0

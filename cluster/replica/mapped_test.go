@@ -36,8 +36,8 @@ func TestMappedOfManyLinks(t *testing.T) {
 	if len(n.s.bricks()) != 2 || len(all) != 20 {
 		t.Fatalf("%d bricks, %d chunks", len(n.s.bricks()), len(all))
 	}
-	key := placement.Key{Family: testFamily, Node: testNode}
-	since := placement.Node(0)
+	key := placement.Key{Family: testFamily, Node: testEpoch}
+	since := placement.Epoch(0)
 	ask := func(links placement.Positions, most int) (found []placement.Chunk, more bool, status wire.Status) {
 		n.s.Mapped(&links, key, since, maxChunk, most, func(list []MappedChunk, m bool, st wire.Status) {
 			for _, c := range list {
@@ -65,7 +65,7 @@ func TestMappedOfManyLinks(t *testing.T) {
 	if _, _, st := ask(placement.Positions{}, 100); st == wire.OK {
 		t.Error("it answers for no link")
 	}
-	since = testNode
+	since = testEpoch
 	if found, more, st := ask(led, 100); st != wire.OK || len(found) > 0 || more {
 		t.Errorf("since the node itself: %v %t %v", found, more, st)
 	}

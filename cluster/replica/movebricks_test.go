@@ -231,7 +231,7 @@ func TestBothAnswerABarrier(t *testing.T) {
 		t.Errorf("both have answered: %v", got)
 	}
 	var got []LinkVer
-	w.nodes[0].s.Barrier(BarrierID{Asker: 1, Number: 1}, []DiskVer{{testFamily, testNode, 1}}, func(links []LinkVer) { got = links })
+	w.nodes[0].s.Barrier(BarrierID{Asker: 1, Number: 1}, []DiskVer{{testFamily, testEpoch, 1}}, func(links []LinkVer) { got = links })
 	w.run(time.Second)
 	if len(got) != 1 || got[0] != (LinkVer{link10, w.link(link10).config.Ver}) {
 		t.Errorf("the answer is %v", got)
@@ -246,7 +246,7 @@ func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 	w.addOn(link10, 1, 1)
 	w.run(100 * time.Millisecond)
 	var got []LinkVer
-	w.nodes[0].s.Barrier(BarrierID{Asker: 1, Number: 1}, []DiskVer{{testFamily, testNode, 1}}, func(links []LinkVer) { got = links })
+	w.nodes[0].s.Barrier(BarrierID{Asker: 1, Number: 1}, []DiskVer{{testFamily, testEpoch, 1}}, func(links []LinkVer) { got = links })
 	w.run(time.Second)
 	if len(got) != 1 || got[0] != (LinkVer{link10, w.link(link10).config.Ver}) {
 		t.Errorf("the answer is %v", got)

@@ -20,7 +20,7 @@ func (w *world) state(self placement.Server) *view {
 		}
 		return 0
 	}
-	family := &familyView{gmap: w.gmap.ID, next: testNode + 1, seen: new(atomic.Uint32)}
+	family := &familyView{gmap: w.gmap.ID, next: testEpoch + 1, seen: new(atomic.Uint32)}
 	p := v.part(testFamily)
 	*p = p.clone()
 	p.families[testFamily] = family

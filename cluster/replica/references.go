@@ -25,7 +25,7 @@ type layer struct {
 }
 
 // layersOf returns the references along a lineage, youngest first.
-func layersOf(f *meta.Family, lineage []placement.Node) (all []layer) {
+func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 	for _, x := range slices.Backward(f.Nodes) {
 		if len(x.References) == 0 {
 			continue
@@ -38,7 +38,7 @@ func layersOf(f *meta.Family, lineage []placement.Node) (all []layer) {
 }
 
 // referenceAt returns the youngest reference of a chunk and the nodes above it, or nil and the whole lineage.
-func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Node) {
+func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
 			return &rest[0], d.lineage[:l.nodes]
@@ -61,13 +61,13 @@ func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk 
 
 // reads reports whether the disk at a key still reads a node. If not, the node may have been erased, and a
 // block that was not found there says nothing.
-func (s *Server) reads(disk placement.Key, node placement.Node) bool {
+func (s *Server) reads(disk placement.Key, epoch placement.Epoch) bool {
 	d := s.view.Load().disk(disk)
-	return d != nil && slices.Contains(d.lineage, node)
+	return d != nil && slices.Contains(d.lineage, epoch)
 }
 
 // floor returns the node whose reference the read ends at, or 0 if it goes through the whole lineage.
-func (x *blockReader) floor() placement.Node {
+func (x *blockReader) floor() placement.Epoch {
 	if x.reference == nil {
 		return 0
 	}

@@ -143,9 +143,9 @@ func (s *Server) mappedFor(from placement.Server, m *wire.Message) {
 		most = min(most, 1<<min(m.Code, 16))
 	}
 	var links placement.Positions
-	var since placement.Node
+	var since placement.Epoch
 	if len(m.Body) >= len(links)+4 {
-		since = placement.Node(binary.LittleEndian.Uint32(m.Body[len(links):]))
+		since = placement.Epoch(binary.LittleEndian.Uint32(m.Body[len(links):]))
 	}
 	if copy(links[:], m.Body) == 0 && m.Link.Position < placement.MaxLinks { // of a release before 3
 		links.Add(m.Link.Position)

@@ -21,10 +21,10 @@ type Store interface {
 	Abandon(*brick.Record, func(error))
 	Read(*brick.ReadOp)
 	ReadPrepared(*brick.Record, *brick.ReadOp)
-	Conflict(placement.Family, []placement.Node, placement.Chunk, placement.Mask) bool
-	Prefetch(placement.Family, []placement.Node, placement.Chunk)
-	Provisioned(f placement.Family, lineage []placement.Node, c placement.Chunk, zeros bool) (placement.Mask, error)
-	Mapped(f placement.Family, from, last placement.Chunk, nodes []placement.Node) iter.Seq2[placement.Chunk, error]
+	Conflict(placement.Family, []placement.Epoch, placement.Chunk, placement.Mask) bool
+	Prefetch(placement.Family, []placement.Epoch, placement.Chunk)
+	Provisioned(f placement.Family, lineage []placement.Epoch, c placement.Chunk, zeros bool) (placement.Mask, error)
+	Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error]
 	Covered(from placement.Key, over []brick.Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error
 	Flush(func(error))
 	Touch(func(error))

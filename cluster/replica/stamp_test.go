@@ -131,7 +131,7 @@ func TestFetchUnderAnotherVersion(t *testing.T) {
 	w.run(10 * time.Millisecond)
 	ask := func() wire.Status {
 		st := wire.Status(0xff)
-		key := placement.Key{Family: testFamily, Node: testNode, Chunk: c}
+		key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}
 		w.nodes[0].s.member(placement.LinkID{GMap: 1}).fetch(&fetch{to: 1, key: key, mask: 1, done: func(f *fetch) { st = f.status }})
 		w.until("an answer", 3*time.Second, func() bool { return st != 0xff })
 		return st

@@ -14,7 +14,7 @@ type steady struct {
 func (s *steady) Append(r *brick.Record) error { s.last = r; return nil }
 func (s *steady) Commit(*brick.Record)         {}
 func (s *steady) Read(op *brick.ReadOp)        { op.Err = nil; op.Done(op) }
-func (s *steady) Conflict(placement.Family, []placement.Node, placement.Chunk, placement.Mask) bool {
+func (s *steady) Conflict(placement.Family, []placement.Epoch, placement.Chunk, placement.Mask) bool {
 	return false
 }
 

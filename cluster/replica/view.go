@@ -36,7 +36,7 @@ type part struct {
 // familyView is a disk's family of epoch nodes.
 type familyView struct {
 	gmap uint32 // by which its chunks are spread
-	next placement.Node
+	next placement.Epoch
 	// seen is the greatest node of any record that this server has got: if it is not below
 	// next, the state here is behind.
 	seen *atomic.Uint32
@@ -63,7 +63,7 @@ func (p *part) clone() part {
 
 // setFamily brings the part up to a change of a family.
 func (p *part) setFamily(now *meta.Family) {
-	f := &familyView{gmap: now.GMap, next: now.NextNode, seen: new(atomic.Uint32)}
+	f := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32)}
 	if old := p.families[now.ID]; old != nil {
 		f.seen = old.seen
 	}
@@ -72,7 +72,7 @@ func (p *part) setFamily(now *meta.Family) {
 		if k.family == now.ID {
 			n := *d
 			n.family = f
-			n.descend(now, d.lineage[0], k.node)
+			n.descend(now, d.lineage[0], k.epoch)
 			p.disks[k] = &n
 		}
 	}
@@ -83,28 +83,28 @@ func (v *view) part(f placement.Family) *part { return &v.parts[f%placement.Fami
 // diskKey names a virtual disk by its first epoch node, which never changes.
 type diskKey struct {
 	family placement.Family
-	node   placement.Node
+	epoch  placement.Epoch
 }
 
 // diskView is a virtual disk in use.
 type diskView struct {
 	vver      uint64
-	held      bool             // new writes wait for a cut
-	readsHeld bool             // and so do reads
-	lineage   []placement.Node // where it is now, and the ancestors, newest first
-	layers    []layer          // the references along the lineage, youngest first
-	own       int              // how many of them only this disk has written to
-	into      placement.Node   // where its writes go, if it is a fold (meta.Fold); else 0
-	merges    bool             // it is a fold whose child goes
-	yields    bool             // background work writes it, and leaves the last space of a brick to hosts
-	over      []brick.Over     // of a fold whose children stay: the nodes through which the node is read
+	held      bool              // new writes wait for a cut
+	readsHeld bool              // and so do reads
+	lineage   []placement.Epoch // where it is now, and the ancestors, newest first
+	layers    []layer           // the references along the lineage, youngest first
+	own       int               // how many of them only this disk has written to
+	into      placement.Epoch   // where its writes go, if it is a fold (meta.Fold); else 0
+	merges    bool              // it is a fold whose child goes
+	yields    bool              // background work writes it, and leaves the last space of a brick to hosts
+	over      []brick.Over      // of a fold whose children stay: the nodes through which the node is read
 	family    *familyView
 	gmap      *placement.GMap
 	routes    routeTable
 }
 
 // target returns the node that the disk's writes go to.
-func (d *diskView) target() placement.Node { return cmp.Or(d.into, d.lineage[0]) }
+func (d *diskView) target() placement.Epoch { return cmp.Or(d.into, d.lineage[0]) }
 
 // routeTable has, by position, the members that operations on the links of a gmap go to; nil if
 // this server is no member of the link. All disks of a gmap share one.

@@ -284,9 +284,9 @@ func (w *world) heal(a, b placement.Server) {
 	w.wires()
 }
 
-const testFamily, testNode = placement.Family(7), placement.Node(1)
+const testFamily, testEpoch = placement.Family(7), placement.Epoch(1)
 
-var diskKey1 = diskKey{testFamily, testNode}
+var diskKey1 = diskKey{testFamily, testEpoch}
 
 // oneThread leaves out a test that takes long where only races are looked for
 // (make race, -short): a world runs in one thread. make unit runs it.
@@ -331,7 +331,7 @@ func newWorldOf(t testing.TB, seed uint64, n int, g *placement.GMap, members fun
 			config: placement.Config{Ver: 1, InSync: placement.MembersOf(len(servers)), Slots: placement.MembersOf(len(servers))},
 		})
 	}
-	w.disks = map[diskKey]*diskView{diskKey1: {vver: 1, lineage: []placement.Node{testNode}, own: 1, gmap: w.gmap}}
+	w.disks = map[diskKey]*diskView{diskKey1: {vver: 1, lineage: []placement.Epoch{testEpoch}, own: 1, gmap: w.gmap}}
 	for _, n := range w.nodes {
 		o := n.options()
 		if err := brick.Create(o, brick.Identity{Cluster: [16]byte{1}, Brick: [16]byte{byte(n.id)}, Server: uint32(n.id)}); err != nil {

@@ -160,7 +160,7 @@ func (h *holder) call(from placement.Server, m *wire.Message) {
 // read reads for a host.
 func (r *request) read() {
 	if r.op == nil {
-		r.op = &brick.ReadOp{Lineage: make([]placement.Node, 1), Done: r.sendRead}
+		r.op = &brick.ReadOp{Lineage: make([]placement.Epoch, 1), Done: r.sendRead}
 	}
 	op, m := r.op, uint16(r.marks[0].Mask)
 	op.Family, op.Lineage[0], op.Chunk, op.First = r.key.Family, r.key.Node, r.key.Chunk, bits.TrailingZeros16(m)
@@ -184,7 +184,7 @@ func (r *request) readRun(then func([]brick.ReadOp)) {
 	}
 	ops := make([]brick.ReadOp, len(r.marks))
 	for i, m := range r.marks {
-		ops[i].Family, ops[i].Lineage, ops[i].Chunk = m.Key.Family, []placement.Node{m.Key.Node}, m.Key.Chunk
+		ops[i].Family, ops[i].Lineage, ops[i].Chunk = m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk
 	}
 	r.b.ReadRun(ops, func() {
 		then(ops)
@@ -229,7 +229,7 @@ func (r *request) check() {
 	found := make([]Checked, len(r.marks))
 	for n, m := range r.marks {
 		for i := range placement.BlocksPerChunk {
-			if r.b.Conflict(m.Key.Family, []placement.Node{m.Key.Node}, m.Key.Chunk, 1<<i) {
+			if r.b.Conflict(m.Key.Family, []placement.Epoch{m.Key.Node}, m.Key.Chunk, 1<<i) {
 				found[n].InDoubt |= 1 << i
 			}
 		}

@@ -118,7 +118,7 @@ func FuzzReceive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, what, status uint8, flags, mask uint16, index uint8, position, family, node uint32, chunk uint64, body []byte) {
 		m := w.message(wire.Call+wire.Kind(what%4), w.holder(0).Brick)
 		m.Code, m.Status, m.Flags, m.Index, m.Link.Position = what/4, wire.Status(status), wire.Flags(flags), uint64(index), position
-		m.Key = placement.Key{Family: placement.Family(family), Node: placement.Node(node), Chunk: placement.Chunk(chunk)}
+		m.Key = placement.Key{Family: placement.Family(family), Node: placement.Epoch(node), Chunk: placement.Chunk(chunk)}
 		if m.Kind.HasBody() {
 			m.Body = body
 		} else if m.Mask = placement.Mask(mask); m.DataLength() > 0 {

@@ -197,9 +197,9 @@ func (s *Sim) audit() {
 // compareNodes has no brick keep anything of nodes that are no more.
 func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
 	for _, b := range bricks {
-		found, err := b.Nodes(f.ID, nil)
+		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {
-			if !slices.ContainsFunc(f.Nodes, func(x meta.EpochNode) bool { return x.ID == n }) {
+			if !slices.ContainsFunc(f.Nodes, func(x meta.Epoch) bool { return x.ID == n }) {
 				s.failf("%v has something of node %d, which is dropped", b, n)
 			}
 		}
@@ -211,13 +211,13 @@ func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
 
 // compareCovered has no block take space twice when all snapshots are deleted.
 func (s *Sim) compareCovered(bricks []opened, d *meta.Disk) {
-	if d.Node == 1 || s.cfg.Faults&Snapshots == 0 {
+	if d.Epoch == 1 || s.cfg.Faults&Snapshots == 0 {
 		return
 	}
 	for _, b := range bricks {
 		for c := range placement.Chunk(diskChunks) {
 			older, err := copyOf(b.Brick, placement.Key{Family: d.Family, Node: 1, Chunk: c})
-			now, err2 := copyOf(b.Brick, placement.Key{Family: d.Family, Node: d.Node, Chunk: c})
+			now, err2 := copyOf(b.Brick, placement.Key{Family: d.Family, Node: d.Epoch, Chunk: c})
 			if m := (older.Valid | older.Seals.Mask) & (now.Valid | now.Seals.Mask | now.Zero); m != 0 || errors.Join(err, err2) != nil {
 				s.failf("%v has blocks %#x of chunk %d twice: %v", b, m, c, errors.Join(err, err2))
 				return

@@ -88,7 +88,7 @@ func (a *shardAudit) list(b opened) (all []brick.Listed) {
 
 // read returns a chunk's data. No block of it may be bad.
 func (a *shardAudit) read(b opened, c brick.Listed) (data []byte) {
-	ops := []brick.ReadOp{{Family: c.Key.Family, Lineage: []placement.Node{c.Key.Node}, Chunk: c.Key.Chunk}}
+	ops := []brick.ReadOp{{Family: c.Key.Family, Lineage: []placement.Epoch{c.Key.Node}, Chunk: c.Key.Chunk}}
 	b.ReadRun(ops, func() {})
 	for b.StepRead() {
 	}

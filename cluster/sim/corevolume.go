@@ -61,7 +61,7 @@ func (b *coreNode) do(k kind, off uint64, n int, data []byte, done func([]byte, 
 	b.number++
 	op := &coreOp{
 		b: b, kind: k, id: placement.OpID{Coordinator: uint32(b.m.id), Incarnation: uint32(b.incarnation), Number: b.number},
-		key:  placement.Key{Family: d.Family, Node: d.FirstNode, Chunk: placement.Chunk(off / placement.ChunkSize)},
+		key:  placement.Key{Family: d.Family, Node: d.FirstEpoch, Chunk: placement.Chunk(off / placement.ChunkSize)},
 		from: uint32(off % placement.ChunkSize), data: data, began: b.clock.Now(), done: done,
 	}
 	op.to = op.from + uint32(n)

@@ -137,7 +137,7 @@ func (s *Sim) deleteSnapshots() {
 	}
 	// What is left is the first node and the one to which the disk writes.
 	if !s.until(endWithin, func() bool {
-		return len(family().Nodes) <= 2 && !slices.ContainsFunc(family().Nodes, func(n meta.EpochNode) bool { return n.Dropped }) &&
+		return len(family().Nodes) <= 2 && !slices.ContainsFunc(family().Nodes, func(n meta.Epoch) bool { return n.Dropped }) &&
 			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
 	}) {
 		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Nodes)
@@ -185,7 +185,7 @@ func (s *Sim) readSnapshots() {
 		for b, c := range seen {
 			s.history.add(b, &attempt{kind: opRead, client: len(s.clients), mask: 0xff, seen: c, outcome: done, call: snap.call, ret: snap.ret})
 		}
-		if before != nil && before.Family == x.Family && before.Node < x.Node { // else it was asked for later, and made sooner
+		if before != nil && before.Family == x.Family && before.Epoch < x.Epoch { // else it was asked for later, and made sooner
 			s.compareSnapshots(m, before, x, then, seen)
 		}
 		before, then = x, seen
@@ -220,7 +220,7 @@ func (s *Sim) compareSnapshots(m *machine, a, b *meta.Snapshot, then, now map[ui
 			return
 		}
 		now := m.proc.state().Snapshot(a.Disk, a.Name) // its node may have been folded
-		v.ChangedAsync(now.Node, from, func(found []replica.MappedChunk, next placement.Chunk, err error) {
+		v.ChangedAsync(now.Epoch, from, func(found []replica.MappedChunk, next placement.Chunk, err error) {
 			for _, c := range found {
 				for i := range placement.BlocksPerChunk {
 					changed[uint64(c.Chunk)*placement.BlocksPerChunk+uint64(i)] = c.Mask>>i&1 != 0

@@ -142,14 +142,14 @@ func (x *copier) copy(snapshot, since string, done func(error)) {
 	st := x.w.node.State()
 	disk := st.Disk(diskName)
 	snap, into := st.Snapshot(disk.ID, snapshot), st.Disk(copyName)
-	var after placement.Node
+	var after placement.Epoch
 	if since != "" {
 		earlier := st.Snapshot(disk.ID, since)
 		if earlier == nil {
 			done(meta.NoDisk(since))
 			return
 		}
-		after = earlier.Node
+		after = earlier.Epoch
 	}
 	if snap == nil || into == nil { // somebody has deleted it
 		done(meta.NoDisk(copyName))

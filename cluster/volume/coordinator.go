@@ -17,7 +17,7 @@ import (
 type Replica interface {
 	Do(*replica.Op)
 	Cancel(id placement.OpID, key placement.Key, done func(status wire.Status, head placement.Server))
-	Mapped(links *placement.Positions, key placement.Key, since placement.Node, last placement.Chunk, most int, done func(found []replica.MappedChunk, more bool, status wire.Status))
+	Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done func(found []replica.MappedChunk, more bool, status wire.Status))
 	Flush(done func(error))
 	Prefetch(placement.Key)
 }
@@ -28,7 +28,7 @@ type Brick interface {
 	Failed(placement.LinkID) error
 	// Missing returns why that disk could not be opened, nil if it was or is on its way.
 	Missing(placement.LinkID) error
-	Usage(placement.Family, placement.Node) int64 // of the whole family, if the node is 0
+	Usage(placement.Family, placement.Epoch) int64 // of the whole family, if the node is 0
 }
 
 // Sender sends messages to other servers.

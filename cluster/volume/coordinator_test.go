@@ -82,7 +82,7 @@ func newBench(t *testing.T, scheme placement.Scheme, servers ...placement.Server
 	}
 	b.c.SetLocal(b.local, b.local)
 	b.c.Start(9)
-	b.v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Node: 1, FirstNode: 1, VVer: 5}, testRoutes(scheme, servers...))
+	b.v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, testRoutes(scheme, servers...))
 	return b
 }
 

@@ -297,7 +297,7 @@ func (f *fakeMember) Prefetch(k placement.Key) {
 	f.prefetched = append(f.prefetched, k.Chunk)
 }
 
-func (f *fakeMember) Mapped(_ *placement.Positions, key placement.Key, _ placement.Node, last placement.Chunk, most int, done func([]replica.MappedChunk, bool, wire.Status)) {
+func (f *fakeMember) Mapped(_ *placement.Positions, key placement.Key, _ placement.Epoch, last placement.Chunk, most int, done func([]replica.MappedChunk, bool, wire.Status)) {
 	fam, from := key.Family, key.Chunk
 	f.mu.Lock()
 	f.lookups++
@@ -330,7 +330,7 @@ func (f *fakeMember) Flush(done func(error)) {
 	f.deliver(func() { done(f.Failed(placement.LinkID{})) })
 }
 
-func (f *fakeMember) Usage(placement.Family, placement.Node) int64 {
+func (f *fakeMember) Usage(placement.Family, placement.Epoch) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return int64(len(f.blocks)) * placement.BlockSize
@@ -391,13 +391,13 @@ func volumeOver(m interface {
 	c.copies.grow([]placement.Server{1})
 	c.SetLocal(m, m)
 	c.Start(9)
-	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Node: 1, FirstNode: 1}, oneServer())
+	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneServer())
 }
 
 // change changes what update may change.
 func change(v *Volume, f func(d *meta.Disk)) {
 	st := v.state.Load()
-	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack, Family: st.family, FirstNode: st.node, VVer: st.vver, Revoked: st.revoked}
+	d := &meta.Disk{Size: st.size, BlockSize: v.blockSize, ReadOnly: st.readOnly, WriteBack: st.writeBack, Family: st.family, FirstEpoch: st.epoch, VVer: st.vver, Revoked: st.revoked}
 	f(d)
 	v.update(d, st.routes)
 }

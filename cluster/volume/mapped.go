@@ -62,7 +62,7 @@ const mappedMax = 1024
 // 1<<most (a server of an earlier release may send more), or as many as fit if most is 0.
 // With since, a node that the disk reads, it is about what was written or zeroed after that node.
 // done may be called before listMapped returns.
-func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Node, last placement.Chunk, most uint8, done func(found []replica.MappedChunk, more bool, status wire.Status)) {
+func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placement.Epoch, last placement.Chunk, most uint8, done func(found []replica.MappedChunk, more bool, status wire.Status)) {
 	if h.by == c.self {
 		if m := c.localReplica(); m != nil {
 			n := mappedMax

@@ -61,7 +61,7 @@ type mapQuery struct {
 	off, limit uint64
 	since      time.Duration
 	done       func(mapped bool, run uint64, err error)
-	after      placement.Node                                                     // only what was written after this node counts; 0: all
+	after      placement.Epoch                                                    // only what was written after this node counts; 0: all
 	list       func(found []replica.MappedChunk, next placement.Chunk, err error) // instead of done: all that the answers have
 
 	any bool // list needs only to know whether there is anything
@@ -226,7 +226,7 @@ var errMoved = errors.New("the disk went on as its copy meanwhile, which does no
 // since, an epoch node that the disk reads, it returns instead what was written or zeroed after that
 // node. next is where to go on: all before it is told; beyond the disk's end it is over. The call
 // waits for other servers.
-func (v *Volume) Changed(since placement.Node, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
+func (v *Volume) Changed(since placement.Epoch, from placement.Chunk) (found []replica.MappedChunk, next placement.Chunk, err error) {
 	end := make(chan struct{})
 	v.ChangedAsync(since, from, func(f []replica.MappedChunk, n placement.Chunk, e error) {
 		found, next, err = f, n, e
@@ -237,7 +237,7 @@ func (v *Volume) Changed(since placement.Node, from placement.Chunk) (found []re
 }
 
 // ChangedAsync is Changed for callers that must not wait.
-func (v *Volume) ChangedAsync(since placement.Node, from placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
+func (v *Volume) ChangedAsync(since placement.Epoch, from placement.Chunk, done func(found []replica.MappedChunk, next placement.Chunk, err error)) {
 	st, off := v.state.Load(), uint64(from)*placement.ChunkSize
 	if off >= st.size {
 		done(nil, from, nil)
@@ -258,7 +258,7 @@ func (v *Volume) ChangedAsync(since placement.Node, from placement.Chunk, done f
 // Untouched calls done with whether it is certain that nothing was written or zeroed in n > 0 bytes at
 // off since an epoch node that the disk reads. It goes by whole chunks, and knows of everything that was
 // acknowledged before the call. References count as writes, unless since has replica.Written added.
-func (v *Volume) Untouched(since placement.Node, off, n uint64, done func(bool)) {
+func (v *Volume) Untouched(since placement.Epoch, off, n uint64, done func(bool)) {
 	st := v.state.Load()
 	if v.check(st, off, n) != nil || !v.commands.begin() {
 		done(false)

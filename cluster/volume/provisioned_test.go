@@ -29,7 +29,7 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 		r := routesAtFirst(g)
 		r.links[0].Head = 1 // another server leads two links then
 		const chunks = 4096
-		b.v = newVolume(b.c, &meta.Disk{Size: chunks * placement.ChunkSize, BlockSize: 512, Family: 3, Node: 1, FirstNode: 1}, r)
+		b.v = newVolume(b.c, &meta.Disk{Size: chunks * placement.ChunkSize, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1}, r)
 		var data [chunks]placement.Mask
 		rng := rand.New(rand.NewPCG(1, 1))
 		for range 60 {

@@ -52,18 +52,18 @@ var noRoute = &route{servers: make([]placement.Server, 1)}
 // home is where a disk's data is. It changes when the disk goes on as its copy.
 type home struct {
 	family placement.Family
-	node   placement.Node // the disk's first one, by which operations name it
+	epoch  placement.Epoch // the disk's first one, by which operations name it
 	routes *routes
 }
 
 func (h *home) key(c placement.Chunk) placement.Key {
-	return placement.Key{Family: h.family, Node: h.node, Chunk: c}
+	return placement.Key{Family: h.family, Node: h.epoch, Chunk: c}
 }
 
 func (h *home) linkOf(c placement.Chunk) *route { return h.routes.linkOf(h.family, c) }
 
 func (h *home) equal(o *home) bool {
-	return h.family == o.family && h.node == o.node && h.routes.equal(o.routes)
+	return h.family == o.family && h.epoch == o.epoch && h.routes.equal(o.routes)
 }
 
 // newRoutes returns the routes of a gmap under a state.

@@ -11,7 +11,7 @@ func (v *Volume) Used() uint64 {
 
 // Stored returns the bytes that are stored at an epoch node of a family itself, without further
 // copies. That is an estimate from this server's share, as in Used. It asks no other server.
-func (c *Coordinator) Stored(f placement.Family, n placement.Node) uint64 {
+func (c *Coordinator) Stored(f placement.Family, n placement.Epoch) uint64 {
 	if r := c.volumes.routesOf(f); r != nil {
 		return c.stored(r, f, n)
 	}
@@ -19,7 +19,7 @@ func (c *Coordinator) Stored(f placement.Family, n placement.Node) uint64 {
 }
 
 // stored does it for the whole family if the node is 0.
-func (c *Coordinator) stored(r *routes, f placement.Family, n placement.Node) uint64 {
+func (c *Coordinator) stored(r *routes, f placement.Family, n placement.Epoch) uint64 {
 	h := c.localNode.Load()
 	if h == nil {
 		return 0

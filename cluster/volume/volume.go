@@ -78,7 +78,7 @@ func newVolume(c *Coordinator, d *meta.Disk, r *routes) *Volume {
 // state, if the servers still take them.
 func (v *Volume) update(d *meta.Disk, r *routes) {
 	old := v.state.Swap(&volumeState{
-		home: home{d.Family, d.FirstNode, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica, writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
+		home: home{d.Family, d.FirstEpoch, r}, size: d.Size, readOnly: d.ReadOnly || d.Replica, writeBack: d.WriteBack, vver: d.VVer, revoked: d.Revoked, slowed: d.Slowed,
 	})
 	if old != nil && old.writeBack && !d.WriteBack {
 		v.c.flush(func(error) {}) // a failure shows at the next Flush

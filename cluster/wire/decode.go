@@ -60,7 +60,7 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 	m.Status, m.Excluded, m.Code, m.Pair = Status(b[0]), placement.Members(b[1]), b[2], Pair(b[3])
 	d := details{b[wordSize:], r.fields}
 	if d.next(fieldKey) {
-		m.Key.Family, m.Key.Node = placement.Family(d.u32()), placement.Node(d.u32())
+		m.Key.Family, m.Key.Node = placement.Family(d.u32()), placement.Epoch(d.u32())
 	}
 	if d.next(fieldLink) {
 		m.Link = placement.LinkID{GMap: d.u32(), Position: d.u32()}

@@ -90,7 +90,7 @@ func ParseMarks(b []byte, f func(Mark) bool) error {
 func markAt(b []byte) Mark {
 	return Mark{
 		Key: placement.Key{
-			Family: placement.Family(le.Uint32(b)), Node: placement.Node(le.Uint32(b[4:])), Chunk: placement.Chunk(le.Uint64(b[8:])),
+			Family: placement.Family(le.Uint32(b)), Node: placement.Epoch(le.Uint32(b[4:])), Chunk: placement.Chunk(le.Uint64(b[8:])),
 		},
 		Mask: placement.Mask(le.Uint16(b[16:])),
 	}

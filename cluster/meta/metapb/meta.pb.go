@@ -5862,7 +5862,7 @@ type Command_DeleteSnapshot struct {
 }
 
 type Command_FoldNode struct {
-	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=foldNode,proto3,oneof"`
+	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=mergeEpoch,proto3,oneof"`
 }
 
 type Command_AddReference struct {
