@@ -184,7 +184,7 @@ func FuzzReports(f *testing.F) {
 }
 
 func TestReachableAt(t *testing.T) {
-	srv := &meta.Server{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
+	srv := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
 	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9", ":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
 		if got := reachableAt(listen, srv); got != want {
 			t.Errorf("%q: %q, want %q", listen, got, want)

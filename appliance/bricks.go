@@ -30,7 +30,7 @@ func (a *appliance) DrainBrick(ctx context.Context, node string, brick uint32, o
 
 // stuck says why the data of a brick can't be moved anywhere. It is empty if the data can be
 // moved.
-func stuck(s *meta.State, srv *meta.Server, brick uint32, now time.Time) string {
+func stuck(s *meta.State, srv *meta.Node, brick uint32, now time.Time) string {
 	if slices.ContainsFunc(srv.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && srv.Takes(&b) }) {
 		return ""
 	}

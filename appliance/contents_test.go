@@ -23,7 +23,7 @@ func TestEarlierSnapshotGoesDuringListing(t *testing.T) {
 	for disk, replaced := range map[string]bool{"deleted": false, "replaced": true} {
 		cut := []cluster.CutDisk{{Disk: disk, Snapshot: "one"}}
 		must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: disk, Size: 1 << 20, BlockSize: 512}))
-		must(a.node.Cut(ctx, cut, nil))
+		must(a.node.Snapshot(ctx, cut, nil))
 		c, err := a.contents(disk, api.Contents{Since: "one"})
 		must(c, err)
 		must(nil, <-volumetest.Write(c.volume, 0, volumetest.Pattern(1, 4096), false))
@@ -32,7 +32,7 @@ func TestEarlierSnapshotGoesDuringListing(t *testing.T) {
 				break
 			}
 			if must(nil, a.node.DeleteSnapshot(ctx, disk, "one")); replaced {
-				must(a.node.Cut(ctx, cut, nil))
+				must(a.node.Snapshot(ctx, cut, nil))
 			}
 		}
 		if refused, ok := errors.AsType[*api.Error](err); !ok || refused.Kind != api.NotFound {

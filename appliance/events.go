@@ -89,10 +89,10 @@ func describeEvents(s *meta.State, after uint64) []api.Event {
 	if lastEvent(s) <= after {
 		return out
 	}
-	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.Server]bool{}}
-	for _, srv := range s.Servers() { // the event that it went down may have left the log
+	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.NodeID]bool{}}
+	for _, srv := range s.Nodes() { // the event that it went down may have left the log
 		t.excused[srv.ID] = t.maintained[srv.ID] && !srv.Down.IsZero() && !slices.ContainsFunc(all, func(e *meta.Event) bool {
-			return e.Server == srv.ID && goesDown.text.MatchString(e.Text)
+			return e.Node == srv.ID && goesDown.text.MatchString(e.Text)
 		})
 	}
 	for _, e := range all {
@@ -100,8 +100,8 @@ func describeEvents(s *meta.State, after uint64) []api.Event {
 		if t.judge(e, &x); e.Number <= after {
 			continue
 		}
-		if e.Server != 0 {
-			x.Node = s.NameOf(e.Server)
+		if e.Node != 0 {
+			x.Node = s.NameOf(e.Node)
 		}
 		out = append(out, x)
 	}
@@ -117,14 +117,14 @@ func lastEvent(s *meta.State) uint64 {
 }
 
 // maintainedAtFirst returns the nodes that were in maintenance before the oldest event.
-func maintainedAtFirst(s *meta.State) map[placement.Server]bool {
-	was := map[placement.Server]bool{}
-	for _, srv := range s.Servers() {
+func maintainedAtFirst(s *meta.State) map[placement.NodeID]bool {
+	was := map[placement.NodeID]bool{}
+	for _, srv := range s.Nodes() {
 		was[srv.ID] = srv.Maintenance
 	}
 	for _, e := range slices.Backward(s.Events()) {
 		if on, ok := maintenanceOf(e); ok {
-			was[e.Server] = !on
+			was[e.Node] = !on
 		}
 	}
 	return was
@@ -140,16 +140,16 @@ func maintenanceOf(e *meta.Event) (on, ok bool) {
 // nobody, unless it is still off when that ends.
 type troubles struct {
 	open       map[string]bool // by subject
-	maintained map[placement.Server]bool
-	excused    map[placement.Server]bool // it went down during its maintenance, and is not back
+	maintained map[placement.NodeID]bool
+	excused    map[placement.NodeID]bool // it went down during its maintenance, and is not back
 }
 
 // judge sets the fields of x that say whether e needs somebody.
 func (t *troubles) judge(e *meta.Event, x *api.Event) {
 	if on, ok := maintenanceOf(e); ok {
-		if t.maintained[e.Server] = on; !on && t.excused[e.Server] {
-			x.Attention, x.Subject, x.Text = true, subject(topicDown, e.Server, ""), e.Text+", and does not answer"
-			t.open[x.Subject], t.excused[e.Server] = true, false
+		if t.maintained[e.Node] = on; !on && t.excused[e.Node] {
+			x.Attention, x.Subject, x.Text = true, subject(topicDown, e.Node, ""), e.Text+", and does not answer"
+			t.open[x.Subject], t.excused[e.Node] = true, false
 		}
 		return
 	}
@@ -158,10 +158,10 @@ func (t *troubles) judge(e *meta.Event, x *api.Event) {
 		return
 	}
 	r := eventRules[i]
-	about := subject(r.topic, e.Server, strings.Join(r.text.FindStringSubmatch(e.Text)[1:], ""))
+	about := subject(r.topic, e.Node, strings.Join(r.text.FindStringSubmatch(e.Text)[1:], ""))
 	switch {
-	case r.topic == topicDown && t.maintained[e.Server] && !t.open[about]:
-		t.excused[e.Server] = r.effect == needsSomebody
+	case r.topic == topicDown && t.maintained[e.Node] && !t.open[about]:
+		t.excused[e.Node] = r.effect == needsSomebody
 	case r.effect == needsSomebody:
 		x.Attention, x.Subject, t.open[about] = true, about, true
 	case r.effect == resolves || t.open[about]:
@@ -170,7 +170,7 @@ func (t *troubles) judge(e *meta.Event, x *api.Event) {
 }
 
 // subject names a trouble: "down 2", "space 3 /srv/disk2", "replication data".
-func subject(topic string, node placement.Server, thing string) string {
+func subject(topic string, node placement.NodeID, thing string) string {
 	if topic != "" && node != 0 {
 		topic += fmt.Sprintf(" %d", uint32(node))
 	}

@@ -103,7 +103,7 @@ func (e *exports) apply(state *meta.State) {
 		return
 	}
 	defer func() { e.node.Served(state.Index()) }()
-	if srv := state.Server(e.node.Self()); srv == nil || srv.Kind == meta.Witness {
+	if srv := state.Node(e.node.Self()); srv == nil || srv.Kind == meta.Witness {
 		return // this node serves no disks
 	}
 	old, again := e.state, e.problems

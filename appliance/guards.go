@@ -124,7 +124,7 @@ func guardWords(g *cluster.Guard) string {
 	if len(g.Subnets) > 0 {
 		words = append(words, "from "+plural(len(g.Subnets), "subnet"))
 	}
-	if len(g.Servers)+len(g.PortalGroups) > 0 {
+	if len(g.Nodes)+len(g.PortalGroups) > 0 {
 		words = append(words, "at some portals")
 	}
 	return strings.Join(words, ", ")

@@ -165,7 +165,7 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 	if g == nil {
 		return nil
 	}
-	homes := slices.DeleteFunc(s.DataServers(), func(v *meta.Server) bool { return v.Draining || !v.Down.IsZero() || v.Fullest() > 80 })
+	homes := slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return v.Draining || !v.Down.IsZero() || v.Fullest() > 80 })
 	views := make([]linkView, g.NumLinks)
 	for b := range g.Table {
 		views[g.Table[b]].buckets++
@@ -180,14 +180,14 @@ func viewLinks(s *meta.State, gmap uint32) []linkView {
 			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
 			v.members = append(v.members, view)
 		}
-		v.spare = slices.ContainsFunc(homes, func(h *meta.Server) bool { return !slices.Contains(l.Servers, h.ID) })
+		v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
 	}
 	return slices.DeleteFunc(views, func(v linkView) bool { return v.buckets == 0 })
 }
 
 // viewBrick returns what a member's view says about its brick and its node.
 func viewBrick(s *meta.State, b placement.Brick) memberView {
-	srv := s.Server(b.Server)
+	srv := s.Node(b.Server)
 	if srv == nil {
 		return memberView{name: s.NameOf(b.Server), lost: true}
 	}

@@ -29,7 +29,7 @@ func (a *appliance) checkUnused(ctx context.Context, thing string, targets func(
 	for _, at := range count.At {
 		cutOff = cutOff || slices.ContainsFunc(list, func(name string) bool { return at[cutOffMark+name] > 0 })
 	}
-	return cutOff, inUse(s.Servers(), thing, list, count)
+	return cutOff, inUse(s.Nodes(), thing, list, count)
 }
 
 // checkDiskUnused is checkUnused for a disk.
@@ -38,7 +38,7 @@ func (a *appliance) checkDiskUnused(ctx context.Context, d *meta.Disk) (cutOff b
 }
 
 // inUse returns the error for a thing that is in use, or may be.
-func inUse(servers []*meta.Server, thing string, targets []string, count cluster.SessionCount) error {
+func inUse(servers []*meta.Node, thing string, targets []string, count cluster.SessionCount) error {
 	if len(targets) == 0 {
 		return nil
 	}

@@ -14,7 +14,7 @@ func (a *appliance) MaintainNode(ctx context.Context, name string, on bool) (api
 	if err != nil {
 		return api.Maintenance{}, err
 	}
-	if err := a.changed(ctx, a.node.MaintainServer(ctx, srv.Name, on)); err != nil {
+	if err := a.changed(ctx, a.node.MaintainNode(ctx, srv.Name, on)); err != nil {
 		return api.Maintenance{}, err
 	}
 	a.log.Info("maintenance", "node", srv.Name, "on", on)
@@ -24,7 +24,7 @@ func (a *appliance) MaintainNode(ctx context.Context, name string, on bool) (api
 
 // stopsWithout lists the disks that are served at present and would be interrupted, wholly or
 // partly, while a node is off.
-func stopsWithout(s *meta.State, srv *meta.Server) []string {
+func stopsWithout(s *meta.State, srv *meta.Node) []string {
 	stops, seen := []string{}, map[uint32]bool{}
 	for _, d := range s.Disks() {
 		gmap := s.Family(d.Family).GMap

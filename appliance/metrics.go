@@ -314,7 +314,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 func (c nodeCollector) collectNodes(gauge func(*prometheus.Desc, float64, ...string), st api.Status, state *meta.State) {
 	gauge(descNodeInfo, 1, st.Node, st.Version)
 	gauge(descUnreached, float64(len(st.Cluster.CutOff)))
-	for _, srv := range state.Servers() {
+	for _, srv := range state.Nodes() {
 		gauge(descNodeUp, one(srv.Down.IsZero() && srv.Incarnation > 0), srv.Name)
 		gauge(descNodeClock, one(state.Trouble(meta.ClockTrouble, srv.Name) != nil), srv.Name)
 		gauge(descNodeRests, one(srv.Maintenance), srv.Name)

@@ -44,9 +44,9 @@ func describeCopying(node string, c cluster.Copying) api.Copying {
 }
 
 // sumMoves adds up the copies that go from one server to another.
-func sumMoves(s *meta.State, all []meta.Move, copying map[placement.Server]cluster.Copying) []api.Move {
+func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]cluster.Copying) []api.Move {
 	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
-	perLink := map[placement.Server]uint64{}
+	perLink := map[placement.NodeID]uint64{}
 	for id, c := range copying {
 		if n := len(s.LinksOf(id)) + len(s.PlacesOf(id)); n > 0 {
 			perLink[id] = (c.Used + c.Left) / uint64(n)
@@ -78,7 +78,7 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.Server]clust
 // linkSize estimates the size of a link from the links of servers that hold all of it. It uses
 // the smallest average: a server that is nearly empty has few links for the space it uses,
 // because it still deletes old data.
-func linkSize(l meta.Link, perLink map[placement.Server]uint64) (least uint64) {
+func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
 	for m, srv := range l.Members() {
 		if size := perLink[srv]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
 			least = size
@@ -92,14 +92,14 @@ func describeWay(s *meta.State, from, to placement.Brick) *api.Move {
 	if from.Server != 0 {
 		m.From = s.NameOf(from.Server)
 	}
-	if srv := s.Server(to.Server); srv != nil && from.Server == to.Server {
+	if srv := s.Node(to.Server); srv != nil && from.Server == to.Server {
 		m.FromBrick, m.ToBrick = srv.Brick(from.Number).Path, srv.Brick(to.Number).Path
 	}
 	return m
 }
 
 // replaced returns when the copies of a server that is down will be made anew elsewhere.
-func replaced(s *meta.State, srv *meta.Server) time.Time {
+func replaced(s *meta.State, srv *meta.Node) time.Time {
 	return srv.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
 }
 
@@ -115,7 +115,7 @@ func (a *appliance) DrainNode(ctx context.Context, name string, on bool) error {
 			return err
 		}
 	}
-	if err := a.changed(ctx, a.node.DrainServer(ctx, srv.Name, on)); err != nil {
+	if err := a.changed(ctx, a.node.DrainNode(ctx, srv.Name, on)); err != nil {
 		return err
 	}
 	a.log.Info("drain", "node", srv.Name, "on", on)
@@ -142,7 +142,7 @@ func (a *appliance) RebalanceNow(ctx context.Context) error {
 
 // drainable returns an error if a drain could not end because the other nodes are too few or too
 // small.
-func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Server) error {
+func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Node) error {
 	homes := homesWithout(s, srv, time.Now())
 	if why := tooFew(s, srv, homes); why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
@@ -158,13 +158,13 @@ func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Serv
 }
 
 // homesWithout returns the nodes that can take the data of another one.
-func homesWithout(s *meta.State, but *meta.Server, now time.Time) []*meta.Server {
-	return slices.DeleteFunc(s.Homes(now), func(v *meta.Server) bool { return v.ID == but.ID })
+func homesWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
+	return slices.DeleteFunc(s.Homes(now), func(v *meta.Node) bool { return v.ID == but.ID })
 }
 
 // tooFew lists the disks on a node that need more nodes than are left without it. It is empty if
 // there are none.
-func tooFew(s *meta.State, srv *meta.Server, homes []*meta.Server) string {
+func tooFew(s *meta.State, srv *meta.Node, homes []*meta.Node) string {
 	if len(homes) == 0 {
 		return "no other node could take its data"
 	}
@@ -202,12 +202,12 @@ func tooFew(s *meta.State, srv *meta.Server, homes []*meta.Server) string {
 	if widest.Seals() {
 		parts = "shards of " + widest.String()
 	}
-	return fmt.Sprintf("%s %s for the %s, and without %s there is only %s", what, plural(widest.Width(), "node"), parts, srv.Name, listed(serverNames(homes)))
+	return fmt.Sprintf("%s %s for the %s, and without %s there is only %s", what, plural(widest.Width(), "node"), parts, srv.Name, listed(nodeNames(homes)))
 }
 
 // tooSmall says that the other nodes lack the space for a node's data. It is empty if they have
 // enough space, or if not all of them have reported their space.
-func tooSmall(srv *meta.Server, homes []*meta.Server, space map[placement.Server]cluster.Copying) string {
+func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]cluster.Copying) string {
 	own, known := space[srv.ID]
 	free := uint64(0)
 	for _, h := range homes {
@@ -218,10 +218,10 @@ func tooSmall(srv *meta.Server, homes []*meta.Server, space map[placement.Server
 	if !known || own.Used <= free {
 		return ""
 	}
-	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), listed(serverNames(homes)))
+	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), listed(nodeNames(homes)))
 }
 
-func serverNames(list []*meta.Server) (out []string) {
+func nodeNames(list []*meta.Node) (out []string) {
 	for _, v := range list {
 		out = append(out, v.Name)
 	}

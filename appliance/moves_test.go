@@ -18,7 +18,7 @@ func TestMoves(t *testing.T) { synctest.Test(t, moves) }
 func moves(t *testing.T) {
 	agree := agreeing(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
-	copying := map[placement.Server]cluster.Copying{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 a link
+	copying := map[placement.NodeID]cluster.Copying{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 a link
 	says := func(s *meta.State, now time.Time, from string, links int) {
 		t.Helper()
 		got, bytes := 0, uint64(0)
@@ -33,7 +33,7 @@ func moves(t *testing.T) {
 	}
 	says(s, time.Now(), "n3", 0)
 
-	n3 := s.Server(3)
+	n3 := s.Node(3)
 	if why := tooFew(s, n3, homesWithout(s, n3, time.Now())); why != "disk three needs 3 nodes for the copies, and without n3 there is only n1 and n2" {
 		t.Errorf("three copies on two nodes: %q", why)
 	}
@@ -61,29 +61,29 @@ func moves(t *testing.T) {
 	s = agree(exclude(s, 2), &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
 	says(s, time.Now(), "n2", 0)
 	h := healthsIn(s, true).of(s.Disk("two"))
-	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "other nodes get its copies from "+replaced(s, s.Server(2)).Local().Format(time.DateTime)) {
+	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "other nodes get its copies from "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
 		t.Errorf("one is down: %q", fix)
 	}
-	if len(s.Moves(replaced(s, s.Server(2)))) <= len(s.Moves(time.Now())) {
+	if len(s.Moves(replaced(s, s.Node(2)))) <= len(s.Moves(time.Now())) {
 		t.Error("5 minutes later its copies are not to be made")
 	}
 }
 
 // TestLinkSize: who has few links left, or none whole, does not say how large one is.
 func TestLinkSize(t *testing.T) {
-	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)}, Servers: []placement.Server{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
-	if got := linkSize(l, map[placement.Server]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
+	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)}, Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
+	if got := linkSize(l, map[placement.NodeID]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
 		t.Errorf("it is taken to have %d bytes", got)
 	}
-	if got := linkSize(l, map[placement.Server]uint64{1: 5}); got != 5 {
+	if got := linkSize(l, map[placement.NodeID]uint64{1: 5}); got != 5 {
 		t.Errorf("one has said, and the link is taken to have %d bytes", got)
 	}
 }
 
 // TestTooSmall: a drain needs space, as far as it is known.
 func TestTooSmall(t *testing.T) {
-	srv, others := &meta.Server{ID: 1, Name: "n1"}, []*meta.Server{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
-	space := map[placement.Server]cluster.Copying{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
+	srv, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
+	space := map[placement.NodeID]cluster.Copying{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
 	if why := tooSmall(srv, others, space); why != "" {
 		t.Errorf("100 GiB into 2 x 50: %q", why)
 	}

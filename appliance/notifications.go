@@ -57,19 +57,19 @@ func (n notifiedNode) View(receiver string) notify.View {
 	node := n.a.node
 	s := node.State()
 	d := s.Delivery(receiver)
-	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Servers()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
-		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Server), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
-	for _, srv := range s.Servers() {
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
+		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
+	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {
 			v.Before++
 		}
-		v.SenderUp = v.SenderUp || srv.ID == d.Server && srv.Down.IsZero()
+		v.SenderUp = v.SenderUp || srv.ID == d.Node && srv.Down.IsZero()
 	}
 	return v
 }
 
 func (n notifiedNode) Agree(ctx context.Context, receiver string, p notify.Progress) error {
-	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Server: placement.Server(p.Sender), Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
+	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Node: placement.NodeID(p.Sender), Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
 	_, err := n.a.node.Propose(ctx, d.Command())
 	return err
 }

@@ -115,7 +115,7 @@ func (a *appliance) Space(ctx context.Context) (out api.Space, _ error) {
 }
 
 // capacities returns how much data those of some nodes take that have reported their space.
-func capacities(homes []*meta.Server, space map[placement.Server]cluster.Copying) []api.Capacity {
+func capacities(homes []*meta.Node, space map[placement.NodeID]cluster.Copying) []api.Capacity {
 	var available, total []uint64
 	for _, v := range homes {
 		if c, ok := space[v.ID]; ok {

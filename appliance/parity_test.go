@@ -68,16 +68,16 @@ func healthOfShards(t *testing.T) {
 		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{who}}}}
 	}
 	is(s, "healthy", 100, "")
-	wantWords(t, []string{tooFew(s, s.Server(5), homesWithout(s, s.Server(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
-	if b := bricksOf(s, s.Server(5))[0]; b.Links != 5 || b.Shards != 5 {
+	wantWords(t, []string{tooFew(s, s.Node(5), homesWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
+	if b := bricksOf(s, s.Node(5))[0]; b.Links != 5 || b.Shards != 5 {
 		t.Errorf("a brick with two copies and five places: %+v", b)
 	}
 	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost", "n3 lacks some", "rebuilt on n3", "20 % of the disk is not sealed because shards are missing")
 	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
 	s = agree(checked(0), down(2))
 	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "take the missing shards", "because n2 is out of service")
-	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) || !slices.Equal(stopsWithout(s, s.Server(4)), []string{"d"}) {
-		t.Errorf("the link is %+v, and without n4 stop %v", l, stopsWithout(s, s.Server(4)))
+	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) || !slices.Equal(stopsWithout(s, s.Node(4)), []string{"d"}) {
+		t.Errorf("the link is %+v, and without n4 stop %v", l, stopsWithout(s, s.Node(4)))
 	}
 	is(agree(down(4)), "unavailable", 0, "", "sealed data in 100 % of the disk is not served", "as n2 and n4 come back")
 

@@ -34,8 +34,8 @@ const maxServer = 1<<12 - 1
 const takeoverLeases = 3
 
 // portTag returns the tag of a portal group of a server.
-func portTag(group uint16, server placement.Server) uint16 {
-	return (group-1)<<12 | uint16(server)&maxServer
+func portTag(group uint16, node placement.NodeID) uint16 {
+	return (group-1)<<12 | uint16(node)&maxServer
 }
 
 // portal converts a portal of the configuration for package target.
@@ -48,9 +48,9 @@ func groupOf(tag uint16) uint16 { return tag>>12 + 1 }
 
 // portOwner reports whether a target port belongs to this node, and whether its node is down or
 // has left the cluster.
-func portOwner(s *meta.State, self placement.Server, port uint16) (here, down bool) {
-	id := placement.Server(port & maxServer)
-	srv := s.Server(id)
+func portOwner(s *meta.State, self placement.NodeID, port uint16) (here, down bool) {
+	id := placement.NodeID(port & maxServer)
+	srv := s.Node(id)
 	return id == self, srv == nil || !srv.Down.IsZero()
 }
 
@@ -139,12 +139,12 @@ func parseAnnounced(s string) (address string, group uint16, ok bool) {
 
 // nodePorts returns the target ports of all nodes as initiators are told them: the groups of all
 // nodes, and the portals of the others.
-func nodePorts(s *meta.State, self placement.Server, own []config.Portal, leased bool) (groups []lun.Group, peers []target.Peer) {
+func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased bool) (groups []lun.Group, peers []target.Peer) {
 	site := ""
-	if srv := s.Server(self); srv != nil {
+	if srv := s.Node(self); srv != nil {
 		site = srv.Site
 	}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		if srv.Kind != meta.Data || srv.ID > maxServer {
 			continue
 		}

@@ -38,7 +38,7 @@ func TestPortTag(t *testing.T) {
 	seen := map[uint16]bool{}
 	for _, server := range []uint32{1, 2, 255, 256, maxServer} {
 		for group := uint16(1); group <= config.MaxPortalGroup; group++ {
-			tag := portTag(group, placement.Server(server))
+			tag := portTag(group, placement.NodeID(server))
 			if seen[tag] || tag == 0 {
 				t.Errorf("group %d of server %d has the tag %#x again", group, server, tag)
 			}
@@ -51,9 +51,9 @@ func TestPortTag(t *testing.T) {
 func TestWhoStepsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agree := agreeing(t)
-		want := func(s *meta.State, back ...placement.Server) {
+		want := func(s *meta.State, back ...placement.NodeID) {
 			t.Helper()
-			for _, srv := range s.Servers() {
+			for _, srv := range s.Nodes() {
 				groups, _ := nodePorts(s, srv.ID, []config.Portal{{Group: 1}}, true)
 				if len(groups) != 1 || groups[0].StepsBack != slices.Contains(back, srv.ID) {
 					t.Errorf("%s: %+v; those that step back should be %v", srv.Name, groups, back)

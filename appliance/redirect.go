@@ -13,11 +13,11 @@ func (a *appliance) moving() target.Moving {
 	stored, err := a.node.MovedSessions()
 	return target.Moving{Stored: stored, Unreadable: err, Store: a.node.StoreMovedSessions, Patience: HostPatience(a.conf.Time),
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
-			return a.node.AskTarget(ctx, placement.Server(node), question)
+			return a.node.AskTarget(ctx, placement.NodeID(node), question)
 		}}
 }
 
-func (a *appliance) answerTarget(from placement.Server, question []byte) []byte {
+func (a *appliance) answerTarget(from placement.NodeID, question []byte) []byte {
 	return a.server.Answer(uint32(from), question)
 }
 
@@ -31,10 +31,10 @@ func (e *exports) watchRest() {
 
 // stepBack tells the target whether this node is going to be off. The caller holds mu.
 func (e *exports) stepBack() {
-	if srv := e.state.Server(e.node.Self()); srv != nil {
+	if srv := e.state.Node(e.node.Self()); srv != nil {
 		e.server.StepBack(willStop(srv) || e.node.RestsSoon())
 	}
 }
 
 // willStop reports whether an administrator has said that a node is going to be off.
-func willStop(srv *meta.Server) bool { return srv.Maintenance || srv.Draining || srv.Leaving }
+func willStop(srv *meta.Node) bool { return srv.Maintenance || srv.Draining || srv.Leaving }

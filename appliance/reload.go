@@ -172,7 +172,7 @@ func (a *appliance) takeBricks(next []config.Brick) {
 	if first {
 		a.node.AddBricks(list)
 	}
-	srv := a.node.State().Server(a.node.Self())
+	srv := a.node.State().Node(a.node.Self())
 	for _, b := range now {
 		removed := srv != nil && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
 		if !slices.Contains(next, b) && !removed || !first {

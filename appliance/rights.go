@@ -44,13 +44,13 @@ func masks(s *meta.State, t *meta.Target) lun.Masks {
 
 // offeredAt reports whether the portal group with a tag offers a target.
 func offeredAt(t *meta.Target, tag uint16) bool {
-	return t.Offered(placement.Server(tag&maxServer), groupOf(tag))
+	return t.Offered(placement.NodeID(tag&maxServer), groupOf(tag))
 }
 
 // offered returns the target port groups of all nodes without the ports that do not offer the
 // target, and without groups that have no other. It does not modify them.
 func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
-	if len(x.target.Servers)+len(x.target.PortalGroups) == 0 {
+	if len(x.target.Nodes)+len(x.target.PortalGroups) == 0 {
 		return all // most targets share them
 	}
 	out := *all
@@ -67,7 +67,7 @@ func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 // portalsOf returns the addresses, at all nodes, at which a target is offered.
 func portalsOf(s *meta.State, t *meta.Target) []string {
 	out := []string{}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		for _, p := range srv.Portals {
 			if address, group, ok := parseAnnounced(p); ok && srv.Kind == meta.Data && t.Offered(srv.ID, group) {
 				out = append(out, address)
@@ -80,7 +80,7 @@ func portalsOf(s *meta.State, t *meta.Target) []string {
 // offerProblems names the targets whose nodes or portal groups are all gone.
 func offerProblems(s *meta.State) (out []string) {
 	for _, t := range s.Targets() {
-		if len(t.Servers)+len(t.PortalGroups) > 0 && len(portalsOf(s, t)) == 0 {
+		if len(t.Nodes)+len(t.PortalGroups) > 0 && len(portalsOf(s, t)) == 0 {
 			out = append(out, fmt.Sprintf("no portal offers target %q any more: `petal target offer` chooses others", t.Name))
 		}
 	}

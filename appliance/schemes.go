@@ -49,7 +49,7 @@ func chooseScheme(s *meta.State, asked string, now time.Time) (name string, note
 	if nodes == k+m {
 		notes = append(notes, fmt.Sprintf("%v needs all %d nodes: none can be drained, and the shards of a lost one are not rebuilt, until another node joins", kind, nodes))
 	}
-	if len(s.Servers()) <= 2*m {
+	if len(s.Nodes()) <= 2*m {
 		notes = append(notes, fmt.Sprintf("the data outlives the loss of %s, but the majority of the voters may not, and then nothing is served: add a witness (`petal witness`) or a node", plural(m, "node")))
 	}
 	return kind.String(), notes

@@ -124,7 +124,7 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 		disk, _, _ := strings.Cut(who[0], "@")
 		sectors := placement.BlockSize / s.Disk(disk).BlockSize
 		x := api.Finding{Kind: kind, Disk: who[0], Also: who[1:], Nodes: []string{}}
-		for _, id := range f.Servers {
+		for _, id := range f.Nodes {
 			x.Nodes = append(x.Nodes, s.NameOf(id))
 		}
 		for left := f.Mask; left != 0; {

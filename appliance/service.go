@@ -83,7 +83,7 @@ func (a *appliance) upToDate(ctx context.Context) error {
 }
 
 // names lists servers for people.
-func names(s *meta.State, who []placement.Server) string {
+func names(s *meta.State, who []placement.NodeID) string {
 	var out []string
 	for _, id := range who {
 		out = append(out, s.NameOf(id))

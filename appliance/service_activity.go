@@ -40,7 +40,7 @@ func (a *appliance) reporter() cluster.Reporter {
 
 func (a *appliance) ownActivity() activityReport {
 	r := activityReport{period: a.metrics.load.present(), sessions: len(a.server.Sessions()), bricks: a.growth.describe(a.node.Status().Bricks, time.Now())}
-	r.listen = reachableAt(a.live.Load().Admin.Listen, a.node.State().Server(a.node.Self()))
+	r.listen = reachableAt(a.live.Load().Admin.Listen, a.node.State().Node(a.node.Self()))
 	return r
 }
 
@@ -52,7 +52,7 @@ func (a *appliance) ownSessions() sessionsReport {
 // reachableAt turns an address to listen on into one to connect to. A host that stands for all of
 // the machine's is replaced by the one at which other nodes or initiators find the node, or else by
 // the machine's name. srv may be nil.
-func reachableAt(listen string, srv *meta.Server) string {
+func reachableAt(listen string, srv *meta.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || specific(host) {
@@ -79,12 +79,12 @@ func reachableAt(listen string, srv *meta.Server) string {
 // askAll returns the reports of all nodes by their names, and the sorted names of those that have
 // sent none that makes sense.
 func askAll[R any](ctx context.Context, a *appliance, question byte, own func() R, parse func([]byte) (R, bool)) (reports map[string]R, silent []string) {
-	others := make(chan map[placement.Server][]byte, 1)
+	others := make(chan map[placement.NodeID][]byte, 1)
 	go func() { others <- a.node.Reports(ctx, []byte{question}) }()
 	state := a.node.State()
 	reports = map[string]R{nodeName(state, a): own()}
 	bodies := <-others
-	for _, srv := range state.Servers() {
+	for _, srv := range state.Nodes() {
 		if srv.ID == a.node.Self() {
 			continue
 		}

@@ -45,7 +45,7 @@ func (a *appliance) Nodes(context.Context) ([]api.Node, error) {
 	s, agreed := a.node.State(), a.node.RaftStatus()
 	conf, needed, versions := s.Conf(), pivotal(viewVotes(s)), a.node.Versions()
 	out := []api.Node{}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		n := api.Node{Bricks: bricksOf(s, srv), Full: srv.Fullest(), Draining: srv.Draining, Maintenance: srv.Maintenance, Links: len(s.PartsOf(srv.ID)), Shards: len(s.PlacesOf(srv.ID)), Needed: slices.Contains(needed, srv.Name), ID: uint32(srv.ID), Name: srv.Name, Kind: srv.Kind.String(), Site: srv.Site, State: "up", Vote: "none", Leader: srv.ID == agreed.Leader,
 			Self: srv.ID == a.node.Self(), Incarnation: srv.Incarnation, Release: srv.Release, Version: versions[srv.ID], Addresses: append([]string{}, srv.Addresses...), Portals: []string{}, Joined: srv.Joined}
 		for _, p := range srv.Portals {
@@ -76,7 +76,7 @@ func (a *appliance) Nodes(context.Context) ([]api.Node, error) {
 	return out, nil
 }
 
-func bricksOf(s *meta.State, srv *meta.Server) []api.NodeBrick {
+func bricksOf(s *meta.State, srv *meta.Node) []api.NodeBrick {
 	out := []api.NodeBrick{}
 	for _, b := range srv.AllBricks() {
 		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.PartsOn(srv.ID, b.Number)), Shards: len(s.PlacesOn(srv.ID, b.Number)), Draining: b.Draining}
@@ -93,18 +93,18 @@ func bricksOf(s *meta.State, srv *meta.Server) []api.NodeBrick {
 
 // isUp reports whether a node is up, as far as this one can know. Without a majority the agreed
 // state is old and does not say who is up.
-func (a *appliance) isUp(srv *meta.Server, quorum bool) bool {
+func (a *appliance) isUp(srv *meta.Node, quorum bool) bool {
 	return quorum || srv.ID == a.node.Self() || a.node.Connected(srv.ID)
 }
 
 // nodeCalled finds a member by its name. If no member has that name, it takes the text as a
 // member's number.
-func nodeCalled(s *meta.State, typed string) (*meta.Server, error) {
-	if srv := s.ServerByName(typed); srv != nil {
+func nodeCalled(s *meta.State, typed string) (*meta.Node, error) {
+	if srv := s.NodeByName(typed); srv != nil {
 		return srv, nil
 	}
 	if id, err := strconv.ParseUint(typed, 10, 32); err == nil {
-		if srv := s.Server(placement.Server(id)); srv != nil {
+		if srv := s.Node(placement.NodeID(id)); srv != nil {
 			return srv, nil
 		}
 	}
@@ -116,7 +116,7 @@ func (a *appliance) RemoveNode(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.RemoveServer(ctx, srv.Name)); err != nil {
+	if err := a.changed(ctx, a.node.RemoveNode(ctx, srv.Name)); err != nil {
 		return err
 	}
 	a.log.Info("node removed", "name", srv.Name)
@@ -212,7 +212,7 @@ func parseLink(s string) (placement.LinkID, bool) {
 func (a *appliance) ForceLink(ctx context.Context, name string, f api.ForceLink) error {
 	s := a.node.State()
 	id, ok := parseLink(name)
-	members := s.LinkServers(id)
+	members := s.LinkNodes(id)
 	if !ok || members == nil {
 		return notFound("link", name, "petal link list")
 	}
@@ -256,7 +256,7 @@ func (a *appliance) clusterStatus(s *meta.State) api.Cluster {
 	for _, id := range s.Conf().Voters {
 		out.Voters = append(out.Voters, s.NameOf(id))
 	}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		if out.Nodes++; srv.Down.IsZero() && srv.Incarnation > 0 && a.isUp(srv, agreed.Quorum) {
 			out.Up++
 		}
@@ -272,7 +272,7 @@ func clusterProblems(s *meta.State, c api.Cluster, replace time.Duration) (out [
 	}
 	switch {
 	case c.Lease:
-	case len(s.Servers()) == 1:
+	case len(s.Nodes()) == 1:
 		out = append(out, "no lease: this node, which is alone, serves no disks until its own disk answers in time; see what else uses it, and the kernel's log")
 	default:
 		out = append(out, "no lease: this node serves no disks until the cluster gives it one")
@@ -282,7 +282,7 @@ func clusterProblems(s *meta.State, c api.Cluster, replace time.Duration) (out [
 		out = append(out, fmt.Sprintf("this node does not reach %s, which another node does: its portals are closed until then; mend the network between this node and %s", who, who))
 	}
 	out = slices.Concat(out, lossProblems(s), spaceProblems(s), backgroundProblems(s), drainProblems(s))
-	if len(s.Servers()) == 2 {
+	if len(s.Nodes()) == 2 {
 		out = append(out, fmt.Sprintf("two nodes and no third vote: the loss of %s stops both; add a witness (`petal witness`) or a third node", strings.Join(c.Voters, " or of ")))
 	} else if p := voteProblem(viewVotes(s), replace, spareVoters(s)); p != "" && c.Quorum {
 		out = append(out, p)
@@ -292,7 +292,7 @@ func clusterProblems(s *meta.State, c api.Cluster, replace time.Duration) (out [
 
 // drainProblems lists the nodes and bricks whose drain can't end.
 func drainProblems(s *meta.State) (out []string) {
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		for _, b := range srv.AllBricks() {
 			if !b.Draining || srv.Draining || len(s.PartsOn(srv.ID, b.Number)) == 0 {
 				continue
@@ -313,7 +313,7 @@ func drainProblems(s *meta.State) (out []string) {
 
 // spaceProblems lists the nodes whose bricks are nearly full. Every node gives the same answer.
 func spaceProblems(s *meta.State) (out []string) {
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		for _, b := range srv.AllBricks() {
 			if b.Full == 0 {
 				continue

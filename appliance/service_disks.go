@@ -48,7 +48,7 @@ func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[s
 	}
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
 	var portals []string
-	if self := state.Server(a.node.Self()); self != nil {
+	if self := state.Node(a.node.Self()); self != nil {
 		portals = self.Portals
 	}
 	for _, x := range state.Exports(d.ID) {

@@ -123,7 +123,7 @@ func (a *appliance) LimitTarget(ctx context.Context, name string, l api.TargetLi
 	if limits.Subnets, err = parseList(l.Subnets, parseSubnet); err != nil {
 		return api.Target{}, err
 	}
-	if limits.Servers, err = parseList(l.Nodes, func(node string) (placement.Server, error) { return offeringServer(state, node) }); err != nil {
+	if limits.Nodes, err = parseList(l.Nodes, func(node string) (placement.NodeID, error) { return offeringNode(state, node) }); err != nil {
 		return api.Target{}, err
 	}
 	if limits.PortalGroups, err = parseList(l.PortalGroups, checkPortalGroup); err != nil {
@@ -170,8 +170,8 @@ func parseSubnet(text string) (netip.Prefix, error) {
 	return netip.Prefix{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("subnet %q: invalid", text), Advice: advice}
 }
 
-func offeringServer(s *meta.State, node string) (placement.Server, error) {
-	srv := s.ServerByName(node)
+func offeringNode(s *meta.State, node string) (placement.NodeID, error) {
+	srv := s.NodeByName(node)
 	switch {
 	case srv == nil:
 		return 0, notFound("node", node, "petal node list")
@@ -190,13 +190,13 @@ func checkPortalGroup(group uint16) (uint16, error) {
 
 // checkOffered refuses nodes and portal groups that leave a target without a portal.
 func checkOffered(s *meta.State, t meta.Target, l cluster.TargetLimits) error {
-	if l.Servers != nil {
-		t.Servers = *l.Servers
+	if l.Nodes != nil {
+		t.Nodes = *l.Nodes
 	}
 	if l.PortalGroups != nil {
 		t.PortalGroups = *l.PortalGroups
 	}
-	if l.Servers == nil && l.PortalGroups == nil || len(portalsOf(s, &t)) > 0 {
+	if l.Nodes == nil && l.PortalGroups == nil || len(portalsOf(s, &t)) > 0 {
 		return nil
 	}
 	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("target %q: no portal would offer it", t.Name),

@@ -212,7 +212,7 @@ const cutPatience = 5 * time.Second
 // cutDisks makes a cut that lasts when it returns.
 func (a *appliance) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
 	for end := time.Now().Add(cutPatience); ; {
-		state, err := a.node.Cut(ctx, disks, labels)
+		state, err := a.node.Snapshot(ctx, disks, labels)
 		passing := errors.Is(err, cluster.ErrBarrier) || errors.Is(err, meta.ErrStale) || errors.Is(err, meta.ErrNotYet)
 		if !passing || time.Now().After(end) {
 			return state, a.changed(ctx, err)

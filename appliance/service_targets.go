@@ -51,7 +51,7 @@ func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) 
 	for _, p := range t.Subnets {
 		out.Subnets = append(out.Subnets, p.String())
 	}
-	for _, id := range t.Servers {
+	for _, id := range t.Nodes {
 		out.Nodes = append(out.Nodes, state.NameOf(id))
 	}
 	for _, l := range t.LUNs {
@@ -190,7 +190,7 @@ func (a *appliance) Logins(ctx context.Context, name string) ([]api.Login, error
 		return nil, refusal(err)
 	}
 	out, s := []api.Login{}, a.node.State()
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		for _, initiator := range in.At[srv.ID] {
 			out = append(out, api.Login{Initiator: initiator, Node: srv.Name})
 		}

@@ -23,7 +23,7 @@ type placeView struct {
 }
 
 // viewShards returns the places of a link. homes are the nodes that could take one.
-func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Server) (v shardsView) {
+func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shardsView) {
 	x := s.Shards(id)
 	if x == nil {
 		return v
@@ -40,7 +40,7 @@ func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Server) (v sha
 		}
 		v.places = append(v.places, view)
 	}
-	v.spare = slices.ContainsFunc(homes, func(h *meta.Server) bool {
+	v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool {
 		return !slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.At.Server == h.ID || p.To.Server == h.ID })
 	})
 	return v

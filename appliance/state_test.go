@@ -28,7 +28,7 @@ func (c still) AfterFunc(d time.Duration, f func()) times.Timer { return time.Af
 
 type nobody struct{}
 
-func (nobody) Send(placement.Server, []byte) bool { return false }
+func (nobody) Send(placement.NodeID, []byte) bool { return false }
 
 // TestHealthOfAState: what health is judged by is what is agreed: of each member of
 // each link whether it is up, in sync, and has a brick; and who votes.
@@ -113,7 +113,7 @@ func healthOfAState(t *testing.T) {
 		t.Error("nobody could vote in another's place")
 	}
 	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: 3, Incarnation: s.Server(3).Incarnation, FullPercent: percent}}}
+		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
 	}
 	says(agree(full(80)), well, "the brick of n3 is more than 80 % full: when it is full, writes to new places of the disks that have a part there fail at all nodes (disks d)", "only n1 votes")
 	says(agree(full(0)), well, "only n1 votes")
@@ -123,7 +123,7 @@ func healthOfAState(t *testing.T) {
 		t.Errorf("since %v, risks %+v: n1 alone votes", h.Since, h.Risks)
 	}
 	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")
-	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 3, Incarnation: s.Server(3).Incarnation, Why: "test"}}})
+	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
 	healthy(s, "unavailable", 67, "the brick of n3 has failed", "n1 100 lost")
 	s = agree(down(1, 3))
 	if v := viewVotes(s); !slices.Equal(v, []voteView{{"n1", true}}) || spareVoters(s) {
@@ -133,7 +133,7 @@ func healthOfAState(t *testing.T) {
 }
 
 // exclude takes a server out of all links where another one is in sync.
-func exclude(s *meta.State, who placement.Server) *metapb.Command {
+func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 	r := &metapb.Reconfigure{}
 	for _, id := range s.LinksOf(who) {
 		m, _ := s.MemberOf(id, who)

@@ -72,7 +72,7 @@ func (a *appliance) Status(context.Context) (api.Status, error) {
 
 // nodeName returns the node's name in the cluster.
 func nodeName(s *meta.State, a *appliance) string {
-	if srv := s.Server(a.node.Self()); srv != nil {
+	if srv := s.Node(a.node.Self()); srv != nil {
 		return srv.Name
 	}
 	return a.conf.Node.Name

@@ -21,7 +21,7 @@ func TestLateAndFailing(t *testing.T) {
 	}
 	d, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512})
 	must(nil, err)
-	must(a.node.Cut(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
+	must(a.node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
 	sent := a.node.State().Snapshot(d.ID, "sent")
 	must(nil, a.node.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there:1"}, Keep: 1}, "token"))
 	must(nil, a.node.NoteReplicated(ctx, a.node.State().Replication(d.ID), meta.Replicated{Sent: sent.Cut, SentAt: sent.Created}))
@@ -36,7 +36,7 @@ func TestLateAndFailing(t *testing.T) {
 
 	says(replicationProblems(a.node.State(), after(1000)), "") // nothing is promised
 	daily := &meta.Schedule{Name: "daily", Disks: []meta.ID{d.ID}, Every: 24 * time.Hour, Keep: meta.Keep{Last: 1}}
-	must(a.node.Cut(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
+	must(a.node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
 	must(nil, a.node.SetSchedule(ctx, daily))
 	s := a.node.State()
 	says(replicationProblems(s, after(35)), "")

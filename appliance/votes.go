@@ -19,12 +19,12 @@ type voteView struct {
 
 // viewVotes returns the voters. A node that runs alone has none, because it needs no agreement.
 func viewVotes(s *meta.State) []voteView {
-	if len(s.Servers()) < 2 {
+	if len(s.Nodes()) < 2 {
 		return nil
 	}
 	var out []voteView
 	for _, id := range s.Conf().Voters {
-		srv := s.Server(id)
+		srv := s.Node(id)
 		out = append(out, voteView{s.NameOf(id), srv == nil || !srv.Down.IsZero()})
 	}
 	return out
@@ -87,7 +87,7 @@ func voteProblem(votes []voteView, replace time.Duration, others bool) string {
 // spareVoters reports whether there are nodes that are up and have no vote.
 func spareVoters(s *meta.State) bool {
 	conf := s.Conf()
-	return slices.ContainsFunc(s.Servers(), func(v *meta.Server) bool {
+	return slices.ContainsFunc(s.Nodes(), func(v *meta.Node) bool {
 		return !conf.Voter(v.ID) && v.Down.IsZero() && v.Incarnation > 0 && !v.Leaving
 	})
 }
@@ -97,7 +97,7 @@ func voterAddresses(s *meta.State) string {
 	var out []string
 	for _, id := range s.Conf().Voters {
 		text := s.NameOf(id)
-		if srv := s.Server(id); srv != nil && len(srv.Addresses) > 0 {
+		if srv := s.Node(id); srv != nil && len(srv.Addresses) > 0 {
 			text += " (" + strings.Join(srv.Addresses, ", ") + ")"
 		}
 		out = append(out, text)

@@ -73,7 +73,7 @@ func (n *Node) AdminTLS() *tls.Config {
 				if err != nil {
 					return nil, err
 				}
-				if own, err = a.Issue(pki.Name{Cluster: a.Cluster(), Server: n.self}, now); err != nil {
+				if own, err = a.Issue(pki.Name{Cluster: a.Cluster(), Node: n.self}, now); err != nil {
 					return nil, err
 				}
 			}

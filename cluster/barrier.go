@@ -65,7 +65,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 	}
 	b.vver = d.VVer
 	b.fanout = fanout{request: wire.Message{Kind: wire.Barrier, Key: placement.Key{Family: d.Family, Node: d.FirstEpoch}, VVer: d.VVer}, limit: limit, urgent: true,
-		missing: b.missing, accept: b.accept, overdue: b.complete, done: func(silent []placement.Server) {
+		missing: b.missing, accept: b.accept, overdue: b.complete, done: func(silent []placement.NodeID) {
 			if len(silent) > 0 {
 				done(b, ErrBarrier)
 				return
@@ -83,7 +83,7 @@ func (n *Node) raiseBarrier(s *meta.State, disks []meta.ID, limit time.Duration,
 
 // missing returns the members in sync that have not answered under the present versions
 // of their links.
-func (b *barrier) missing() []placement.Server {
+func (b *barrier) missing() []placement.NodeID {
 	s := b.n.State()
 	if d := s.DiskByID(b.disk); d != nil && (placement.Key{Family: d.Family, Node: d.FirstEpoch}) != b.fanout.request.Key {
 		return nil // before it went on there, nothing older was left here
@@ -95,7 +95,7 @@ func (b *barrier) missing() []placement.Server {
 }
 
 // missingIn returns the servers for whose sake s.Outstanding would name a link.
-func (b *barrier) missingIn(s *meta.State) (out []placement.Server) {
+func (b *barrier) missingIn(s *meta.State) (out []placement.NodeID) {
 	d := s.DiskByID(b.disk)
 	if d == nil {
 		return nil
@@ -114,7 +114,7 @@ func (b *barrier) missingIn(s *meta.State) (out []placement.Server) {
 
 // accept takes a server's answer: for each link gmap u32, position u32, ver u64,
 // little-endian.
-func (b *barrier) accept(from placement.Server, body []byte) bool {
+func (b *barrier) accept(from placement.NodeID, body []byte) bool {
 	links, ok := parseLinkVers(body)
 	s := b.n.State()
 	for _, l := range links {
@@ -149,7 +149,7 @@ func (b *barrier) complete() {
 
 // answerBarrier answers a server that waits for a barrier, as soon as that can be said. The
 // body has the disks but for the first: family u32, first node u32, vver u64, little-endian.
-func (n *Node) answerBarrier(from placement.Server, m *wire.Message) {
+func (n *Node) answerBarrier(from placement.NodeID, m *wire.Message) {
 	s := n.storage.Load()
 	more, ok := parseVers(m.Body, func(family, node uint32, vver uint64) replica.DiskVer {
 		return replica.DiskVer{Family: placement.Family(family), Epoch: placement.Epoch(node), VVer: vver}

@@ -71,7 +71,7 @@ func (l localBricks) needs(link placement.LinkID, brick uint32) bool {
 // Missing implements volume.Brick.
 func (l localBricks) Missing(link placement.LinkID) error {
 	s := l.n.State()
-	srv := s.Server(l.n.self)
+	srv := s.Node(l.n.self)
 	if srv == nil {
 		return nil
 	}
@@ -163,7 +163,7 @@ func (x *furtherBrick) identify() error {
 		x.id.Brick = n.newID()
 	case super.Cluster != x.id.Cluster || super.Server != x.id.Server:
 		return foreignBrickError(super, x.id)
-	case len(super.Links) > 0 && numberOf(n.State().Server(n.self), super.Brick) == 0 && !slices.Contains(n.State().Server(n.self).Bricks, super.Brick):
+	case len(super.Links) > 0 && numberOf(n.State().Node(n.self), super.Brick) == 0 && !slices.Contains(n.State().Node(n.self).Bricks, super.Brick):
 		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: "it holds data of this node, which has gone on without it",
 			Advice: "take it out of petal.toml, and keep it for as long as that data may be missed; the node can have an empty directory instead"}
 	default:
@@ -190,14 +190,14 @@ func (n *Node) registerBricks(incarnation uint64, list []*furtherBrick) {
 		if err != nil {
 			x.fail(err)
 		} else {
-			number := numberOf(s.Server(n.self), x.id.Brick)
+			number := numberOf(s.Node(n.self), x.id.Brick)
 			n.run(func() { x.open(number) })
 		}
 		n.registerBricks(incarnation, list[1:])
 	})
 }
 
-func numberOf(srv *meta.Server, id meta.ID) uint32 {
+func numberOf(srv *meta.Node, id meta.ID) uint32 {
 	for _, b := range srv.Further {
 		if b.ID == id {
 			return b.Number
@@ -210,7 +210,7 @@ func numberOf(srv *meta.Server, id meta.ID) uint32 {
 // more.
 func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
-	for _, b := range s.Server(n.self).Further {
+	for _, b := range s.Node(n.self).Further {
 		if len(s.PartsOn(n.self, b.Number)) > 0 && n.unopened(&b) == errNotNamed {
 			n.reportBrickFailed(incarnation, b.Number, errNotNamed)
 		}
@@ -263,7 +263,7 @@ func (x *furtherBrick) fail(err error) {
 	n.mu.Unlock()
 	n.opt.Log.Error("a brick could not be opened; the node serves the others", "path", x.Path, "error", err)
 	s := n.State()
-	srv := s.Server(n.self)
+	srv := s.Node(n.self)
 	known := numberOf(srv, x.id.Brick)
 	for _, b := range srv.Further {
 		if b.Number != known && (known != 0 || b.Path != x.Path) {
@@ -339,8 +339,8 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 }
 
 // has reports whether all bricks are open on which a server has links of a placement.
-func (s *storage) has(state *meta.State, self placement.Server, gmap uint32) bool {
-	for _, b := range state.Server(self).Further {
+func (s *storage) has(state *meta.State, self placement.NodeID, gmap uint32) bool {
+	for _, b := range state.Node(self).Further {
 		open := slices.ContainsFunc(s.bricks, func(o openBrick) bool { return o.number == b.Number })
 		if !open && slices.ContainsFunc(state.LinksOn(self, b.Number), func(l placement.LinkID) bool { return l.GMap == gmap }) {
 			return false

@@ -23,9 +23,9 @@ func secondBrick(_ int, o *Options) {
 
 // inSyncOn counts the links on one of a server's bricks, and those of them in which it is
 // in sync.
-func inSyncOn(s *meta.State, server placement.Server, brick uint32) (all, inSync int) {
-	for _, id := range s.LinksOn(server, brick) {
-		m, _ := s.MemberOf(id, server)
+func inSyncOn(s *meta.State, node placement.NodeID, brick uint32) (all, inSync int) {
+	for _, id := range s.LinksOn(node, brick) {
+		m, _ := s.MemberOf(id, node)
 		if all++; s.Link(id).InSync.Has(m) {
 			inSync++
 		}
@@ -88,7 +88,7 @@ func oneOfTwoBricksFails(t *testing.T) {
 		c.nodes[2].more[0].disk.Stop(errors.New("the disk is gone"))
 		eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
 			_, in := inSyncOn(s, 3, 1)
-			return in == 0 && !s.Server(3).Brick(1).Failed.IsZero()
+			return in == 0 && !s.Node(3).Brick(1).Failed.IsZero()
 		})
 		l.some()
 	})

@@ -19,7 +19,7 @@ const askClock = 190
 // MaxClockOffset is the greatest difference between the clocks of nodes that is not reported.
 const MaxClockOffset = 5 * time.Second
 
-func (n *Node) answerClock(from placement.Server, m *wire.Message) {
+func (n *Node) answerClock(from placement.NodeID, m *wire.Message) {
 	body := binary.LittleEndian.AppendUint64(nil, uint64(n.env.Wall().UnixMilli()))
 	n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askClock, Index: m.Index, Body: body})
 }
@@ -44,26 +44,26 @@ func (n *Node) WatchClocks(ctx context.Context) {
 
 // clockOffsets returns how far the clock of each node that answers is ahead of this node's. An answer
 // that takes longer than a quarter of Times.Lease is ignored, which bounds the error.
-func clockOffsets(n *Node) map[placement.Server]time.Duration {
+func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
 	limit, began := min(n.opt.Times.Lease/4, MaxClockOffset/4), n.env.Clock.Now()
-	offsets, done := map[placement.Server]time.Duration{n.self: 0}, make(chan struct{})
+	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
 	n.fanOut(&fanout{request: wire.Message{Kind: wire.Ask, Code: askClock}, limit: limit,
-		missing: func() (out []placement.Server) {
-			for _, srv := range n.State().Servers() {
+		missing: func() (out []placement.NodeID) {
+			for _, srv := range n.State().Nodes() {
 				if _, answered := offsets[srv.ID]; !answered && n.mayReport(srv) {
 					out = append(out, srv.ID)
 				}
 			}
 			return out
 		},
-		accept: func(from placement.Server, body []byte) bool {
+		accept: func(from placement.NodeID, body []byte) bool {
 			ok := len(body) == 8 && n.env.Clock.Now()-began <= limit
 			if ok {
 				offsets[from] = time.UnixMilli(int64(binary.LittleEndian.Uint64(body))).Sub(n.env.Wall())
 			}
 			return ok
 		},
-		done: func([]placement.Server) { close(done) }})
+		done: func([]placement.NodeID) { close(done) }})
 	<-done
 	return offsets
 }
@@ -71,7 +71,7 @@ func clockOffsets(n *Node) map[placement.Server]time.Duration {
 // reportClocks begins and ends the troubles of clocks. A clock is wrong if it agrees with no more than
 // half of the clocks, its own included. So if two nodes disagree, both are reported. A node that has not
 // answered keeps its trouble.
-func reportClocks(n *Node, offsets map[placement.Server]time.Duration) {
+func reportClocks(n *Node, offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {
 		name, limit := s.NameOf(id), MaxClockOffset
@@ -86,7 +86,7 @@ func reportClocks(n *Node, offsets map[placement.Server]time.Duration) {
 			}
 		}
 		switch {
-		case 2*len(differences) < len(offsets) && (len(offsets) > 1 || len(s.Servers()) == 1):
+		case 2*len(differences) < len(offsets) && (len(offsets) > 1 || len(s.Nodes()) == 1):
 			n.proposeIfAny(s.EndTrouble(meta.ClockTrouble, name, "the clock of node "+name+" agrees with the other nodes again"))
 		case len(differences) > 0 && !known:
 			slices.Sort(differences)
@@ -94,7 +94,7 @@ func reportClocks(n *Node, offsets map[placement.Server]time.Duration) {
 		}
 	}
 	for _, t := range s.Troubles(meta.ClockTrouble) {
-		if s.ServerByName(t.Subject) == nil {
+		if s.NodeByName(t.Subject) == nil {
 			n.proposeIfAny(s.EndTrouble(t.Kind, t.Subject, "the clock of node "+t.Subject+" is no longer checked: no node has that name"))
 		}
 	}

@@ -122,7 +122,7 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 // unopened returns why a further brick is not in service, or nil if it may soon be. Another
 // brick that the cluster knows may lie at its path by now.
 func (n *Node) unopened(b *meta.Brick) error {
-	srv := n.State().Server(n.self)
+	srv := n.State().Node(n.self)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, c := range n.bricks {
@@ -151,7 +151,7 @@ func (n *Node) isUsed(c *configuredBrick) bool {
 // isLeaving reports whether a brick has been taken out of the agreed state and is being
 // closed. n.mu is held.
 func (n *Node) isLeaving(c *configuredBrick) bool {
-	st, srv := n.storage.Load(), n.State().Server(n.self)
+	st, srv := n.storage.Load(), n.State().Node(n.self)
 	return c.closing || srv != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
 		return b.conf == c && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
 	})

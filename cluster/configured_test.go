@@ -32,7 +32,7 @@ func (c *memCluster) used(i int, brick uint32) {
 	c.t.Helper()
 	s := c.nodes[i]
 	eventually(c.t, s.Node, func(state *meta.State) bool {
-		srv := state.Server(s.id)
+		srv := state.Node(s.id)
 		return srv.Brick(brick).Number == brick && !srv.Absent(brick)
 	})
 }
@@ -243,8 +243,8 @@ func anotherBrickInItsPlace(t *testing.T) {
 	}
 	c.start(0)
 	c.used(0, 2)
-	eventually(t, s.Node, func(state *meta.State) bool { return !state.Server(1).Brick(1).Failed.IsZero() })
-	if b := s.State().Server(1).Brick(2); b.Path != "/second" || !b.Failed.IsZero() {
+	eventually(t, s.Node, func(state *meta.State) bool { return !state.Node(1).Brick(1).Failed.IsZero() })
+	if b := s.State().Node(1).Brick(2); b.Path != "/second" || !b.Failed.IsZero() {
 		t.Errorf("the other brick is %+v", b)
 	}
 }

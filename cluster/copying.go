@@ -39,8 +39,8 @@ func (n *Node) copying() (c Copying) {
 
 // Copying asks all servers what they are copying, until ctx ends. The answer lacks servers that
 // have not answered by then, that hold no data or that run an older release.
-func (n *Node) Copying(ctx context.Context) map[placement.Server]Copying {
-	own, all := n.copying(), map[placement.Server]Copying{}
+func (n *Node) Copying(ctx context.Context) map[placement.NodeID]Copying {
+	own, all := n.copying(), map[placement.NodeID]Copying{}
 	for from, body := range n.gather(ctx, askCopying, nil, appendCopying(nil, &own)) {
 		if c, ok := parseCopying(body); ok {
 			all[from] = c
@@ -72,15 +72,15 @@ func parseCopying(b []byte) (c Copying, ok bool) {
 	return Copying{Links: at(0), Left: at(1), Copied: at(2), Rate: at(3), Unrecoverable: at(4), Full: at(5) != 0, Used: at(6), Available: at(7), Total: at(8)}, true
 }
 
-// DrainServer starts to move a server's data to the other servers, or stops that.
-func (n *Node) DrainServer(ctx context.Context, name string, on bool) error {
+// DrainNode starts to move a server's data to the other servers, or stops that.
+func (n *Node) DrainNode(ctx context.Context, name string, on bool) error {
 	_, err := n.Propose(ctx, command(&metapb.Drain{Name: name, Off: !on}))
 	return err
 }
 
-// MaintainServer announces that a server will be down for a while and will come back with its
+// MaintainNode announces that a server will be down for a while and will come back with its
 // data, or ends such an announcement.
-func (n *Node) MaintainServer(ctx context.Context, name string, on bool) error {
+func (n *Node) MaintainNode(ctx context.Context, name string, on bool) error {
 	_, err := n.Propose(ctx, command(&metapb.Maintain{Name: name, Off: !on}))
 	return err
 }

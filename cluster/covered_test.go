@@ -27,7 +27,7 @@ func deletedSnapshotsTakeNothing(t *testing.T) {
 	}
 	snapshot := func(name string) {
 		t.Helper()
-		if _, err := n.Cut(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil); err != nil {
+		if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -26,21 +26,21 @@ type CutDisk struct {
 	Created time.Time
 }
 
-// Cut makes snapshots of disks, all at one moment, or takes disks back to one. Writes
+// Snapshot makes snapshots of disks, all at one moment, or takes disks back to one. Writes
 // wait for it, reads go on. Of two writes to any of the disks of which the second was
 // sent after the first was acknowledged, what is cut off has the second only if it has the
 // first. It is durable on return. If the nodes take too long the error is ErrBarrier or
 // meta.ErrStale, and nothing has changed.
-func (n *Node) Cut(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
+func (n *Node) Snapshot(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
 	return waitFor(ctx, func(done func(*meta.State, error)) { n.cut(meta.CallerOf(ctx), disks, labels, nil, done) })
 }
 
-// CutAsync is Cut for callers that must not wait.
-func (n *Node) CutAsync(disks []CutDisk, labels []string, done func(*meta.State, error)) {
+// SnapshotAsync is Cut for callers that must not wait.
+func (n *Node) SnapshotAsync(disks []CutDisk, labels []string, done func(*meta.State, error)) {
 	n.cut("", disks, labels, nil, done)
 }
 
-// cut is CutAsync. With between, readers wait, too, and the hold goes on after the cut: between makes
+// cut is SnapshotAsync. With between, readers wait, too, and the hold goes on after the cut: between makes
 // a second one of it.
 func (n *Node) cut(caller string, disks []CutDisk, labels []string, between func(*diskCut), done func(*meta.State, error)) {
 	id := n.newID()

@@ -203,7 +203,7 @@ func (c *copier) snapshot(d *meta.Disk) (*meta.Snapshot, error) {
 	if err := c.patiently(c.n.ctx, func() error {
 		of, err := c.source(d)
 		if err == nil && c.n.State().Snapshot(of.ID, name) == nil {
-			_, err = c.n.Cut(c.n.ctx, []CutDisk{{Disk: of.Name, Snapshot: name}}, []string{d.CopyLabel()})
+			_, err = c.n.Snapshot(c.n.ctx, []CutDisk{{Disk: of.Name, Snapshot: name}}, []string{d.CopyLabel()})
 		}
 		return err
 	}); err != nil {

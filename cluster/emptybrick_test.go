@@ -13,7 +13,7 @@ func (c *memCluster) empty(brick uint32, left int) {
 	c.t.Helper()
 	n := c.nodes[0].Node
 	for b := range uint32(2) {
-		if n.State().Server(1).Brick(b).Draining != (b == brick) {
+		if n.State().Node(1).Brick(b).Draining != (b == brick) {
 			if err := n.DrainBrick(c.t.Context(), "n1", b, b == brick); err != nil {
 				c.t.Fatal(err)
 			}

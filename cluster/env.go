@@ -22,7 +22,7 @@ type Env struct {
 	Rand   func([]byte)     // fills b with random bytes: ids, keys
 	// Transport makes the node's connections to others; nil: it has none and
 	// is alone. It is called once, before the node has an incarnation.
-	Transport func(self placement.Server, h Handler) (Transport, error)
+	Transport func(self placement.NodeID, h Handler) (Transport, error)
 	// Manual: no goroutine is started, and whoever owns the node calls Step
 	// until it reports that there is nothing to do.
 	Manual bool
@@ -39,7 +39,7 @@ type BrickEnv struct {
 
 // Peer is another server of the cluster and where it listens.
 type Peer struct {
-	Server    placement.Server
+	Node      placement.NodeID `json:"Server"` // the identity file stores peers under this name
 	Name      string
 	Addresses []string // host:port
 }
@@ -49,7 +49,7 @@ type Peer struct {
 type Transport interface {
 	// Send copies what it needs of m and keeps references to its data. It
 	// reports false if there is no connection or no room in its queue.
-	Send(to placement.Server, m *wire.Message) bool
+	Send(to placement.NodeID, m *wire.Message) bool
 	// SetPeers says who there is. Connections to others end.
 	SetPeers([]Peer)
 	// SetIncarnation gives the process its incarnation, once: until then only
@@ -63,9 +63,9 @@ type Handler interface {
 	// Receive gets a message. Its data are lent until it returns, unless they
 	// are retained. incarnation is the sender's, 0 in the raft class before it
 	// has one.
-	Receive(from placement.Server, incarnation uint64, m *wire.Message)
+	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
 	// Up: data connections to peer are there. Down: they are lost, with
 	// everything under way on them.
-	Up(peer placement.Server, incarnation uint64)
-	Down(peer placement.Server)
+	Up(peer placement.NodeID, incarnation uint64)
+	Down(peer placement.NodeID)
 }

@@ -17,7 +17,7 @@ import (
 // of a lease.
 func (n *Node) greetPeers() {
 	t, ok := n.net.(*tcp)
-	if !ok || len(n.State().Servers()) < 2 {
+	if !ok || len(n.State().Nodes()) < 2 {
 		return
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
@@ -27,7 +27,7 @@ func (n *Node) greetPeers() {
 }
 
 // handleExpelled ends this server's service because another server says that it was removed.
-func (n *Node) handleExpelled(by placement.Server) {
+func (n *Node) handleExpelled(by placement.NodeID) {
 	n.mu.Lock()
 	again := n.expelledNow
 	n.expelledNow = true

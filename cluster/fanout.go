@@ -22,10 +22,10 @@ type fanout struct {
 
 	// missing returns the servers that have still to answer. accept takes the body of an
 	// answer and reports whether it makes sense. fanouts.mu is held in both.
-	missing func() []placement.Server
-	accept  func(from placement.Server, body []byte) bool
+	missing func() []placement.NodeID
+	accept  func(from placement.NodeID, body []byte) bool
 	overdue func()                          // nil, or called with each attempt after Times.Lease
-	done    func(silent []placement.Server) // called once, with those that are missing in the end
+	done    func(silent []placement.NodeID) // called once, with those that are missing in the end
 
 	n     *Node
 	since time.Duration
@@ -84,7 +84,7 @@ func (f *fanout) resend() bool {
 }
 
 // end ends the request, once.
-func (f *fanout) end(silent []placement.Server) {
+func (f *fanout) end(silent []placement.NodeID) {
 	fs := &f.n.fanouts
 	fs.mu.Lock()
 	i := slices.Index(fs.list, f)
@@ -98,7 +98,7 @@ func (f *fanout) end(silent []placement.Server) {
 }
 
 // receive takes a server's answer to a request of that kind.
-func (fs *fanouts) receive(from placement.Server, kind wire.Kind, m *wire.Message) {
+func (fs *fanouts) receive(from placement.NodeID, kind wire.Kind, m *wire.Message) {
 	fs.mu.Lock()
 	i := slices.IndexFunc(fs.list, func(f *fanout) bool {
 		r := &f.request
@@ -129,7 +129,7 @@ func (fs *fanouts) wake() {
 }
 
 // send sends a message to a server, which may be this one.
-func (n *Node) send(to placement.Server, m *wire.Message) {
+func (n *Node) send(to placement.NodeID, m *wire.Message) {
 	if to == n.self {
 		n.Receive(to, n.incarnationNow(), m)
 	} else if n.net != nil {
@@ -140,12 +140,12 @@ func (n *Node) send(to placement.Server, m *wire.Message) {
 // askNodes asks all other nodes at which initiators may log in, but for those of an
 // older release than the request. done comes after 2 Times.Lease and an attempt at the
 // latest.
-func (n *Node) askNodes(release uint32, request wire.Message, accept func(from placement.Server, body []byte) bool, done func(silent []placement.Server)) {
-	var answered []placement.Server
+func (n *Node) askNodes(release uint32, request wire.Message, accept func(from placement.NodeID, body []byte) bool, done func(silent []placement.NodeID)) {
+	var answered []placement.NodeID
 	asked := false
 	n.fanOut(&fanout{request: request, limit: 2 * n.opt.Times.Lease, done: done,
-		missing: func() (out []placement.Server) {
-			for _, srv := range n.State().Servers() {
+		missing: func() (out []placement.NodeID) {
+			for _, srv := range n.State().Nodes() {
 				// Nobody is logged in at a node without a lease (R5). It is asked once all
 				// the same: it may be back without anybody having noted it yet.
 				idle := srv.Kind == meta.Witness || srv.Incarnation == 0 || !srv.Down.IsZero() && asked
@@ -156,7 +156,7 @@ func (n *Node) askNodes(release uint32, request wire.Message, accept func(from p
 			asked = true
 			return out
 		},
-		accept: func(from placement.Server, body []byte) bool {
+		accept: func(from placement.NodeID, body []byte) bool {
 			ok := !slices.Contains(answered, from) && accept(from, body)
 			if ok {
 				answered = append(answered, from)
@@ -167,16 +167,16 @@ func (n *Node) askNodes(release uint32, request wire.Message, accept func(from p
 
 // gather asks the other nodes a question, and returns the answers that have come when ctx ends or
 // none is missing, together with this node's own.
-func (n *Node) gather(ctx context.Context, code uint8, question, own []byte) map[placement.Server][]byte {
+func (n *Node) gather(ctx context.Context, code uint8, question, own []byte) map[placement.NodeID][]byte {
 	var mu sync.Mutex
-	all := map[placement.Server][]byte{n.self: own}
+	all := map[placement.NodeID][]byte{n.self: own}
 	over := make(chan struct{})
-	n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: code, Body: question}, func(from placement.Server, body []byte) bool {
+	n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: code, Body: question}, func(from placement.NodeID, body []byte) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		all[from] = slices.Clone(body)
 		return true
-	}, func([]placement.Server) { close(over) })
+	}, func([]placement.NodeID) { close(over) })
 	select {
 	case <-over:
 	case <-ctx.Done():

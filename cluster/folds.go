@@ -220,13 +220,13 @@ func (x *fold) work() {
 // moves in that time, and its rate is limited to a part of each such brick. That only slows down very small bricks.
 func (x *fold) leastRest(bytes int) (rest time.Duration) {
 	s := x.n.State()
-	if !x.Moves() || s.Family(x.Family) == nil || len(s.DataServers()) == 1 {
+	if !x.Moves() || s.Family(x.Family) == nil || len(s.DataNodes()) == 1 {
 		return 0
 	}
 	if s.FullHolder(x.AsDisk()) != nil {
 		rest = x.n.opt.Times.Renewal / 4
 	}
-	for _, v := range s.DataServers() {
+	for _, v := range s.DataNodes() {
 		for _, b := range v.AllBricks() {
 			if b.Full > 0 && b.Capacity > 0 {
 				rest = max(rest, time.Duration(bytes)*mergeBrickIn/time.Duration(b.Capacity))

@@ -33,7 +33,7 @@ func fullness(used, total uint64, was int) int {
 // space returns how full the brick is for writes.
 func (b openBrick) space(s *meta.State) brickSpace {
 	used, _, total := b.Space()
-	if len(s.DataServers()) > 1 {
+	if len(s.DataNodes()) > 1 {
 		total = replica.Shared(total)
 	}
 	return brickSpace{b.number, used, total}
@@ -43,7 +43,7 @@ func (b openBrick) space(s *meta.State) brickSpace {
 // beyond. Placements whose bricks are below all thresholds are left out.
 func Fullest(s *meta.State) map[uint32]int {
 	out := map[uint32]int{}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		for _, b := range srv.AllBricks() {
 			if b.Full == 0 {
 				continue
@@ -65,7 +65,7 @@ func (n *Node) watchSpace() {
 	}
 	defer n.env.Clock.AfterFunc(n.opt.Times.Admission, func() { n.run(n.watchSpace) })
 	s := n.State()
-	srv := s.Server(n.self)
+	srv := s.Node(n.self)
 	if srv == nil || s.Release() < 3 {
 		return
 	}
@@ -99,8 +99,8 @@ func (n *Node) reportSpace(b openBrick, known *meta.Brick, used, total uint64) {
 
 // logSpace writes into this server's log what is new about anybody's bricks.
 func (n *Node) logSpace(old, now *meta.State) {
-	for _, srv := range now.Servers() {
-		was := old.Server(srv.ID)
+	for _, srv := range now.Nodes() {
+		was := old.Node(srv.ID)
 		if was == nil || was == srv {
 			continue
 		}

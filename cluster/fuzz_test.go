@@ -30,7 +30,7 @@ func FuzzLinkVers(f *testing.F) {
 // FuzzIdentity: a damaged file is told from none and from a good one.
 func FuzzIdentity(f *testing.F) {
 	fsys := vfs.NewMemory(1 << 20)
-	id := &identity{Cluster: hexID{1, 2}, Server: 3, Peers: []Peer{{Server: 1, Name: "a", Addresses: []string{"h:1"}}}}
+	id := &identity{Cluster: hexID{1, 2}, Node: 3, Peers: []Peer{{Node: 1, Name: "a", Addresses: []string{"h:1"}}}}
 	if err := id.write(fsys); err != nil {
 		f.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func FuzzIdentity(f *testing.F) {
 			t.Fatal(err)
 		}
 		got, err := readIdentity(fsys)
-		if err == nil && (got == nil || got.Server == 0 || got.Cluster == (hexID{})) {
+		if err == nil && (got == nil || got.Node == 0 || got.Cluster == (hexID{})) {
 			t.Errorf("%q is taken for %+v", b, got)
 		}
 	})

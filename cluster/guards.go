@@ -17,7 +17,7 @@ type Guard struct {
 	Initiators   []string           // and groups; empty: all
 	Accounts     map[string]Account // by initiator or group; "" is the account of all others
 	Subnets      []netip.Prefix     // empty: all
-	Servers      []placement.Server // that offer the disk; empty: all
+	Nodes        []placement.NodeID // that offer the disk; empty: all
 	PortalGroups []uint16           // that offer it; empty: all
 	Closed       bool               // no initiator has access, or the rules are unknown; the disk cannot be exported with it
 }
@@ -56,7 +56,7 @@ func (n *Node) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string,
 
 // sameLogin reports whether two guards differ at most in their initiators.
 func (g *Guard) sameLogin(o *Guard) bool {
-	return maps.Equal(g.Accounts, o.Accounts) && sameSet(g.Subnets, o.Subnets) && sameSet(g.Servers, o.Servers) && sameSet(g.PortalGroups, o.PortalGroups)
+	return maps.Equal(g.Accounts, o.Accounts) && sameSet(g.Subnets, o.Subnets) && sameSet(g.Nodes, o.Nodes) && sameSet(g.PortalGroups, o.PortalGroups)
 }
 
 func sameSet[T comparable](a, b []T) bool { return subset(a, b) && subset(b, a) }
@@ -100,7 +100,7 @@ func (g *Guard) Equal(o *Guard) bool {
 }
 
 func openGuard(n *Node, g *meta.Guard) (*Guard, error) {
-	out := &Guard{Initiators: g.ACL, Accounts: map[string]Account{}, Subnets: g.Subnets, Servers: g.Servers, PortalGroups: g.PortalGroups, Closed: g.Closed}
+	out := &Guard{Initiators: g.ACL, Accounts: map[string]Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
 	for _, u := range append([]meta.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
 		account, err := n.OpenCHAPUser(g.Name, u)
 		if err != nil {
@@ -115,7 +115,7 @@ func openGuard(n *Node, g *meta.Guard) (*Guard, error) {
 
 // sealGuard returns a guard as commands carry it, with its secrets sealed for a target.
 func sealGuard(n *Node, g *Guard, target string) *metapb.Guard {
-	p := (&meta.Guard{Target: meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Servers: g.Servers, PortalGroups: g.PortalGroups}, Closed: g.Closed}).Encode(nil)
+	p := (&meta.Guard{Target: meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}, Closed: g.Closed}).Encode(nil)
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if account := n.sealCHAP(target, who, g.Accounts[who]); who == "" {
 			p.Target.Chap = account

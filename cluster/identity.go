@@ -28,7 +28,7 @@ const (
 // hears that it is no member any more.
 type identity struct {
 	Cluster hexID            `json:"cluster"`
-	Server  placement.Server `json:"server"`
+	Node    placement.NodeID `json:"server"`
 	Peers   []Peer           `json:"peers,omitempty"` // members at that time
 	// Expelled, if not empty, is who said that this server is no member any more.
 	Expelled string `json:"expelled,omitempty"`
@@ -65,7 +65,7 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 		return nil, err
 	}
 	id := new(identity)
-	if err := json.Unmarshal(b, id); err != nil || id.Server == 0 || id.Cluster == (hexID{}) {
+	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("not readable (%v)", err),
 			Advice: "remove it: it is made anew from the node's certificate; without one, restore it from a backup, or let the node join anew with an empty directory"}
 	}
@@ -92,7 +92,7 @@ func (n *Node) refuseWithoutState(id *identity) error {
 	if !served {
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the agreed state in the directory meta", Why: fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Server, id.Cluster),
+	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the agreed state in the directory meta", Why: fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
 		Advice: "if the node is alone, run `petal cluster recover`, which takes the state from the bricks; " +
 			"otherwise run `petal node remove` on another node, and let this one join again with an empty directory and brick"}
 }

@@ -25,7 +25,7 @@ const releaseOfNames = 3
 // It does nothing if nothing is new. Without a majority the error is meta.ErrNoQuorum.
 func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	s := n.State()
-	srv := s.Server(n.self)
+	srv := s.Node(n.self)
 	if srv == nil {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no member of the cluster"}
 	}

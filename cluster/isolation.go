@@ -18,13 +18,13 @@ import (
 //	with the lease            the leader says whether another node reaches more. If so,
 //	                          this one closes its portals until it reaches all again
 
-// isolatedServers are the servers with data that have a lease and that this node has not
+// isolatedNodes are the servers with data that have a lease and that this node has not
 // reached for a while.
-func (n *Node) isolatedServers() (out []placement.Server) {
+func (n *Node) isolatedNodes() (out []placement.NodeID) {
 	if n.opt.Witness { // it has no portals
 		return nil
 	}
-	for _, v := range n.State().DataServers() {
+	for _, v := range n.State().DataNodes() {
 		if v.ID != n.self && n.coord.Isolated(v.ID) {
 			out = append(out, v.ID)
 		}
@@ -34,9 +34,9 @@ func (n *Node) isolatedServers() (out []placement.Server) {
 
 // leasesChanged is called with each lease of this node: ids are the servers that have one,
 // and better says that another node reaches more of them.
-func (n *Node) leasesChanged(ids []placement.Server, better bool) {
+func (n *Node) leasesChanged(ids []placement.NodeID, better bool) {
 	n.coord.SetLive(ids)
-	lost := n.isolatedServers()
+	lost := n.isolatedNodes()
 	n.mu.Lock()
 	was := n.isolatedFrom
 	if n.isolatedFrom = nil; better {
@@ -51,16 +51,16 @@ func (n *Node) leasesChanged(ids []placement.Server, better bool) {
 	}
 	at := n.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
 	if len(is) > 0 {
-		n.logEvent("cut-off", fmt.Sprintf("%s does not reach %s, which another node does: its portals are closed since %s UTC", n.opt.Name, strings.Join(n.serverNames(is), " and "), at), nil)
+		n.logEvent("cut-off", fmt.Sprintf("%s does not reach %s, which another node does: its portals are closed since %s UTC", n.opt.Name, strings.Join(n.nodeNames(is), " and "), at), nil)
 	} else {
-		n.logEvent("cut-off", fmt.Sprintf("%s reaches %s again, or no other node does: its portals are open since %s UTC", n.opt.Name, strings.Join(n.serverNames(was), " and "), at), nil)
+		n.logEvent("cut-off", fmt.Sprintf("%s reaches %s again, or no other node does: its portals are open since %s UTC", n.opt.Name, strings.Join(n.nodeNames(was), " and "), at), nil)
 	}
 	for _, f := range told {
 		f()
 	}
 }
 
-func (n *Node) serverNames(ids []placement.Server) (out []string) {
+func (n *Node) nodeNames(ids []placement.NodeID) (out []string) {
 	for _, id := range ids {
 		out = append(out, n.State().NameOf(id))
 	}
@@ -73,7 +73,7 @@ func (n *Node) serverNames(ids []placement.Server) (out []string) {
 func (n *Node) IsolatedFrom() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.serverNames(n.isolatedFrom)
+	return n.nodeNames(n.isolatedFrom)
 }
 
 // OnReach registers f to be called after IsolatedFrom has changed. It must return soon.

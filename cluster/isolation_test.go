@@ -27,7 +27,7 @@ func cutOffNodes(t *testing.T) {
 	for ; ; chunk++ {
 		g := s.GMap(s.Family(family).GMap)
 		id := placement.LinkID{GMap: g.ID, Position: uint32(g.Table[placement.BucketOf(family, chunk)])}
-		if servers := s.LinkServers(id); !slices.Contains(servers, 2) && servers[s.Link(id).Head] == 4 {
+		if nodes := s.LinkNodes(id); !slices.Contains(nodes, 2) && nodes[s.Link(id).Head] == 4 {
 			break
 		}
 	}

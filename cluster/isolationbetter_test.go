@@ -19,13 +19,13 @@ func cutOffWhereThereIsABetter(t *testing.T) {
 	n := c.nodes[0].Node
 	n.Close(context.Background()) // nobody else tells it anything
 	c.nodes[0].Node = nil
-	told, all := 0, []placement.Server{1, 2}
+	told, all := 0, []placement.NodeID{1, 2}
 	n.OnReach(func() { told++ })
 	n.coord.Up(2)
 	for _, step := range []struct {
 		what   string
 		after  time.Duration
-		live   []placement.Server
+		live   []placement.NodeID
 		better bool
 		want   []string
 		told   int

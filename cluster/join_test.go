@@ -19,7 +19,7 @@ import (
 // says its release only, as the first release does, is known by that.
 func TestVersions(t *testing.T) {
 	c := newTestCluster(t, 2)
-	want := map[placement.Server]string{1: "v1.0-5-gabc", 2: ""}
+	want := map[placement.NodeID]string{1: "v1.0-5-gabc", 2: ""}
 	for i, n := range c.nodes {
 		if got := n.Versions(); !maps.Equal(got, want) {
 			t.Errorf("node %d: %v, want %v", i+1, got, want)
@@ -72,9 +72,9 @@ func TestJoinWaits(t *testing.T) {
 			if asked++; asked < 10 {
 				return nil, peer.ErrNotReady
 			}
-			return &peer.JoinAnswer{Server: 4}, nil
+			return &peer.JoinAnswer{Node: 4}, nil
 		})
-		if err != nil || answer.Server != 4 {
+		if err != nil || answer.Node != 4 {
 			t.Errorf("%+v, %v", answer, err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

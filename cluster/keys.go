@@ -29,7 +29,7 @@ type keyring struct {
 type keys struct {
 	wrapped, former []byte // that they come from
 	list            []sealKeyBytes
-	sealers         []*meta.Sealer
+	sealers         []*meta.Cipher
 }
 
 func newKeyring(file sealKeyBytes) (*keyring, error) {
@@ -108,7 +108,7 @@ func (n *Node) identity() (*tcp, *pki.Identity) {
 // anybody sees the state, whose secrets may be sealed with a new key.
 func (n *Node) takeKeys(s *meta.State) bool {
 	_, own := n.identity()
-	if own == nil || s.Server(n.self) == nil {
+	if own == nil || s.Node(n.self) == nil {
 		return false
 	}
 	wrapped, former := s.Keys(n.self)
@@ -174,7 +174,7 @@ const releaseOfKeys = 3
 // as that is due: see publicKey, replaceAuthority and reseal.
 func (n *Node) maintainKeys() {
 	s := n.State()
-	if srv := s.Server(n.self); srv == nil || srv.Incarnation == 0 {
+	if srv := s.Node(n.self); srv == nil || srv.Incarnation == 0 {
 		return
 	}
 	if key := n.publicKey(s); key != nil && n.publishing.CompareAndSwap(false, true) {
@@ -210,7 +210,7 @@ func (n *Node) replaceAuthority() {
 // are known by their keys.
 func replaceable(s *meta.State) bool {
 	return s.AuthorityDue() && s.Release() >= releaseOfKeys &&
-		!slices.ContainsFunc(s.Servers(), func(srv *meta.Server) bool { return s.PublicKey(srv.ID) == nil })
+		!slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return s.PublicKey(srv.ID) == nil })
 }
 
 // nextAuthority is the command that replaces the authority.
@@ -238,7 +238,7 @@ func (n *Node) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 		former = append(former, k[:]...)
 	}
 	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), SealedKey: sealer.Seal(caOwner, private), FormerKeys: sealer.Seal(keyOwner, former)}
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		public := s.PublicKey(srv.ID)
 		wrapped, err := pki.Wrap(public, key[:], keyOwner)
 		if err != nil {
@@ -256,7 +256,7 @@ func (n *Node) awaitAuthority(ctx context.Context) {
 	defer cancel()
 	for tick := time.NewTicker(n.opt.Times.Tick); ; {
 		s := n.State()
-		leaving := slices.ContainsFunc(s.Servers(), func(srv *meta.Server) bool { return srv.Leaving })
+		leaving := slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return srv.Leaving })
 		if !leaving && !replaceable(s) {
 			tick.Stop()
 			return

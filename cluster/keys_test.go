@@ -65,7 +65,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	c.nodes[3] = nil
 	resets := func() (sum uint64) {
 		for _, s := range one.net.(*tcp).Status() {
-			if s.Server == 3 {
+			if s.Node == 3 {
 				sum += s.Resets
 			}
 		}
@@ -73,7 +73,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	}
 	lost := resets()
 
-	if err := one.RemoveServer(ctx, "n2"); err != nil {
+	if err := one.RemoveNode(ctx, "n2"); err != nil {
 		t.Fatal(err)
 	}
 	replaced := func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() }
@@ -177,7 +177,7 @@ func TestRemovedWhileAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.nodes[2] = nil
-	if err := one.RemoveServer(ctx, "n3"); err != nil {
+	if err := one.RemoveNode(ctx, "n3"); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, one, func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() })

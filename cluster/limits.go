@@ -63,8 +63,8 @@ type budget struct {
 
 // silentKeeper has not answered, and is not asked until a time.
 type silentKeeper struct {
-	server placement.Server
-	until  time.Duration
+	node  placement.NodeID
+	until time.Duration
 }
 
 // take takes an amount. If the keeper does not answer, this node goes by an equal part of the limits: hosts never
@@ -72,7 +72,7 @@ type silentKeeper struct {
 // the answer the wait, all u64 and little-endian.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 	n := b.n
-	up := upServers(n.State())
+	up := upNodes(n.State())
 	parts := time.Duration(len(up))
 	alone := func() { done(b.own.Take(qos.Cost{amount[0] * parts, amount[1] * parts})) }
 	keeper := n.self
@@ -83,22 +83,22 @@ func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 		done(b.own.Take(amount))
 		return
 	}
-	if x := b.silent.Load(); x != nil && x.server == keeper && n.env.Clock.Now() < x.until {
+	if x := b.silent.Load(); x != nil && x.node == keeper && n.env.Clock.Now() < x.until {
 		alone()
 		return
 	}
-	le, missing, wait := binary.LittleEndian, []placement.Server{keeper}, time.Duration(0)
+	le, missing, wait := binary.LittleEndian, []placement.NodeID{keeper}, time.Duration(0)
 	question := le.AppendUint64(le.AppendUint64(b.disk[:], uint64(amount[0])), uint64(amount[1]))
 	n.fanOut(&fanout{request: wire.Message{Kind: wire.Ask, Code: askBudget, Body: question}, limit: n.opt.Times.Renewal / 2, // it is sent once
-		missing: func() []placement.Server { return missing },
-		accept: func(from placement.Server, body []byte) bool {
+		missing: func() []placement.NodeID { return missing },
+		accept: func(from placement.NodeID, body []byte) bool {
 			if from != keeper || len(body) != 8 || missing == nil {
 				return false
 			}
 			missing, wait = nil, time.Duration(le.Uint64(body))
 			return true
 		},
-		done: func(silent []placement.Server) {
+		done: func(silent []placement.NodeID) {
 			if len(silent) == 0 {
 				done(wait)
 				return

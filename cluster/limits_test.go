@@ -37,7 +37,7 @@ func limitOverAllNodes(t *testing.T) {
 		c.kill(i)
 		want("when a node has just died", 2*time.Second, 0.55)
 		other := c.nodes[(i+1)%3]
-		eventually(t, other.Node, func(s *meta.State) bool { return !s.Server(c.nodes[i].id).Down.IsZero() })
+		eventually(t, other.Node, func(s *meta.State) bool { return !s.Node(c.nodes[i].id).Down.IsZero() })
 		want("without a node", 4*time.Second, 0.9)
 		c.start(i)
 		c.settled()

@@ -47,7 +47,7 @@ func Init(ctx context.Context, opt Options, name string) error {
 }
 
 func memberError(opt *Options, id *identity) error {
-	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Server, id.Cluster),
+	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Node, id.Cluster),
 		Advice: "start it, or give an empty directory"}
 }
 
@@ -56,12 +56,12 @@ func (n *Node) makeAuthority(ctx context.Context) error {
 	if _, err := n.Propose(ctx, command(&metapb.UpdateServer{Server: uint32(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals})); err != nil {
 		return err
 	}
-	id := &identity{Cluster: hexID(n.State().ClusterID()), Server: n.self}
+	id := &identity{Cluster: hexID(n.State().ClusterID()), Node: n.self}
 	a, err := n.ensureAuthority(ctx)
 	if err != nil {
 		return err
 	}
-	own, err := a.Issue(pki.Name{Cluster: id.Cluster, Server: n.self}, n.env.Wall())
+	own, err := a.Issue(pki.Name{Cluster: id.Cluster, Node: n.self}, n.env.Wall())
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (n *Node) CreateToken(ctx context.Context, ttl time.Duration, uses int) (to
 	}
 	expires = n.env.Wall().Add(ttl)
 	t := peer.Token{Cluster: a.Cluster(), Fingerprint: pki.Fingerprint(a.Cert), Secret: peer.NewSecret()}
-	for _, s := range n.State().Servers() {
+	for _, s := range n.State().Nodes() {
 		t.Addrs = append(t.Addrs, s.Addresses...)
 	}
 	t.Addrs = t.Addrs[:min(len(t.Addrs), tokenAddrs)]
@@ -144,7 +144,7 @@ type JoinRequest struct {
 // JoinAnswer is what a new member has to know.
 type JoinAnswer struct {
 	Cluster meta.ID
-	Server  placement.Server
+	Node    placement.NodeID
 	SealKey [32]byte
 	Peers   []Peer
 }
@@ -166,21 +166,21 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 			done(JoinAnswer{}, err)
 			return
 		}
-		srv := s.ServerByName(r.Name)
+		srv := s.NodeByName(r.Name)
 		if srv == nil {
 			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
-		done(JoinAnswer{Cluster: s.ClusterID(), Server: srv.ID, SealKey: n.seal.key(), Peers: peersOf(s, srv.ID)}, nil)
+		done(JoinAnswer{Cluster: s.ClusterID(), Node: srv.ID, SealKey: n.seal.key(), Peers: peersOf(s, srv.ID)}, nil)
 	})
 }
 
 // peersOf returns the members but one, by number.
-func peersOf(s *meta.State, self placement.Server) []Peer {
+func peersOf(s *meta.State, self placement.NodeID) []Peer {
 	var out []Peer
-	for _, srv := range s.Servers() {
+	for _, srv := range s.Nodes() {
 		if srv.ID != self {
-			out = append(out, Peer{Server: srv.ID, Name: srv.Name, Addresses: srv.Addresses})
+			out = append(out, Peer{Node: srv.ID, Name: srv.Name, Addresses: srv.Addresses})
 		}
 	}
 	return out
@@ -192,7 +192,7 @@ func SaveMembership(env Env, a JoinAnswer) error {
 	if err := writeFile(env.FS, sealName, a.SealKey[:]); err != nil {
 		return err
 	}
-	return (&identity{Cluster: hexID(a.Cluster), Server: a.Server, Peers: a.Peers}).write(env.FS)
+	return (&identity{Cluster: hexID(a.Cluster), Node: a.Node, Peers: a.Peers}).write(env.FS)
 }
 
 // request is what a server with these options says when it joins.
@@ -255,12 +255,12 @@ func Join(ctx context.Context, opt Options, token string) error {
 	if err := own.Store(filepath.Join(opt.Dir, "tls")); err != nil {
 		return err
 	}
-	a := JoinAnswer{Cluster: t.Cluster, Server: answer.Server}
+	a := JoinAnswer{Cluster: t.Cluster, Node: answer.Node}
 	if copy(a.SealKey[:], answer.SealKey) != len(a.SealKey) {
 		return fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
 	}
 	for _, p := range answer.Members {
-		a.Peers = append(a.Peers, Peer{Server: p.Server, Name: p.Name, Addresses: p.Addrs})
+		a.Peers = append(a.Peers, Peer{Node: p.Node, Name: p.Name, Addresses: p.Addrs})
 	}
 	return SaveMembership(env, a)
 }
@@ -317,7 +317,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	}
 	if err != nil {
 		who := "a node"
-		if utf8.ValidString(q.Name) && len(q.Name) <= meta.MaxServerName {
+		if utf8.ValidString(q.Name) && len(q.Name) <= meta.MaxNodeName {
 			who = fmt.Sprintf("node %q", q.Name)
 		}
 		n.logRefusal(fmt.Sprintf("%s was not let in: %v", who, err))
@@ -341,13 +341,13 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	if x.err != nil {
 		return nil, x.err
 	}
-	cert, err := a.Sign(q.CSR, x.Server, n.env.Wall())
+	cert, err := a.Sign(q.CSR, x.Node, n.env.Wall())
 	if err != nil {
 		return nil, err
 	}
-	answer := &peer.JoinAnswer{Server: x.Server, Cert: cert, Authority: a.CertPEM(), SealKey: x.SealKey[:]}
+	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.SealKey[:]}
 	for _, p := range x.Peers {
-		answer.Members = append(answer.Members, peer.Peer{Server: p.Server, Addrs: p.Addresses, Name: p.Name})
+		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name})
 	}
 	return answer, nil
 }

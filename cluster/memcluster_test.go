@@ -35,7 +35,7 @@ type memCluster struct {
 // memServer is a server of a memCluster; it outlives its processes.
 type memServer struct {
 	*Node // nil: down
-	id    placement.Server
+	id    placement.NodeID
 	opt   Options
 	dir   *vfs.Memory
 	disk  *vfs.Memory
@@ -65,7 +65,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 	c := &memCluster{t: t, net: newMemNet(), began: time.Now().Add(-time.Hour)}
 	for i := range n {
 		name := fmt.Sprintf("n%d", i+1)
-		c.nodes = append(c.nodes, &memServer{id: placement.Server(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
+		c.nodes = append(c.nodes, &memServer{id: placement.NodeID(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
 			maps: pebblefs.NewCrashableMem(), rng: rand.New(rand.NewPCG(uint64(i), 41)), opt: Options{
 				Name: name, CacheBytes: 1 << 20, MemoryBytes: 64 << 20, Times: times.Default().Scale(scale),
 				Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
@@ -120,7 +120,7 @@ func (c *memCluster) env(s *memServer) Env {
 				b[i] = byte(s.rng.Uint32())
 			}
 		},
-		Transport: func(self placement.Server, h Handler) (Transport, error) {
+		Transport: func(self placement.NodeID, h Handler) (Transport, error) {
 			return c.net.port(self, h.(*Node).pool, h), nil
 		}}
 }

@@ -13,23 +13,23 @@ import (
 // is sent takes memDelay. A cut edge carries nothing and ends its connection.
 type memNet struct {
 	mu    sync.Mutex
-	ports map[placement.Server]*memPort
-	cuts  map[[2]placement.Server]bool
-	lost  func(from, to placement.Server, m *wire.Message) bool // what never arrives
+	ports map[placement.NodeID]*memPort
+	cuts  map[[2]placement.NodeID]bool
+	lost  func(from, to placement.NodeID, m *wire.Message) bool // what never arrives
 }
 
 func newMemNet() *memNet {
-	return &memNet{ports: map[placement.Server]*memPort{}, cuts: map[[2]placement.Server]bool{}}
+	return &memNet{ports: map[placement.NodeID]*memPort{}, cuts: map[[2]placement.NodeID]bool{}}
 }
 
 // memPort is a process's end.
 type memPort struct {
 	net         *memNet
-	self        placement.Server
+	self        placement.NodeID
 	pool        *slab.Pool
 	h           Handler
 	incarnation uint64
-	up          map[placement.Server]bool
+	up          map[placement.NodeID]bool
 
 	mu     sync.Mutex
 	more   *sync.Cond
@@ -47,8 +47,8 @@ type arrival struct {
 }
 
 // port plugs a process in.
-func (n *memNet) port(self placement.Server, pool *slab.Pool, h Handler) *memPort {
-	p := &memPort{net: n, self: self, pool: pool, h: h, up: map[placement.Server]bool{}, ended: make(chan struct{})}
+func (n *memNet) port(self placement.NodeID, pool *slab.Pool, h Handler) *memPort {
+	p := &memPort{net: n, self: self, pool: pool, h: h, up: map[placement.NodeID]bool{}, ended: make(chan struct{})}
 	p.more = sync.NewCond(&p.mu)
 	n.mu.Lock()
 	n.ports[self] = p
@@ -87,12 +87,12 @@ func (p *memPort) post(f func()) {
 	p.more.Signal()
 }
 
-func edgeOf(a, b placement.Server) [2]placement.Server {
-	return [2]placement.Server{min(a, b), max(a, b)}
+func edgeOf(a, b placement.NodeID) [2]placement.NodeID {
+	return [2]placement.NodeID{min(a, b), max(a, b)}
 }
 
 // Send implements Transport.
-func (p *memPort) Send(to placement.Server, m *wire.Message) bool {
+func (p *memPort) Send(to placement.NodeID, m *wire.Message) bool {
 	n := p.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -157,14 +157,14 @@ func (n *memNet) disconnect(p, q *memPort) {
 }
 
 // lose has the network lose what f says; nil: nothing.
-func (n *memNet) lose(f func(from, to placement.Server, m *wire.Message) bool) {
+func (n *memNet) lose(f func(from, to placement.NodeID, m *wire.Message) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lost = f
 }
 
 // cut takes an edge away, or gives it back.
-func (n *memNet) cut(a, b placement.Server, on bool) {
+func (n *memNet) cut(a, b placement.NodeID, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cuts[edgeOf(a, b)] = on

@@ -81,7 +81,7 @@ func (c *memCluster) linkAt(i int) placement.LinkID {
 	c.t.Helper()
 	s := c.nodes[0].State()
 	for _, id := range s.Links() {
-		if s.LinkServers(id)[0] == c.nodes[i].id {
+		if s.LinkNodes(id)[0] == c.nodes[i].id {
 			return id
 		}
 	}

@@ -18,11 +18,11 @@ const askTarget = 220
 
 // ServeTarget sets how this node answers AskTarget of other nodes. answer must neither block nor
 // keep the question. If it returns nil, it is asked again.
-func (n *Node) ServeTarget(answer func(from placement.Server, question []byte) []byte) {
+func (n *Node) ServeTarget(answer func(from placement.NodeID, question []byte) []byte) {
 	n.sessions.target.Store(&answer)
 }
 
-func (n *Node) answerTarget(from placement.Server, m *wire.Message) {
+func (n *Node) answerTarget(from placement.NodeID, m *wire.Message) {
 	if answer := n.sessions.target.Load(); answer != nil {
 		if body := (*answer)(from, m.Body); body != nil {
 			n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askTarget, Index: m.Index, Body: body})
@@ -32,26 +32,26 @@ func (n *Node) answerTarget(from placement.Server, m *wire.Message) {
 
 // AskTarget asks the target of another node, every half Times.Renewal, until it answers or ctx
 // ends, but for no longer than Times.Barrier. It needs neither a lease nor a majority.
-func (n *Node) AskTarget(ctx context.Context, to placement.Server, question []byte) ([]byte, error) {
-	if srv := n.State().Server(to); srv == nil || srv.Release < releaseOfAsk || n.net == nil {
+func (n *Node) AskTarget(ctx context.Context, to placement.NodeID, question []byte) ([]byte, error) {
+	if srv := n.State().Node(to); srv == nil || srv.Release < releaseOfAsk || n.net == nil {
 		return nil, fmt.Errorf("node %d is no member of release %d or later", to, releaseOfAsk)
 	}
 	return waitFor(ctx, func(done func([]byte, error)) {
 		var answer []byte
 		n.fanOut(&fanout{request: wire.Message{Kind: wire.Ask, Code: askTarget, Body: question}, limit: n.opt.Times.Barrier,
-			missing: func() []placement.Server {
+			missing: func() []placement.NodeID {
 				if answer != nil || ctx.Err() != nil {
 					return nil
 				}
-				return []placement.Server{to}
+				return []placement.NodeID{to}
 			},
-			accept: func(from placement.Server, body []byte) bool {
+			accept: func(from placement.NodeID, body []byte) bool {
 				if from == to && answer == nil {
 					answer = append([]byte{}, body...)
 				}
 				return from == to
 			},
-			done: func([]placement.Server) {
+			done: func([]placement.NodeID) {
 				if answer == nil {
 					done(nil, fmt.Errorf("node %d does not answer", to))
 					return

@@ -18,8 +18,8 @@ func drain(t *testing.T) {
 	c := newMemCluster(t, 4, 1)
 	c.drain("n4", true) // as if it were not there yet
 	l := newLoadOn(c, 16)
-	for i, to := range []placement.Server{4, 1} {
-		from := placement.Server(i + 1)
+	for i, to := range []placement.NodeID{4, 1} {
+		from := placement.NodeID(i + 1)
 		l.during(func() {
 			l.some()
 			c.drain(c.nodes[to-1].opt.Name, false)

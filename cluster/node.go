@@ -31,7 +31,7 @@ import (
 type Node struct {
 	opt   Options
 	env   Env
-	self  placement.Server
+	self  placement.NodeID
 	group *meta.Group
 	seal  *keyring
 	pool  *slab.Pool
@@ -74,7 +74,7 @@ type Node struct {
 	watchers     []func(*meta.State)
 	onLease      []func(bool)
 	onReach      []func()
-	isolatedFrom []placement.Server // for whose sake the portals are closed: see isolation.go
+	isolatedFrom []placement.NodeID // for whose sake the portals are closed: see isolation.go
 	lease        lease
 	leaseEnd     time.Duration // of the last lease that there was
 	leased       bool          // as was told last
@@ -135,7 +135,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 		n.greetPeers()
 	})
 	n.beginStart()
-	if env.Manual || len(n.State().Servers()) > 1 || n.self != 1 {
+	if env.Manual || len(n.State().Nodes()) > 1 || n.self != 1 {
 		return n, nil
 	}
 	<-n.ready
@@ -153,7 +153,7 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	if n.self = 1; id != nil {
-		n.self = id.Server
+		n.self = id.Node
 	}
 	if id != nil && id.Expelled != "" {
 		return n.notMemberError(id.Expelled)
@@ -194,7 +194,7 @@ func (n *Node) open() (err error) {
 func (n *Node) openGroup() (err error) {
 	n.group, err = meta.OpenGroup(meta.Config{
 		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Transport: raftTransport{n}, Rand: n.random(), Wall: n.env.Wall,
-		Manual: n.env.Manual, Healthy: n.healthy, OnLease: n.leaseChanged, Unreached: n.isolatedServers, Held: n.dataBytes.Load, OnLive: n.leasesChanged, OnFail: n.fail, Log: n.opt.Log,
+		Manual: n.env.Manual, Healthy: n.healthy, OnLease: n.leaseChanged, Unreached: n.isolatedNodes, Held: n.dataBytes.Load, OnLive: n.leasesChanged, OnFail: n.fail, Log: n.opt.Log,
 		OnReservation: n.reservationChanged, Witnessed: func(c meta.ID) uint64 { return witnessedIndex(n.env.Bricks, c, n.self) },
 	})
 	if err != nil {
@@ -280,7 +280,7 @@ func (n *Node) Failed() error {
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
 // Self is the server's number in the cluster.
-func (n *Node) Self() placement.Server { return n.self }
+func (n *Node) Self() placement.NodeID { return n.self }
 
 // fail ends the node's service for good.
 func (n *Node) fail(err error) {

@@ -32,13 +32,13 @@ func (n *Node) MaskLUN(ctx context.Context, target string, l meta.LUN) error {
 // TargetLimits replaces the lists of a meta.Target that are not nil here. An empty one is no limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
-	Servers      *[]placement.Server
+	Nodes        *[]placement.NodeID
 	PortalGroups *[]uint16
 }
 
 // LimitTarget says from where initiators may log in to a target, and at which portals.
 func (n *Node) LimitTarget(ctx context.Context, target string, l TargetLimits) error {
-	cmd := &metapb.LimitTarget{Target: target, Servers: numbersOf(l.Servers), PortalGroups: numbersOf(l.PortalGroups)}
+	cmd := &metapb.LimitTarget{Target: target, Servers: numbersOf(l.Nodes), PortalGroups: numbersOf(l.PortalGroups)}
 	if l.Subnets != nil {
 		cmd.Subnets = &metapb.LimitTarget_Texts{}
 		for _, p := range *l.Subnets {
@@ -49,7 +49,7 @@ func (n *Node) LimitTarget(ctx context.Context, target string, l TargetLimits) e
 	return err
 }
 
-func numbersOf[T uint16 | placement.Server](list *[]T) *metapb.LimitTarget_Numbers {
+func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbers {
 	if list == nil {
 		return nil
 	}

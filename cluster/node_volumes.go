@@ -100,7 +100,7 @@ func (n *Node) resumeFreeing() {
 // free gives this server's part of a family back, or of one of its nodes if the key names one, and
 // says so in the agreed state, unless it is among those that have done so. If it is cut short, the
 // next start takes it up again.
-func (n *Node) free(st *storage, what placement.Key, freed []placement.Server) {
+func (n *Node) free(st *storage, what placement.Key, freed []placement.NodeID) {
 	n.mu.Lock()
 	begin := !n.closed && !n.freeing[what] && !slices.Contains(freed, n.self)
 	if begin {

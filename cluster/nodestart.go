@@ -23,7 +23,7 @@ const startRetry = 200 * time.Millisecond
 // went down (R14).
 func (n *Node) beginStart() {
 	n.group.ReadIndexAsync(func(s *meta.State, err error) {
-		if err == nil && s.Server(n.self) == nil {
+		if err == nil && s.Node(n.self) == nil {
 			err = fmt.Errorf("node %d is not in the agreed state", n.self)
 			if s.ClusterID() != (meta.ID{}) {
 				n.fail(n.notMemberError(""))
@@ -109,7 +109,7 @@ func (n *Node) start(s *meta.State) {
 // failStart ends the start, after writing the reason into the events, which all nodes show.
 func (n *Node) failStart(err error) {
 	name := n.opt.Name
-	if srv := n.State().Server(n.self); srv != nil {
+	if srv := n.State().Node(n.self); srv != nil {
 		name = srv.Name
 	}
 	n.logEvent("refused", fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
@@ -123,7 +123,7 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
 			n.fail(err)
 			return
 		}
-		incarnation := s.Server(n.self).Incarnation
+		incarnation := s.Node(n.self).Incarnation
 		n.run(func() { n.serve(incarnation, id) })
 	})
 }
@@ -139,7 +139,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 	if err != nil && !errors.Is(err, brick.ErrNoBrick) {
 		return id, err
 	}
-	srv := s.Server(n.self)
+	srv := s.Node(n.self)
 	id = brick.Identity{Cluster: s.ClusterID(), Server: uint32(n.self)}
 	switch {
 	case super != nil && (super.Cluster != id.Cluster || super.Server != id.Server):
@@ -256,7 +256,7 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	n.storage.Store(s)
 	s.replica.Apply(n.State())
 	for _, p := range n.up.list() {
-		s.replica.Up(p.server, p.incarnation)
+		s.replica.Up(p.node, p.incarnation)
 	}
 	if l := n.leaseNow(); l.until != 0 {
 		s.replica.SetLease(l.until, l.index)

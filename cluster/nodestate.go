@@ -83,7 +83,7 @@ func (n *Node) setPeers(list []Peer) {
 	}
 	n.mu.Lock()
 	same := slices.EqualFunc(list, n.members, func(a, b Peer) bool {
-		return a.Server == b.Server && a.Name == b.Name && slices.Equal(a.Addresses, b.Addresses)
+		return a.Node == b.Node && a.Name == b.Name && slices.Equal(a.Addresses, b.Addresses)
 	})
 	if len(list) == 0 && len(n.members) > 0 && n.State().ClusterID() == (meta.ID{}) {
 		same = true // not known yet; those of the identity stay
@@ -170,14 +170,14 @@ type peerTable struct {
 }
 
 type peerUp struct {
-	server      placement.Server
+	node        placement.NodeID
 	incarnation uint64
 }
 
-func (t *peerTable) set(p placement.Server, incarnation uint64, up bool) {
+func (t *peerTable) set(p placement.NodeID, incarnation uint64, up bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.up = slices.DeleteFunc(slices.Clone(t.up), func(x peerUp) bool { return x.server == p })
+	t.up = slices.DeleteFunc(slices.Clone(t.up), func(x peerUp) bool { return x.node == p })
 	if up {
 		t.up = append(t.up, peerUp{p, incarnation})
 	}
@@ -193,12 +193,12 @@ func (t *peerTable) list() []peerUp {
 type raftTransport struct{ n *Node }
 
 // Send implements meta.Transport.
-func (a raftTransport) Send(to placement.Server, body []byte) bool {
+func (a raftTransport) Send(to placement.NodeID, body []byte) bool {
 	return a.n.net != nil && a.n.net.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }
 
 // Up, Down and Receive implement Handler.
-func (n *Node) Up(peer placement.Server, incarnation uint64) {
+func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
 	n.applying.Lock()
 	n.up.set(peer, incarnation, true)
 	if s := n.storage.Load(); s != nil {
@@ -209,7 +209,7 @@ func (n *Node) Up(peer placement.Server, incarnation uint64) {
 }
 
 // Down: see Handler.
-func (n *Node) Down(peer placement.Server) {
+func (n *Node) Down(peer placement.NodeID) {
 	n.applying.Lock()
 	n.up.set(peer, 0, false)
 	if s := n.storage.Load(); s != nil {
@@ -223,7 +223,7 @@ func (n *Node) Down(peer placement.Server) {
 }
 
 // Receive: see Handler.
-func (n *Node) Receive(from placement.Server, incarnation uint64, m *wire.Message) {
+func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	group := n.readyGroup.Load()
 	if group == nil {
 		return // raft's are all that can come so early, and it says everything again
@@ -261,7 +261,7 @@ func (n *Node) Receive(from placement.Server, incarnation uint64, m *wire.Messag
 }
 
 // answerNotReady answers requests to this server's replica, which has not opened yet.
-func (n *Node) answerNotReady(from placement.Server, m *wire.Message) {
+func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Op: m.Op, Status: wire.NotReady, Link: m.Link, Key: m.Key}
 	switch m.Kind {
 	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:

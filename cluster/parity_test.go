@@ -159,7 +159,7 @@ func sealedSnapshots(t *testing.T) {
 	d := newModelled(t, 3, "parity:2+1", size, time.Minute)
 	n, first := d.nodes[0], slices.Clone(d.want)
 	for i, name := range []string{"one", "two"} {
-		_, err := n.Cut(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
+		_, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
 		d.must(err)
 		d.write(0, size/2)
 		d.takes(size, (size+i*size/2)*3/2)
@@ -186,7 +186,7 @@ func writeWhileSealed(t *testing.T) {
 	d.takes(2*size, 0)
 	s := d.nodes[0].State()
 	link := s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, 0))
-	holder := d.nodes[slices.IndexFunc(d.nodes, func(x *memServer) bool { return !slices.Contains(s.LinkServers(link), x.id) })]
+	holder := d.nodes[slices.IndexFunc(d.nodes, func(x *memServer) bool { return !slices.Contains(s.LinkNodes(link), x.id) })]
 	putting, written := make(chan struct{}), make(chan struct{})
 	holder.spy(func(kind vfs.Kind, _ int) {
 		if kind == vfs.OpWrite {

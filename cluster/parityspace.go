@@ -59,7 +59,7 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 
 // counted returns how many copies and places of each link of a placement the answers cover, on
 // average. Neither is zero. One that is being filled counts as half.
-func counted[T any](s *meta.State, g *placement.GMap, answers map[placement.Server]T) (copies, places float64) {
+func counted[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {
 		case !answered || !s.Serves(b):

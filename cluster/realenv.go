@@ -120,13 +120,13 @@ func restoreIdentity(opt *Options, dir vfs.FS) (*identity, error) {
 		return nil, nil
 	}
 	opt.Log.Warn("the node's identity file was missing, and is made anew from its certificate", "file", filepath.Join(opt.Dir, identityName))
-	id := &identity{Cluster: hexID(own.Name().Cluster), Server: own.Name().Server}
+	id := &identity{Cluster: hexID(own.Name().Cluster), Node: own.Name().Node}
 	return id, id.write(dir)
 }
 
 // transportOf returns what makes a real node's connections.
-func transportOf(opt *Options, id *identity) func(placement.Server, Handler) (Transport, error) {
-	return func(self placement.Server, h Handler) (Transport, error) {
+func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Transport, error) {
+	return func(self placement.NodeID, h Handler) (Transport, error) {
 		own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
 		if err != nil && !(opt.Plain && errors.Is(err, fs.ErrNotExist)) {
 			if errors.Is(err, fs.ErrPermission) {
@@ -134,18 +134,18 @@ func transportOf(opt *Options, id *identity) func(placement.Server, Handler) (Tr
 			}
 			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: err.Error(), Advice: adviceTLS}
 		}
-		if want := (pki.Name{Cluster: id.Cluster, Server: self}); own != nil && own.Name() != want {
+		if want := (pki.Name{Cluster: id.Cluster, Node: self}); own != nil && own.Name() != want {
 			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: fmt.Sprintf("it is of node %d of cluster %x, this is node %d of cluster %x",
-				own.Name().Server, own.Name().Cluster, self, id.Cluster), Advice: adviceTLS}
+				own.Name().Node, own.Name().Cluster, self, id.Cluster), Advice: adviceTLS}
 		}
 		n := h.(*Node)
 		if own != nil {
-			own.Known = func(id placement.Server) []byte { return n.State().PublicKey(id) }
+			own.Known = func(id placement.NodeID) []byte { return n.State().PublicKey(id) }
 		}
 		o := peer.Options{
 			Cluster: id.Cluster, Self: self, Release: releaseText(opt.Version), TLS: own,
 			Plain: opt.Plain, Pool: n.pool, Handler: h, Joiner: joiner{n}, Clock: times.Real{}, Times: opt.Times, Log: opt.Log,
-			WasRemoved: func(id placement.Server) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
+			WasRemoved: func(id placement.NodeID) bool { return n.State().Gone(id) }, Refused: n.logRefusal, Expelled: n.handleExpelled,
 		}
 		if a := opt.addresses(); len(a) > 0 {
 			o.Advertise = a[0]
@@ -173,11 +173,11 @@ func releaseText(version string) string {
 }
 
 // Versions are what the servers' programs call themselves, as far as this server has heard.
-func (n *Node) Versions() map[placement.Server]string {
-	out := map[placement.Server]string{n.self: n.opt.Version}
+func (n *Node) Versions() map[placement.NodeID]string {
+	out := map[placement.NodeID]string{n.self: n.opt.Version}
 	if t, ok := n.net.(*tcp); ok {
 		for _, s := range t.Status() {
-			_, out[s.Server], _ = strings.Cut(s.Release, " ")
+			_, out[s.Node], _ = strings.Cut(s.Release, " ")
 		}
 	}
 	return out
@@ -226,7 +226,7 @@ func (n *Node) renewNow(own *pki.Identity) error {
 }
 
 // Connected reports whether this server is connected to another one at present.
-func (n *Node) Connected(id placement.Server) bool {
+func (n *Node) Connected(id placement.NodeID) bool {
 	t, ok := n.net.(*tcp)
 	return ok && t.Peers.Connected(id, wire.ClassRaft)
 }
@@ -274,7 +274,7 @@ func (t *tcp) SetPeers(list []Peer) {
 				addrs = append(addrs, a)
 			}
 		}
-		out[i] = peer.Peer{Server: p.Server, Addrs: addrs, Name: p.Name}
+		out[i] = peer.Peer{Node: p.Node, Addrs: addrs, Name: p.Name}
 	}
 	t.Peers.SetPeers(out)
 }

@@ -126,11 +126,11 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 	if err != nil {
 		return nil, err
 	}
-	self := placement.Server(1)
+	self := placement.NodeID(1)
 	if id != nil {
-		self, r.Expelled = id.Server, strings.TrimPrefix(id.Expelled, ", says ")
+		self, r.Expelled = id.Node, strings.TrimPrefix(id.Expelled, ", says ")
 	} else if len(bricks) > 0 {
-		self = placement.Server(bricks[0].super.Server)
+		self = placement.NodeID(bricks[0].super.Server)
 	}
 	if r.Leased, err = readLastLease(env.FS); err != nil {
 		return nil, err
@@ -146,31 +146,31 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 }
 
 // inspect finds out what would be left.
-func (r *Recovery) inspect(opt *Options, self placement.Server, keep []string, bricks []closedBrick) error {
+func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, bricks []closedBrick) error {
 	if err := r.chooseState(self, bricks); err != nil {
 		return err
 	}
 	s := r.survivor.State()
-	srv := s.Server(self)
+	srv := s.Node(self)
 	if srv == nil {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d in the agreed state of %s", self, opt.Dir), Why: "it never was a member that others agreed with",
 			Advice: "recover from another node"}
 	}
 	r.Server, r.Keep = srv.Name, keep
 	for _, name := range keep {
-		o := s.ServerByName(name)
+		o := s.NodeByName(name)
 		if o == nil || o.ID == self {
 			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is no other member of this cluster", Advice: "the others are " + names(s, self)}
 		}
 		r.change.Keep = append(r.change.Keep, o.ID)
 	}
-	for _, o := range s.Servers() {
+	for _, o := range s.Nodes() {
 		if o.ID != self && !slices.Contains(r.change.Keep, o.ID) {
 			r.Lost = append(r.Lost, o.Name)
 		}
 	}
 	r.compareBricks(s, srv, bricks)
-	left := append([]placement.Server{self}, r.change.Keep...)
+	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
 		return errWhole(r.Server)
 	}
@@ -188,9 +188,9 @@ func (r *Recovery) inspect(opt *Options, self placement.Server, keep []string, b
 	return err
 }
 
-func names(s *meta.State, but placement.Server) string {
+func names(s *meta.State, but placement.NodeID) string {
 	var out []string
-	for _, v := range s.Servers() {
+	for _, v := range s.Nodes() {
 		if v.ID != but {
 			out = append(out, v.Name)
 		}
@@ -199,7 +199,7 @@ func names(s *meta.State, but placement.Server) string {
 }
 
 // outlook says what there is of a disk on the servers that are left, without their absent bricks.
-func outlook(s *meta.State, d *meta.Disk, left []placement.Server, absent []placement.Brick) Outlook {
+func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }
 	g := s.GMap(s.Family(d.Family).GMap)
@@ -252,10 +252,10 @@ func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, patience ti
 		mu sync.Mutex
 	)
 	for _, name := range r.Lost {
-		srv := s.ServerByName(name)
+		srv := s.NodeByName(name)
 		for _, addr := range srv.Addresses {
 			wg.Go(func() {
-				if !peer.Alive(ctx, own, pki.Name{Cluster: s.ClusterID(), Server: srv.ID}, addr) {
+				if !peer.Alive(ctx, own, pki.Name{Cluster: s.ClusterID(), Node: srv.ID}, addr) {
 					return
 				}
 				mu.Lock()
@@ -296,9 +296,9 @@ func (r *Recovery) Do(who string) error {
 // errAnswers refuses to give up servers that answer.
 func (r *Recovery) errAnswers() error {
 	s := r.survivor.State()
-	var running []placement.Server
+	var running []placement.NodeID
 	for _, name := range r.Answer {
-		running = append(running, s.ServerByName(name).ID)
+		running = append(running, s.NodeByName(name).ID)
 	}
 	advice := "start it if it does not serve; if it is to be given up all the same, switch it off for good first"
 	if s.Majority(running) {

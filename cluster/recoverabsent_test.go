@@ -57,7 +57,7 @@ func TestRecoverWithAbsentBrick(t *testing.T) {
 func TestRecoverInWorkingCluster(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 3, 1)
-		eventually(t, x.nodes[2].Node, func(s *meta.State) bool { return s.Majority([]placement.Server{2, 3}) })
+		eventually(t, x.nodes[2].Node, func(s *meta.State) bool { return s.Majority([]placement.NodeID{2, 3}) })
 		<-time.After(time.Second) // of virtual time
 		x.kill(2)
 		s := x.nodes[2]

@@ -40,7 +40,7 @@ func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 
 // chooseState goes on from the newest copy on a brick if the directory's state is older. It refuses
 // bricks of other servers.
-func (r *Recovery) chooseState(self placement.Server, bricks []closedBrick) error {
+func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) error {
 	if len(bricks) == 0 {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (r *Recovery) chooseState(self placement.Server, bricks []closedBrick) erro
 
 // findAbsent sets r.Absent, and returns the bricks of srv whose data cannot be counted on. A stale state
 // does not say which data has moved to an absent brick, so then the result has all bricks.
-func (r *Recovery) findAbsent(srv *meta.Server, bricks []closedBrick) (absent []placement.Brick) {
+func (r *Recovery) findAbsent(srv *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
 	for _, e := range r.env.Bricks { // a stale state may not know the brick
 		if r.Stale && !slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.opt.Path == e.Path }) {
 			r.Absent = append(r.Absent, e.Path)
@@ -99,7 +99,7 @@ func (r *Recovery) findAbsent(srv *meta.Server, bricks []closedBrick) (absent []
 
 // compareBricks finds out whether the bricks know of later events than s (R14), and which numbers
 // they have seen.
-func (r *Recovery) compareBricks(s *meta.State, srv *meta.Server, bricks []closedBrick) {
+func (r *Recovery) compareBricks(s *meta.State, srv *meta.Node, bricks []closedBrick) {
 	c := &r.change
 	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, meta.Holdings{}
 	for _, b := range bricks {

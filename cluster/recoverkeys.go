@@ -32,7 +32,7 @@ type recoveredKeys struct {
 // or nil.
 func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	s := r.survivor.State()
-	self := s.ServerByName(r.Server).ID
+	self := s.NodeByName(r.Server).ID
 	var key sealKeyBytes // stays zero, which opens nothing, if there is no file
 	_, err := r.env.FS.Stat(sealName)
 	if err == nil {
@@ -100,14 +100,14 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 // before the state is written, so an interrupted recovery can be repeated.
 func (r *Recovery) restoreKeys() error {
 	k, s := r.keys, r.survivor.State()
-	self := s.ServerByName(r.Server).ID
+	self := s.NodeByName(r.Server).ID
 	if k.authority == nil {
 		if err := r.newAuthority(s.ClusterID()); err != nil {
 			return err
 		}
 	}
 	if k.certificate != "" {
-		own, err := k.authority.Issue(pki.Name{Cluster: s.ClusterID(), Server: self}, r.env.Wall())
+		own, err := k.authority.Issue(pki.Name{Cluster: s.ClusterID(), Node: self}, r.env.Wall())
 		if err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ func (r *Recovery) restoreKeys() error {
 	if !k.member || r.id != nil {
 		return nil
 	}
-	return (&identity{Cluster: hexID(s.ClusterID()), Server: self}).write(r.env.FS)
+	return (&identity{Cluster: hexID(s.ClusterID()), Node: self}).write(r.env.FS)
 }
 
 // newAuthority makes a certificate authority for the recovered state, sealed with the directory's key.

@@ -107,7 +107,7 @@ func (n *Node) cutForCopies(disk meta.ID, done func()) {
 	}
 	id := n.newID() // a token must not find another snapshot of the same name
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
-	n.CutAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) { // all look what has come of it
+	n.SnapshotAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) { // all look what has come of it
 		c.mu.Lock()
 		all := c.waiting[disk]
 		delete(c.waiting, disk)
@@ -245,7 +245,7 @@ func (n *Node) tendSources() {
 	}
 	for _, d := range s.Disks() {
 		if s.AwaitsCut(d) {
-			n.CutAsync([]CutDisk{{Disk: d.Name}}, nil, func(*meta.State, error) {})
+			n.SnapshotAsync([]CutDisk{{Disk: d.Name}}, nil, func(*meta.State, error) {})
 		}
 	}
 }

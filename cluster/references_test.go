@@ -192,7 +192,7 @@ func referenceIsAWrite(t *testing.T, meanwhile func(*modelled)) {
 	<-time.After(time.Second) // all know the source
 	var held atomic.Bool
 	held.Store(true)
-	d.net.lose(func(from, _ placement.Server, m *wire.Message) bool {
+	d.net.lose(func(from, _ placement.NodeID, m *wire.Message) bool {
 		return from == n.id && held.Load() && bytes.Contains(m.Body, []byte(source.Snapshot))
 	})
 	made := make(chan bool)
@@ -258,10 +258,10 @@ func headMissesBlocksOverReference(t *testing.T) {
 	d := newReferring(t, 2)
 	d.copyByMap(2*mebi, 0, mebi)
 	d.write(0, placement.ChunkSize/2)
-	d.net.lose(func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.Fetch && m.Code != 0 }) // so it is not filled
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Fetch && m.Code != 0 }) // so it is not filled
 	l, key := d.nodes[0].State().LinkInfo(d.link()), placement.Key{Family: d.family, Node: 2}
 	marked := make(chan error, 1)
-	head := d.nodes[l.Servers[l.Head]-1].storage.Load().bricks[0]
+	head := d.nodes[l.Nodes[l.Head]-1].storage.Load().bricks[0]
 	head.AddMissing(l.ID, placement.BucketOf(d.family, 0), []brick.Mark{{Key: key, Mask: placement.Full}}, placement.Stamp{}, func(err error) { marked <- err })
 	d.must(<-marked)
 	d.write(placement.ChunkSize-512, 512)

@@ -133,7 +133,7 @@ func syncMakesCertain(t *testing.T) {
 	if err := c.nodes[leader].Reservations(id).Store(t.Context(), []byte("mine"), 0, true); err != nil {
 		t.Fatal(err)
 	}
-	asker, other := placement.Server((leader+1)%3+1), placement.Server((leader+2)%3+1)
+	asker, other := placement.NodeID((leader+1)%3+1), placement.NodeID((leader+2)%3+1)
 	n := c.nodes[asker-1]
 	sync := func() <-chan error {
 		done := make(chan error, 1)

@@ -47,7 +47,7 @@ func brickSetBack(t *testing.T) {
 	c.start(2)
 	c.whole(0)
 	if !slices.ContainsFunc(c.nodes[0].State().Events(), func(e *meta.Event) bool {
-		return e.Server == 3 && strings.Contains(e.Text, "older than before")
+		return e.Node == 3 && strings.Contains(e.Text, "older than before")
 	}) {
 		t.Error("nobody has noticed")
 	}

@@ -110,7 +110,7 @@ func TestScheduleFails(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
-		_, err := n.Cut(ctx, []CutDisk{{Disk: "data", Snapshot: "base"}}, nil)
+		_, err := n.Snapshot(ctx, []CutDisk{{Disk: "data", Snapshot: "base"}}, nil)
 		c.must(err)
 		for i := 0; err == nil; i++ { // until the disk has reached its limit
 			_, err = n.CreateDisk(ctx, DiskSpec{Name: fmt.Sprint("clone", i), FromDisk: "data", FromSnapshot: "base"})

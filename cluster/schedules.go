@@ -90,14 +90,14 @@ func (n *Node) proposeIfAny(cmd *metapb.Command) {
 	}
 }
 
-// upServers returns the servers that hold data and are up, in the same order at every node.
-func upServers(s *meta.State) []*meta.Server {
-	return slices.DeleteFunc(s.DataServers(), func(v *meta.Server) bool { return !v.Down.IsZero() })
+// upNodes returns the servers that hold data and are up, in the same order at every node.
+func upNodes(s *meta.State) []*meta.Node {
+	return slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return !v.Down.IsZero() })
 }
 
 // isFirstUp reports whether this node is the first one that holds data and is up.
 func (n *Node) isFirstUp(s *meta.State) bool {
-	up := upServers(s)
+	up := upNodes(s)
 	return len(up) > 0 && up[0].ID == n.self && n.Leased()
 }
 
@@ -154,7 +154,7 @@ func (r *scheduler) create(s *meta.State, x *meta.Schedule, step scheduleStep, n
 	for _, id := range x.Disks {
 		disks = append(disks, CutDisk{Disk: s.DiskByID(id).Name, Snapshot: name})
 	}
-	r.n.CutAsync(disks, []string{meta.ScheduleLabel + x.Name}, func(_ *meta.State, err error) {
+	r.n.SnapshotAsync(disks, []string{meta.ScheduleLabel + x.Name}, func(_ *meta.State, err error) {
 		if err != nil && !errors.Is(err, meta.ErrExists) { // then another node has just made it
 			r.failed(step, "it cannot create a snapshot", err)
 		}

@@ -130,7 +130,7 @@ func scrubUnderWrites(t *testing.T) {
 	d := newModelled(t, 3, "mirror", placement.ChunkSize, 0)
 	d.takes(2*placement.ChunkSize, 0)
 	v, tag := d.volume(0, "data"), atomic.Uint64{}
-	slow := d.nodes[d.nodes[0].State().LinkServers(d.link())[1]-1]
+	slow := d.nodes[d.nodes[0].State().LinkNodes(d.link())[1]-1]
 	slow.spy(func(kind vfs.Kind, bytes int) { // this copy finds what comes after the other has looked
 		if kind == vfs.OpRead && bytes == placement.ChunkSize && tag.Add(1)%2 == 1 {
 			<-time.After(time.Millisecond)

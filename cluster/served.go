@@ -34,7 +34,7 @@ type servedIndex struct {
 }
 
 type servedQuestion struct {
-	from          placement.Server
+	from          placement.NodeID
 	number, index uint64
 }
 
@@ -64,15 +64,15 @@ func (n *Node) Served(index uint64) {
 // AwaitServed waits until every node serves initiators what was agreed on up to index. It
 // returns, by number, the nodes that may serve and have not confirmed this within 2 Times.Lease.
 // It waits for a node that has died only until its death is known.
-func (n *Node) AwaitServed(ctx context.Context, index uint64) (silent []placement.Server, err error) {
-	return waitFor(ctx, func(done func([]placement.Server, error)) {
+func (n *Node) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
+	return waitFor(ctx, func(done func([]placement.NodeID, error)) {
 		n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askServed, Body: binary.LittleEndian.AppendUint64(nil, index)},
-			func(placement.Server, []byte) bool { return true }, func(silent []placement.Server) { done(silent, nil) })
+			func(placement.NodeID, []byte) bool { return true }, func(silent []placement.NodeID) { done(silent, nil) })
 	})
 }
 
 // answerAsk answers another server's Ask, at once or when the answer is known.
-func (n *Node) answerAsk(from placement.Server, m *wire.Message) {
+func (n *Node) answerAsk(from placement.NodeID, m *wire.Message) {
 	switch {
 	case m.Code == askServed && len(m.Body) == 8:
 		q := servedQuestion{from, m.Index, binary.LittleEndian.Uint64(m.Body)}

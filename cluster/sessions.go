@@ -21,9 +21,9 @@ import (
 type SessionCount struct {
 	// At has the sessions of each target that has any, for each server that
 	// answered.
-	At map[placement.Server]map[string]int
+	At map[placement.NodeID]map[string]int
 	// Silent are servers that may have sessions and did not answer, by number.
-	Silent []placement.Server
+	Silent []placement.NodeID
 }
 
 // localSessions is what this node answers of its sessions; nil: not known yet.
@@ -31,7 +31,7 @@ type localSessions struct {
 	mu     sync.Mutex
 	count  func() map[string]int
 	logins func(target string) []string
-	target atomic.Pointer[func(from placement.Server, question []byte) []byte] // see ServeTarget
+	target atomic.Pointer[func(from placement.NodeID, question []byte) []byte] // see ServeTarget
 
 	reporter atomic.Pointer[Reporter] // see ServeReports
 }
@@ -66,14 +66,14 @@ func (n *Node) CountSessionsAsync(done func(SessionCount, error)) {
 			done(SessionCount{}, err)
 			return
 		}
-		c := SessionCount{At: map[placement.Server]map[string]int{}}
-		n.askNodes(0, wire.Message{Kind: wire.Sessions}, func(from placement.Server, body []byte) bool {
+		c := SessionCount{At: map[placement.NodeID]map[string]int{}}
+		n.askNodes(0, wire.Message{Kind: wire.Sessions}, func(from placement.NodeID, body []byte) bool {
 			count, ok := parseSessions(body)
 			if ok {
 				c.At[from] = count
 			}
 			return ok
-		}, func(silent []placement.Server) {
+		}, func(silent []placement.NodeID) {
 			c.Silent = silent
 			if own, _ := n.sessions.get(); own != nil {
 				c.At[n.self] = own()
@@ -87,8 +87,8 @@ func (n *Node) CountSessionsAsync(done func(SessionCount, error)) {
 
 // Logins are the initiators that are logged in to a target.
 type Logins struct {
-	At     map[placement.Server][]string // by the server that answered; only those with any
-	Silent []placement.Server            // servers that may have some and did not answer, by number
+	At     map[placement.NodeID][]string // by the server that answered; only those with any
+	Silent []placement.NodeID            // servers that may have some and did not answer, by number
 }
 
 // Logins asks all servers which initiators are logged in to a target, like
@@ -100,19 +100,19 @@ func (n *Node) Logins(ctx context.Context, target string) (Logins, error) {
 				done(Logins{}, err)
 				return
 			}
-			l := Logins{At: map[placement.Server][]string{}}
-			for _, srv := range s.Servers() {
+			l := Logins{At: map[placement.NodeID][]string{}}
+			for _, srv := range s.Nodes() {
 				if srv.Kind != meta.Witness && srv.Release < releaseOfAsk && srv.Down.IsZero() && srv.Incarnation > 0 {
 					l.Silent = append(l.Silent, srv.ID)
 				}
 			}
-			n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askLogins, Body: []byte(target)}, func(from placement.Server, body []byte) bool {
+			n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askLogins, Body: []byte(target)}, func(from placement.NodeID, body []byte) bool {
 				names, ok := parseNames(body)
 				if ok && len(names) > 0 {
 					l.At[from] = names
 				}
 				return ok
-			}, func(silent []placement.Server) {
+			}, func(silent []placement.NodeID) {
 				l.Silent = append(l.Silent, silent...)
 				if _, own := n.sessions.get(); own == nil {
 					l.Silent = append(l.Silent, n.self)
@@ -164,7 +164,7 @@ func whenAll(n int, done func(error)) func(error) {
 }
 
 // answerSessions tells another server how many sessions each target has here.
-func (n *Node) answerSessions(from placement.Server, question uint64) {
+func (n *Node) answerSessions(from placement.NodeID, question uint64) {
 	own, _ := n.sessions.get()
 	if own == nil {
 		return // it asks again

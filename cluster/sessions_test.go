@@ -32,7 +32,7 @@ func countSessions(t *testing.T) {
 	}
 	c.nodes[0].ServeSessions(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, logins("host-a"))
 	c.nodes[1].ServeSessions(func() map[string]int { return map[string]int{"iqn.a": 1} }, logins("host-a", "a host \"b\""))
-	if got := count(0); !slices.Equal(got.Silent, []placement.Server{3}) {
+	if got := count(0); !slices.Equal(got.Silent, []placement.NodeID{3}) {
 		t.Errorf("n3 does not know yet, and does not count as silent: %+v", got)
 	}
 	c.nodes[2].ServeSessions(func() map[string]int { return nil }, logins())
@@ -46,12 +46,12 @@ func countSessions(t *testing.T) {
 		t.Errorf("who is logged in: %+v, %v", who, err)
 	}
 	c.net.cut(2, 3, true) // n1, which leads, hears both
-	if got := count(2); !slices.Equal(got.Silent, []placement.Server{2}) || got.At[2] != nil || got.At[1]["iqn.a"] != 2 {
+	if got := count(2); !slices.Equal(got.Silent, []placement.NodeID{2}) || got.At[2] != nil || got.At[1]["iqn.a"] != 2 {
 		t.Errorf("n2 can't be heard by n3: %+v", got)
 	}
 	c.net.cut(2, 3, false)
 	c.kill(1)
-	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return !s.Server(2).Down.IsZero() })
+	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return !s.Node(2).Down.IsZero() })
 	if got := count(0); len(got.Silent) > 0 || got.At[2] != nil || got.At[1]["iqn.a"] != 2 {
 		t.Errorf("n2 is dead: %+v", got)
 	}
@@ -76,11 +76,11 @@ func logins(names ...string) func(string) []string {
 func TestStaleAnswers(t *testing.T) {
 	n := &Node{self: 1}
 	n.state.Store(&meta.State{})
-	var answered []placement.Server
+	var answered []placement.NodeID
 	ended := false
-	n.fanouts.list = []*fanout{{n: n, request: wire.Message{Kind: wire.Sessions, Index: 7}, done: func([]placement.Server) { ended = true },
-		missing: func() []placement.Server { return nil },
-		accept: func(from placement.Server, b []byte) bool {
+	n.fanouts.list = []*fanout{{n: n, request: wire.Message{Kind: wire.Sessions, Index: 7}, done: func([]placement.NodeID) { ended = true },
+		missing: func() []placement.NodeID { return nil },
+		accept: func(from placement.NodeID, b []byte) bool {
 			_, ok := parseSessions(b)
 			if ok {
 				answered = append(answered, from)
@@ -95,7 +95,7 @@ func TestStaleAnswers(t *testing.T) {
 	if len(answered) > 0 || ended {
 		t.Errorf("taken from %v", answered)
 	}
-	if n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 7, Body: body}); !slices.Equal(answered, []placement.Server{2}) || !ended {
+	if n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 7, Body: body}); !slices.Equal(answered, []placement.NodeID{2}) || !ended {
 		t.Errorf("the answer was not taken: %v, %t", answered, ended)
 	}
 }
@@ -110,7 +110,7 @@ func awaitServed(t *testing.T) {
 	serve := func(i int) { c.nodes[i].Watch(func(s *meta.State) { c.nodes[i].Served(s.Index()) }) }
 	serve(0)
 	serve(1)
-	change := func(name string) (silent []placement.Server, took time.Duration) {
+	change := func(name string) (silent []placement.NodeID, took time.Duration) {
 		t.Helper()
 		if err := c.nodes[0].CreateTarget(t.Context(), name); err != nil {
 			t.Fatal(err)
@@ -123,7 +123,7 @@ func awaitServed(t *testing.T) {
 		return silent, time.Since(began)
 	}
 	lease := c.nodes[0].opt.Times.Lease
-	if silent, took := change("iqn.2026-11.petal:a"); !slices.Equal(silent, []placement.Server{3}) || took > 3*lease {
+	if silent, took := change("iqn.2026-11.petal:a"); !slices.Equal(silent, []placement.NodeID{3}) || took > 3*lease {
 		t.Errorf("n3 says nothing: %v after %v", silent, took)
 	}
 	serve(2)

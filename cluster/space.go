@@ -17,8 +17,8 @@ type Space struct {
 	Percent   uint8  // how much of the fullest of these bricks is available
 }
 
-// serverSpace is an answer to askSpace: Held, then the bricks, little-endian.
-type serverSpace struct {
+// nodeSpace is an answer to askSpace: Held, then the bricks, little-endian.
+type nodeSpace struct {
 	Held   uint64 // bytes of the family in the server's copies, hot or sealed
 	Bricks []brickSpace
 }
@@ -33,19 +33,19 @@ type brickSpace struct {
 // It calls done once, after 2 Times.Lease at the latest. The bricks of a server that does not answer
 // are left out, and its copies are taken to be like the others.
 func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
-	answers := map[placement.Server]serverSpace{n.self: n.ownSpace(f)}
+	answers := map[placement.NodeID]nodeSpace{n.self: n.ownSpace(f)}
 	question := wire.Message{Kind: wire.Ask, Code: askSpace, Body: binary.LittleEndian.AppendUint32(nil, uint32(f))}
-	n.askNodes(releaseOfAsk, question, func(from placement.Server, body []byte) bool {
-		answer, ok := parseServerSpace(body)
+	n.askNodes(releaseOfAsk, question, func(from placement.NodeID, body []byte) bool {
+		answer, ok := parseNodeSpace(body)
 		if ok {
 			answers[from] = answer
 		}
 		return ok
-	}, func([]placement.Server) { done(spaceOf(n.State(), f, answers)) })
+	}, func([]placement.NodeID) { done(spaceOf(n.State(), f, answers)) })
 }
 
 // spaceOf puts the answers of the servers together.
-func spaceOf(s *meta.State, f placement.Family, answers map[placement.Server]serverSpace) Space {
+func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]nodeSpace) Space {
 	family := s.Family(f)
 	if family == nil {
 		return Space{}
@@ -95,7 +95,7 @@ func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 }
 
 // ownSpace is this server's answer to askSpace.
-func (n *Node) ownSpace(f placement.Family) (answer serverSpace) {
+func (n *Node) ownSpace(f placement.Family) (answer nodeSpace) {
 	st := n.storage.Load()
 	if st == nil {
 		return answer
@@ -109,17 +109,17 @@ func (n *Node) ownSpace(f placement.Family) (answer serverSpace) {
 	return answer
 }
 
-func (x serverSpace) encode() []byte {
+func (x nodeSpace) encode() []byte {
 	body, _ := binary.Append(binary.LittleEndian.AppendUint64(nil, x.Held), binary.LittleEndian, x.Bricks) // the size is fixed
 	return body
 }
 
-func parseServerSpace(body []byte) (x serverSpace, ok bool) {
+func parseNodeSpace(body []byte) (x nodeSpace, ok bool) {
 	size := binary.Size(brickSpace{})
 	if len(body) < 8 || (len(body)-8)%size != 0 {
 		return x, false
 	}
-	x = serverSpace{binary.LittleEndian.Uint64(body), make([]brickSpace, (len(body)-8)/size)}
+	x = nodeSpace{binary.LittleEndian.Uint64(body), make([]brickSpace, (len(body)-8)/size)}
 	_, err := binary.Decode(body[8:], binary.LittleEndian, x.Bricks)
 	return x, err == nil
 }

@@ -75,10 +75,10 @@ func TestSpace(t *testing.T) {
 }
 
 func FuzzServerSpace(f *testing.F) {
-	f.Add(serverSpace{7, []brickSpace{{0, 1, 2}, {3, 4, 5}}}.encode())
-	f.Add(serverSpace{}.encode())
+	f.Add(nodeSpace{7, []brickSpace{{0, 1, 2}, {3, 4, 5}}}.encode())
+	f.Add(nodeSpace{}.encode())
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if x, ok := parseServerSpace(body); ok && !bytes.Equal(x.encode(), body) {
+		if x, ok := parseNodeSpace(body); ok && !bytes.Equal(x.encode(), body) {
 			t.Errorf("% x is read as %+v", body, x)
 		}
 	})

@@ -29,7 +29,7 @@ func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*
 	if _, err := env.FS.Stat("meta"); errors.Is(err, fs.ErrNotExist) && id == nil {
 		return &standalone{opt: opt, env: env}, checkBricks(opt, env, meta.ID{})
 	}
-	if id != nil && id.Server != 1 {
+	if id != nil && id.Node != 1 {
 		return nil, memberError(opt, id)
 	}
 	g, err := meta.OpenGroup(meta.Config{FS: env.FS, Dir: "meta", Self: 1, Clock: env.Clock, Times: opt.Times, Transport: noTransport{}, Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), Wall: env.Wall, Log: opt.Log})
@@ -46,15 +46,15 @@ func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*
 // noTransport is the transport of a server that is alone.
 type noTransport struct{}
 
-func (noTransport) Send(placement.Server, []byte) bool { return false }
+func (noTransport) Send(placement.NodeID, []byte) bool { return false }
 
 func (a *standalone) check(ctx context.Context, id *identity) error {
 	s := a.group.State()
 	if s.ClusterID() == (meta.ID{}) && id == nil {
 		return nil // its first start was cut short
 	}
-	if len(s.Servers()) != 1 || len(s.Conf().Voters) != 1 {
-		return memberError(a.opt, &identity{Cluster: hexID(s.ClusterID()), Server: 1})
+	if len(s.Nodes()) != 1 || len(s.Conf().Voters) != 1 {
+		return memberError(a.opt, &identity{Cluster: hexID(s.ClusterID()), Node: 1})
 	}
 	s, err := a.group.ReadIndex(ctx) // with all that its log has
 	if err != nil {

@@ -46,7 +46,7 @@ func (x stateSource) Lagging(why error) {
 
 // witnessedIndex returns the highest index of a state that any brick of a server has seen. Bricks that
 // cannot be read or belong to another server are left out; that is reported when they are opened.
-func witnessedIndex(bricks []BrickEnv, cluster meta.ID, self placement.Server) (index uint64) {
+func witnessedIndex(bricks []BrickEnv, cluster meta.ID, self placement.NodeID) (index uint64) {
 	for _, b := range bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster == cluster && super.Server == uint32(self) {
 			c, _ := brick.ReadState(b.FS, super.Brick)
@@ -82,7 +82,7 @@ func (b *closedBrick) current() bool {
 	if b.state == nil || b.damage != nil || b.reached > b.state.Index() {
 		return false
 	}
-	srv := b.state.Server(placement.Server(b.super.Server))
+	srv := b.state.Node(placement.NodeID(b.super.Server))
 	return srv != nil && srv.Incarnation >= uint64(b.super.Incarnation)
 }
 

@@ -54,12 +54,12 @@ func (n *Node) RaftStatus() meta.Status { return n.group.Status() }
 
 // ReportDeath says that a server's process has died. A supervisor that knows this calls it, so
 // that nobody has to wait until the server's lease ends.
-func (n *Node) ReportDeath(server placement.Server, incarnation uint64) {
-	n.group.ReportDead(server, incarnation)
+func (n *Node) ReportDeath(node placement.NodeID, incarnation uint64) {
+	n.group.ReportDead(node, incarnation)
 }
 
-// RemoveServer takes a server out of the cluster for good.
-func (n *Node) RemoveServer(ctx context.Context, name string) error {
+// RemoveNode takes a server out of the cluster for good.
+func (n *Node) RemoveNode(ctx context.Context, name string) error {
 	_, err := n.Propose(ctx, command(&metapb.Leave{Name: name}))
 	return err
 }
@@ -67,8 +67,8 @@ func (n *Node) RemoveServer(ctx context.Context, name string) error {
 // ForceLink makes a server the only member of a link that is in sync, although it may lack
 // acknowledged writes. It is for links whose other members, which have those writes, are lost
 // for good.
-func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, server placement.Server, acceptLoss bool, who string) error {
-	m, ok := n.State().MemberOf(id, server)
+func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placement.NodeID, acceptLoss bool, who string) error {
+	m, ok := n.State().MemberOf(id, node)
 	if !ok {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is no member of it", Advice: "see `petal cluster status`"}
 	}

@@ -128,7 +128,7 @@ func switchDisk(t *testing.T) {
 		if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "copy", Size: 1 << 20, BlockSize: 512, Scheme: other}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Cut(t.Context(), []CutDisk{{Disk: "data", Snapshot: first}}, nil); err != nil {
+		if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: first}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.copyTo("copy", disk.ID, first, ""); err != nil {
@@ -159,7 +159,7 @@ func switchDisk(t *testing.T) {
 			t.Errorf("snapshot %s is not as it was: %v", x.Name, r.Err)
 		}
 	}
-	if _, err := n.Cut(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, meta.ErrInvalid) {
+	if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, meta.ErrInvalid) {
 		t.Errorf("the disk goes back to another family: %v", err)
 	}
 	if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "old", FromDisk: "data", FromSnapshot: "first0"}); err != nil {
@@ -249,10 +249,10 @@ func switchSettlesWrites(t *testing.T) {
 	s := n.State()
 	g := s.GMap(s.Family(s.Disk("data").Family).GMap)
 	l := s.LinkInfo(placement.LinkID{GMap: g.ID, Position: uint32(g.Table[placement.BucketOf(s.Disk("data").Family, 0)])})
-	head := slices.IndexFunc(c.nodes, func(x *memServer) bool { return x.id == l.Servers[l.Head] })
+	head := slices.IndexFunc(c.nodes, func(x *memServer) bool { return x.id == l.Nodes[l.Head] })
 	other := (head + 1) % len(c.nodes)
 	from, to := c.nodes[head].id, c.nodes[other].id
-	c.net.lose(func(a, b placement.Server, m *wire.Message) bool { return a == from && b == to && m.Kind == wire.Reply })
+	c.net.lose(func(a, b placement.NodeID, m *wire.Message) bool { return a == from && b == to && m.Kind == wire.Reply })
 	first, second := volumetest.Pattern(1, 4096), volumetest.Pattern(2, 4096)
 	unanswered := volumetest.Write(c.volume(other, "data"), 0, first, false)
 	for {

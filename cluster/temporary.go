@@ -32,7 +32,7 @@ func deleteAbandoned(n *Node, s *meta.State) {
 	for _, x := range s.TemporarySnapshots() {
 		owner, _ := x.Owner()
 		_, reserved := n.diskCopies.reserved.Load(x.Name)
-		v := s.Server(owner)
+		v := s.Node(owner)
 		if owner == n.self && !reserved || owner != n.self && (v == nil || !v.Down.IsZero()) && n.isFirstUp(s) {
 			deleteLater(n, s, x)
 		}

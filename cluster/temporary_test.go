@@ -27,7 +27,7 @@ func temporarySnapshots(t *testing.T) {
 		owner := c.nodes[2].Node
 		eventually(t, owner, func(s *meta.State) bool { return s.Disk("data") != nil })
 		x := ReserveSnapshot(owner, "export")
-		if _, err := owner.Cut(t.Context(), []CutDisk{{Disk: "data", Snapshot: x.Name}}, []string{x.Label}); err != nil {
+		if _, err := owner.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: x.Name}}, []string{x.Label}); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(20 * time.Second) // virtual time, and longer than the snapshots of finished copies stay

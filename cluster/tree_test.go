@@ -88,7 +88,7 @@ func (m *treeModel) act() {
 	off := m.rng.IntN(len(data)/512) * 512
 	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
 	cut := func(c CutDisk) bool { // it may be refused while links open, and has changed nothing then
-		_, err := n.Cut(ctx, []CutDisk{c}, nil)
+		_, err := n.Snapshot(ctx, []CutDisk{c}, nil)
 		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) && !errors.Is(err, meta.ErrNotYet) {
 			m.must(err)
 		}

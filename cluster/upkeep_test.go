@@ -43,7 +43,7 @@ func writeWhileRepaired(t *testing.T) {
 		d.reaches("nodes with the block in its extent", 2, func(s *memServer) int { return int(min(1, d.find(s, d.want)+1)) })
 		d.flip(s, d.block(0, 0))
 		held, repaired := make(chan []byte, 1), make(chan struct{})
-		d.net.lose(func(_, _ placement.Server, m *wire.Message) bool {
+		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
 			if m.Kind == wire.Fetched {
 				frame, _ := m.AppendFrame(nil)
 				held <- frame
@@ -73,7 +73,7 @@ func readsGoToTheShard(t *testing.T) {
 	d.seal()
 	d.takes(0, size*3/2)
 	var calls atomic.Int32
-	d.net.lose(func(_, _ placement.Server, m *wire.Message) bool {
+	d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
 		if m.Kind == wire.Got {
 			calls.Add(1)
 		}
@@ -108,7 +108,7 @@ func closeWhileSealing(t *testing.T) {
 		}
 		reached := make(chan struct{})
 		tell := sync.OnceFunc(func() { close(reached) })
-		d.net.lose(func(_, _ placement.Server, m *wire.Message) bool {
+		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
 			if at(m) {
 				tell()
 			}

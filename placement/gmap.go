@@ -36,7 +36,7 @@ var (
 
 // Place is a server and the site where it stands. All servers without a site count as one site.
 type Place struct {
-	Server Server
+	Server NodeID
 	Site   string
 }
 
@@ -58,12 +58,12 @@ type GMap struct {
 	ID       uint32
 	Scheme   Scheme
 	Copies   int             // of each bucket: Scheme.Copies()
-	Ring     []Server        // no server twice; don't change it
+	Ring     []NodeID        // no server twice; don't change it
 	NumLinks int             // links are numbered from 0, which is their LinkID.Position
 	Table    [Buckets]uint16 // link of each bucket
 	Uniform  bool            // Ring and NumLinks determine everything else
 
-	members [][]Server // of each link; slices of the ring with its beginning repeated
+	members [][]NodeID // of each link; slices of the ring with its beginning repeated
 }
 
 // New places the buckets evenly on servers. Consecutive buckets lie on consecutive servers, and
@@ -99,7 +99,7 @@ func NewUniform(id uint32, scheme Scheme, servers []Place, links int) (*GMap, er
 }
 
 // RestoreUniform makes a uniform GMap from its stored parts. It copies ring and validates it.
-func RestoreUniform(id uint32, scheme Scheme, ring []Server, links int) (*GMap, error) {
+func RestoreUniform(id uint32, scheme Scheme, ring []NodeID, links int) (*GMap, error) {
 	if err := checkUniform(id, scheme, placesOf(ring, MaxLinks), links); err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func checkUniform(id uint32, scheme Scheme, servers []Place, links int) error {
 	return checkRing(id, scheme, servers, links)
 }
 
-func newUniform(id uint32, scheme Scheme, ring []Server, links int) *GMap {
+func newUniform(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	g := newGMap(id, scheme, ring, links)
 	g.Uniform = true
 	for b := range g.Table {
@@ -124,7 +124,7 @@ func newUniform(id uint32, scheme Scheme, ring []Server, links int) *GMap {
 
 // Restore makes a GMap that is not uniform from its stored parts. It copies ring and table and
 // validates both.
-func Restore(id uint32, scheme Scheme, ring []Server, table []uint16) (*GMap, error) {
+func Restore(id uint32, scheme Scheme, ring []NodeID, table []uint16) (*GMap, error) {
 	if err := checkRing(id, scheme, placesOf(ring, MaxRing), MaxRing); err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func Restore(id uint32, scheme Scheme, ring []Server, table []uint16) (*GMap, er
 }
 
 // placesOf returns the servers of a ring, but at most one more than allowed.
-func placesOf(ring []Server, most int) []Place {
+func placesOf(ring []NodeID, most int) []Place {
 	places := make([]Place, min(len(ring), most+1))
 	for i := range places {
 		places[i].Server = ring[i]
@@ -153,9 +153,9 @@ func placesOf(ring []Server, most int) []Place {
 // newGMap begins link after link at server after server. It spreads the links that are left after
 // the last full turn over the ring, so that no server has more than one copy, or more than one
 // head, above another. In each gmap these links begin at another server.
-func newGMap(id uint32, scheme Scheme, ring []Server, links int) *GMap {
+func newGMap(id uint32, scheme Scheme, ring []NodeID, links int) *GMap {
 	n, copies := len(ring), scheme.Copies()
-	g := &GMap{ID: id, Scheme: scheme, Copies: copies, Ring: ring, NumLinks: links, members: make([][]Server, links)}
+	g := &GMap{ID: id, Scheme: scheme, Copies: copies, Ring: ring, NumLinks: links, members: make([][]NodeID, links)}
 	twice := append(slices.Clone(ring), ring[:copies-1]...)
 	rest := links % n
 	for l := range g.members {
@@ -202,7 +202,7 @@ func (g *GMap) LinkOf(b Bucket) LinkID { return LinkID{GMap: g.ID, Position: uin
 
 // Members returns the servers that a link begins with, in the order of Member: the head candidate
 // is first. It returns nil if there is no such link. Callers must not change the slice.
-func (g *GMap) Members(position uint32) []Server {
+func (g *GMap) Members(position uint32) []NodeID {
 	if uint64(position) >= uint64(len(g.members)) {
 		return nil
 	}
@@ -211,14 +211,14 @@ func (g *GMap) Members(position uint32) []Server {
 
 // ShardServers returns the servers on which the shards of a link begin, by place: its first
 // member and those that follow on the ring. The link must exist.
-func (g *GMap) ShardServers(position uint32) []Server {
+func (g *GMap) ShardServers(position uint32) []NodeID {
 	k, m := g.Scheme.Shards()
 	at := slices.Index(g.Ring, g.members[position][0])
 	return slices.Concat(g.Ring[at:], g.Ring[:at])[:k+m]
 }
 
 // MemberOf returns which of a link's Members a server is, or false if it is none of them.
-func (g *GMap) MemberOf(position uint32, s Server) (Member, bool) {
+func (g *GMap) MemberOf(position uint32, s NodeID) (Member, bool) {
 	for i, m := range g.Members(position) {
 		if m == s {
 			return Member(i), true
@@ -229,7 +229,7 @@ func (g *GMap) MemberOf(position uint32, s Server) (Member, bool) {
 
 // Links appends to dst, in the order of their numbers, the links that have a server among their
 // Members.
-func (g *GMap) Links(dst []LinkID, s Server) []LinkID {
+func (g *GMap) Links(dst []LinkID, s NodeID) []LinkID {
 	for l, members := range g.members {
 		if slices.Contains(members, s) {
 			dst = append(dst, LinkID{GMap: g.ID, Position: uint32(l)})

@@ -14,7 +14,7 @@ import (
 func servers(n int, sites ...string) []Place {
 	places := make([]Place, n)
 	for i := range places {
-		places[i].Server = Server(i + 1)
+		places[i].Server = NodeID(i + 1)
 		if len(sites) > 0 {
 			places[i].Site = sites[i%len(sites)]
 		}
@@ -33,10 +33,10 @@ func must(t rapid.TB, g *GMap, err error) *GMap {
 func TestNewIsChainedDeclustering(t *testing.T) {
 	g, err := New(7, Mirror, servers(4))
 	must(t, g, err)
-	if !slices.Equal(g.Ring, []Server{1, 2, 3, 4}) || !slices.Equal(g.Table[:6], []uint16{0, 1, 2, 3, 0, 1}) {
+	if !slices.Equal(g.Ring, []NodeID{1, 2, 3, 4}) || !slices.Equal(g.Table[:6], []uint16{0, 1, 2, 3, 0, 1}) {
 		t.Errorf("ring %v, table %v...", g.Ring, g.Table[:6])
 	}
-	for p, want := range [][]Server{{1, 2}, {2, 3}, {3, 4}, {4, 1}} {
+	for p, want := range [][]NodeID{{1, 2}, {2, 3}, {3, 4}, {4, 1}} {
 		if got := g.Members(uint32(p)); !slices.Equal(got, want) {
 			t.Errorf("members of %d: %v, want %v", p, got, want)
 		}
@@ -99,7 +99,7 @@ func drawGMap(t *rapid.T) *GMap {
 	ids := rapid.SliceOfNDistinct(rapid.Uint32Range(1, 500), n, n, rapid.ID[uint32]).Draw(t, "ids")
 	places := make([]Place, n)
 	for i := range places {
-		places[i] = Place{Server(ids[i]), sites[i]}
+		places[i] = Place{NodeID(ids[i]), sites[i]}
 	}
 	create := New
 	if links := rapid.SampledFrom([]int{0, 16, 128, 256}).Draw(t, "links"); links > 0 {
@@ -161,7 +161,7 @@ func TestUniformLinks(t *testing.T) {
 				t.Fatalf("bucket %d of %d links is on %v", b, links, l)
 			}
 		}
-		for l, want := range [][]Server{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 1}, {1, 2}} {
+		for l, want := range [][]NodeID{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 1}, {1, 2}} {
 			if got := g.Members(uint32(l)); !slices.Equal(got, want) {
 				t.Errorf("members of link %d: %v, want %v", l, got, want)
 			}
@@ -207,16 +207,16 @@ func TestWhatNoGMapIs(t *testing.T) {
 		{"no scheme", func() (*GMap, error) { return New(1, 10, servers(9)) }, ErrInvalidGMap, "scheme 10"},
 		{"node 0", func() (*GMap, error) { return New(1, Stripe, []Place{{0, ""}}) }, ErrInvalidGMap, "node 0"},
 		{"twice", func() (*GMap, error) { return New(1, Stripe, twice) }, ErrInvalidGMap, "node 2 twice"},
-		{"short table", func() (*GMap, error) { return Restore(1, Mirror, []Server{1, 2}, table[1:]) }, ErrInvalidGMap, "4095"},
-		{"beyond", func() (*GMap, error) { return Restore(1, Mirror, []Server{1, 2}, beyond) }, ErrInvalidGMap, "bucket 4095 at position 2 of a ring of 2"},
-		{"restore twice", func() (*GMap, error) { return Restore(1, Mirror, []Server{2, 2}, table) }, ErrInvalidGMap, "twice"},
-		{"restore a large ring", func() (*GMap, error) { return Restore(1, Mirror, make([]Server, 1<<20), table) }, ErrTooManyServers, "64"},
+		{"short table", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{1, 2}, table[1:]) }, ErrInvalidGMap, "4095"},
+		{"beyond", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{1, 2}, beyond) }, ErrInvalidGMap, "bucket 4095 at position 2 of a ring of 2"},
+		{"restore twice", func() (*GMap, error) { return Restore(1, Mirror, []NodeID{2, 2}, table) }, ErrInvalidGMap, "twice"},
+		{"restore a large ring", func() (*GMap, error) { return Restore(1, Mirror, make([]NodeID, 1<<20), table) }, ErrTooManyServers, "64"},
 		{"uniform of 100 links", func() (*GMap, error) { return NewUniform(1, Mirror, servers(3), 100) }, ErrInvalidGMap, "100 links, which does not divide 256"},
-		{"uniform of no link", func() (*GMap, error) { return RestoreUniform(1, Mirror, []Server{1, 2}, 0) }, ErrInvalidGMap, "0 links"},
-		{"uniform of too many links", func() (*GMap, error) { return RestoreUniform(1, Mirror, []Server{1, 2}, 512) }, ErrInvalidGMap, "512 links"},
+		{"uniform of no link", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{1, 2}, 0) }, ErrInvalidGMap, "0 links"},
+		{"uniform of too many links", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{1, 2}, 512) }, ErrInvalidGMap, "512 links"},
 		{"uniform on more nodes than links", func() (*GMap, error) { return NewUniform(1, Mirror, servers(17), 16) }, ErrTooManyServers, "at most 16"},
-		{"uniform restore twice", func() (*GMap, error) { return RestoreUniform(1, Mirror, []Server{2, 2}, 128) }, ErrInvalidGMap, "twice"},
-		{"uniform restore of a large ring", func() (*GMap, error) { return RestoreUniform(1, Mirror, make([]Server, 1<<20), 256) }, ErrTooManyServers, "256"},
+		{"uniform restore twice", func() (*GMap, error) { return RestoreUniform(1, Mirror, []NodeID{2, 2}, 128) }, ErrInvalidGMap, "twice"},
+		{"uniform restore of a large ring", func() (*GMap, error) { return RestoreUniform(1, Mirror, make([]NodeID, 1<<20), 256) }, ErrTooManyServers, "256"},
 	} {
 		g, err := c.make()
 		if g != nil || !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) {

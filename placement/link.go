@@ -5,8 +5,13 @@ import (
 	"math/bits"
 )
 
-// Server is the number of a server in the cluster. Zero means no server.
-type Server uint32
+// NodeID is the number of a node in the cluster. Zero means no node.
+type NodeID uint32
+
+// Server is the former name of NodeID.
+//
+// Deprecated: Use NodeID.
+type Server = NodeID
 
 // LinkID identifies a link: all buckets of a GMap that begin at one position of its ring. A link
 // is the unit of configuration.

@@ -8,7 +8,7 @@ import (
 // Brick identifies a physical disk that holds copies: the only one of a server, or the one of its
 // bricks with that number.
 type Brick struct {
-	Server Server
+	Server NodeID
 	Number uint32
 }
 
@@ -160,7 +160,7 @@ func (p *planner) locate() {
 		copies = max(copies, min(l.Copies, len(places)))
 	}
 	ring, sites := orderRing(places, copies), map[string]int32{}
-	at := map[Server]int32{}
+	at := map[NodeID]int32{}
 	for i, s := range ring {
 		at[s] = int32(i)
 	}

@@ -12,7 +12,7 @@ import (
 // equalRooms returns the rooms of n servers with one brick each.
 func equalRooms(n int) (rooms []Room) {
 	for i := range n {
-		rooms = append(rooms, Room{Brick: Brick{Server: Server(i + 1)}, Weight: 1 << 40})
+		rooms = append(rooms, Room{Brick: Brick{Server: NodeID(i + 1)}, Weight: 1 << 40})
 	}
 	return rooms
 }
@@ -147,7 +147,7 @@ func drawWorld(t *rapid.T) (w world) {
 	for s := range rapid.IntRange(1, 4).Draw(t, "servers") {
 		site := rapid.SampledFrom([]string{"a", "a", "b", "c"}).Draw(t, "site")
 		for b := range rapid.SampledFrom([]int{1, 1, 1, 2}).Draw(t, "bricks") {
-			brick := Brick{Server(s + 1), uint32(b)}
+			brick := Brick{NodeID(s + 1), uint32(b)}
 			bricks = append(bricks, brick)
 			if rapid.IntRange(0, 5).Draw(t, "gone") > 0 {
 				w.rooms = append(w.rooms, Room{brick, site, rapid.SampledFrom([]uint64{0, 1, 1, 1, 2, 5}).Draw(t, "weight"), rapid.IntRange(0, 7).Draw(t, "full") == 7})

@@ -70,7 +70,7 @@ func (lean leaning) add(b Brick, l *Sharding, place int) {
 func (l *Sharding) keep(chosen []Brick, lean leaning) (places, left []Brick) {
 	places = make([]Brick, len(l.Places))
 	for i, p := range l.Places {
-		for _, s := range []Server{p.To.Server, p.At.Server} {
+		for _, s := range []NodeID{p.To.Server, p.At.Server} {
 			if at := slices.IndexFunc(chosen, func(b Brick) bool { return b.Server == s }); at >= 0 {
 				places[i] = chosen[at]
 				chosen = slices.Delete(chosen, at, at+1)

@@ -121,9 +121,9 @@ func TestLostPlaceComesFirst(t *testing.T) {
 func TestShardPlanIsKept(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		scheme := rapid.SampledFrom(Schemes()[3:7]).Draw(t, "scheme")
-		links, with := newShardings(scheme, 6, 8), map[Server]bool{}
+		links, with := newShardings(scheme, 6, 8), map[NodeID]bool{}
 		var rooms []Room
-		for s := range Server(9) {
+		for s := range NodeID(9) {
 			site := rapid.SampledFrom([]string{"a", "a", "b", "c"}).Draw(t, "site")
 			for b := range rapid.SampledFrom([]uint32{1, 1, 0, 2}).Draw(t, "bricks") {
 				rooms, with[s+1] = append(rooms, Room{Brick{s + 1, b}, site, rapid.Uint64Range(0, 3).Draw(t, "weight"), false}), true

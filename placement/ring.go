@@ -7,10 +7,10 @@ import (
 
 // orderRing returns the servers in the order of a ring on which the members of a link stand in
 // different sites as far as possible. Servers of one site come in ascending order.
-func orderRing(servers []Place, copies int) []Server {
+func orderRing(servers []Place, copies int) []NodeID {
 	places := slices.Clone(servers)
 	slices.SortFunc(places, func(a, b Place) int { return cmp.Compare(a.Server, b.Server) })
-	bySite := map[string][]Server{}
+	bySite := map[string][]NodeID{}
 	var sites []string // in the order of their lowest server
 	for _, p := range places {
 		if bySite[p.Site] == nil {
@@ -18,7 +18,7 @@ func orderRing(servers []Place, copies int) []Server {
 		}
 		bySite[p.Site] = append(bySite[p.Site], p.Server)
 	}
-	ring := make([]Server, 0, len(places))
+	ring := make([]NodeID, 0, len(places))
 	for _, site := range orderSites(sites, bySite, copies) {
 		ring = append(ring, bySite[site][0])
 		bySite[site] = bySite[site][1:]
@@ -28,7 +28,7 @@ func orderRing(servers []Place, copies int) []Server {
 
 // orderSites returns a ring of sites, in which each site appears as often as it has servers. It
 // takes the better of two initial rings and then swaps places as long as that helps.
-func orderSites(sites []string, bySite map[string][]Server, copies int) []string {
+func orderSites(sites []string, bySite map[string][]NodeID, copies int) []string {
 	large := slices.Clone(sites)
 	slices.SortStableFunc(large, func(a, b string) int { return cmp.Compare(len(bySite[b]), len(bySite[a])) })
 	turns, second := takingTurns(large, bySite), everySecond(large, bySite)
@@ -41,7 +41,7 @@ func orderSites(sites []string, bySite map[string][]Server, copies int) []string
 }
 
 // takingTurns gives the sites places in turn, as long as they have servers.
-func takingTurns(sites []string, bySite map[string][]Server) []string {
+func takingTurns(sites []string, bySite map[string][]NodeID) []string {
 	var ring []string
 	for round, any := 0, true; any; round++ {
 		any = false
@@ -56,7 +56,7 @@ func takingTurns(sites []string, bySite map[string][]Server) []string {
 
 // everySecond fills the even places and then the odd ones, one site after another. If the largest
 // site comes first and has at most half of the servers, no neighbours are equal.
-func everySecond(sites []string, bySite map[string][]Server) []string {
+func everySecond(sites []string, bySite map[string][]NodeID) []string {
 	var all []string
 	for _, s := range sites {
 		for range bySite[s] {

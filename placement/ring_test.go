@@ -9,7 +9,7 @@ import (
 )
 
 // sitesOf returns the sites in the order of a ring.
-func sitesOf(ring []Server, places []Place) []string {
+func sitesOf(ring []NodeID, places []Place) []string {
 	var sites []string
 	for _, s := range ring {
 		i := slices.IndexFunc(places, func(p Place) bool { return p.Server == s })

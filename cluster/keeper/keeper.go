@@ -20,7 +20,7 @@ import (
 
 // Config has the parameters of a Keeper. All are required.
 type Config struct {
-	Self    placement.Server
+	Self    placement.NodeID
 	Replica *replica.Server
 	Shards  *shard.Service
 	Pool    *slab.Pool

@@ -41,9 +41,9 @@ func TestAccessTokens(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 	old := s.clone()
-	srv := *old.servers[2]
+	srv := *old.nodes[2]
 	srv.Release = 2
-	old.servers[2] = &srv
+	old.nodes[2] = &srv
 	if _, err := apply(old, create("bob", 4, 3000, 0)); err == nil {
 		t.Error("a server of release 2 would have to know it")
 	}

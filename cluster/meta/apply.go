@@ -101,7 +101,7 @@ func (n *State) applyCluster(cmd *metapb.Command) error {
 	case *metapb.Command_Confirm:
 		return n.confirm(k.Confirm)
 	case *metapb.Command_UpdateServer:
-		return n.updateServer(k.UpdateServer)
+		return n.updateNode(k.UpdateServer)
 	case *metapb.Command_BrickFailed:
 		return n.brickFailed(k.BrickFailed)
 	case *metapb.Command_OpenBrick:

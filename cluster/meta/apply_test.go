@@ -27,7 +27,7 @@ func TestApply(t *testing.T) {
 		for _, c := range []*metapb.Command{join("n2", nil), join("n3", nil), start(2), diskOf("d0", 1, "mirror"), diskOf("d1", 2, "mirror3"), diskOf("d2", 3, "parity:2+1"), join("n4", nil)}[:d.n(0, 7, "beginning")] {
 			s, replica = must(t, s, c), must(t, replica, c)
 		}
-		s.conf = Conf{Voters: []placement.Server{1}}
+		s.conf = Conf{Voters: []placement.NodeID{1}}
 		replica.conf = s.conf
 		for range d.n(1, 80, "commands") {
 			before := encoded(s)
@@ -98,8 +98,8 @@ func checkLinks(t *rapid.T, old, s *State) {
 			}
 		}
 		copies := s.GMap(id.GMap).Copies
-		if l.Slots != all || len(l.Servers) > copies+1 || l.Servers[len(l.Servers)-1] == 0 {
-			t.Fatalf("%v of %d copies: members %v in slots %#x", id, copies, l.Servers, l.Slots)
+		if l.Slots != all || len(l.Nodes) > copies+1 || l.Nodes[len(l.Nodes)-1] == 0 {
+			t.Fatalf("%v of %d copies: members %v in slots %#x", id, copies, l.Nodes, l.Slots)
 		}
 		if l.Ver == 0 || l.InSync == 0 || !l.InSync.Has(l.Head) || (l.InSync|l.Filling|l.Fenced|l.Confirmed|l.Blank|l.Coming|l.Leaving)&^all != 0 {
 			t.Fatalf("%v: %+v of members %#x", id, l, all)
@@ -141,7 +141,7 @@ func clusterOf(t *testing.T, n int) *State {
 		cmds = append(cmds, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", i), Release: Release}}}, start(i))
 	}
 	s := build(t, cmds...)
-	s.conf = Conf{Voters: []placement.Server{1}}
+	s.conf = Conf{Voters: []placement.NodeID{1}}
 	return s
 }
 
@@ -225,7 +225,7 @@ func TestJoinTokens(t *testing.T) {
 	refused(t, s, join("y", hash), ErrInUse, "used by x")
 	// The newcomer never got the answer: it asks again and is the same.
 	again := s.with(t, join("x", hash))
-	if len(again.Servers()) != 2 || again.ServerByName("x").ID != s.ServerByName("x").ID {
+	if len(again.Nodes()) != 2 || again.NodeByName("x").ID != s.NodeByName("x").ID {
 		t.Error("asking again made another server")
 	}
 	s = s.with(t, start(2))
@@ -244,11 +244,11 @@ func TestReleases(t *testing.T) {
 	far.GetJoin().Release = Release + 2
 	refused(t, s, far, ErrInvalid, "at most one apart")
 	for server, release := range map[int]uint32{1: 2, 2: 1} {
-		s.servers[placement.Server(server)].Release = release
+		s.nodes[placement.NodeID(server)].Release = release
 	}
 	// One member can't do the newer commands: nobody may.
 	refused(t, s, &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "x", Text: "y"}}}, ErrInvalid, "n2", "upgrade")
-	s.servers[2].Release = 2
+	s.nodes[2].Release = 2
 	s.with(t, &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "x", Text: "y"}}})
 	times := join("slow", nil)
 	times.GetJoin().TimesPermille = 2000
@@ -276,23 +276,23 @@ func TestLeave(t *testing.T) {
 	m, _ := s.MemberOf(l, 3)
 	s = s.with(t, reconfigure(s, l, placement.Members(0).With(m), m))
 	refused(t, s, leave("n3"), ErrInUse, "last copy of 1 of its 5 links", "disks a would be lost", "petal node drain n3")
-	down, n3 := s.clone(), *s.Server(3)
+	down, n3 := s.clone(), *s.Node(3)
 	n3.Down = unixMs(77)
-	down.servers[3] = &n3
+	down.nodes[3] = &n3
 	refused(t, down, leave("n3"), ErrInUse, "last copy of 1", "the node is down", "backup", "petal link force", "petal disk delete")
 	down.with(t, deleteCmd("a")).with(t, deleteCmd("b")).with(t, leave("n3")) // the hint works
 	if only := s.DisksOnlyOn(3); only != "disks a" {
 		t.Errorf("n3 alone has %s", only)
 	}
 	s = s.with(t, deleteCmd("a")).with(t, deleteCmd("b"))
-	s.conf.Learners = []placement.Server{2, 3}
+	s.conf.Learners = []placement.NodeID{2, 3}
 	s = s.with(t, leave("n3"))
-	if v := s.Server(3); v == nil || !v.Leaving {
+	if v := s.Node(3); v == nil || !v.Leaving {
 		t.Fatalf("server 3: %+v", v)
 	}
 	n := s.clone()
-	n.setConf(Conf{Voters: []placement.Server{1}, Learners: []placement.Server{2}})
-	if n.Server(3) != nil {
+	n.setConf(Conf{Voters: []placement.NodeID{1}, Learners: []placement.NodeID{2}})
+	if n.Node(3) != nil {
 		t.Error("raft let go of it and it is still a member")
 	}
 }
@@ -397,7 +397,7 @@ func TestForceLinkOfThree(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror3"))
 	l := placement.LinkID{GMap: 1, Position: 0}
 	s = s.with(t, reconfigure(s, l, 1, 0))
-	owner := uint32(s.LinkServers(l)[0])
+	owner := uint32(s.LinkNodes(l)[0])
 	s = s.with(t, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{owner}, Who: "root"}}})
 	if i := s.LinkInfo(l); i.InSync != 2 || i.Blank != 5 {
 		t.Errorf("%+v", i)
@@ -410,13 +410,13 @@ func TestForceLinkOfThree(t *testing.T) {
 func TestFillingInSync(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
-	ver, who := s.Link(l).Ver, s.LinkServers(l)[1]
+	ver, who := s.Link(l).Ver, s.LinkNodes(l)[1]
 	s = s.with(t, rejoined(l, ver, 1))
 	if i := s.LinkInfo(l); i.Ver != ver || i.Filling != 2 || i.InSync != 3 || i.Degraded.IsZero() {
 		t.Fatalf("%+v", i)
 	}
 	filled := func(ver uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: s.Server(who).Incarnation, Ver: ver}}}
+		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: s.Node(who).Incarnation, Ver: ver}}}
 	}
 	again := s.with(t, reconfigure(s, l, 1, 0))
 	again = again.with(t, rejoined(l, again.Link(l).Ver, 1))
@@ -436,9 +436,9 @@ func TestTwoMachinesOfOneName(t *testing.T) {
 		return c
 	}
 	s = s.with(t, ask("10.0.0.2:1"))
-	id := s.ServerByName("x").ID
+	id := s.NodeByName("x").ID
 	refused(t, s, ask("10.0.0.3:1"), ErrExists, "10.0.0.2:1", "a name of its own")
-	if again := s.with(t, ask("10.0.0.2:1")); len(again.Servers()) != len(s.Servers()) || again.ServerByName("x").ID != id {
+	if again := s.with(t, ask("10.0.0.2:1")); len(again.Nodes()) != len(s.Nodes()) || again.NodeByName("x").ID != id {
 		t.Error("asking again made another server")
 	}
 }
@@ -451,7 +451,7 @@ func TestForceLink(t *testing.T) {
 	}
 	refused(t, s, force(true), ErrInvalid, "it is whole", "nothing needs to be forced")
 	s = s.with(t, reconfigure(s, l, 1, 0)) // member 0 alone
-	owner := uint32(s.LinkServers(l)[0])
+	owner := uint32(s.LinkNodes(l)[0])
 	refused(t, s, force(true), ErrInUse, "may be alive")
 	refused(t, s, force(false, owner), ErrInvalid, "1970-01-01 00:00:00 UTC", "would be lost", "--accept-loss")
 	s = s.with(t, force(true, owner))
@@ -569,7 +569,7 @@ func TestDisksWithoutTheGone(t *testing.T) {
 	soon, late := diskOf("soon", 2, "mirror"), diskOf("late", 3, "mirror")
 	soon.UnixMs, late.UnixMs = down.UnixMs+goneAfter.Milliseconds()-1, down.UnixMs+goneAfter.Milliseconds()
 	s = s.with(t, soon, late)
-	ring := func(disk string) []placement.Server { return s.GMap(s.Family(s.Disk(disk).Family).GMap).Ring }
+	ring := func(disk string) []placement.NodeID { return s.GMap(s.Family(s.Disk(disk).Family).GMap).Ring }
 	if len(ring("before")) != 3 || len(ring("soon")) != 3 || slices.Contains(ring("late"), 3) || len(ring("late")) != 2 {
 		t.Errorf("before on %v, soon on %v, late on %v", ring("before"), ring("soon"), ring("late"))
 	}
@@ -577,7 +577,7 @@ func TestDisksWithoutTheGone(t *testing.T) {
 	three.UnixMs = late.UnixMs
 	refused(t, s, three, ErrInvalid, "there are 2")
 	s = s.with(t, deleteCmd("before"), deleteCmd("soon"))
-	s.conf.Learners = []placement.Server{3}
+	s.conf.Learners = []placement.NodeID{3}
 	s.with(t, leave("n3"))
 }
 

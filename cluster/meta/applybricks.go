@@ -24,7 +24,7 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 		}
 		further.Draining = !c.Off
 	}
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	if c.Off {
 		n.event("brick", srv.ID, "%s is not drained any more: it takes data again", brickThing(srv, &b))
 	} else {
@@ -53,14 +53,14 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 		}
 	}
 	srv.Further, srv.Numbered = kept, max(srv.Numbered, c.Brick)
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	n.event("brick", srv.ID, "%s is no more: it was removed", brickThing(srv, &b))
 	return nil
 }
 
 // brickForChange returns a copy of a server, and of one of its bricks.
-func (n *State) brickForChange(node string, number uint32) (*Server, Brick, error) {
-	old := n.ServerByName(node)
+func (n *State) brickForChange(node string, number uint32) (*Node, Brick, error) {
+	old := n.NodeByName(node)
 	if old == nil {
 		return nil, Brick{}, refuse(ErrNotFound, fmt.Sprintf("node %q", node), "", "see `petal node list`")
 	}
@@ -74,7 +74,7 @@ func (n *State) brickForChange(node string, number uint32) (*Server, Brick, erro
 }
 
 // brickThing names a brick for people.
-func brickThing(srv *Server, b *Brick) string {
+func brickThing(srv *Node, b *Brick) string {
 	if b.Path == "" {
 		return fmt.Sprintf("brick %d of node %s", b.Number, srv.Name)
 	}

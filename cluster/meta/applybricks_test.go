@@ -23,16 +23,16 @@ func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	refused(t, s, drain("n2", 0, false), ErrInvalid, "the only one")
 	s = s.with(t, drain("n1", 0, false)).with(t, drain("n1", 1, false))
 	again, err := decode(s.encode())
-	if err != nil || !again.Server(1).Brick(0).Draining || !again.Server(1).Brick(1).Draining {
+	if err != nil || !again.Node(1).Brick(0).Draining || !again.Node(1).Brick(1).Draining {
 		t.Errorf("the drains are forgotten: %v", err)
 	}
-	if s = s.with(t, drain("n1", 0, true)); s.Server(1).Brick(0).Draining || !s.Server(1).Brick(1).Draining {
+	if s = s.with(t, drain("n1", 0, true)); s.Node(1).Brick(0).Draining || !s.Node(1).Brick(1).Draining {
 		t.Error("ending one drain ends another, or none")
 	}
 
 	s = s.with(t, openBrickOf(s, 1, 0x52, "/c", 0, false)).with(t, remove(2))
 	s = s.with(t, openBrickOf(s, 1, 0x53, "/d", 0, false))
-	if b := s.Server(1).AllBricks(); len(b) != 3 || b[2].Number != 3 || b[2].Path != "/d" {
+	if b := s.Node(1).AllBricks(); len(b) != 3 || b[2].Number != 3 || b[2].Path != "/d" {
 		t.Errorf("the bricks are %+v", b)
 	}
 }

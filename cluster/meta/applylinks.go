@@ -119,7 +119,7 @@ func (l *Link) headOf() placement.Member {
 // reconfigure takes members out of links and moves heads. The controller proposes it
 // and ensures R6. A link that has changed meanwhile is left alone.
 func (n *State) reconfigure(c *metapb.Reconfigure) error {
-	out := map[placement.Server]int{}
+	out := map[placement.NodeID]int{}
 	changed, heads, spread, emptied := 0, 0, false, placement.Members(0)
 	var why string
 	for _, ch := range c.Links {
@@ -166,7 +166,7 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 		n.dropAllFreed()
 	}
 	n.recordDown(c.Down, c.Up)
-	for _, v := range n.Servers() {
+	for _, v := range n.Nodes() {
 		if out[v.ID] > 0 {
 			links := "one link goes"
 			if out[v.ID] > 1 {
@@ -191,16 +191,16 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 // recordDown stores which servers went down and which came up.
 func (n *State) recordDown(down, up []uint32) {
 	for _, id := range down {
-		if srv, err := n.serverForChange(id); err == nil && srv.Down.IsZero() {
+		if srv, err := n.nodeForChange(id); err == nil && srv.Down.IsZero() {
 			srv.Down = unixMs(max(n.now, 1))
-			n.servers[srv.ID] = srv
+			n.nodes[srv.ID] = srv
 			n.event("member", srv.ID, "node %s does not answer", n.NameOf(srv.ID))
 		}
 	}
 	for _, id := range up {
-		if srv, err := n.serverForChange(id); err == nil && !srv.Down.IsZero() {
+		if srv, err := n.nodeForChange(id); err == nil && !srv.Down.IsZero() {
 			srv.Down = unixMs(0)
-			n.servers[srv.ID] = srv
+			n.nodes[srv.ID] = srv
 			n.event("member", srv.ID, "node %s answers again", n.NameOf(srv.ID))
 		}
 	}
@@ -226,7 +226,7 @@ func (n *State) fence(c *metapb.Fence) error {
 	if err != nil {
 		return err
 	}
-	who := l.Servers[m]
+	who := l.Nodes[m]
 	if c.Lift {
 		if !l.Fenced.Has(m) {
 			return refuse(ErrNotFound, linkThing(l.ID), fmt.Sprintf("%s is not fenced there", n.NameOf(who)), "")
@@ -282,7 +282,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 	if err != nil {
 		return err
 	}
-	who := l.Servers[m]
+	who := l.Nodes[m]
 	if l.InSync.Has(m) {
 		if !l.Filling.Has(m) {
 			l.Filling = l.Filling.With(m)
@@ -313,14 +313,14 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 // linkEvent logs what a server does in a link, which %s stands for. In a uniform
 // placement the server does the same in a hundred links: there it logs the other text,
 // and only if that is new.
-func (n *State) linkEvent(l *Link, who placement.Server, one, many string) {
+func (n *State) linkEvent(l *Link, who placement.NodeID, one, many string) {
 	if !n.gmaps[l.ID.GMap].Uniform {
 		n.event("link", who, "node %s "+one, n.NameOf(who), linkThing(l.ID))
 		return
 	}
 	text := short(fmt.Sprintf("node %s %s", n.NameOf(who), many))
 	for _, e := range slices.Backward(n.events) {
-		if e.Kind == "link" && e.Server == who {
+		if e.Kind == "link" && e.Node == who {
 			if e.Text == text {
 				return
 			}
@@ -342,7 +342,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // it may have come to miss something since
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("version %d has followed version %d", l.Ver, c.Ver), "")
 	}
-	who := l.Servers[c.Member]
+	who := l.Nodes[c.Member]
 	if _, err := n.process(uint32(who), c.Incarnation); err != nil {
 		return err
 	}
@@ -357,10 +357,10 @@ func (n *State) filled(c *metapb.Filled) error {
 }
 
 // hasAll reports whether a server misses nothing of any link.
-func (n *State) hasAll(server placement.Server) bool {
+func (n *State) hasAll(node placement.NodeID) bool {
 	for _, l := range n.links.all() { // the others are as they began, with everything
 		for m, id := range l.Members() {
-			if id == server && !l.whole().Has(m) {
+			if id == node && !l.whole().Has(m) {
 				return false
 			}
 		}
@@ -394,11 +394,11 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	l.force(m)
 	n.newVersion(l)
 	n.recordLoss(l.ID)
-	how := fmt.Sprintf("forced to node %s by %q: %s are lost", n.NameOf(l.Servers[m]), who, lost)
+	how := fmt.Sprintf("forced to node %s by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	if n.gmaps[c.Gmap].Uniform { // many are, for the same reason
-		n.eventOnce("loss", l.Servers[m], "links were "+how)
+		n.eventOnce("loss", l.Nodes[m], "links were "+how)
 	} else {
-		n.event("loss", l.Servers[m], "%s was %s", linkThing(l.ID), how)
+		n.event("loss", l.Nodes[m], "%s was %s", linkThing(l.ID), how)
 	}
 	return nil
 }
@@ -417,7 +417,7 @@ const maxWho = 100
 // refuses if the same data can still be had without that. The servers in expired surely
 // hold no lease.
 func (n *State) forcible(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
-	name := n.NameOf(l.Servers[m])
+	name := n.NameOf(l.Nodes[m])
 	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // and the one it copied from is gone
 	var has []string
 	for i, id := range l.Members() {

@@ -11,7 +11,7 @@ import (
 // maintain records that a server will be off for a while and come back with its data,
 // or ends that.
 func (n *State) maintain(c *metapb.Maintain) error {
-	old := n.ServerByName(c.Name)
+	old := n.NodeByName(c.Name)
 	switch {
 	case old == nil:
 		return refuse(ErrNotFound, fmt.Sprintf("node %q", c.Name), "", "see `petal node list`")
@@ -20,7 +20,7 @@ func (n *State) maintain(c *metapb.Maintain) error {
 	}
 	srv := *old
 	srv.Maintenance = !c.Off
-	n.servers[srv.ID] = &srv
+	n.nodes[srv.ID] = &srv
 	if c.Off {
 		n.event("member", srv.ID, "node %s is not in maintenance any more", srv.Name)
 	} else {
@@ -31,18 +31,18 @@ func (n *State) maintain(c *metapb.Maintain) error {
 
 // abandoned reports whether a server's copies should be made anew elsewhere: it has
 // been down for long, and is not in maintenance.
-func (n *State) abandoned(v *Server, now int64) bool { return n.gone(v, now) && !v.Maintenance }
+func (n *State) abandoned(v *Node, now int64) bool { return n.gone(v, now) && !v.Maintenance }
 
-// copyServers are the servers that may hold copies: those on which new disks are made,
+// copyNodes are the servers that may hold copies: those on which new disks are made,
 // and those that are off for maintenance.
-func (n *State) copyServers(now int64) []*Server {
-	return slices.DeleteFunc(n.DataServers(), func(v *Server) bool { return v.Draining || n.abandoned(v, now) })
+func (n *State) copyNodes(now int64) []*Node {
+	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.abandoned(v, now) })
 }
 
 // leaderOf returns the member that should lead a link: the one that the plan wants, unless
 // its server is in maintenance and another member is there for it.
 func (v *situation) leaderOf(w *want, l *Link) (placement.Member, bool) {
-	maintained := func(id placement.Server) bool { return v.state.servers[id] != nil && v.state.servers[id].Maintenance }
+	maintained := func(id placement.NodeID) bool { return v.state.nodes[id] != nil && v.state.nodes[id].Maintenance }
 	if maintained(w.head.Server) {
 		for m, id := range l.Members() {
 			if l.whole().Has(m) && v.live(id) && !maintained(id) {

@@ -17,7 +17,7 @@ func TestMaintenance(t *testing.T) {
 	}
 	s := clusterOf(t, 4).with(t, c, maintain(false))
 	ms := 2 * goneAfter.Milliseconds()
-	at := func(s *State, live ...placement.Server) *situation {
+	at := func(s *State, live ...placement.NodeID) *situation {
 		v := situationOf(t, s, live, nil)
 		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		return v
@@ -29,7 +29,7 @@ func TestMaintenance(t *testing.T) {
 	}
 	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}})
 	for _, id := range s.Links() {
-		if l := s.LinkInfo(id); l.Servers[l.Head] == 2 {
+		if l := s.LinkInfo(id); l.Nodes[l.Head] == 2 {
 			t.Errorf("it leads %v", id)
 		}
 	}
@@ -48,7 +48,7 @@ func TestMaintenance(t *testing.T) {
 	// What another server had that is lost does not wait for this one.
 	lost := s.with(t, &metapb.Command{UnixMs: 1, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{3}}}})
 	for cmd := (*metapb.Command)(nil); ; lost = lost.with(t, cmd).served(t) {
-		v := situationOf(t, lost, []placement.Server{1, 4}, []placement.Server{2, 3})
+		v := situationOf(t, lost, []placement.NodeID{1, 4}, []placement.NodeID{2, 3})
 		v.unixMs, v.wants = ms, func() []want { return lost.plan(lost.rooms(ms)) }
 		if cmd = v.next(); cmd == nil {
 			break

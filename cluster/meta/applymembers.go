@@ -47,7 +47,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if err != nil {
 		return err
 	}
-	srv, err := n.serverForChange(c.Server)
+	srv, err := n.nodeForChange(c.Server)
 	if err != nil {
 		return err
 	}
@@ -67,9 +67,9 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	case l.whole() == 0:
 		return refuse(ErrInvalid, linkThing(l.ID), "nobody has all of it that could be copied", "")
 	}
-	l.Servers = append(slices.Clone(l.Servers), 0)
-	at := slices.Index(l.Servers, 0)
-	if l.Servers[at] = srv.ID; c.Brick != nil {
+	l.Nodes = append(slices.Clone(l.Nodes), 0)
+	at := slices.Index(l.Nodes, 0)
+	if l.Nodes[at] = srv.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
 		l.Bricks[at] = srv.brickForNextLink(n.held(c.Gmap))
@@ -93,7 +93,7 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 	if err != nil {
 		return err
 	}
-	id := placement.Server(c.Server)
+	id := placement.NodeID(c.Server)
 	m, member := n.MemberOf(l.ID, id)
 	if c.Brick != nil {
 		m, member = n.MemberOn(l.ID, placement.Brick{Server: id, Number: *c.Brick})
@@ -126,11 +126,11 @@ func (n *State) vacate(l *Link, out placement.Members) {
 		return
 	}
 	l.Slots, l.Blank, l.Coming = l.Slots&^out, l.Blank&^out, l.Coming&^out
-	was := l.Servers
-	l.Servers = slices.Clone(was)
-	for m := range l.Servers {
+	was := l.Nodes
+	l.Nodes = slices.Clone(was)
+	for m := range l.Nodes {
 		if out.Has(placement.Member(m)) {
-			l.Servers[m], l.Bricks[m] = 0, 0
+			l.Nodes[m], l.Bricks[m] = 0, 0
 		}
 	}
 	l.trim()
@@ -143,7 +143,7 @@ func (n *State) vacate(l *Link, out placement.Members) {
 }
 
 // tellIfEmpty writes an event if what a server has just given up was its last data.
-func (n *State) tellIfEmpty(id placement.Server) {
+func (n *State) tellIfEmpty(id placement.NodeID) {
 	if len(n.PartsOf(id)) == 0 {
 		n.event("member", id, "node %s holds no data any more", n.NameOf(id))
 	}
@@ -151,14 +151,14 @@ func (n *State) tellIfEmpty(id placement.Server) {
 
 // trim removes empty slots at the end, so that equal members are stored alike.
 func (l *Link) trim() {
-	for len(l.Servers) > 0 && l.Servers[len(l.Servers)-1] == 0 {
-		l.Servers = l.Servers[:len(l.Servers)-1]
+	for len(l.Nodes) > 0 && l.Nodes[len(l.Nodes)-1] == 0 {
+		l.Nodes = l.Nodes[:len(l.Nodes)-1]
 	}
 }
 
 // drain has a server's data move to the others, or ends that.
 func (n *State) drain(c *metapb.Drain) error {
-	old := n.ServerByName(c.Name)
+	old := n.NodeByName(c.Name)
 	thing := fmt.Sprintf("node %q", c.Name)
 	switch {
 	case old == nil:
@@ -170,7 +170,7 @@ func (n *State) drain(c *metapb.Drain) error {
 	}
 	srv := *old
 	srv.Draining = !c.Off
-	n.servers[srv.ID] = &srv
+	n.nodes[srv.ID] = &srv
 	if c.Off {
 		n.event("member", srv.ID, "node %s is not drained any more: it takes data again", srv.Name)
 	} else {

@@ -23,7 +23,7 @@ func movingCluster(t *testing.T) *State {
 	t.Helper()
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	for _, name := range []string{"n3", "n4"} {
-		s = s.with(t, join(name, nil), start(int(s.nextServer)))
+		s = s.with(t, join(name, nil), start(int(s.nextNode)))
 	}
 	return s
 }
@@ -32,10 +32,10 @@ func movingCluster(t *testing.T) *State {
 // wants have everything, and each configuration has its version.
 func TestMove(t *testing.T) {
 	s := movingCluster(t)
-	is := func(when string, servers []placement.Server, in, blank, fenced placement.Members) {
+	is := func(when string, nodes []placement.NodeID, in, blank, fenced placement.Members) {
 		t.Helper()
 		l := s.LinkInfo(moving)
-		if !slices.Equal(l.Servers, servers) || l.InSync != in || l.Blank != blank || l.Fenced != fenced || !l.Degraded.IsZero() {
+		if !slices.Equal(l.Nodes, nodes) || l.InSync != in || l.Blank != blank || l.Fenced != fenced || !l.Degraded.IsZero() {
 			t.Fatalf("%s: %+v", when, l)
 		}
 	}
@@ -49,11 +49,11 @@ func TestMove(t *testing.T) {
 		ver++
 	}
 	next(added(s, 3))
-	is("server 3 comes", []placement.Server{1, 2, 3}, 0b011, 0b100, 0)
+	is("server 3 comes", []placement.NodeID{1, 2, 3}, 0b011, 0b100, 0)
 	refused(t, s, added(s, 4), ErrInUse, "a member is coming already")
 	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
 	next(rejoined(moving, ver, 2))
-	is("it gets what is written", []placement.Server{1, 2, 3}, 0b111, 0, 0)
+	is("it gets what is written", []placement.NodeID{1, 2, 3}, 0b111, 0, 0)
 	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
 	filled := func(ver uint64) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver}}}
@@ -62,24 +62,24 @@ func TestMove(t *testing.T) {
 	refused(t, s, filled(ver-1), ErrStale)
 	s = s.with(t, filled(ver))
 	s = s.with(t, dropped(s, 1))
-	is("server 1 is asked to stop", []placement.Server{1, 2, 3}, 0b111, 0, 0b001)
+	is("server 1 is asked to stop", []placement.NodeID{1, 2, 3}, 0b111, 0, 0b001)
 	refused(t, s, dropped(s, 2), ErrInUse, "needs the copy of node n2")
 	next(reconfigure(s, moving, 0b110, 1))
-	is("it has gone", []placement.Server{0, 2, 3}, 0b110, 0, 0)
+	is("it has gone", []placement.NodeID{0, 2, 3}, 0b110, 0, 0)
 	refused(t, s, rejoined(moving, ver, 0), ErrNotFound)
 	if links := s.LinksOf(1); slices.Contains(links, moving) {
 		t.Errorf("server 1 has links %v", links)
 	}
 	next(added(s, 4))
-	is("its slot is used again", []placement.Server{4, 2, 3}, 0b110, 0b001, 0)
+	is("its slot is used again", []placement.NodeID{4, 2, 3}, 0b110, 0b001, 0)
 	next(dropped(s, 4))
-	is("who is out of sync goes at once", []placement.Server{0, 2, 3}, 0b110, 0, 0)
+	is("who is out of sync goes at once", []placement.NodeID{0, 2, 3}, 0b110, 0, 0)
 }
 
 // TestDeathDuringAMove: who was to go stays, with all that it has, when its copy is needed
 // after all; and one who has never had everything is not left alone with what there is.
 func TestDeathDuringAMove(t *testing.T) {
-	type ids = []placement.Server
+	type ids = []placement.NodeID
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
@@ -131,7 +131,7 @@ func TestDeathDuringAMove(t *testing.T) {
 		}
 		r := &metapb.Reconfigure{Links: []*metapb.LinkChange{situationOf(t, c.s, c.live, c.over).exclude(moving)}}
 		l := c.s.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}).LinkInfo(moving)
-		if !slices.Equal(l.Servers, c.servers) || l.Fenced|l.Leaving != 0 {
+		if !slices.Equal(l.Nodes, c.servers) || l.Fenced|l.Leaving != 0 {
 			t.Errorf("%s: then it is %+v", c.name, l)
 		}
 	}
@@ -177,7 +177,7 @@ func TestNewcomerGoesFirst(t *testing.T) {
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 1))
 	for _, c := range []complaint{{from: 2, about: 1, by: 3, on: 2}, {from: 1, about: 2, by: 2, on: 3}} {
 		c.link, c.ver = moving, s.Link(moving).Ver
-		if f := situationOf(t, s, []placement.Server{1, 2, 3, 4}, nil, c).fence(); f.GetMember() != 2 {
+		if f := situationOf(t, s, []placement.NodeID{1, 2, 3, 4}, nil, c).fence(); f.GetMember() != 2 {
 			t.Errorf("%d complains of %d: %v", c.by, c.on, f)
 		}
 	}
@@ -239,9 +239,9 @@ func TestWhoTakesData(t *testing.T) {
 	refused(t, s, added(s, 2), ErrExists)
 
 	old := s.clone()
-	v := *old.servers[4]
+	v := *old.nodes[4]
 	v.Release = 2
-	old.servers[4] = &v
+	old.nodes[4] = &v
 	refused(t, old, added(s, 3), ErrInvalid, "all nodes need release 3 for that: upgrade n4 first")
 	s = atRelease(s, 3)
 	s.with(t, startOf(4, 2))

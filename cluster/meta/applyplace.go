@@ -16,7 +16,7 @@ func (s *State) NewLinks() uint32 {
 	if s.Release() < 3 {
 		return 0
 	}
-	return uint32(placement.LinksFor(len(s.DataServers())))
+	return uint32(placement.LinksFor(len(s.DataNodes())))
 }
 
 // placementFor returns the placement that a new disk gets: over all servers
@@ -25,7 +25,7 @@ func (s *State) NewLinks() uint32 {
 // or not they are up: that a disk has but one copy for ever, because somebody was
 // down when it was made, has to be said.
 func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) {
-	servers := n.homes(n.now)
+	nodes := n.homes(n.now)
 	if scheme == "" {
 		scheme = DefaultScheme(n)
 	}
@@ -33,11 +33,11 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	if err != nil {
 		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
 	}
-	if kind.Seals() && len(servers) < kind.Width() { // though a placement of it may be there
-		return nil, n.tooFew(kind, servers)
+	if kind.Seals() && len(nodes) < kind.Width() { // though a placement of it may be there
+		return nil, n.tooFew(kind, nodes)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
-		if g.Scheme == kind && n.fits(g, servers, links) {
+		if g.Scheme == kind && n.fits(g, nodes, links) {
 			return g, nil
 		}
 	}
@@ -45,7 +45,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 		return g, err
 	}
 	var places []placement.Place
-	for _, v := range servers {
+	for _, v := range nodes {
 		places = append(places, placement.Place{Server: v.ID, Site: v.Site})
 	}
 	var g *placement.GMap
@@ -56,7 +56,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	}
 	switch {
 	case errors.Is(err, placement.ErrTooFewServers):
-		return nil, n.tooFew(kind, servers)
+		return nil, n.tooFew(kind, nodes)
 	case err != nil:
 		return nil, refuse(ErrInvalid, "scheme "+scheme, err.Error(), "")
 	}
@@ -70,14 +70,14 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 
 // fits reports whether a new disk that is to lie on these servers can have a placement.
 // One with enough links may also lie on fewer of them: it moves to the others.
-func (n *State) fits(g *placement.GMap, servers []*Server, links int) bool {
+func (n *State) fits(g *placement.GMap, nodes []*Node, links int) bool {
 	holders := n.Holders(g.ID)
 	for _, id := range holders {
-		if !slices.ContainsFunc(servers, func(v *Server) bool { return v.ID == id }) {
+		if !slices.ContainsFunc(nodes, func(v *Node) bool { return v.ID == id }) {
 			return false
 		}
 	}
-	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g.ID, servers) && (len(holders) == len(servers) || g.Uniform && !n.noRebalance)
+	return g.Uniform == (links > 0) && g.NumLinks >= links && n.onAllBricks(g.ID, nodes) && (len(holders) == len(nodes) || g.Uniform && !n.noRebalance)
 }
 
 // maxLinks bounds the links of all placements: a brick may come to hold a copy of each, and
@@ -102,7 +102,7 @@ func (n *State) existingPlacement(kind placement.Scheme, links int) (*placement.
 	}
 	lost := func(id placement.LinkID) bool {
 		l := n.LinkInfo(id)
-		return !slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
+		return !slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Down.IsZero() && l.whole()&l.On(v.ID) != 0 })
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
 		if g.Scheme == kind && g.Uniform && !slices.ContainsFunc(n.LinksIn(g.ID), lost) {
@@ -136,7 +136,7 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 }
 
 // tooFew refuses a scheme that has more copies or shards than there are servers for them.
-func (n *State) tooFew(kind placement.Scheme, present []*Server) error {
+func (n *State) tooFew(kind placement.Scheme, present []*Node) error {
 	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Width(), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
@@ -148,7 +148,7 @@ func (n *State) tooFew(kind placement.Scheme, present []*Server) error {
 		fewer = "choose --scheme mirror"
 	}
 	var gone []string
-	for _, v := range n.DataServers() {
+	for _, v := range n.DataNodes() {
 		if !slices.Contains(present, v) {
 			gone = append(gone, n.NameOf(v.ID))
 		}
@@ -175,7 +175,7 @@ func (n *State) scaled(d time.Duration) time.Duration {
 // gone reports whether a server has been down for so long that its data should lie
 // elsewhere. From release 4 on, a time that is as far in the future counts too: it comes from
 // a clock that was wrong.
-func (n *State) gone(v *Server, now int64) bool {
+func (n *State) gone(v *Node, now int64) bool {
 	if v.Down.UnixMilli() > now && n.Release() >= 4 {
 		return n.failedForLong(v.Down, now)
 	}
@@ -184,8 +184,8 @@ func (n *State) gone(v *Server, now int64) bool {
 
 // homes returns the servers that data is to lie on: new disks are made there, and the
 // data of the others moves there.
-func (n *State) homes(now int64) []*Server {
-	return slices.DeleteFunc(n.DataServers(), func(v *Server) bool { return v.Draining || n.gone(v, now) })
+func (n *State) homes(now int64) []*Node {
+	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.gone(v, now) })
 }
 
 // dropGMap forgets a placement that no family has any more, and its links.
@@ -205,7 +205,7 @@ func (n *State) dropGMap(id uint32) {
 
 // DefaultScheme returns the name of the scheme of a new disk for which none is requested.
 func DefaultScheme(s *State) string {
-	if len(s.DataServers()) >= 2 {
+	if len(s.DataNodes()) >= 2 {
 		return "mirror"
 	}
 	return "stripe"

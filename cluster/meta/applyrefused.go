@@ -19,23 +19,23 @@ func (n *State) refused(cmd *metapb.Command, why error) {
 	if n.clusterID == (ID{}) || !errors.As(why, &e) {
 		return
 	}
-	server, what := n.refusalText(cmd, e)
+	node, what := n.refusalText(cmd, e)
 	if what == "" {
 		return
 	}
 	n.now, n.caller = cmd.UnixMs, cmd.Caller
 	defer func() { n.now, n.caller = 0, "" }()
-	n.eventOnce("refused", server, what+": "+e.Error())
+	n.eventOnce("refused", node, what+": "+e.Error())
 }
 
 // refusalText describes what was refused, and to which server; it is empty if the
 // operator does not need to know.
-func (n *State) refusalText(cmd *metapb.Command, e *Error) (placement.Server, string) {
+func (n *State) refusalText(cmd *metapb.Command, e *Error) (placement.NodeID, string) {
 	switch k := cmd.Kind.(type) {
 	case *metapb.Command_Join:
 		return 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_Start:
-		id := placement.Server(k.Start.Server)
+		id := placement.NodeID(k.Start.Server)
 		return id, fmt.Sprintf("node %s may not start", n.NameOf(id))
 	case *metapb.Command_Leave:
 		return 0, fmt.Sprintf("node %q was not removed", k.Leave.Name)
@@ -54,7 +54,7 @@ func (n *State) refusalText(cmd *metapb.Command, e *Error) (placement.Server, st
 const onceIn = time.Hour
 
 // eventOnce is event, but does nothing if the same event was written recently.
-func (n *State) eventOnce(kind string, server placement.Server, text string) {
+func (n *State) eventOnce(kind string, node placement.NodeID, text string) {
 	text = n.eventText(text)
 	since := unixMs(max(n.now-onceIn.Milliseconds(), 1))
 	repeats := func(e *Event) bool {
@@ -64,5 +64,5 @@ func (n *State) eventOnce(kind string, server placement.Server, text string) {
 	if slices.ContainsFunc(n.events, repeats) {
 		return
 	}
-	n.event(kind, server, "%s", text)
+	n.event(kind, node, "%s", text)
 }

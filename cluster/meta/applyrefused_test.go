@@ -79,15 +79,15 @@ func TestRefusalsAreTold(t *testing.T) {
 func TestForceOfNothing(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
-	servers := s.LinkServers(l)
-	for _, id := range s.LinksOf(servers[1]) {
-		m, _ := s.MemberOf(id, servers[1])
+	nodes := s.LinkNodes(l)
+	for _, id := range s.LinksOf(nodes[1]) {
+		m, _ := s.MemberOf(id, nodes[1])
 		s = s.with(t, reconfigure(s, id, placement.MembersOf(2).Without(m), 1-m))
 	}
-	force := &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{uint32(servers[0])}, Who: "root"}}}
+	force := &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{uint32(nodes[0])}, Who: "root"}}}
 	s.with(t, force)
 	for i, brick := range []ID{{9: 9}, {8: 8}} { // another brick than it had
-		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(servers[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
+		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(nodes[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
 	}
 	refused(t, s, force, ErrInvalid, "n2 is void", "brick was replaced", "backup")
 }
@@ -98,7 +98,7 @@ func TestForceOfNothing(t *testing.T) {
 func TestForceOfOneThatCopies(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
-	source := uint32(s.LinkServers(l)[0])
+	source := uint32(s.LinkNodes(l)[0])
 	force := func(accept bool, over ...uint32) *metapb.Command {
 		return &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: accept, Over: over, Who: "root"}}}
 	}
@@ -124,15 +124,15 @@ func TestForceOfOneThatCopies(t *testing.T) {
 // another server has a copy that counts, however much is accepted: that copy has to
 // be taken first. Where nobody has all, the loss has to be accepted.
 func TestEmptyBrick(t *testing.T) {
-	begin := func(id placement.Server, brick byte, witnessed uint64, accept bool) *metapb.Command {
+	begin := func(id placement.NodeID, brick byte, witnessed uint64, accept bool) *metapb.Command {
 		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: Release, Bricks: [][]byte{append(make([]byte, 15), brick)},
 			HasWitness: true, Witnessed: witnessed, AcceptLoss: accept}}}
 	}
 	base := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1, Position: 0}
-	owner, other := base.LinkServers(l)[0], base.LinkServers(l)[1]
+	owner, other := base.LinkNodes(l)[0], base.LinkNodes(l)[1]
 	base = base.with(t, begin(owner, 7, 0, false))
-	inc := base.Server(owner).Incarnation
+	inc := base.Node(owner).Incarnation
 	base = base.with(t, &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: uint32(owner), Incarnation: inc}}})
 	alone := base
 	for _, id := range base.LinksOf(owner) {
@@ -196,7 +196,7 @@ func TestBrickFailed(t *testing.T) {
 	}
 	refused(t, s, failed(9), ErrStale)
 	s = s.with(t, failed(1))
-	if at := s.Server(2).Failed; at.UnixMilli() != 77 {
+	if at := s.Node(2).Failed; at.UnixMilli() != 77 {
 		t.Errorf("failed at %v", at)
 	}
 	if last := s.Events()[len(s.Events())-1]; last.Kind != "brick" || !strings.Contains(last.Text, "n2 has failed") || !strings.Contains(last.Text, "input/output error") {
@@ -206,13 +206,13 @@ func TestBrickFailed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if read, err := unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Server(2).Failed.UnixMilli() != 77 {
+	if read, err := unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Node(2).Failed.UnixMilli() != 77 {
 		t.Errorf("a snapshot forgets it: %v", err)
 	}
 	if again := s.with(t, failed(1)); len(again.Events()) != len(s.Events()) {
 		t.Error("told twice")
 	}
-	if s = s.with(t, start(2)); !s.Server(2).Failed.IsZero() {
+	if s = s.with(t, start(2)); !s.Node(2).Failed.IsZero() {
 		t.Error("the next process has failed before it began")
 	}
 }

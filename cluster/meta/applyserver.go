@@ -12,23 +12,23 @@ import (
 	"petal/placement"
 )
 
-func serverThing(id placement.Server) string { return fmt.Sprintf("node %d", id) }
+func nodeThing(id placement.NodeID) string { return fmt.Sprintf("node %d", id) }
 
 // NameOf names a server for people: by its number if it has no name or is no member.
-func (n *State) NameOf(id placement.Server) string {
-	if v := n.servers[id]; v != nil && v.Name != "" {
+func (n *State) NameOf(id placement.NodeID) string {
+	if v := n.nodes[id]; v != nil && v.Name != "" {
 		return v.Name
 	}
 	if name := n.former[id]; name != "" {
 		return name
 	}
-	return serverThing(id)
+	return nodeThing(id)
 }
 
 // event adds a line to the cluster's event log (State.Events).
-func (n *State) event(kind string, server placement.Server, format string, args ...any) {
+func (n *State) event(kind string, node placement.NodeID, format string, args ...any) {
 	n.nextEvent++
-	e := &Event{Number: n.nextEvent, Time: unixMs(n.now), Kind: kind, Server: server, Text: n.eventText(fmt.Sprintf(format, args...)), Caller: n.caller}
+	e := &Event{Number: n.nextEvent, Time: unixMs(n.now), Kind: kind, Node: node, Text: n.eventText(fmt.Sprintf(format, args...)), Caller: n.caller}
 	n.events = append(slices.Clone(n.events[max(0, len(n.events)-MaxEvents+1):]), e)
 }
 
@@ -63,21 +63,21 @@ func (n *State) init(c *metapb.Init) error {
 	if err != nil {
 		return err
 	}
-	if err := checkServer(c.ServerName, c.Site, c.Addresses, c.Portals); err != nil {
+	if err := checkNode(c.ServerName, c.Site, c.Addresses, c.Portals); err != nil {
 		return err
 	}
-	if len(c.Name) > MaxServerName {
+	if len(c.Name) > MaxNodeName {
 		return refuse(ErrInvalid, fmt.Sprintf("cluster name %q", c.Name), "", "use at most 63 characters")
 	}
 	n.clusterID, n.name, n.times = id, c.Name, c.TimesPermille
-	n.nextFamily, n.nextServer, n.nextGMap = 2, 2, 1 // family 1 stays free for the cluster's own use
-	n.servers[1] = &Server{ID: 1, Name: c.ServerName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
+	n.nextFamily, n.nextNode, n.nextGMap = 2, 2, 1 // family 1 stays free for the cluster's own use
+	n.nodes[1] = &Node{ID: 1, Name: c.ServerName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
 		Portals: slices.Clone(c.Portals), Release: max(c.Release, 1), Joined: unixMs(n.now)}
 	n.event("member", 1, "the cluster begins with node %s", c.ServerName)
 	return nil
 }
 
-func kindOf(k metapb.ServerKind) ServerKind {
+func kindOf(k metapb.ServerKind) NodeKind {
 	if k == metapb.ServerKind_WITNESS {
 		return Witness
 	}
@@ -90,14 +90,14 @@ func (n *State) join(c *metapb.Join) error {
 	if c.Name == "" {
 		return refuse(ErrInvalid, "node name", "it is empty", "give the node a name of 1 to 63 characters")
 	}
-	if err := checkServer(c.Name, c.Site, c.Addresses, c.Portals); err != nil {
+	if err := checkNode(c.Name, c.Site, c.Addresses, c.Portals); err != nil {
 		return err
 	}
 	thing := fmt.Sprintf("node %q", c.Name)
 	if err := n.compatible(thing, 0, c.Release, c.TimesPermille); err != nil {
 		return err
 	}
-	old := n.ServerByName(c.Name)
+	old := n.NodeByName(c.Name)
 	if old != nil && (old.Incarnation > 0 || old.Leaving) {
 		return refuse(ErrExists, thing, fmt.Sprintf("it is node %d of this cluster", old.ID),
 			"give the newcomer another name, or remove the old one first: `petal node remove`")
@@ -108,8 +108,8 @@ func (n *State) join(c *metapb.Join) error {
 		return refuse(ErrExists, thing, fmt.Sprintf("one of that name has joined from %s and was not started yet", strings.Join(old.Addresses, ", ")),
 			"give each node a name of its own; if that one will never come, remove it: `petal node remove`")
 	}
-	if n.nextServer > maxServers {
-		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxServers), "begin another cluster: numbers of nodes are not used again")
+	if n.nextNode > maxNodes {
+		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxNodes), "begin another cluster: numbers of nodes are not used again")
 	}
 	if err := n.addressesFree(old, c.Addresses); err != nil {
 		return err
@@ -120,15 +120,15 @@ func (n *State) join(c *metapb.Join) error {
 	if err := n.useToken(c, old != nil); err != nil {
 		return err
 	}
-	srv := Server{ID: n.nextServer, Joined: unixMs(n.now)}
+	srv := Node{ID: n.nextNode, Joined: unixMs(n.now)}
 	if old != nil {
 		srv = *old
 	} else {
-		n.nextServer++
+		n.nextNode++
 	}
 	srv.Name, srv.Site, srv.Kind, srv.Release = c.Name, c.Site, kindOf(c.Kind), c.Release
 	srv.Addresses, srv.Portals = slices.Clone(c.Addresses), slices.Clone(c.Portals)
-	n.servers[srv.ID] = &srv
+	n.nodes[srv.ID] = &srv
 	n.trust.know(srv.ID, c.PublicKey)
 	n.event("member", srv.ID, "%s node %s joins as number %d", srv.Kind, srv.Name, srv.ID)
 	return nil
@@ -136,8 +136,8 @@ func (n *State) join(c *metapb.Join) error {
 
 // addressesFree refuses addresses that another member has: messages for one
 // would reach the other.
-func (n *State) addressesFree(self *Server, addrs []string) error {
-	for _, v := range n.Servers() {
+func (n *State) addressesFree(self *Node, addrs []string) error {
+	for _, v := range n.Nodes() {
 		if self != nil && v.ID == self.ID {
 			continue
 		}
@@ -179,8 +179,8 @@ func (n *State) useToken(c *metapb.Join, again bool) error {
 
 // compatible refuses a server that is two releases away from another one, or
 // runs by other times: leases are only safe if all agree on how long they last.
-func (n *State) compatible(thing string, self placement.Server, release, times uint32) error {
-	for _, v := range n.Servers() {
+func (n *State) compatible(thing string, self placement.NodeID, release, times uint32) error {
+	for _, v := range n.Nodes() {
 		if v.ID == self || v.Leaving {
 			continue
 		}
@@ -205,7 +205,7 @@ func (n *State) compatible(thing string, self placement.Server, release, times u
 
 // leave begins to take a server out. It is gone once raft has let go of it.
 func (n *State) leave(c *metapb.Leave) error {
-	old := n.ServerByName(c.Name)
+	old := n.NodeByName(c.Name)
 	thing := fmt.Sprintf("node %q", c.Name)
 	if old == nil {
 		return refuse(ErrNotFound, thing, "", "see `petal node list`")
@@ -218,7 +218,7 @@ func (n *State) leave(c *metapb.Leave) error {
 	}
 	srv := *old
 	srv.Leaving = true
-	n.servers[srv.ID] = &srv
+	n.nodes[srv.ID] = &srv
 	n.event("member", srv.ID, "node %s is being removed", srv.Name)
 	n.vacatePlaces(srv.ID) // they are of deleted disks
 	n.forget()
@@ -226,14 +226,14 @@ func (n *State) leave(c *metapb.Leave) error {
 }
 
 // checkRemovable refuses to remove a server if something would be lost with it.
-func (n *State) checkRemovable(v *Server, thing string) error {
+func (n *State) checkRemovable(v *Node, thing string) error {
 	staying := 0
-	for _, o := range n.servers {
+	for _, o := range n.nodes {
 		if o.ID != v.ID && !o.Leaving {
 			staying++
 		}
 	}
-	voters := slices.DeleteFunc(slices.Clone(n.conf.Voters), func(id placement.Server) bool { return id == v.ID })
+	voters := slices.DeleteFunc(slices.Clone(n.conf.Voters), func(id placement.NodeID) bool { return id == v.ID })
 	switch {
 	case staying == 0:
 		return refuse(ErrInUse, thing, "it is the last one: the cluster and all its disks would be lost", "stop it instead")
@@ -262,7 +262,7 @@ func (n *State) checkRemovable(v *Server, thing string) error {
 }
 
 // onlyOn are the links of which only this server has everything.
-func (n *State) onlyOn(id placement.Server) (links []placement.LinkID) {
+func (n *State) onlyOn(id placement.NodeID) (links []placement.LinkID) {
 	for _, l := range n.LinksOf(id) {
 		if info := n.LinkInfo(l); info.InSync&^info.On(id) == 0 {
 			links = append(links, l)
@@ -274,7 +274,7 @@ func (n *State) onlyOn(id placement.Server) (links []placement.LinkID) {
 // DisksOnlyOn names the disks of which a part is on no other server, or on none that
 // has all of it: what is lost with the bricks of this one. It is "no disk" if there
 // are none.
-func (n *State) DisksOnlyOn(id placement.Server) string {
+func (n *State) DisksOnlyOn(id placement.NodeID) string {
 	sealed := slices.DeleteFunc(n.PlacesOf(id), func(l placement.LinkID) bool {
 		return n.spareOf(l, func(b placement.Brick) bool { return b.Server != id }) >= 0
 	})
@@ -282,7 +282,7 @@ func (n *State) DisksOnlyOn(id placement.Server) string {
 }
 
 // DisksOn names the disks that have a part on a server.
-func (n *State) DisksOn(id placement.Server) string { return n.disksText(n.PartsOf(id)) }
+func (n *State) DisksOn(id placement.NodeID) string { return n.disksText(n.PartsOf(id)) }
 
 func (n *State) disksText(links []placement.LinkID) string {
 	if names := n.disksOn(links); len(names) > 0 {
@@ -325,9 +325,9 @@ func someOf(names []string) string {
 
 // forget drops leaving servers that raft has let go of.
 func (n *State) forget() {
-	for _, v := range n.Servers() {
+	for _, v := range n.Nodes() {
 		if v.Leaving && !n.conf.Has(v.ID) {
-			delete(n.servers, v.ID)
+			delete(n.nodes, v.ID)
 			delete(n.sessions, v.ID)
 			n.event("member", v.ID, "node %s is no longer a member", v.Name)
 			n.dropAllFreed() // it may have been the last one to wait for
@@ -335,8 +335,8 @@ func (n *State) forget() {
 	}
 }
 
-func (n *State) updateServer(c *metapb.UpdateServer) error {
-	srv, err := n.serverForChange(c.Server)
+func (n *State) updateNode(c *metapb.UpdateServer) error {
+	srv, err := n.nodeForChange(c.Server)
 	if err != nil {
 		return err
 	}
@@ -349,14 +349,14 @@ func (n *State) updateServer(c *metapb.UpdateServer) error {
 	if c.Site != nil {
 		srv.Site = *c.Site
 	}
-	if err := checkServer(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
+	if err := checkNode(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
 		return err
 	}
 	if err := n.addressesFree(srv, c.Addresses); err != nil {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
-		return refuse(ErrInvalid, serverThing(srv.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
+		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
 	}
 	if err := srv.setHosts(c.Hosts); err != nil {
 		return err
@@ -365,19 +365,19 @@ func (n *State) updateServer(c *metapb.UpdateServer) error {
 		return err
 	}
 	n.trust.know(srv.ID, c.PublicKey)
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	return nil
 }
 
 // rename gives a server another name, unless that is empty.
-func (n *State) rename(srv *Server, name string) error {
+func (n *State) rename(srv *Node, name string) error {
 	if name == "" || name == srv.Name {
 		return nil
 	}
-	if err := checkServer(name, srv.Site, nil, nil); err != nil {
+	if err := checkNode(name, srv.Site, nil, nil); err != nil {
 		return err
 	}
-	if other := n.ServerByName(name); other != nil {
+	if other := n.NodeByName(name); other != nil {
 		return refuse(ErrExists, fmt.Sprintf("node %q", name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
 	}
 	n.event("member", srv.ID, "node %s is called %s from now on", n.NameOf(srv.ID), name)
@@ -385,11 +385,11 @@ func (n *State) rename(srv *Server, name string) error {
 	return nil
 }
 
-// serverForChange returns a copy of a server.
-func (n *State) serverForChange(id uint32) (*Server, error) {
-	old := n.servers[placement.Server(id)]
+// nodeForChange returns a copy of a server.
+func (n *State) nodeForChange(id uint32) (*Node, error) {
+	old := n.nodes[placement.NodeID(id)]
 	if old == nil {
-		return nil, refuse(ErrNotFound, serverThing(placement.Server(id)), "it is no member of the cluster", "see `petal node list`")
+		return nil, refuse(ErrNotFound, nodeThing(placement.NodeID(id)), "it is no member of the cluster", "see `petal node list`")
 	}
 	srv := *old
 	return &srv, nil
@@ -447,7 +447,7 @@ func (n *State) note(c *metapb.Note) error {
 	if len(c.Kind) > maxEventKind || c.Kind == "" || c.Text == "" {
 		return refuse(ErrInvalid, "event", "without a kind or a text", "")
 	}
-	n.eventOnce(c.Kind, placement.Server(c.Server), c.Text)
+	n.eventOnce(c.Kind, placement.NodeID(c.Server), c.Text)
 	for _, l := range c.Lost {
 		n.recordLoss(linkID(l.Gmap, l.Position))
 	}

@@ -21,17 +21,17 @@ func TestRename(t *testing.T) {
 	rename := func(name string) (*State, error) {
 		return apply(s, &metapb.Command{Kind: &metapb.Command_UpdateServer{UpdateServer: &metapb.UpdateServer{Server: 2, Name: name}}})
 	}
-	if _, err := rename(s.Server(1).Name); !errors.Is(err, ErrExists) {
+	if _, err := rename(s.Node(1).Name); !errors.Is(err, ErrExists) {
 		t.Errorf("a name that another server has: %v", err)
 	}
 	if _, err := rename("a,b"); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a name with a comma: %v", err)
 	}
 	next, err := rename("n3")
-	if err != nil || next.Server(2).Name != "n3" || next.ServerByName("n2") != nil || next.ServerByName("n3").ID != 2 {
-		t.Errorf("%v, %+v", err, next.Server(2))
+	if err != nil || next.Node(2).Name != "n3" || next.NodeByName("n2") != nil || next.NodeByName("n3").ID != 2 {
+		t.Errorf("%v, %+v", err, next.Node(2))
 	}
-	if next, err = rename(""); err != nil || next.Server(2).Name != "n2" {
-		t.Errorf("a command of an older release renames: %v, %+v", err, next.Server(2))
+	if next, err = rename(""); err != nil || next.Node(2).Name != "n2" {
+		t.Errorf("a command of an older release renames: %v, %+v", err, next.Node(2))
 	}
 }

@@ -24,7 +24,7 @@ func (n *State) placeShards(g *placement.GMap) {
 	for _, id := range n.LinksIn(g.ID) {
 		x := &Shards{Ver: 1}
 		for _, srv := range g.ShardServers(id.Position) {
-			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: srv, Number: n.servers[srv].brickForNextLink(held)}})
+			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: srv, Number: n.nodes[srv].brickForNextLink(held)}})
 		}
 		n.shards.set(id, x)
 	}
@@ -53,13 +53,13 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("it has %d shard places, not %d", len(old.Places), len(c.To)), "")
 	}
 	x := old.next()
-	var getting []*Server
+	var getting []*Node
 	for i, p := range old.Places {
 		to := decodeBrick(c.To[i])
 		if x.Places[i].To = to; to == p.To || to.Server == 0 {
 			continue
 		}
-		srv := n.servers[to.Server]
+		srv := n.nodes[to.Server]
 		if srv == nil || !srv.takes() || !srv.has(to.Number) || srv.reluctance(srv.Brick(to.Number)) > 1 {
 			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s takes no data", to.Number, n.NameOf(to.Server)), "")
 		}
@@ -145,14 +145,14 @@ func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 
 // vacatePlaces takes a server that is removed out of all places. It returns the links that are
 // left with too few whole ones.
-func (n *State) vacatePlaces(server placement.Server) (lost []placement.LinkID) {
-	for _, id := range n.PlacesOf(server) {
+func (n *State) vacatePlaces(node placement.NodeID) (lost []placement.LinkID) {
+	for _, id := range n.PlacesOf(node) {
 		x := n.shards.get(id).next()
-		p := &x.Places[slices.IndexFunc(x.Places, func(p ShardPlace) bool { return p.has(server) })]
-		if p.To.Server == server {
+		p := &x.Places[slices.IndexFunc(x.Places, func(p ShardPlace) bool { return p.has(node) })]
+		if p.To.Server == node {
 			p.To = placement.Brick{}
 		}
-		if p.At.Server == server {
+		if p.At.Server == node {
 			p.At, p.Lacks = placement.Brick{}, true
 		}
 		if n.shards.set(id, x); n.spare(id) < 0 {
@@ -166,7 +166,7 @@ func (n *State) vacatePlaces(server placement.Server) (lost []placement.LinkID) 
 // away. If one block can't be computed, they wait for their brick, however long that takes.
 func (n *State) awaited(id placement.LinkID) (places placement.ShardSet) {
 	x := n.shards.get(id)
-	if x == nil || !n.rebuildable(id, func(placement.Server) bool { return true }) {
+	if x == nil || !n.rebuildable(id, func(placement.NodeID) bool { return true }) {
 		return 0
 	}
 	for i, p := range x.Places {

@@ -14,7 +14,7 @@ import (
 // restart loses what was not durable, so R10 comes before any service. What the
 // bricks know of the past is compared with the state (R14).
 func (n *State) start(c *metapb.Start) error {
-	srv, err := n.serverForChange(c.Server)
+	srv, err := n.nodeForChange(c.Server)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (n *State) start(c *metapb.Start) error {
 		return err
 	}
 	srv.Release = max(c.Release, 1)
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	if past != asKnown {
 		if err := n.blank(srv, 0, past, c.AcceptLoss); err != nil {
 			return err
@@ -56,7 +56,7 @@ func (n *State) start(c *metapb.Start) error {
 	if len(c.Portals) > 0 {
 		srv.Portals = slices.Clone(c.Portals)
 	}
-	if err := checkServer(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
+	if err := checkNode(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
 		return err
 	}
 	if n.times == 0 {
@@ -79,7 +79,7 @@ const (
 
 // witness compares what bricks remember of the past with the state (R14). Bricks that
 // remember less were set back or replaced, and their data is worth nothing.
-func (n *State) witness(srv *Server, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
+func (n *State) witness(srv *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
 	if err := n.upToDate(srv, c.Witnessed, c.Links); err != nil {
 		return 0, err
 	}
@@ -96,7 +96,7 @@ func (n *State) witness(srv *Server, c *metapb.Start, bricks []ID) (past brickHi
 
 // upToDate refuses a brick that knows more than the state (R14): a state that is older
 // was restored from a backup, and the server must not start.
-func (n *State) upToDate(srv *Server, witnessed uint64, links []*metapb.SeenLink) error {
+func (n *State) upToDate(srv *Node, witnessed uint64, links []*metapb.SeenLink) error {
 	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(srv.ID))
 	if witnessed > srv.Incarnation {
 		return refuse(ErrOld, thing, fmt.Sprintf("it records %d starts of the node, the bricks record %d: the state is older than the data", srv.Incarnation, witnessed), adviceOlder)
@@ -115,9 +115,9 @@ func (n *State) upToDate(srv *Server, witnessed uint64, links []*metapb.SeenLink
 // other has, the acknowledged writes that only this brick held are lost, and the
 // operator has to accept that. Even then an empty brick does not win over another
 // server's copy, however old that copy is.
-func (n *State) blank(srv *Server, brick uint32, past brickHistory, acceptLoss bool) error {
+func (n *State) blank(srv *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
-	old, others := 0, map[placement.Server][]placement.LinkID{} // links of which others have something
+	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which others have something
 	for _, id := range n.LinksOn(srv.ID, brick) {
 		m, _ := n.MemberOn(id, placement.Brick{Server: srv.ID, Number: brick})
 		l, self := n.LinkInfo(id), placement.Members(0).With(m)
@@ -126,7 +126,7 @@ func (n *State) blank(srv *Server, brick uint32, past brickHistory, acceptLoss b
 			only = append(only, id)
 			if have := l.Slots &^ self &^ twin &^ l.Blank; past == empty && was == self && have != 0 {
 				old++
-				who := l.Servers[have.First()]
+				who := l.Nodes[have.First()]
 				others[who] = append(others[who], id)
 			}
 		}
@@ -174,7 +174,7 @@ func (n *State) blank(srv *Server, brick uint32, past brickHistory, acceptLoss b
 // reopenLinks gives links of a server new versions: those in which it is in
 // sync, or all. A process that begins needs all: a Rejoined that was proposed in
 // its former life must not let it in when it has lost what that counted on.
-func (n *State) reopenLinks(id placement.Server, links []placement.LinkID, all bool) {
+func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all bool) {
 	for _, l := range links {
 		if info := n.LinkInfo(l); all || info.InSync&info.On(id) != 0 {
 			n.newVersion(&info)
@@ -193,7 +193,7 @@ func (n *State) confirm(c *metapb.Confirm) error {
 		return n.confirmBrick(srv, c.Brick)
 	}
 	srv.Confirmed = c.Incarnation
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	return nil
 }
 
@@ -216,7 +216,7 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 		return nil
 	}
 	*failed = unixMs(max(n.now, 1))
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	n.event("brick", srv.ID, "%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(srv.ID), c.Why)
 	return nil
 }
@@ -229,10 +229,10 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 		return err
 	}
 	if len(c.Path) > maxPath {
-		return refuse(ErrInvalid, serverThing(srv.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
+		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
 	}
 	if c.FullPercent > 100 {
-		return refuse(ErrInvalid, serverThing(srv.ID), fmt.Sprintf("its brick is beyond %d %%", c.FullPercent), "")
+		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("its brick is beyond %d %%", c.FullPercent), "")
 	}
 	full, capacity, which := &srv.Full, &srv.Capacity, "the brick"
 	if c.Brick != 0 {
@@ -247,7 +247,7 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	}
 	was := *full
 	*full, *capacity = int(c.FullPercent), c.Bytes
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	switch {
 	case *full > was:
 		n.event("space", srv.ID, "%s of node %s is more than %d %% full", which, n.NameOf(srv.ID), *full)
@@ -260,10 +260,10 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 }
 
 // process returns a copy of a server if that process is its latest.
-func (n *State) process(server uint32, incarnation uint64) (*Server, error) {
-	srv, err := n.serverForChange(server)
+func (n *State) process(server uint32, incarnation uint64) (*Node, error) {
+	srv, err := n.nodeForChange(server)
 	if err == nil && srv.Incarnation != incarnation {
-		return nil, refuse(ErrStale, serverThing(srv.ID), fmt.Sprintf("process %d has followed process %d", srv.Incarnation, incarnation), "")
+		return nil, refuse(ErrStale, nodeThing(srv.ID), fmt.Sprintf("process %d has followed process %d", srv.Incarnation, incarnation), "")
 	}
 	return srv, err
 }
@@ -286,13 +286,13 @@ func (n *State) reopen(c *metapb.Reopen) error {
 // reopenLink gives one link a new version because a member can't go on under the
 // present one. R10 then decides the open records, whether the member is in sync or
 // about to be.
-func (n *State) reopenLink(server placement.Server, c *metapb.Reopen) error {
+func (n *State) reopenLink(node placement.NodeID, c *metapb.Reopen) error {
 	l, err := n.linkAt(c.Gmap, c.Position, c.Ver)
 	if err != nil {
 		return err
 	}
-	if _, member := n.MemberOf(l.ID, server); !member {
-		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is no member of it", n.NameOf(server)), "")
+	if _, member := n.MemberOf(l.ID, node); !member {
+		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s is no member of it", n.NameOf(node)), "")
 	}
 	n.newVersion(l)
 	return nil

@@ -115,7 +115,7 @@ func (g *Group) refuseIfSetBack() error {
 		return nil
 	}
 	g.enter(func() {}) // applies the log
-	if !slices.Equal(g.view.conf.Voters, []placement.Server{g.cfg.Self}) || g.view.conf.Joint() {
+	if !slices.Equal(g.view.conf.Voters, []placement.NodeID{g.cfg.Self}) || g.view.conf.Joint() {
 		return nil // the other voters have the missing entries
 	}
 	return OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, and a brick has seen entry %d", g.cfg.Dir, last, witnessed))
@@ -145,8 +145,8 @@ func (s *State) CheckNotOlder(copied *State) error {
 			return OlderThanBricks(diskThing(d.Name) + " was changed later")
 		}
 	}
-	for _, v := range s.Servers() {
-		if known := copied.servers[v.ID]; known != nil && known.Incarnation > v.Incarnation {
+	for _, v := range s.Nodes() {
+		if known := copied.nodes[v.ID]; known != nil && known.Incarnation > v.Incarnation {
 			return OlderThanBricks("node " + v.Name + " was started later")
 		}
 	}

@@ -105,7 +105,7 @@ func FuzzDecodeCopy(f *testing.F) {
 // Other servers may hold data under epoch nodes of which the survivor has seen nothing.
 func TestRecoverySkipsEpochNodes(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
-	n, _, err := (&Survivor{&Group{cfg: Config{Self: 1}, view: s}, s}).survive(Recovery{Keep: []placement.Server{2}})
+	n, _, err := (&Survivor{&Group{cfg: Config{Self: 1}, view: s}, s}).survive(Recovery{Keep: []placement.NodeID{2}})
 	if err != nil {
 		t.Fatal(err)
 	}

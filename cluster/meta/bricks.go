@@ -33,14 +33,14 @@ const (
 )
 
 // AllBricks returns a server's bricks by number, none of a witness.
-func (v *Server) AllBricks() []Brick {
+func (v *Node) AllBricks() []Brick {
 	if v.Kind == Witness {
 		return nil
 	}
 	return append([]Brick{v.firstBrick()}, v.Further...)
 }
 
-func (v *Server) firstBrick() Brick {
+func (v *Node) firstBrick() Brick {
 	first := Brick{Path: v.BrickPath, Confirmed: v.Confirmed, Failed: v.Failed, Full: v.Full, Capacity: v.Capacity, Draining: v.FirstDraining}
 	if len(v.Bricks) > 0 {
 		first.ID = v.Bricks[0]
@@ -49,7 +49,7 @@ func (v *Server) firstBrick() Brick {
 }
 
 // Brick returns the brick with that number, the zero Brick if there is none.
-func (v *Server) Brick(number uint32) Brick {
+func (v *Node) Brick(number uint32) Brick {
 	if number == 0 && v.Kind != Witness {
 		return v.firstBrick()
 	}
@@ -62,13 +62,13 @@ func (v *Server) Brick(number uint32) Brick {
 }
 
 // has reports whether the server has a brick of that number.
-func (v *Server) has(brick uint32) bool {
+func (v *Node) has(brick uint32) bool {
 	return slices.ContainsFunc(v.AllBricks(), func(b Brick) bool { return b.Number == brick })
 }
 
 // Fullest returns the highest threshold that one of the server's bricks is beyond, in
 // percent; 0: none is.
-func (v *Server) Fullest() (percent int) {
+func (v *Node) Fullest() (percent int) {
 	for _, b := range v.AllBricks() {
 		percent = max(percent, b.Full)
 	}
@@ -77,23 +77,23 @@ func (v *Server) Fullest() (percent int) {
 
 // Absent reports whether the server's latest process has not opened a brick (yet): it
 // serves nothing of it. The first it has always opened.
-func (v *Server) Absent(brick uint32) bool {
+func (v *Node) Absent(brick uint32) bool {
 	return brick != 0 && v.Brick(brick).Confirmed != v.Incarnation
 }
 
 // further returns one of a server's further bricks, to be changed. The server is a copy
 // that the caller may change.
-func (v *Server) further(number uint32) (*Brick, error) {
+func (v *Node) further(number uint32) (*Brick, error) {
 	at := slices.IndexFunc(v.Further, func(b Brick) bool { return b.Number == number })
 	if at < 0 {
-		return nil, refuse(ErrNotFound, fmt.Sprintf("brick %d of %s", number, serverThing(v.ID)), "", "")
+		return nil, refuse(ErrNotFound, fmt.Sprintf("brick %d of %s", number, nodeThing(v.ID)), "", "")
 	}
 	v.Further = slices.Clone(v.Further)
 	return &v.Further[at], nil
 }
 
 // LinksOn returns the links that lie on one of a server's bricks, by gmap and position.
-func (s *State) LinksOn(id placement.Server, brick uint32) []placement.LinkID {
+func (s *State) LinksOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return slices.DeleteFunc(s.LinksOf(id), func(l placement.LinkID) bool {
 		_, on := s.MemberOn(l, placement.Brick{Server: id, Number: brick})
 		return !on
@@ -101,7 +101,7 @@ func (s *State) LinksOn(id placement.Server, brick uint32) []placement.LinkID {
 }
 
 // BrickOf returns the number of the brick on which a server has a link: that of its MemberOf.
-func (s *State) BrickOf(l placement.LinkID, id placement.Server) uint32 {
+func (s *State) BrickOf(l placement.LinkID, id placement.NodeID) uint32 {
 	m, _ := s.MemberOf(l, id)
 	return s.LinkInfo(l).Bricks[m]
 }
@@ -109,13 +109,13 @@ func (s *State) BrickOf(l placement.LinkID, id placement.Server) uint32 {
 // asBegun reports whether a link's members are those that the ring says, on their first
 // bricks.
 func (s *State) asBegun(l *Link) bool {
-	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Servers, s.first(l.ID))
+	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.first(l.ID))
 }
 
 // lost reports whether a member's brick has failed for so long that its data should lie
 // elsewhere, while the server has others.
 func (n *State) lost(l *Link, m placement.Member, now int64) bool {
-	srv := n.servers[l.Servers[m]]
+	srv := n.nodes[l.Nodes[m]]
 	return srv != nil && len(srv.Further) > 0 && n.failedForLong(srv.Brick(l.Bricks[m]).Failed, now)
 }
 
@@ -169,13 +169,13 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 		n.reopenLinks(srv.ID, n.LinksOn(srv.ID, b.Number), true)
 	}
 	n.recheckShards(n.PlacesOn(srv.ID, b.Number))
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	return nil
 }
 
 // numberBrick finds the place among a server's bricks for a brick that is not known
 // yet.
-func (n *State) numberBrick(srv *Server, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
+func (n *State) numberBrick(srv *Node, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
 	last := srv.Numbered
 	for i, b := range srv.Further {
 		last = max(last, b.Number)
@@ -205,13 +205,13 @@ func (n *State) numberBrick(srv *Server, c *metapb.OpenBrick, thing string) (at 
 
 // confirmBrick has a server serve a further brick. Its links get new versions, since until
 // now they might go on without it.
-func (n *State) confirmBrick(srv *Server, number uint32) error {
+func (n *State) confirmBrick(srv *Node, number uint32) error {
 	b, err := srv.further(number)
 	if err != nil {
 		return err
 	}
 	b.Confirmed = srv.Incarnation
-	n.servers[srv.ID] = srv
+	n.nodes[srv.ID] = srv
 	n.reopenLinks(srv.ID, n.LinksOn(srv.ID, number), false)
 	n.recheckShards(n.PlacesOn(srv.ID, number))
 	return nil
@@ -220,7 +220,7 @@ func (n *State) confirmBrick(srv *Server, number uint32) error {
 // brickForNextLink returns the number of the server's brick on which one more link of a
 // placement should lie: the one with the fewest links for its size. held counts the
 // links of each brick.
-func (v *Server) brickForNextLink(held map[placement.Brick]int) uint32 {
+func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	if len(v.Further) == 0 {
 		return 0
 	}
@@ -250,10 +250,10 @@ func (v *Server) brickForNextLink(held map[placement.Brick]int) uint32 {
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
 // Takes reports whether new data may come to one of the server's bricks.
-func (v *Server) Takes(b *Brick) bool { return v.takes() && v.reluctance(*b) == 0 }
+func (v *Node) Takes(b *Brick) bool { return v.takes() && v.reluctance(*b) == 0 }
 
 // reluctance says how badly a brick is suited for new data; 0 is best.
-func (v *Server) reluctance(b Brick) int {
+func (v *Node) reluctance(b Brick) int {
 	switch {
 	case !b.Failed.IsZero() || v.Absent(b.Number) || b.Draining:
 		return 2
@@ -277,7 +277,7 @@ func (n *State) held(gmap uint32) map[placement.Brick]int {
 
 // hasFurther reports whether any server has more than one brick.
 func (s *State) hasFurther() bool {
-	for _, v := range s.servers {
+	for _, v := range s.nodes {
 		if len(v.Further) > 0 {
 			return true
 		}
@@ -294,7 +294,7 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	for _, id := range n.LinksIn(gmap) {
 		l := n.LinkInfo(id)
 		for m, srv := range l.Members() {
-			l.Bricks[m] = n.servers[srv].brickForNextLink(held)
+			l.Bricks[m] = n.nodes[srv].brickForNextLink(held)
 		}
 		if !n.asBegun(&l) {
 			n.links.set(id, &l)
@@ -303,12 +303,12 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 }
 
 // onAllBricks reports whether a placement uses each brick of these servers that takes data.
-func (n *State) onAllBricks(gmap uint32, servers []*Server) bool {
+func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	if !n.hasFurther() {
 		return true
 	}
 	held := n.held(gmap)
-	for _, v := range servers {
+	for _, v := range nodes {
 		for _, b := range v.AllBricks() {
 			if v.reluctance(b) == 0 && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
@@ -330,6 +330,6 @@ func brickOf(p *metapb.Brick) (Brick, error) {
 // absent reports whether a member serves nothing of a link, because its server's present
 // process has not opened the brick on which it lies.
 func (v *situation) absent(l *Link, m placement.Member) bool {
-	srv := v.state.servers[l.Servers[m]]
+	srv := v.state.nodes[l.Nodes[m]]
 	return srv != nil && v.live(srv.ID) && srv.Absent(l.Bricks[m])
 }

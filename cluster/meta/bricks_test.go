@@ -9,12 +9,12 @@ import (
 
 // openBrickOf is a server's word that it is about to serve a further brick.
 func openBrickOf(s *State, server, id byte, path string, witnessed uint64, accept bool) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_OpenBrick{OpenBrick: &metapb.OpenBrick{Server: uint32(server), Incarnation: s.Server(placement.Server(server)).Incarnation,
+	return &metapb.Command{Kind: &metapb.Command_OpenBrick{OpenBrick: &metapb.OpenBrick{Server: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
 		Id: append(make([]byte, 15), id), Path: path, Witnessed: witnessed, AcceptLoss: accept}}}
 }
 
 func confirmBrickOf(s *State, server, number uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: server, Incarnation: s.Server(placement.Server(server)).Incarnation, Brick: number}}}
+	return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number}}}
 }
 
 // bricked is a cluster of two servers, the first with two bricks, and a disk with one copy
@@ -36,12 +36,12 @@ func bricked(t *testing.T) *State {
 func TestLinksAreDealtToBricks(t *testing.T) {
 	s := bricked(t)
 	for _, want := range []struct {
-		server placement.Server
-		brick  uint32
-		links  int
+		node  placement.NodeID
+		brick uint32
+		links int
 	}{{1, 0, 32 + 64}, {1, 1, 32 + 64}, {2, 0, 64 + 128}, {2, 1, 0}} {
-		if got := len(s.LinksOn(want.server, want.brick)); got != want.links {
-			t.Errorf("server %d has %d links on brick %d, want %d", want.server, got, want.brick, want.links)
+		if got := len(s.LinksOn(want.node, want.brick)); got != want.links {
+			t.Errorf("server %d has %d links on brick %d, want %d", want.node, got, want.brick, want.links)
 		}
 	}
 	again, err := decode(s.encode())
@@ -78,7 +78,7 @@ func TestBrickIsWitnessedByItself(t *testing.T) {
 // for long leaves its links, so that they can come to another.
 func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	s := bricked(t).with(t, start(1))
-	v := situationOf(t, s, []placement.Server{1, 2}, nil)
+	v := situationOf(t, s, []placement.NodeID{1, 2}, nil)
 	v.now = v.command - 1
 	if r := v.reconfigure(); r != nil {
 		t.Fatalf("the controller does not wait at all: %v", r)
@@ -88,9 +88,9 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
 		t.Fatalf("the controller wants %v", cmd)
 	}
-	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 1, Incarnation: s.Server(1).Incarnation, Brick: 1, Why: "gone"}}}
+	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
 	s = s.with(t, failed)
-	v = situationOf(t, s, []placement.Server{1, 2}, nil)
+	v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
 	v.now = 0
 	cmd = v.next()
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
@@ -99,7 +99,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	s = s.with(t, cmd)
 	dropped, added := 0, []placement.LinkID(nil)
 	for len(added) == 0 {
-		v = situationOf(t, s, []placement.Server{1, 2}, nil)
+		v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
 		v.unixMs = s.goneAfter().Milliseconds() + 1
 		if cmd = v.next(); cmd == nil {
 			t.Fatalf("nothing comes to the other brick; %d links have left", dropped)
@@ -121,8 +121,8 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 // No number is given that the node's cache could not tell from another.
 func TestBrickNumbersEnd(t *testing.T) {
 	s := bricked(t).clone()
-	v := *s.servers[1]
+	v := *s.nodes[1]
 	v.Numbered = maxBrickNumber
-	s.servers[1] = &v
+	s.nodes[1] = &v
 	refused(t, s, openBrickOf(s, 1, 0x59, "/c", 0, false), ErrInvalid, "has had 65535 bricks")
 }

@@ -45,9 +45,9 @@ func TestCallerNeedsRelease4(t *testing.T) {
 	w := threeServers(t)
 	g := w.host(2).group
 	g.view = g.view.clone()
-	old := *g.view.servers[3]
+	old := *g.view.nodes[3]
 	old.Release = 3
-	g.view.servers[3] = &old
+	g.view.nodes[3] = &old
 	cmd := disk("a", 1)
 	cmd.Caller = "uid 0 on n2"
 	if e := lastEventOf(w.must(2, cmd)); e.Caller != "" {

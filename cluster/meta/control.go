@@ -38,13 +38,13 @@ func (g *Group) complain(m *metapb.Complaint) {
 	})
 }
 
-func (g *Group) receiveComplaint(from placement.Server, m *metapb.Complaint) {
+func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	link := linkID(m.Gmap, m.Position)
-	servers := g.view.LinkServers(link)
-	if !g.leads() || int(m.From) >= len(servers) || int(m.About) >= len(servers) || servers[m.From] != from || servers[m.About] == 0 {
+	nodes := g.view.LinkNodes(link)
+	if !g.leads() || int(m.From) >= len(nodes) || int(m.About) >= len(nodes) || nodes[m.From] != from || nodes[m.About] == 0 {
 		return
 	}
-	c := complaint{link: link, ver: m.Ver, from: placement.Member(m.From), about: placement.Member(m.About), by: from, on: servers[m.About], at: g.now()}
+	c := complaint{link: link, ver: m.Ver, from: placement.Member(m.From), about: placement.Member(m.About), by: from, on: nodes[m.About], at: g.now()}
 	l := &g.leader
 	if m.Slow {
 		l.slow.addComplaint(c)
@@ -129,14 +129,14 @@ func (g *Group) situation() *situation {
 	l := &g.leader
 	return &situation{state: g.view, now: g.now(), leaseExpired: g.leaseExpired, live: g.live, rests: g.rests, missed: g.missed, complaints: l.complaints, stable: g.stableSince,
 		command: g.cfg.Times.Command, unixMs: g.unixMs(), wants: g.wants,
-		held:    func(id placement.Server) uint64 { return l.held[id] },
+		held:    func(id placement.NodeID) uint64 { return l.held[id] },
 		settled: g.now()-g.begun >= g.view.goneAfter()}
 }
 
 // missed reports whether a server is overdue: it surely holds no lease, and its process
 // has had the time to ask for one.
-func (g *Group) missed(id placement.Server) bool {
-	srv := g.view.servers[id]
+func (g *Group) missed(id placement.NodeID) bool {
+	srv := g.view.nodes[id]
 	if srv == nil || srv.Incarnation == 0 {
 		return false
 	}
@@ -165,11 +165,11 @@ const readyLag = 64
 func (g *Group) electorate() *electorate {
 	status := g.rn.Status()
 	return &electorate{state: g.view, self: g.cfg.Self, live: g.live, replace: g.cfg.Times.Replace,
-		ready: func(id placement.Server) bool {
+		ready: func(id placement.NodeID) bool {
 			pr, ok := status.Progress[uint64(id)]
 			return ok && pr.Match+readyLag >= status.HardState.GetCommit()
 		},
-		silent: func(id placement.Server) time.Duration {
+		silent: func(id placement.NodeID) time.Duration {
 			heard := g.lastHeard(id)
 			if s := &g.leader.slow; id == s.resting { // it was told to be
 				heard = max(heard, min(s.until, g.now()))
@@ -180,7 +180,7 @@ func (g *Group) electorate() *electorate {
 
 // Status describes a group, for people.
 type Status struct {
-	Self, Leader placement.Server // Leader 0: none known
+	Self, Leader placement.NodeID // Leader 0: none known
 	Term         uint64
 	Applied      uint64 // index
 	Quorum       bool   // this server has heard of a leader within the last election time
@@ -192,7 +192,7 @@ type Status struct {
 
 // LeaseStatus is what the leader knows of a server's lease.
 type LeaseStatus struct {
-	Server  placement.Server
+	Node    placement.NodeID
 	Live    bool          // it has a lease
 	Expired bool          // it surely has no lease
 	Since   time.Duration // since the last grant, or the election
@@ -203,11 +203,11 @@ func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
-	s := Status{Self: g.cfg.Self, Leader: placement.Server(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.index, Conf: g.view.conf, Err: g.failed, Writing: g.writing()}
+	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.index, Conf: g.view.conf, Err: g.failed, Writing: g.writing()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
-		for _, srv := range g.view.Servers() {
-			s.Leases = append(s.Leases, LeaseStatus{Server: srv.ID, Live: g.live(srv.ID), Expired: g.leaseExpired(srv.ID), Since: g.now() - g.lastHeard(srv.ID)})
+		for _, srv := range g.view.Nodes() {
+			s.Leases = append(s.Leases, LeaseStatus{Node: srv.ID, Live: g.live(srv.ID), Expired: g.leaseExpired(srv.ID), Since: g.now() - g.lastHeard(srv.ID)})
 		}
 	}
 	return s

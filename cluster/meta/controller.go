@@ -17,16 +17,16 @@ type situation struct {
 	now   time.Duration
 	// leaseExpired: it surely holds no lease. live: it surely did a moment ago.
 	// Servers may be neither. missed: its lease has expired, and it should have a new one by now.
-	leaseExpired, live, missed func(placement.Server) bool
+	leaseExpired, live, missed func(placement.NodeID) bool
 	complaints                 []complaint
 	// rests: it gets no lease for a while, because it is slow.
-	rests func(placement.Server) bool
+	rests func(placement.NodeID) bool
 	// stable says since when a link has had its present version.
 	stable  func(placement.LinkID) time.Duration
 	command time.Duration                 // Times.Command
 	unixMs  int64                         // the calendar
 	wants   func() []want                 // where the links should be
-	held    func(placement.Server) uint64 // how many bytes of data it has
+	held    func(placement.NodeID) uint64 // how many bytes of data it has
 	// settled: the leader's process runs for as long as a server has to be down until its
 	// copies are made anew. When all servers were off for a night, the last one to come back is not taken for gone.
 	settled bool
@@ -38,8 +38,8 @@ type complaint struct {
 	link        placement.LinkID
 	ver         uint64
 	from, about placement.Member
-	by          placement.Server // the server that leads the link
-	on          placement.Server // the server that does not answer
+	by          placement.NodeID // the server that leads the link
+	on          placement.NodeID // the server that does not answer
 	at          time.Duration
 }
 
@@ -66,7 +66,7 @@ func (v *situation) reconfigure() *metapb.Reconfigure {
 			r.Links = append(r.Links, ch)
 		}
 	}
-	for _, srv := range v.state.Servers() {
+	for _, srv := range v.state.Nodes() {
 		switch {
 		case srv.Down.IsZero() && v.missed(srv.ID):
 			r.Down = append(r.Down, uint32(srv.ID))
@@ -97,7 +97,7 @@ func (v *situation) exclude(id placement.LinkID) *metapb.LinkChange {
 		case v.failed(id, l.Ver, m):
 			stopped, why = stopped.With(m), "its disk has failed"
 		case v.absent(&l, m):
-			if v.now-v.stable(id) >= v.command || !v.state.servers[srv].Brick(l.Bricks[m]).Failed.IsZero() {
+			if v.now-v.stable(id) >= v.command || !v.state.nodes[srv].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its disk is not there"
 			}
 		case (l.Fenced & l.Confirmed).Has(m):
@@ -165,8 +165,8 @@ func (v *situation) fence() *metapb.Fence {
 		switch {
 		case f == nil:
 			f, first = one, who
-			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.state.NameOf(who.other)) + v.others(who.server, who.other)
-			if who.server == who.other {
+			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.state.NameOf(who.other)) + v.others(who.node, who.other)
+			if who.node == who.other {
 				f.Reason = "one of its bricks does not keep up with the other"
 			}
 		case who == first && v.state.Release() >= 3:
@@ -177,7 +177,7 @@ func (v *situation) fence() *metapb.Fence {
 }
 
 // victim is the server that leaves a link, and the one that stays.
-type victim struct{ server, other placement.Server }
+type victim struct{ node, other placement.NodeID }
 
 // victim chooses between two members that can't reach each other: the one that misses
 // blocks goes, which the other alone may have, and sooner one that has never had
@@ -192,10 +192,10 @@ func (v *situation) victim(l *Link, c complaint) (victim, placement.Member) {
 }
 
 // blamed counts the servers, but for one, that complain of a server.
-func (v *situation) blamed(id, but placement.Server) int { return len(v.blamers(id, but)) }
+func (v *situation) blamed(id, but placement.NodeID) int { return len(v.blamers(id, but)) }
 
-func (v *situation) blamers(id, but placement.Server) []placement.Server {
-	var out []placement.Server
+func (v *situation) blamers(id, but placement.NodeID) []placement.NodeID {
+	var out []placement.NodeID
 	for _, c := range v.complaints {
 		if c.on == id && c.by != but && !slices.Contains(out, c.by) {
 			out = append(out, c.by)
@@ -204,7 +204,7 @@ func (v *situation) blamers(id, but placement.Server) []placement.Server {
 	return out
 }
 
-func (v *situation) others(who, but placement.Server) string {
+func (v *situation) others(who, but placement.NodeID) string {
 	if n := v.blamed(who, but); n > 0 {
 		return fmt.Sprintf(", and %d more complain of it", n)
 	}

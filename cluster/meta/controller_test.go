@@ -19,14 +19,14 @@ import (
 //	1.0 of servers 1 and 2    1.1 of 2 and 3    1.2 of 3 and 1
 //
 // Servers are "live" (have a lease), "over" (surely have none), or neither.
-func situationOf(t *testing.T, s *State, live, over []placement.Server, complaints ...complaint) *situation {
+func situationOf(t *testing.T, s *State, live, over []placement.NodeID, complaints ...complaint) *situation {
 	return &situation{state: s, now: time.Hour, complaints: complaints, command: 4 * time.Second,
-		live:         func(id placement.Server) bool { return slices.Contains(live, id) },
-		leaseExpired: func(id placement.Server) bool { return slices.Contains(over, id) },
-		missed:       func(id placement.Server) bool { return slices.Contains(over, id) && s.Server(id).Incarnation > 0 },
+		live:         func(id placement.NodeID) bool { return slices.Contains(live, id) },
+		leaseExpired: func(id placement.NodeID) bool { return slices.Contains(over, id) },
+		missed:       func(id placement.NodeID) bool { return slices.Contains(over, id) && s.Node(id).Incarnation > 0 },
 		stable:       func(placement.LinkID) time.Duration { return 0 },
 		wants:        func() []want { return s.plan(s.rooms(0)) }, settled: true,
-		held: func(placement.Server) uint64 { return 0 }}
+		held: func(placement.NodeID) uint64 { return 0 }}
 }
 
 // words tells a command in a line.
@@ -58,7 +58,7 @@ func words(c *metapb.Command) string {
 }
 
 func TestController(t *testing.T) {
-	type ids = []placement.Server
+	type ids = []placement.NodeID
 	link := func(p uint32) placement.LinkID { return placement.LinkID{GMap: 1, Position: p} }
 	base := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
 	set := func(s *State, p uint32, in placement.Members, head placement.Member) *State {
@@ -78,7 +78,7 @@ func TestController(t *testing.T) {
 		return s.with(t, &metapb.Command{UnixMs: 5, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{id}}}})
 	}
 	complains := func(s *State, p uint32, from, about placement.Member) complaint {
-		m := s.LinkServers(link(p))
+		m := s.LinkNodes(link(p))
 		return complaint{link: link(p), ver: s.Link(link(p)).Ver, from: from, about: about, by: m[from], on: m[about]}
 	}
 	filling := rejoined(set(base, 0, 2, 1), 0, 0)
@@ -133,7 +133,7 @@ func TestController(t *testing.T) {
 
 func TestControllerThreeCopies(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror3"))
-	type ids = []placement.Server
+	type ids = []placement.NodeID
 	for _, c := range []struct {
 		name       string
 		live, over ids
@@ -189,10 +189,10 @@ func TestVoters(t *testing.T) {
 func electorateOf(t *testing.T, now string) *electorate {
 	t.Helper()
 	s := (&State{}).clone()
-	var down []placement.Server
+	var down []placement.NodeID
 	for i, part := range strings.Split(now, "|") {
 		for _, word := range strings.Fields(part) {
-			v := &Server{Site: "x", Incarnation: 1}
+			v := &Node{Site: "x", Incarnation: 1}
 			word, site, ok := strings.Cut(word, "@")
 			if ok {
 				v.Site = site
@@ -205,7 +205,7 @@ func electorateOf(t *testing.T, now string) *electorate {
 			if strings.Contains(word, "d") {
 				down = append(down, v.ID)
 			}
-			s.servers[v.ID] = v
+			s.nodes[v.ID] = v
 			switch i {
 			case 0:
 				s.conf.Voters = append(s.conf.Voters, v.ID)
@@ -214,9 +214,9 @@ func electorateOf(t *testing.T, now string) *electorate {
 			}
 		}
 	}
-	alive := func(id placement.Server) bool { return !slices.Contains(down, id) }
+	alive := func(id placement.NodeID) bool { return !slices.Contains(down, id) }
 	return &electorate{state: s, self: 1, live: alive, ready: alive, replace: 5 * time.Minute,
-		silent: func(id placement.Server) time.Duration {
+		silent: func(id placement.NodeID) time.Duration {
 			if alive(id) {
 				return time.Second
 			}
@@ -256,28 +256,28 @@ func TestManyLinksBetweenTwo(t *testing.T) {
 	var complaints []complaint
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
-		complaints = append(complaints, complaint{link: id, ver: l.Ver, from: 0, about: 1, by: l.Servers[0], on: l.Servers[1]})
+		complaints = append(complaints, complaint{link: id, ver: l.Ver, from: 0, about: 1, by: l.Nodes[0], on: l.Nodes[1]})
 	}
-	cmd := situationOf(t, s, []placement.Server{1, 2, 3}, nil, complaints...).next()
+	cmd := situationOf(t, s, []placement.NodeID{1, 2, 3}, nil, complaints...).next()
 	n, fenced := s.with(t, cmd), 0
 	for _, id := range s.Links() {
 		want := placement.Members(0)
-		if slices.Equal(s.LinkServers(id), s.LinkServers(complaints[0].link)) {
+		if slices.Equal(s.LinkNodes(id), s.LinkNodes(complaints[0].link)) {
 			want = 0b1 // server 3 complains of server 1, too
 			fenced++
 		}
 		if got := n.LinkInfo(id).Fenced; got != want {
-			t.Errorf("of link %v, of servers %v, members %b are fenced", id, s.LinkServers(id), got)
+			t.Errorf("of link %v, of servers %v, members %b are fenced", id, s.LinkNodes(id), got)
 		}
 	}
 	if e := n.Events()[len(n.Events())-1]; fenced < 2 || !strings.Contains(e.Text, fmt.Sprintf("is to leave %d links: ", fenced)) {
 		t.Error(e.Text)
 	}
-	old := *s.Server(3)
+	old := *s.Node(3)
 	old.Release = 2
 	s = s.clone()
-	s.servers[3] = &old
-	if f := situationOf(t, s, []placement.Server{1, 2, 3}, nil, complaints...).next().GetFence(); len(f.More) > 0 {
+	s.nodes[3] = &old
+	if f := situationOf(t, s, []placement.NodeID{1, 2, 3}, nil, complaints...).next().GetFence(); len(f.More) > 0 {
 		t.Error("server 3 does not know what to do with more than one link")
 	}
 }
@@ -290,8 +290,8 @@ func TestFencedOneIsAllThatIsLeft(t *testing.T) {
 	ver := s.Link(l).Ver
 	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Fence{Fence: &metapb.Fence{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}}},
 		&metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}}})
-	other := s.LinkServers(l)[1]
-	ch := situationOf(t, s, []placement.Server{1, 2}, nil, complaint{link: l, ver: ver, from: 1, about: 1, by: other, on: other}).exclude(l)
+	other := s.LinkNodes(l)[1]
+	ch := situationOf(t, s, []placement.NodeID{1, 2}, nil, complaint{link: l, ver: ver, from: 1, about: 1, by: other, on: other}).exclude(l)
 	if ch == nil || ch.InSync != 0b01 || ch.Head != 0 {
 		t.Errorf("the controller wants %v", ch)
 	}

@@ -16,7 +16,7 @@ type Delivery struct {
 	Receiver string
 	Turn     uint64           // counts the changes: of the servers that want the same turn, one gets it
 	Through  uint64           // the events up to this number are dealt with; it never falls
-	Server   placement.Server // that sends, or has sent or tried last; 0: this turn had no message
+	Node     placement.NodeID // that sends, or has sent or tried last; 0: this turn had no message
 	Sending  bool
 	Failures uint32 // attempts since the last success
 	Failed   string // why the last of them failed
@@ -32,11 +32,11 @@ func (d Delivery) Command() *metapb.Command {
 }
 
 func (d Delivery) encode() *metapb.Delivery {
-	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Server: uint32(d.Server), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
+	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Server: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
 }
 
 func deliveryOf(p *metapb.Delivery) Delivery {
-	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Server: placement.Server(p.GetServer()), Sending: p.GetSending(), Failures: p.GetFailures(), Failed: short(p.GetFailed())}
+	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Node: placement.NodeID(p.GetServer()), Sending: p.GetSending(), Failures: p.GetFailures(), Failed: short(p.GetFailed())}
 }
 
 func (n *State) setDelivery(c *metapb.Delivery) error {

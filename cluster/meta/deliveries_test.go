@@ -9,7 +9,7 @@ import (
 // back to, and that a snapshot keeps all of it.
 func TestDeliveryTurns(t *testing.T) {
 	s := clusterOf(t, 2)
-	d := Delivery{Receiver: "mail", Turn: 1, Through: s.nextEvent, Server: 2, Sending: true, Failures: 3, Failed: "why"}
+	d := Delivery{Receiver: "mail", Turn: 1, Through: s.nextEvent, Node: 2, Sending: true, Failures: 3, Failed: "why"}
 	s = s.with(t, d.Command())
 	refused(t, s, d.Command(), ErrStale)
 	refused(t, s, Delivery{Receiver: "mail", Turn: 3, Through: d.Through}.Command(), ErrStale)

@@ -106,9 +106,9 @@ func (s *State) readByCopy(x *Snapshot) bool {
 func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == nil || now.Run != x.Run) }
 
 // FullHolder returns a server of a disk that takes no copies any more since it is nearly full, or nil.
-func (s *State) FullHolder(d *Disk) *Server {
+func (s *State) FullHolder(d *Disk) *Node {
 	for _, id := range s.Holders(s.families.get(d.Family).GMap) {
-		if v := s.servers[id]; v != nil && v.Fullest() >= fullPercent {
+		if v := s.nodes[id]; v != nil && v.Fullest() >= fullPercent {
 			return v
 		}
 	}

@@ -36,7 +36,7 @@ func TestLossStays(t *testing.T) {
 		{"the first brick is empty", s, empty, 32, 0},
 		{"another brick is empty", again, openBrickOf(again, 1, 0x62, "/b", 0, true), 32, 0},
 		{"an older copy is forced", behind, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{
-			Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: []uint32{uint32(s.LinkServers(l)[0])}}}}, 0, 1},
+			Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: []uint32{uint32(s.LinkNodes(l)[0])}}}}, 0, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.cmd.UnixMs = 99

@@ -460,7 +460,7 @@ func (n *State) pruned(f *Family) *Family {
 }
 
 // epochFreed notes that a server has freed its part of a dropped epoch node.
-func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.Server) error {
+func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
 	at := f.at(epoch)
 	if at < 0 || !f.Nodes[at].Dropped {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")

@@ -230,7 +230,7 @@ func (d drawn) upkeepCommand(s *State) *metapb.Command {
 	id, bits := linkID(gmap, position), func(label string) uint32 { return uint32(d.n(0, 8, label)) }
 	switch kind := d.n(0, 5, "kind"); {
 	case s.Shards(id) != nil && kind < 3:
-		return placeTo(s, id, kind, placement.Server(d.n(0, 5, "server")), 0)
+		return placeTo(s, id, kind, placement.NodeID(d.n(0, 5, "server")), 0)
 	case s.Shards(id) != nil:
 		return checked(s, id, bits("lacks"), bits("whole"), bits("moved"))
 	case kind < 2:

@@ -79,7 +79,7 @@ func decode(p *metapb.State) (*State, error) {
 		return nil, err
 	}
 	for _, f := range p.Families {
-		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextNode), Dropped: f.Dropped, Freed: servers(f.Freed), Frozen: unixMs(f.FrozenMs)}
+		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextNode), Dropped: f.Dropped, Freed: nodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}

@@ -13,11 +13,11 @@ import (
 
 // encodeCluster puts servers, placements, links and what belongs to them into p.
 func (s *State) encodeCluster(p *metapb.State) {
-	p.Name, p.TimesPermille, p.NextServer, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextServer), s.nextGMap, s.nextEvent
+	p.Name, p.TimesPermille, p.NextServer, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
 	p.CaCertificate, p.SealedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	s.encodeRecovered(p)
-	for _, v := range s.Servers() {
+	for _, v := range s.Nodes() {
 		srv := &metapb.Server{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.ServerKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down), Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full), Draining: v.Draining, Maintenance: v.Maintenance,
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
@@ -44,7 +44,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 		link := &metapb.Link{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.Head), Filling: uint32(l.Filling),
 			Fenced: uint32(l.Fenced), Confirmed: uint32(l.Confirmed), Blank: uint32(l.Blank), Coming: uint32(l.Coming), Leaving: uint32(l.Leaving), ChangedMs: toMs(l.Changed), DegradedMs: toMs(l.Degraded)}
 		if !s.asBegun(l) {
-			for m, srv := range l.Servers {
+			for m, srv := range l.Nodes {
 				link.Members = append(link.Members, &metapb.LinkMember{Server: uint32(srv), Brick: l.Bricks[m]})
 			}
 		}
@@ -65,7 +65,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 		p.Deliveries = append(p.Deliveries, d.encode())
 	}
 	for _, e := range s.events {
-		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Server: uint32(e.Server), Text: e.Text, Caller: e.Caller})
+		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Server: uint32(e.Node), Text: e.Text, Caller: e.Caller})
 	}
 }
 
@@ -84,18 +84,18 @@ func (s *State) decodeRecovered(p *metapb.State) {
 		s.recovered = append(s.recovered, Recovered{Term: r.Term, Index: r.Index, Time: unixMs(r.UnixMs)})
 	}
 	for _, f := range p.Former {
-		s.former[placement.Server(f.Id)] = f.Name
+		s.former[placement.NodeID(f.Id)] = f.Name
 	}
 }
 
 // decodeCluster is the inverse of encodeCluster.
 func (s *State) decodeCluster(p *metapb.State) error {
-	s.name, s.times, s.nextServer, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.Server(p.NextServer), p.NextGmap, p.NextEvent
+	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextServer), p.NextGmap, p.NextEvent
 	s.caCert, s.caKey, s.conf = p.CaCertificate, p.SealedCaKey, confOf(p.Conf)
 	s.decodeRecovered(p)
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
 	for _, v := range p.Servers {
-		srv := &Server{ID: placement.Server(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
+		srv := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs), Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent), Draining: v.Draining, Maintenance: v.Maintenance,
 			Capacity: v.BrickBytes, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		for _, b := range v.Bricks {
@@ -112,7 +112,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 			}
 			srv.Further = append(srv.Further, further)
 		}
-		s.servers[srv.ID] = srv
+		s.nodes[srv.ID] = srv
 	}
 	for _, g := range p.Gmaps {
 		if err := s.decodeGMap(g); err != nil {
@@ -125,7 +125,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		}
 	}
 	for _, v := range p.Sessions {
-		s.sessions[placement.Server(v.Server)] = session{session: v.Session, floor: v.Floor, numbers: v.Numbers}
+		s.sessions[placement.NodeID(v.Server)] = session{session: v.Session, floor: v.Floor, numbers: v.Numbers}
 	}
 	for _, t := range p.Tokens {
 		if len(t.Hash) != 32 {
@@ -146,7 +146,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		s.deliveries.set(d.Receiver, deliveryOf(d))
 	}
 	for _, e := range p.Events {
-		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Server: placement.Server(e.Server), Text: e.Text, Caller: e.Caller})
+		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Node: placement.NodeID(e.Server), Text: e.Text, Caller: e.Caller})
 	}
 	return nil
 }
@@ -170,9 +170,9 @@ func (s *State) decodeGMap(g *metapb.GMap) error {
 	}
 	var m *placement.GMap
 	if g.Links == 0 {
-		m, err = placement.Restore(g.Id, scheme, servers(g.Ring), table)
+		m, err = placement.Restore(g.Id, scheme, nodes(g.Ring), table)
 	} else {
-		m, err = placement.RestoreUniform(g.Id, scheme, servers(g.Ring), int(g.Links))
+		m, err = placement.RestoreUniform(g.Id, scheme, nodes(g.Ring), int(g.Links))
 	}
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	l := s.LinkInfo(id) // as it began
 	if len(p.Members) > 0 && l.Ver != 0 {
 		var err error
-		if l.Servers, err = slotsOf(p.Members); err != nil {
+		if l.Nodes, err = slotsOf(p.Members); err != nil {
 			return fmt.Errorf("meta: %s: %w", linkThing(id), err)
 		}
 		for m, member := range p.Members {
@@ -200,7 +200,7 @@ func (s *State) decodeLink(p *metapb.Link) error {
 	}
 	sets := p.InSync | p.Filling | p.Fenced | p.Confirmed | p.Blank | p.Coming | p.Leaving
 	if !l.has(p.Head) || p.Ver == 0 || p.InSync>>p.Head&1 == 0 || sets&^uint32(l.Slots) != 0 {
-		return fmt.Errorf("meta: %s with version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Servers, p.InSync, p.Head)
+		return fmt.Errorf("meta: %s with version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Nodes, p.InSync, p.Head)
 	}
 	l.Config = placement.Config{Ver: p.Ver, InSync: placement.Members(p.InSync), Head: placement.Member(p.Head), Slots: l.Slots, Blank: placement.Members(p.Blank)}
 	l.Filling, l.Fenced, l.Confirmed = placement.Members(p.Filling), placement.Members(p.Fenced), placement.Members(p.Confirmed)
@@ -212,17 +212,17 @@ func (s *State) decodeLink(p *metapb.Link) error {
 
 // slotsOf reads the members of a link: no brick has two slots, no server three, and the last
 // is not empty.
-func slotsOf(p []*metapb.LinkMember) ([]placement.Server, error) {
+func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
 	if len(p) > placement.MaxSlots || p[len(p)-1].Server == 0 {
 		return nil, fmt.Errorf("%d slots, or an empty one at the end", len(p))
 	}
-	out := make([]placement.Server, len(p))
+	out := make([]placement.NodeID, len(p))
 	for i, m := range p {
 		same := slices.DeleteFunc(slices.Clone(p[:i]), func(o *metapb.LinkMember) bool { return o.Server != m.Server })
 		if m.Server != 0 && (len(same) > 1 || len(same) > 0 && same[0].Brick == m.Brick) {
 			return nil, fmt.Errorf("node %d twice on brick %d, or on three", m.Server, m.Brick)
 		}
-		out[i] = placement.Server(m.Server)
+		out[i] = placement.NodeID(m.Server)
 	}
 	return out, nil
 }
@@ -235,13 +235,13 @@ func confOf(p *metapb.Conf) Conf {
 	return Conf{Voters: narrow(p.GetVoters()), Learners: narrow(p.GetLearners()), Outgoing: narrow(p.GetVotersOutgoing()), LearnersNext: narrow(p.GetLearnersNext()), AutoLeave: p.GetAutoLeave()}
 }
 
-func numbers(ids []placement.Server) []uint32 { return convert[uint32](ids) }
+func numbers(ids []placement.NodeID) []uint32 { return convert[uint32](ids) }
 
-func servers(ids []uint32) []placement.Server { return convert[placement.Server](ids) }
+func nodes(ids []uint32) []placement.NodeID { return convert[placement.NodeID](ids) }
 
-func wide(ids []placement.Server) []uint64 { return convert[uint64](ids) }
+func wide(ids []placement.NodeID) []uint64 { return convert[uint64](ids) }
 
-func narrow(ids []uint64) []placement.Server { return convert[placement.Server](ids) }
+func narrow(ids []uint64) []placement.NodeID { return convert[placement.NodeID](ids) }
 
 // convert turns one kind of number into another. None is longer than a Server.
 func convert[B, A ~uint32 | ~uint64](ids []A) []B {

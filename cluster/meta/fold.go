@@ -48,7 +48,7 @@ func (s *State) FoldAwaitsSpace(x Fold) bool {
 	if x.Itself() {
 		return s.FullHolder(x.AsDisk()) != nil
 	}
-	fillsUp := func(id placement.Server) bool { return s.servers[id] != nil && s.servers[id].Fullest() > 0 }
+	fillsUp := func(id placement.NodeID) bool { return s.nodes[id] != nil && s.nodes[id].Fullest() > 0 }
 	return x.Moves() && s.Release() < ReleaseOfMoves && slices.ContainsFunc(s.Holders(s.Family(x.Family).GMap), fillsUp)
 }
 
@@ -57,7 +57,7 @@ const FullPercent = fullPercent
 
 // NearlyFull reports whether a brick has only the space left that background work leaves to hosts.
 func (s *State) NearlyFull(b placement.Brick) bool {
-	v := s.servers[b.Server]
+	v := s.nodes[b.Server]
 	return v != nil && v.Brick(b.Number).Full >= FullPercent
 }
 

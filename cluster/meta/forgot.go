@@ -38,7 +38,7 @@ const forgotPatience = 10
 
 // logShorterThanKnown handles a leader's heartbeat that says that this server had an
 // entry which its log lacks.
-func (g *Group) logShorterThanKnown(leader placement.Server, had uint64) {
+func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	f, now := &g.forgotten, g.now()
 	if f.since == 0 {
 		f.since = now
@@ -61,9 +61,9 @@ func (g *Group) mayVote() bool { return g.lastIndex() >= g.forgotten.until }
 
 // receiveForgot is the leader's side: it removes the server from raft, and adds it
 // again as empty.
-func (g *Group) receiveForgot(from placement.Server, m *metapb.Forgot) {
+func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	l := &g.leader
-	if !g.leads() || g.view.term != l.term || g.now() < l.confNext || g.view.conf.Joint() || from == g.cfg.Self || g.view.servers[from] == nil || !g.view.conf.Has(from) {
+	if !g.leads() || g.view.term != l.term || g.now() < l.confNext || g.view.conf.Joint() || from == g.cfg.Self || g.view.nodes[from] == nil || !g.view.conf.Has(from) {
 		return
 	}
 	if pr, ok := g.rn.Status().Progress[uint64(from)]; !ok || pr.Match <= m.Last {

@@ -15,12 +15,12 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
 	}
 	holders := n.Holders(old.GMap)
-	who := placement.Server(c.Server)
+	who := placement.NodeID(c.Server)
 	if who == 0 && len(holders) == 1 {
 		who = holders[0]
 	}
 	if !slices.Contains(holders, who) {
-		return refuse(ErrInvalid, serverThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
+		return refuse(ErrInvalid, nodeThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
 	}
 	if c.Node != 0 {
 		return n.epochFreed(old, placement.Epoch(c.Node), who)
@@ -57,9 +57,9 @@ func (n *State) dropFreed(f *Family) {
 
 // allFreed reports whether all who hold a placement's data are among some servers. With onlyUp, those that
 // are down do not count.
-func (n *State) allFreed(gmap uint32, freed []placement.Server, onlyUp bool) bool {
-	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.Server) bool {
-		v := n.servers[id]
+func (n *State) allFreed(gmap uint32, freed []placement.NodeID, onlyUp bool) bool {
+	return !slices.ContainsFunc(n.Holders(gmap), func(id placement.NodeID) bool {
+		v := n.nodes[id]
 		return v != nil && !slices.Contains(freed, id) && (!onlyUp || v.Down.IsZero())
 	})
 }

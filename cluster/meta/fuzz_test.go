@@ -49,7 +49,7 @@ func fuzzState(f *testing.F) *State {
 		}
 		s = n
 	}
-	s.conf = Conf{Voters: []placement.Server{1}, Learners: []placement.Server{2, 3}}
+	s.conf = Conf{Voters: []placement.NodeID{1}, Learners: []placement.NodeID{2, 3}}
 	return s
 }
 

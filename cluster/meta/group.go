@@ -27,7 +27,7 @@ import (
 // keep body, which has at most MaxMessage bytes. Messages may get lost, be
 // doubled, or overtake each other.
 type Transport interface {
-	Send(to placement.Server, body []byte) bool
+	Send(to placement.NodeID, body []byte) bool
 }
 
 // MaxMessage is the greatest number of bytes of a message between groups.
@@ -37,7 +37,7 @@ const MaxMessage = 1 << 20
 type Config struct {
 	FS        vfs.FS
 	Dir       string // of log and state file; the group's alone
-	Self      placement.Server
+	Self      placement.NodeID
 	Clock     times.Clock
 	Times     times.Times
 	Transport Transport
@@ -59,7 +59,7 @@ type Config struct {
 	OnLease func(until time.Duration, index uint64)
 	// Unreached is asked before each renewal which servers with data live, and have
 	// not been reached for a while. nil: none.
-	Unreached func() []placement.Server
+	Unreached func() []placement.NodeID
 	// Held is asked before each renewal how many bytes of data this server has; it must not
 	// block. nil: none.
 	Held func() uint64
@@ -67,7 +67,7 @@ type Config struct {
 	// lease a moment ago, as far as the leader knows. betterConnected says that one of
 	// them reaches all the others and has data, while this server does not reach all.
 	// That is a hint: any of them may have died since.
-	OnLive func(servers []placement.Server, betterConnected bool)
+	OnLive func(nodes []placement.NodeID, betterConnected bool)
 	// OnReservation is called with each value of a disk's reservations that an entry of the log
 	// brings, in order, before the watchers see it. They get only the last of several states.
 	OnReservation func(disk ID, r Reservation)
@@ -122,8 +122,8 @@ type Group struct {
 	mine        ownLease
 	forgotten   forgotten
 	leader      leadership
-	dead        map[placement.Server]uint64 // processes that were reported to have ended, the last of each server
-	sends       map[placement.Server]*stateSend
+	dead        map[placement.NodeID]uint64 // processes that were reported to have ended, the last of each server
+	sends       map[placement.NodeID]*stateSend
 	receipt     *stateReceipt
 	stateSendID uint64
 }
@@ -137,7 +137,7 @@ func OpenGroup(cfg Config) (*Group, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	g := &Group{cfg: cfg, begun: cfg.Clock.Now(), dead: map[placement.Server]uint64{}}
+	g := &Group{cfg: cfg, begun: cfg.Clock.Now(), dead: map[placement.NodeID]uint64{}}
 	if err := g.load(); err != nil {
 		return nil, explain(err)
 	}
@@ -194,7 +194,7 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	if err != nil {
 		return err
 	}
-	s.conf = Conf{Voters: []placement.Server{1}}
+	s.conf = Conf{Voters: []placement.NodeID{1}}
 	s.term, s.index = 1, 1
 	g.wal.format = g.formatWith(s, nil)
 	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
@@ -255,7 +255,7 @@ func await(ctx context.Context, begin func(done func(*State, error))) (*State, e
 }
 
 // Receive takes a message of another server's group. It keeps body.
-func (g *Group) Receive(from placement.Server, body []byte) {
+func (g *Group) Receive(from placement.NodeID, body []byte) {
 	if len(body) > MaxMessage {
 		return
 	}
@@ -353,7 +353,7 @@ func (g *Group) fail(err error) error {
 }
 
 // send gives a message to the transport, later.
-func (g *Group) send(to placement.Server, m *metapb.Message) {
+func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	body, err := proto.Marshal(m)
 	if err != nil || len(body) > MaxMessage {
 		g.cfg.Log.Error("a message can't be sent", "to", to, "bytes", len(body), "error", err)
@@ -387,7 +387,7 @@ func (g *Group) tick() {
 }
 
 // receive takes a message apart. Under mu.
-func (g *Group) receive(from placement.Server, m *metapb.Message) {
+func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	switch k := m.Kind.(type) {
 	case *metapb.Message_Raft:
 		g.receiveRaft(from, k.Raft, nil)
@@ -410,7 +410,7 @@ func (g *Group) receive(from placement.Server, m *metapb.Message) {
 	case *metapb.Message_Forgot:
 		g.receiveForgot(from, k.Forgot)
 	case *metapb.Message_Death:
-		if g.view.servers[from] != nil {
+		if g.view.nodes[from] != nil {
 			g.receiveDeath(k.Death)
 		}
 	}

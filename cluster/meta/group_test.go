@@ -34,17 +34,17 @@ func clusterWorld(t testing.TB, seed uint64, n int) *world {
 	w := newWorld(t, seed)
 	w.bootstrap()
 	for id := 2; id <= n; id++ {
-		w.join(placement.Server(id), metapb.ServerKind_DATA)
+		w.join(placement.NodeID(id), metapb.ServerKind_DATA)
 	}
 	w.voters(votersFor(n))
 	w.leased()
 	return w
 }
 
-func (w *world) isolate(id placement.Server, on bool) {
-	for other := placement.Server(1); other <= 16; other++ {
-		w.cut[[2]placement.Server{id, other}] = on
-		w.cut[[2]placement.Server{other, id}] = on
+func (w *world) isolate(id placement.NodeID, on bool) {
+	for other := placement.NodeID(1); other <= 16; other++ {
+		w.cut[[2]placement.NodeID{id, other}] = on
+		w.cut[[2]placement.NodeID{other, id}] = on
 	}
 }
 
@@ -80,7 +80,7 @@ func TestVotersGrow(t *testing.T) {
 	w.must(1, leave("n5"))
 	w.hosts[5].group.GiveUp()
 	w.voters(3)
-	w.until(5*time.Second, "server 5 is gone", func() bool { return w.state().Server(5) == nil })
+	w.until(5*time.Second, "server 5 is gone", func() bool { return w.state().Node(5) == nil })
 	w.crash(5)
 	w.must(4, disk("a", 1))
 	w.run(2 * time.Second)
@@ -115,7 +115,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	w.until(5*time.Second, "a leader after the second death", func() bool { l := w.leader(); return l != 0 && l != lead })
 	w.must(spare, disk("a", 1))
 	// Both come back and take part.
-	for _, id := range []placement.Server{dead, lead} {
+	for _, id := range []placement.NodeID{dead, lead} {
 		w.open(id)
 		w.begin(id)
 	}
@@ -158,7 +158,7 @@ func TestFarBehindFollower(t *testing.T) {
 	}
 	w.loss = 0.2
 	flips := 0
-	w.seen = func(_, to placement.Server, body []byte) { // damages what is under way: the middle of a piece, which stays a message
+	w.seen = func(_, to placement.NodeID, body []byte) { // damages what is under way: the middle of a piece, which stays a message
 		if at := len(body) / 2; to == victim && flips < 3 && len(body) > pieceBytes && body[at] == 0 {
 			flips++
 			body[at] = 1
@@ -230,7 +230,7 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	w.crash(id)
 	w.hosts[id].fs = vfs.NewMemory(256 << 20)
 	h := w.open(id)
-	w.mute = func(from placement.Server, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
+	w.mute = func(from placement.NodeID, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
 	w.until(time.Minute, "it fails", func() bool { return h.group.Err() != nil })
 	if err := h.group.Err(); !errors.Is(err, ErrOld) || !strings.Contains(HintOf(err), "upgrade") {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 // which.
 func TestNoQuorum(t *testing.T) {
 	w := clusterWorld(t, 6, 3)
-	for _, id := range []placement.Server{w.leader(), w.leader()%3 + 1} {
+	for _, id := range []placement.NodeID{w.leader(), w.leader()%3 + 1} {
 		w.isolate(id, true)
 		for _, what := range []string{"propose", "read"} {
 			began := w.now
@@ -281,7 +281,7 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 		w.delay = func() time.Duration { return time.Duration(w.rnd.Int64N(int64(300 * time.Millisecond))) }
 		acked, open := 0, 0
 		for i := range 60 {
-			id := placement.Server(i%3 + 1)
+			id := placement.NodeID(i%3 + 1)
 			if w.hosts[id].group == nil {
 				w.open(id)
 				w.begin(id)
@@ -304,7 +304,7 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 		}
 		w.loss = 0
 		w.delay = func() time.Duration { return time.Millisecond }
-		for id := placement.Server(1); id <= 3; id++ {
+		for id := placement.NodeID(1); id <= 3; id++ {
 			if w.hosts[id].group == nil {
 				w.open(id)
 				w.begin(id)
@@ -326,27 +326,27 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 func TestExclusionByTime(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		how      func(*world, placement.Server)
+		how      func(*world, placement.NodeID)
 		from, to time.Duration
 	}{
-		{"dies", func(w *world, id placement.Server) { w.crash(id) }, 1500 * time.Millisecond, 2600 * time.Millisecond},
-		{"gives up", func(w *world, id placement.Server) {
+		{"dies", func(w *world, id placement.NodeID) { w.crash(id) }, 1500 * time.Millisecond, 2600 * time.Millisecond},
+		{"gives up", func(w *world, id placement.NodeID) {
 			w.hosts[id].group.GiveUp()
 			w.run(10 * time.Millisecond)
 			w.crash(id)
 		}, 0, 120 * time.Millisecond},
-		{"gives up unheard", func(w *world, id placement.Server) {
+		{"gives up unheard", func(w *world, id placement.NodeID) {
 			w.isolate(id, true)
 			w.hosts[id].group.GiveUp()
 			w.run(time.Second)
 			w.isolate(id, false)
 		}, time.Second, 1500 * time.Millisecond},
-		{"reported", func(w *world, id placement.Server) {
+		{"reported", func(w *world, id placement.NodeID) {
 			inc := w.hosts[id].incarnation
 			w.crash(id)
 			w.hosts[id%4+1].group.ReportDead(id, inc)
 		}, 0, 120 * time.Millisecond},
-		{"reported leader", func(w *world, id placement.Server) {
+		{"reported leader", func(w *world, id placement.NodeID) {
 			inc := w.hosts[id].incarnation
 			w.crash(id)
 			w.hosts[id%4+1].group.ReportDead(id, inc)
@@ -375,7 +375,7 @@ func TestExclusionByTime(t *testing.T) {
 			if took := w.now - began; took < c.from || took > c.to {
 				t.Errorf("it took %v, want %v to %v", took, c.from, c.to)
 			}
-			if s := w.state(); s.Server(victim).Down.IsZero() {
+			if s := w.state(); s.Node(victim).Down.IsZero() {
 				t.Error("nobody noted that it is down")
 			}
 			// It comes back, out of sync; nothing is served by it before it has rejoined.
@@ -384,7 +384,7 @@ func TestExclusionByTime(t *testing.T) {
 			}
 			w.open(victim)
 			w.begin(victim)
-			w.until(5*time.Second, "it is up", func() bool { return w.state().Server(victim).Down.IsZero() })
+			w.until(5*time.Second, "it is up", func() bool { return w.state().Node(victim).Down.IsZero() })
 			if in() != 0 {
 				t.Error("a restart put it in sync")
 			}

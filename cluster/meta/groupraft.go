@@ -60,7 +60,7 @@ func (g *Group) tickRaft() {
 func (g *Group) isLeader() bool { return g.rn.BasicStatus().RaftState == raft.StateLeader }
 
 // leaderID is the leader as far as this server knows, 0 if there is none.
-func (g *Group) leaderID() placement.Server { return placement.Server(g.rn.BasicStatus().Lead) }
+func (g *Group) leaderID() placement.NodeID { return placement.NodeID(g.rn.BasicStatus().Lead) }
 
 // raft calls the library. It panics where its own invariants are broken, which
 // others can bring about by sending nonsense, and a lost disk too: then the
@@ -82,7 +82,7 @@ func (g *Group) raft(f func() error) {
 
 // receiveRaft takes a raft message. data is the content of its snapshot, if it
 // has one.
-func (g *Group) receiveRaft(from placement.Server, body, data []byte) {
+func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 	var m raftpb.Message
 	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) {
 		return
@@ -147,7 +147,7 @@ func (g *Group) lastIndex() uint64 {
 
 // validMessage reports whether a group could have sent the message: raft trusts its
 // peers, so others are refused.
-func (g *Group) validMessage(from placement.Server, m *raftpb.Message) bool {
+func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 	if m.GetFrom() != uint64(from) || m.GetTo() != uint64(g.cfg.Self) {
 		return false
 	}
@@ -218,7 +218,7 @@ func (g *Group) dispatch(m *raftpb.Message) {
 			g.cfg.Log.Error("raft message", "error", err)
 			return
 		}
-		g.send(placement.Server(m.GetTo()), &metapb.Message{Kind: &metapb.Message_Raft{Raft: body}})
+		g.send(placement.NodeID(m.GetTo()), &metapb.Message{Kind: &metapb.Message_Raft{Raft: body}})
 	}
 }
 
@@ -307,7 +307,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 			g.later(func() { g.enter(g.tickLeader) })
 		}
 	}
-	if placement.Server(p.Origin) == g.cfg.Self && p.Session == g.wal.session {
+	if placement.NodeID(p.Origin) == g.cfg.Self && p.Session == g.wal.session {
 		g.answer(p.Number, n, outcome)
 	}
 }
@@ -331,7 +331,7 @@ func applyEntryTo(s *State, term, index uint64, data []byte) (n *State, p *metap
 	if proto.Unmarshal(data, p) != nil || p.Command == nil {
 		return keep(s), nil, nil
 	}
-	seen, fresh := s.sessions[placement.Server(p.Origin)].take(p)
+	seen, fresh := s.sessions[placement.NodeID(p.Origin)].take(p)
 	if !fresh {
 		return keep(s), p, errAgain
 	}
@@ -340,8 +340,8 @@ func applyEntryTo(s *State, term, index uint64, data []byte) (n *State, p *metap
 		n = s.clone()
 		n.refused(p.Command, err)
 	}
-	if n.servers[placement.Server(p.Origin)] != nil { // one that has left needs no memory
-		n.sessions[placement.Server(p.Origin)] = seen
+	if n.nodes[placement.NodeID(p.Origin)] != nil { // one that has left needs no memory
+		n.sessions[placement.NodeID(p.Origin)] = seen
 	}
 	n.term, n.index = term, index
 	return n, p, err
@@ -360,7 +360,7 @@ func (g *Group) adoptState(s *State) {
 func (n *State) setConf(c Conf) {
 	old := n.conf
 	n.conf = c
-	for _, v := range n.Servers() {
+	for _, v := range n.Nodes() {
 		switch {
 		case c.Voter(v.ID) && !old.Voter(v.ID):
 			n.event("voter", v.ID, "node %s votes", n.NameOf(v.ID))

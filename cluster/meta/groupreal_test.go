@@ -22,12 +22,12 @@ func TestSameSeedSameStory(t *testing.T) {
 	story := func(seed uint64) (sum [32]byte, messages int) {
 		w := newWorld(t, seed)
 		h := sha256.New()
-		w.seen = func(from, to placement.Server, body []byte) {
+		w.seen = func(from, to placement.NodeID, body []byte) {
 			messages++
 			fmt.Fprintf(h, "%v %d %d %x\n", w.now, from, to, body)
 		}
 		w.bootstrap()
-		for id := placement.Server(2); id <= 4; id++ {
+		for id := placement.NodeID(2); id <= 4; id++ {
 			w.join(id, 0)
 		}
 		w.voters(3)
@@ -54,16 +54,16 @@ func TestSameSeedSameStory(t *testing.T) {
 // goroutine per receiver, in order.
 type wires struct {
 	mu    sync.Mutex
-	boxes map[placement.Server]chan func()
+	boxes map[placement.NodeID]chan func()
 }
 
 type port struct {
 	w    *wires
-	self placement.Server
-	of   func(placement.Server) *Group
+	self placement.NodeID
+	of   func(placement.NodeID) *Group
 }
 
-func (p port) Send(to placement.Server, body []byte) bool {
+func (p port) Send(to placement.NodeID, body []byte) bool {
 	p.w.mu.Lock()
 	box := p.w.boxes[to]
 	p.w.mu.Unlock()
@@ -89,18 +89,18 @@ type realGroups struct {
 	wires  *wires
 	ports  sync.WaitGroup
 	mu     sync.Mutex
-	groups map[placement.Server]*Group
-	leased chan placement.Server
+	groups map[placement.NodeID]*Group
+	leased chan placement.NodeID
 	clock  bubbleClock
 }
 
-func (r *realGroups) of(id placement.Server) *Group {
+func (r *realGroups) of(id placement.NodeID) *Group {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.groups[id]
 }
 
-func (r *realGroups) open(id placement.Server) *Group {
+func (r *realGroups) open(id placement.NodeID) *Group {
 	box := make(chan func(), 1000)
 	r.wires.mu.Lock()
 	r.wires.boxes[id] = box
@@ -129,7 +129,7 @@ func (r *realGroups) open(id placement.Server) *Group {
 
 // ready waits until a group has the disk that all of this is about, and has it
 // serve.
-func (r *realGroups) ready(id placement.Server) *Group {
+func (r *realGroups) ready(id placement.NodeID) *Group {
 	g := r.of(id)
 	ready := make(chan struct{})
 	var once sync.Once
@@ -149,7 +149,7 @@ func (r *realGroups) ready(id placement.Server) *Group {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	g.Serve(s.Server(id).Incarnation)
+	g.Serve(s.Node(id).Incarnation)
 	return g
 }
 
@@ -169,7 +169,7 @@ func (r *realGroups) hammer(g *Group, n int) {
 }
 
 func (r *realGroups) close() {
-	for id := placement.Server(1); id <= 3; id++ {
+	for id := placement.NodeID(1); id <= 3; id++ {
 		if err := r.of(id).Close(); err != nil {
 			r.t.Error(err)
 		}
@@ -200,13 +200,13 @@ func TestGroupsForReal(t *testing.T) { synctest.Test(t, groupsForReal) }
 func groupsForReal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.Server]chan func(){}}, groups: map[placement.Server]*Group{}, leased: make(chan placement.Server, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
+	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.NodeID]chan func(){}}, groups: map[placement.NodeID]*Group{}, leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
 	id := ID{1}
 	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: Release}); err != nil {
 		t.Fatal(err)
 	}
-	for n := placement.Server(2); n <= 3; n++ {
+	for n := placement.NodeID(2); n <= 3; n++ {
 		if _, err := g.Propose(ctx, join(fmt.Sprintf("n%d", n), nil)); err != nil {
 			t.Fatal(err)
 		}
@@ -216,14 +216,14 @@ func groupsForReal(t *testing.T) {
 		t.Fatal(err)
 	}
 	var callers sync.WaitGroup
-	for n := placement.Server(1); n <= 3; n++ {
+	for n := placement.NodeID(1); n <= 3; n++ {
 		member := r.ready(n)
 		for range 4 {
 			callers.Go(func() { r.hammer(member, 25) })
 		}
 	}
 	callers.Wait()
-	for seen := map[placement.Server]bool{}; len(seen) < 3; {
+	for seen := map[placement.NodeID]bool{}; len(seen) < 3; {
 		select {
 		case n := <-r.leased:
 			seen[n] = true

@@ -12,7 +12,7 @@ import (
 const MaxHosts = 256
 
 // setHosts replaces the server's Hosts, unless list is nil.
-func (v *Server) setHosts(list *metapb.Hosts) error {
+func (v *Node) setHosts(list *metapb.Hosts) error {
 	if list == nil {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (v *Server) setHosts(list *metapb.Hosts) error {
 // HostsAt returns the initiators that any server of a site names as standing there. A server
 // without a site is in none.
 func (s *State) HostsAt(site string) (names []string) {
-	for _, v := range s.servers {
+	for _, v := range s.nodes {
 		if site != "" && v.Site == site {
 			names = append(names, v.Hosts...)
 		}
@@ -42,10 +42,10 @@ func (s *State) HostsAt(site string) (names []string) {
 
 // Sidelined reports whether a server shares links with others and is in sync in none of them, as
 // after a rest for being slow, or when its disks have failed.
-func (s *State) Sidelined(id placement.Server) (sidelined bool) {
+func (s *State) Sidelined(id placement.NodeID) (sidelined bool) {
 	for _, link := range s.LinksOf(id) {
 		l := s.LinkInfo(link)
-		if !slices.ContainsFunc(s.LinkServers(link), func(o placement.Server) bool { return o != id }) {
+		if !slices.ContainsFunc(s.LinkNodes(link), func(o placement.NodeID) bool { return o != id }) {
 			continue
 		}
 		if l.InSync&l.On(id) != 0 {

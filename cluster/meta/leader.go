@@ -17,21 +17,21 @@ type leadership struct {
 	leading    bool
 	term       uint64
 	elected    time.Duration
-	granted    map[placement.Server]time.Duration // last lease of this term
-	process    map[placement.Server]uint64        // that got it
-	ended      map[placement.Server]uint64        // processes known to serve no more: released or dead
-	unreached  map[placement.Server][]uint32      // by each server, as it said with its last renewal
-	held       map[placement.Server]uint64        // bytes, likewise
+	granted    map[placement.NodeID]time.Duration // last lease of this term
+	process    map[placement.NodeID]uint64        // that got it
+	ended      map[placement.NodeID]uint64        // processes known to serve no more: released or dead
+	unreached  map[placement.NodeID][]uint32      // by each server, as it said with its last renewal
+	held       map[placement.NodeID]uint64        // bytes, likewise
 	batch      []renewal
 	armed      bool // the batch has a round to come
 	rounds     map[uint64]*round
 	round      uint64
 	blocks     []block
-	blocked    map[placement.Server]uint64 // counts beginnings and ends of blocks
+	blocked    map[placement.NodeID]uint64 // counts beginnings and ends of blocks
 	complaints []complaint
 	slow       slowness
 	since      map[placement.LinkID]versionSeen
-	processes  map[placement.Server]versionSeen // ver: the incarnation
+	processes  map[placement.NodeID]versionSeen // ver: the incarnation
 	planned    planned
 	busy       bool          // a command of the controller is on its way
 	confNext   time.Duration // no change of voters before
@@ -42,7 +42,7 @@ type leadership struct {
 
 // renewal is a Renew that waits for its quorum round.
 type renewal struct {
-	server      placement.Server
+	node        placement.NodeID
 	incarnation uint64
 	sent        int64
 	blocked     uint64 // of the server, when the round began
@@ -59,7 +59,7 @@ type round struct {
 type block struct {
 	origin          uint32
 	session, number uint64
-	servers         []placement.Server
+	nodes           []placement.NodeID
 }
 
 type versionSeen struct {
@@ -74,10 +74,10 @@ func (g *Group) roleChanged() {
 	switch leads := st.RaftState == raft.StateLeader; {
 	case leads && (!g.leader.leading || g.leader.term != term):
 		g.leader = leadership{leading: true, term: term, elected: g.now(),
-			granted: map[placement.Server]time.Duration{}, unreached: map[placement.Server][]uint32{}, held: map[placement.Server]uint64{}, process: map[placement.Server]uint64{}, ended: map[placement.Server]uint64{}, rounds: map[uint64]*round{},
-			round: g.leader.round, blocked: map[placement.Server]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.Server]versionSeen{}}
+			granted: map[placement.NodeID]time.Duration{}, unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{},
+			round: g.leader.round, blocked: map[placement.NodeID]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.NodeID]versionSeen{}}
 		for id, incarnation := range g.dead {
-			if srv := g.view.servers[id]; srv != nil && srv.Incarnation == incarnation {
+			if srv := g.view.nodes[id]; srv != nil && srv.Incarnation == incarnation {
 				g.leader.ended[id] = incarnation
 			}
 		}
@@ -99,14 +99,14 @@ func (g *Group) leads() bool {
 
 // receiveRenew gathers requests for the next quorum round, which begins after
 // all of them have come.
-func (g *Group) receiveRenew(from placement.Server, m *metapb.Renew) {
+func (g *Group) receiveRenew(from placement.NodeID, m *metapb.Renew) {
 	if !g.leads() || !g.current(from, m.Incarnation) {
 		return
 	}
 	l := &g.leader
 	l.unreached[from], l.held[from] = m.Unreached, m.Held
-	l.batch = slices.DeleteFunc(l.batch, func(r renewal) bool { return r.server == from })
-	l.batch = append(l.batch, renewal{server: from, incarnation: m.Incarnation, sent: m.SentNs})
+	l.batch = slices.DeleteFunc(l.batch, func(r renewal) bool { return r.node == from })
+	l.batch = append(l.batch, renewal{node: from, incarnation: m.Incarnation, sent: m.SentNs})
 	if !g.live(from) {
 		g.beginRound() // it stands still until then
 		return
@@ -118,8 +118,8 @@ func (g *Group) receiveRenew(from placement.Server, m *metapb.Renew) {
 }
 
 // current reports whether a process is a member's latest and has not ended.
-func (g *Group) current(id placement.Server, incarnation uint64) bool {
-	srv := g.view.servers[id]
+func (g *Group) current(id placement.NodeID, incarnation uint64) bool {
+	srv := g.view.nodes[id]
 	return srv != nil && srv.Incarnation == incarnation && incarnation > 0 && g.leader.ended[id] < incarnation
 }
 
@@ -131,7 +131,7 @@ func (g *Group) beginRound() {
 	l.round++
 	r := &round{began: g.now(), all: l.batch}
 	for i := range r.all {
-		r.all[i].blocked = l.blocked[r.all[i].server]
+		r.all[i].blocked = l.blocked[r.all[i].node]
 	}
 	l.rounds[l.round], l.batch = r, nil
 	context := g.readContext(readForLeases, l.round)
@@ -149,24 +149,24 @@ func (g *Group) grant(number, index uint64) {
 	delete(l.rounds, number)
 	live := g.liveServers()
 	for _, q := range r.all {
-		if g.rests(q.server) || g.isBlocked(q.server) || l.blocked[q.server] != q.blocked || !g.current(q.server, q.incarnation) {
+		if g.rests(q.node) || g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) {
 			continue
 		}
-		l.granted[q.server], l.process[q.server] = g.now(), q.incarnation
-		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.betterConnected(q.server, live),
-			RestsSoon: l.slow.warned == q.server}
-		if q.server == g.cfg.Self {
+		l.granted[q.node], l.process[q.node] = g.now(), q.incarnation
+		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.betterConnected(q.node, live),
+			RestsSoon: l.slow.warned == q.node}
+		if q.node == g.cfg.Self {
 			g.receiveGrant(g.cfg.Self, m)
 			continue
 		}
-		g.send(q.server, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
+		g.send(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
 }
 
 // live reports whether a server's latest process has a lease of this leader's, as
 // far as can be told.
-func (g *Group) live(id placement.Server) bool {
-	srv := g.view.servers[id]
+func (g *Group) live(id placement.NodeID) bool {
+	srv := g.view.nodes[id]
 	return srv != nil && g.leader.process[id] == srv.Incarnation && g.leader.ended[id] < srv.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
 }
 
@@ -177,7 +177,7 @@ func (g *Group) liveServers() []uint32 {
 	if g.now() < g.leader.elected+g.cfg.Times.Lease {
 		return nil
 	}
-	for _, v := range g.view.Servers() {
+	for _, v := range g.view.Nodes() {
 		if g.live(v.ID) {
 			out = append(out, uint32(v.ID))
 		}
@@ -188,13 +188,13 @@ func (g *Group) liveServers() []uint32 {
 // betterConnected reports whether another server reaches all live servers, while this
 // one does not. The other one must have data, and portals that can take over from this
 // server's.
-func (g *Group) betterConnected(id placement.Server, live []uint32) bool {
-	self := g.view.servers[id]
-	all := func(id placement.Server) bool {
+func (g *Group) betterConnected(id placement.NodeID, live []uint32) bool {
+	self := g.view.nodes[id]
+	all := func(id placement.NodeID) bool {
 		return !slices.ContainsFunc(g.leader.unreached[id], func(x uint32) bool { return slices.Contains(live, x) })
 	}
 	return !all(id) && slices.ContainsFunc(live, func(x uint32) bool {
-		v := g.view.servers[placement.Server(x)]
+		v := g.view.nodes[placement.NodeID(x)]
 		return v != nil && v.ID != id && v.Kind == Data && !v.Leaving && all(v.ID) && (v.public() || self != nil && !self.public())
 	})
 }
@@ -202,8 +202,8 @@ func (g *Group) betterConnected(id placement.Server, live []uint32) bool {
 // leaseExpired reports whether a server surely holds no lease (R6). Either its last
 // lease has ended, counted from the election if an earlier leader may have granted it,
 // or its process has.
-func (g *Group) leaseExpired(id placement.Server) bool {
-	srv := g.view.servers[id]
+func (g *Group) leaseExpired(id placement.NodeID) bool {
+	srv := g.view.nodes[id]
 	if srv == nil || srv.Incarnation == 0 || g.leader.ended[id] >= srv.Incarnation {
 		return true
 	}
@@ -211,11 +211,11 @@ func (g *Group) leaseExpired(id placement.Server) bool {
 }
 
 // lastHeard is when a server got its last lease, or the election.
-func (g *Group) lastHeard(id placement.Server) time.Duration {
+func (g *Group) lastHeard(id placement.NodeID) time.Duration {
 	return max(g.leader.elected, g.leader.granted[id])
 }
 
-func (g *Group) receiveRelease(from placement.Server, m *metapb.Release) {
+func (g *Group) receiveRelease(from placement.NodeID, m *metapb.Release) {
 	if g.leads() && g.current(from, m.Incarnation) {
 		g.leader.ended[from] = m.Incarnation
 	}
@@ -224,11 +224,11 @@ func (g *Group) receiveRelease(from placement.Server, m *metapb.Release) {
 // ReportDead tells all members that a server's process has ended, so that they wait
 // neither for its lease nor for its lead. Only a caller that has seen the process end
 // may say so, such as a supervisor on the same host (R6).
-func (g *Group) ReportDead(server placement.Server, incarnation uint64) {
+func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 	g.enter(func() {
-		m := &metapb.Death{Server: uint32(server), Incarnation: incarnation}
-		for _, v := range g.view.Servers() { // whoever leads next has to know it, too
-			if v.ID != g.cfg.Self && v.ID != server {
+		m := &metapb.Death{Server: uint32(node), Incarnation: incarnation}
+		for _, v := range g.view.Nodes() { // whoever leads next has to know it, too
+			if v.ID != g.cfg.Self && v.ID != node {
 				g.send(v.ID, &metapb.Message{Kind: &metapb.Message_Death{Death: m}})
 			}
 		}
@@ -237,8 +237,8 @@ func (g *Group) ReportDead(server placement.Server, incarnation uint64) {
 }
 
 func (g *Group) receiveDeath(m *metapb.Death) {
-	id := placement.Server(m.Server)
-	if srv := g.view.servers[id]; srv == nil || m.Incarnation == 0 || srv.Incarnation != m.Incarnation {
+	id := placement.NodeID(m.Server)
+	if srv := g.view.nodes[id]; srv == nil || m.Incarnation == 0 || srv.Incarnation != m.Incarnation {
 		return
 	}
 	g.dead[id] = m.Incarnation
@@ -254,7 +254,7 @@ func (g *Group) receiveDeath(m *metapb.Death) {
 // The first of the living voters stands for election at once, each further one a
 // little later, in case that those before it do not. Should the leader be alive
 // after all, they hear of it again: an election is never unsafe, only idle.
-func (g *Group) leaderDied(id placement.Server) {
+func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
 	g.raft(func() error { return g.rn.ForgetLeader() })
@@ -263,7 +263,7 @@ func (g *Group) leaderDied(id placement.Server) {
 	}
 	before := 0
 	for _, v := range g.view.conf.Voters {
-		if srv := g.view.servers[v]; v < g.cfg.Self && v != id && srv != nil && srv.Down.IsZero() && g.dead[v] != srv.Incarnation {
+		if srv := g.view.nodes[v]; v < g.cfg.Self && v != id && srv != nil && srv.Down.IsZero() && g.dead[v] != srv.Incarnation {
 			before++
 		}
 	}
@@ -276,7 +276,7 @@ func (g *Group) handOver() {
 	if !g.leads() {
 		return
 	}
-	best, most := placement.Server(0), uint64(0)
+	best, most := placement.NodeID(0), uint64(0)
 	for _, id := range g.view.conf.Voters {
 		if pr, ok := g.rn.Status().Progress[uint64(id)]; ok && id != g.cfg.Self && g.live(id) && (best == 0 || pr.Match > most) {
 			best, most = id, pr.Match
@@ -293,11 +293,11 @@ func (g *Group) handOver() {
 func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:
-		if placement.Server(p.Origin) != g.cfg.Self || p.Session != g.wal.session {
+		if placement.NodeID(p.Origin) != g.cfg.Self || p.Session != g.wal.session {
 			return false, refuse(ErrInvalid, "command", "only the leader proposes it", "")
 		}
 		if r := p.Command.GetReconfigure(); r != nil {
-			g.block(p, g.excludedServers(r))
+			g.block(p, g.excludedNodes(r))
 		}
 	case *metapb.Command_Rejoined:
 		if k.Rejoined, err = g.dropUnleased(k.Rejoined); err != nil {
@@ -309,12 +309,12 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 			return false, refuse(ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ForceLink:
-		k.ForceLink.Over = numbers(g.expiredServers())
-		g.block(p, g.expiredServers())
+		k.ForceLink.Over = numbers(g.expiredNodes())
+		g.block(p, g.expiredNodes())
 		return true, nil
 	case *metapb.Command_CompleteBarrier:
-		k.CompleteBarrier.Over = numbers(g.expiredServers())
-		g.block(p, g.expiredServers())
+		k.CompleteBarrier.Over = numbers(g.expiredNodes())
+		g.block(p, g.expiredNodes())
 		return true, nil
 	}
 	return false, nil
@@ -327,7 +327,7 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 	all := append([]*metapb.Rejoined{c}, c.More...)
 	all = slices.DeleteFunc(all, func(c *metapb.Rejoined) bool {
 		l := g.view.LinkInfo(linkID(c.Gmap, c.Position))
-		return l.has(c.Member) && !g.live(l.Servers[c.Member])
+		return l.has(c.Member) && !g.live(l.Nodes[c.Member])
 	})
 	if len(all) == 0 {
 		return nil, refuse(ErrNotYet, linkThing(linkID(c.Gmap, c.Position)), "who was to be let in has no lease", "")
@@ -336,12 +336,12 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 	return all[0], nil
 }
 
-func (g *Group) expiredServers() []placement.Server {
-	var out []placement.Server
+func (g *Group) expiredNodes() []placement.NodeID {
+	var out []placement.NodeID
 	if g.view.term != g.leader.term {
 		return nil // not up to date: an earlier leader may have decided otherwise
 	}
-	for _, v := range g.view.Servers() {
+	for _, v := range g.view.Nodes() {
 		if g.leaseExpired(v.ID) {
 			out = append(out, v.ID)
 		}
@@ -349,9 +349,9 @@ func (g *Group) expiredServers() []placement.Server {
 	return append(out, slices.Sorted(maps.Keys(g.view.former))...) // lost for good
 }
 
-// excludedServers returns the servers that a Reconfigure takes out of a link.
-func (g *Group) excludedServers(r *metapb.Reconfigure) []placement.Server {
-	out := map[placement.Server]bool{}
+// excludedNodes returns the servers that a Reconfigure takes out of a link.
+func (g *Group) excludedNodes(r *metapb.Reconfigure) []placement.NodeID {
+	out := map[placement.NodeID]bool{}
 	for _, ch := range r.Links {
 		l := g.view.LinkInfo(linkID(ch.Gmap, ch.Position))
 		for m, srv := range l.Members() {
@@ -363,15 +363,15 @@ func (g *Group) excludedServers(r *metapb.Reconfigure) []placement.Server {
 	return slices.Sorted(maps.Keys(out))
 }
 
-func (g *Group) block(p *metapb.Proposal, servers []placement.Server) {
-	g.leader.blocks = append(g.leader.blocks, block{p.Origin, p.Session, p.Number, servers})
-	for _, id := range servers {
+func (g *Group) block(p *metapb.Proposal, nodes []placement.NodeID) {
+	g.leader.blocks = append(g.leader.blocks, block{p.Origin, p.Session, p.Number, nodes})
+	for _, id := range nodes {
 		g.leader.blocked[id]++
 	}
 }
 
-func (g *Group) isBlocked(id placement.Server) bool {
-	return slices.ContainsFunc(g.leader.blocks, func(b block) bool { return slices.Contains(b.servers, id) })
+func (g *Group) isBlocked(id placement.NodeID) bool {
+	return slices.ContainsFunc(g.leader.blocks, func(b block) bool { return slices.Contains(b.nodes, id) })
 }
 
 // decided ends the blocks of a proposal that was applied; unblock does so for one that
@@ -380,7 +380,7 @@ func (g *Group) decided(p *metapb.Proposal) {
 	g.leader.blocks = slices.DeleteFunc(g.leader.blocks, func(b block) bool {
 		mine := b.origin == p.Origin && b.session == p.Session && b.number == p.Number
 		if mine {
-			for _, id := range b.servers {
+			for _, id := range b.nodes {
 				g.leader.blocked[id]++
 			}
 		}

@@ -33,7 +33,7 @@ type ownLease struct {
 	gaveUp      bool   // because it was told to
 	renewed     time.Duration
 	asked       bool             // renewed is set
-	lead        placement.Server // who led when retryPending last looked
+	lead        placement.NodeID // who led when retryPending last looked
 	until       time.Duration    // what counts; 0: none
 	end         times.Timer      // of until: a lapse is told at once, not at the next tick
 	granted     time.Duration    // until, as far as it was granted; it counts when index is applied
@@ -169,7 +169,7 @@ func (g *Group) renew() {
 
 // receiveGrant takes a lease, to count once the index of its quorum round is
 // applied.
-func (g *Group) receiveGrant(from placement.Server, m *metapb.Grant) {
+func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	l := &g.mine
 	sent := time.Duration(m.SentNs)
 	if m.Incarnation != l.incarnation || l.released || sent > l.renewed || sent+g.cfg.Times.Lease <= l.granted {
@@ -178,9 +178,9 @@ func (g *Group) receiveGrant(from placement.Server, m *metapb.Grant) {
 	l.granted, l.index = sent+g.cfg.Times.Lease, m.Index
 	g.restsSoon.Store(m.RestsSoon)
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
-		var live []placement.Server
+		var live []placement.NodeID
 		for _, id := range m.Live {
-			live = append(live, placement.Server(id))
+			live = append(live, placement.NodeID(id))
 		}
 		g.later(func() { f(live, m.Better) })
 	}
@@ -191,11 +191,11 @@ func (g *Group) receiveGrant(from placement.Server, m *metapb.Grant) {
 // after a lapse only under new versions of the links (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.mine
-	if srv := g.view.servers[g.cfg.Self]; l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
+	if srv := g.view.nodes[g.cfg.Self]; l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
 		g.superseded()
 		return
 	}
-	if l.granted <= l.until || l.granted <= g.now() || l.index > g.view.index || g.view.servers[g.cfg.Self].Incarnation != l.incarnation {
+	if l.granted <= l.until || l.granted <= g.now() || l.index > g.view.index || g.view.nodes[g.cfg.Self].Incarnation != l.incarnation {
 		return
 	}
 	if l.until > 0 && g.now() >= l.until {

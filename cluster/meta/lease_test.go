@@ -17,8 +17,8 @@ import (
 func (w *world) trouble(n int, d time.Duration) {
 	end := w.now + d
 	for w.now < end {
-		id := placement.Server(w.rnd.IntN(n) + 1)
-		other := placement.Server(w.rnd.IntN(n) + 1)
+		id := placement.NodeID(w.rnd.IntN(n) + 1)
+		other := placement.NodeID(w.rnd.IntN(n) + 1)
 		h := w.hosts[id]
 		switch w.rnd.IntN(12) {
 		case 0, 1:
@@ -29,7 +29,7 @@ func (w *world) trouble(n int, d time.Duration) {
 			w.run(time.Duration(w.rnd.Int64N(int64(6 * time.Second))))
 			w.isolate(id, false)
 		case 2, 3:
-			w.cut[[2]placement.Server{id, other}] = true
+			w.cut[[2]placement.NodeID{id, other}] = true
 		case 4:
 			clear(w.cut)
 		case 5:
@@ -37,7 +37,7 @@ func (w *world) trouble(n int, d time.Duration) {
 				w.crash(id)
 			}
 		case 6, 7, 8:
-			for id := placement.Server(1); int(id) <= n; id++ {
+			for id := placement.NodeID(1); int(id) <= n; id++ {
 				if h := w.hosts[id]; h.group == nil {
 					w.open(id)
 				}
@@ -58,7 +58,7 @@ func (w *world) trouble(n int, d time.Duration) {
 	w.delay = func() time.Duration {
 		return 50*time.Microsecond + time.Duration(w.rnd.Int64N(int64(400*time.Microsecond)))
 	}
-	for id := placement.Server(1); int(id) <= n; id++ {
+	for id := placement.NodeID(1); int(id) <= n; id++ {
 		h := w.hosts[id]
 		h.healthy = true
 		if h.group == nil {
@@ -70,7 +70,7 @@ func (w *world) trouble(n int, d time.Duration) {
 
 // restarted has processes that have none yet ask for their incarnation.
 func (w *world) restarted() {
-	for id := placement.Server(1); int(id) <= 16; id++ {
+	for id := placement.NodeID(1); int(id) <= 16; id++ {
 		if h := w.hosts[id]; h != nil && h.group != nil && h.incarnation == 0 && !h.starting {
 			h.starting = true
 			h.begin()
@@ -91,7 +91,7 @@ func (h *host) begin() {
 				}
 			})
 		default:
-			h.incarnation = s.Server(h.id).Incarnation
+			h.incarnation = s.Node(h.id).Incarnation
 			g.Serve(h.incarnation)
 		}
 	})
@@ -127,7 +127,7 @@ func (w *world) leaseOracle() {
 				continue
 			}
 			seen[l] = c.Ver
-			for m, id := range newest.LinkServers(l) {
+			for m, id := range newest.LinkNodes(l) {
 				if c.InSync.Has(placement.Member(m)) {
 					continue
 				}
@@ -158,11 +158,11 @@ func TestLeaseEndsBeforeExclusion(t *testing.T) {
 	excluded, lapses := 0, 0
 	for seed := range seeds {
 		w := newWorld(t, 1000+seed)
-		w.drift = func(id placement.Server) float64 { return []float64{0.99, 1.01, 1, 1.01, 0.99}[(uint64(id)+seed)%5] }
+		w.drift = func(id placement.NodeID) float64 { return []float64{0.99, 1.01, 1, 1.01, 0.99}[(uint64(id)+seed)%5] }
 		w.bootstrap()
 		n := 3 + int(seed%3)
 		for id := 2; id <= n; id++ {
-			w.join(placement.Server(id), 0)
+			w.join(placement.NodeID(id), 0)
 		}
 		w.voters(votersFor(n))
 		w.leased()
@@ -174,7 +174,7 @@ func TestLeaseEndsBeforeExclusion(t *testing.T) {
 		w.trouble(n, 40*time.Second)
 		w.leased()
 		w.until(10*time.Second, "everybody answers", func() bool {
-			for _, v := range w.state().Servers() {
+			for _, v := range w.state().Nodes() {
 				if !v.Down.IsZero() {
 					return false
 				}
@@ -217,7 +217,7 @@ func TestGrantWaitsForExclusion(t *testing.T) {
 	w.until(3*time.Second, "its exclusion is on its way", func() bool { return g.leader.busy })
 	// From here on its disk is slow: the exclusion commits without it.
 	h.slow = time.Second
-	h.group.Serve(s.Server(id).Incarnation)
+	h.group.Serve(s.Node(id).Incarnation)
 	granted := false
 	w.until(5*time.Second, "it has a lease", func() bool { granted = h.serving(); return granted })
 	w.run(3 * time.Second)
@@ -287,7 +287,7 @@ func TestFencing(t *testing.T) {
 		w.must(1, diskOf("a", 1, "mirror"))
 		w.leaseOracle()
 		l := placement.LinkID{GMap: 1, Position: 0}
-		members := w.state().LinkServers(l)
+		members := w.state().LinkNodes(l)
 		head, other := w.hosts[members[0]], w.hosts[members[1]]
 		stop := false
 		var complain func()
@@ -347,7 +347,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 		t.Errorf("a barrier is complete without answers: %v", err)
 	}
 	force := &metapb.ForceLink{Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: all}
-	victim := s.LinkServers(l)[1]
+	victim := s.LinkNodes(l)[1]
 	w.crash(victim)
 	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	other = w.leader()
@@ -358,7 +358,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w.open(victim)
 	w.begin(victim)
 	w.leased()
-	good := s.LinkServers(l)[0]
+	good := s.LinkNodes(l)[0]
 	w.crash(good)
 	w.run(4 * time.Second)
 	other = good%3 + 1
@@ -403,7 +403,7 @@ func TestLeaseCountsFromItsRequest(t *testing.T) {
 func (w *world) rejoin() {
 	w.after(time.Duration(w.rnd.Int64N(int64(3*time.Second))), func() {
 		w.rejoin()
-		for id := placement.Server(1); int(id) <= 16; id++ {
+		for id := placement.NodeID(1); int(id) <= 16; id++ {
 			h := w.hosts[id]
 			if h == nil || !h.serving() {
 				continue
@@ -411,7 +411,7 @@ func (w *world) rejoin() {
 			for _, l := range h.applied.LinksOf(id) {
 				m, _ := h.applied.MemberOf(l, id)
 				c := h.applied.Link(l)
-				head := h.applied.LinkServers(l)[c.Head]
+				head := h.applied.LinkNodes(l)[c.Head]
 				if hh := w.hosts[head]; c.InSync.Has(m) || !hh.serving() || hh.applied.Link(l) != c {
 					continue
 				}
@@ -424,14 +424,14 @@ func (w *world) rejoin() {
 // monotone watches that no watcher's state ever goes back, and that states of one
 // index are equal everywhere.
 func (w *world) monotone() {
-	last := map[placement.Server][2]uint64{}
+	last := map[placement.NodeID][2]uint64{}
 	known := map[uint64]string{}
 	old := w.check
 	w.check = func() {
 		if old != nil {
 			old()
 		}
-		for id := placement.Server(1); int(id) <= 16; id++ {
+		for id := placement.NodeID(1); int(id) <= 16; id++ {
 			h := w.hosts[id]
 			if h == nil || h.group == nil {
 				continue
@@ -465,14 +465,14 @@ func TestNewProcessIsNotMissedAtOnce(t *testing.T) {
 	id := lead%3 + 1
 	g := w.hosts[lead].group
 	w.crash(id)
-	w.until(10*time.Second, "it is down", func() bool { return !g.State().Server(id).Down.IsZero() })
+	w.until(10*time.Second, "it is down", func() bool { return !g.State().Node(id).Down.IsZero() })
 	g.enter(func() { delete(g.leader.granted, id) }) // as if it had never had one
 	w.must(lead, start(int(id)))
 	up := g.view.clone()
 	up.recordDown(nil, []uint32{uint32(id)})
 	began := g.now()
 	g.enter(func() { g.view = up })
-	w.until(10*time.Second, "it is down again", func() bool { return !g.State().Server(id).Down.IsZero() || !g.view.Server(id).Down.IsZero() })
+	w.until(10*time.Second, "it is down again", func() bool { return !g.State().Node(id).Down.IsZero() || !g.view.Node(id).Down.IsZero() })
 	if took := g.now() - began; took < g.cfg.Times.Guard {
 		t.Errorf("a process that has just started is down after %v", took)
 	}

@@ -15,10 +15,10 @@ import (
 type Link struct {
 	ID               placement.LinkID
 	placement.Config // Blank ones discard what they have: their disk was set back or replaced (R14), the link was forced, or they are new
-	// Servers are the members by slot, in the order of placement.Member; 0: the slot
+	// Nodes are the members by slot, in the order of placement.Member; 0: the slot
 	// is empty. The last one is not. Replaced, not modified. A server has two slots while
 	// the link moves from one of its bricks to another; both are lost together with it.
-	Servers []placement.Server
+	Nodes []placement.NodeID
 	// Bricks are those of the members' bricks that hold the link, by their numbers. No
 	// brick has two slots.
 	Bricks [placement.MaxSlots]uint32
@@ -39,9 +39,9 @@ type Link struct {
 }
 
 // Members are the slots that are not empty, with their servers.
-func (l *Link) Members() iter.Seq2[placement.Member, placement.Server] {
-	return func(yield func(placement.Member, placement.Server) bool) {
-		for m, srv := range l.Servers {
+func (l *Link) Members() iter.Seq2[placement.Member, placement.NodeID] {
+	return func(yield func(placement.Member, placement.NodeID) bool) {
+		for m, srv := range l.Nodes {
 			if srv != 0 && !yield(placement.Member(m), srv) {
 				return
 			}
@@ -51,7 +51,7 @@ func (l *Link) Members() iter.Seq2[placement.Member, placement.Server] {
 
 // On returns the members of a server: none, one, or two while the link moves from one of
 // its bricks to another.
-func (l *Link) On(id placement.Server) (on placement.Members) {
+func (l *Link) On(id placement.NodeID) (on placement.Members) {
 	for m, srv := range l.Members() {
 		if srv == id {
 			on = on.With(m)
@@ -73,7 +73,7 @@ func (l *Link) copies(some placement.Members) (n int) {
 
 // has reports whether the number names a slot that is not empty. Messages may contain
 // any number.
-func (l *Link) has(member uint32) bool { return int(member) < len(l.Servers) && l.Servers[member] != 0 }
+func (l *Link) has(member uint32) bool { return int(member) < len(l.Nodes) && l.Nodes[member] != 0 }
 
 // whole are the members that have every acknowledged write.
 func (l *Link) whole() placement.Members { return l.InSync &^ l.Filling }
@@ -122,8 +122,8 @@ func (s *State) LinkInfo(id placement.LinkID) Link {
 	if l := s.links.get(id); l != nil {
 		return *l
 	}
-	l := Link{ID: id, Servers: s.first(id)}
-	if all := placement.MembersOf(len(l.Servers)); all != 0 {
+	l := Link{ID: id, Nodes: s.first(id)}
+	if all := placement.MembersOf(len(l.Nodes)); all != 0 {
 		l.Config = placement.Config{Ver: 1, InSync: all, Slots: all}
 	}
 	return l
@@ -131,18 +131,18 @@ func (s *State) LinkInfo(id placement.LinkID) Link {
 
 // first returns the members with which a link began, as the ring determines them, or
 // nil if there is no such link.
-func (s *State) first(id placement.LinkID) []placement.Server {
+func (s *State) first(id placement.LinkID) []placement.NodeID {
 	if g := s.gmaps[id.GMap]; g != nil {
 		return g.Members(id.Position)
 	}
 	return nil
 }
 
-// LinkServers returns the members of a link by slot, 0 where one is empty, nil if
+// LinkNodes returns the members of a link by slot, 0 where one is empty, nil if
 // there is no such link. The caller must not change the slice.
-func (s *State) LinkServers(id placement.LinkID) []placement.Server {
+func (s *State) LinkNodes(id placement.LinkID) []placement.NodeID {
 	if l := s.links.get(id); l != nil {
-		return l.Servers
+		return l.Nodes
 	}
 	return s.first(id)
 }
@@ -178,7 +178,7 @@ func (s *State) LinksIn(gmap uint32) []placement.LinkID {
 
 // LinksOf returns the ids of the links that a server is a member of, by gmap
 // and position.
-func (s *State) LinksOf(id placement.Server) []placement.LinkID {
+func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
 	var out []placement.LinkID
 	for _, g := range s.gmaps {
 		for _, l := range g.Links(nil, id) {
@@ -197,10 +197,10 @@ func (s *State) LinksOf(id placement.Server) []placement.LinkID {
 }
 
 // Holders returns the servers that are members of a placement's links, ascending.
-func (s *State) Holders(gmap uint32) []placement.Server {
-	var out []placement.Server
+func (s *State) Holders(gmap uint32) []placement.NodeID {
+	var out []placement.NodeID
 	for _, id := range s.LinksIn(gmap) {
-		for _, srv := range s.LinkServers(id) {
+		for _, srv := range s.LinkNodes(id) {
 			if at, had := slices.BinarySearch(out, srv); !had && srv != 0 {
 				out = slices.Insert(out, at, srv)
 			}
@@ -211,8 +211,8 @@ func (s *State) Holders(gmap uint32) []placement.Server {
 
 // MemberOf returns a server's place in a link; false if it has none. Of two, while the link
 // moves between its bricks, it is the one that leads, else the one that has more.
-func (s *State) MemberOf(l placement.LinkID, id placement.Server) (placement.Member, bool) {
-	at := slices.Index(s.LinkServers(l), id)
+func (s *State) MemberOf(l placement.LinkID, id placement.NodeID) (placement.Member, bool) {
+	at := slices.Index(s.LinkNodes(l), id)
 	if at < 0 || id == 0 {
 		return 0, false
 	}
@@ -253,7 +253,7 @@ func (l *Link) memberOn(b placement.Brick) (placement.Member, bool) {
 // is empty.
 func (s *State) LinkBricks(id placement.LinkID) []placement.Brick {
 	l := s.LinkInfo(id)
-	out := make([]placement.Brick, len(l.Servers))
+	out := make([]placement.Brick, len(l.Nodes))
 	for m, srv := range l.Members() {
 		out[m] = placement.Brick{Server: srv, Number: l.Bricks[m]}
 	}

@@ -14,7 +14,7 @@ func TestMembersOfALink(t *testing.T) {
 	s := clusterOf(t, 4).with(t, diskOf("a", 1, "mirror")) // 1.0 of 1 and 2, 1.1 of 2 and 3, 1.2 of 3 and 4, 1.3 of 4 and 1
 	moved := placement.LinkID{GMap: 1, Position: 1}
 	l := s.LinkInfo(moved)
-	l.Ver, l.InSync, l.Head, l.Servers, l.Slots = 5, 0b101, 2, []placement.Server{2, 0, 1}, 0b101
+	l.Ver, l.InSync, l.Head, l.Nodes, l.Slots = 5, 0b101, 2, []placement.NodeID{2, 0, 1}, 0b101
 	s = s.clone()
 	s.links.set(moved, &l)
 	back, err := decode(s.encode())
@@ -27,29 +27,29 @@ func TestMembersOfALink(t *testing.T) {
 		}
 	}
 	for _, s := range []*State{s, back} {
-		if got := s.LinkInfo(moved); !slices.Equal(got.Servers, l.Servers) || got.Config != l.Config {
+		if got := s.LinkInfo(moved); !slices.Equal(got.Nodes, l.Nodes) || got.Config != l.Config {
 			t.Errorf("the link is %+v", got)
 		}
-		of := func(server placement.Server) (positions []uint32) {
-			for _, id := range s.LinksOf(server) {
+		of := func(node placement.NodeID) (positions []uint32) {
+			for _, id := range s.LinksOf(node) {
 				positions = append(positions, id.Position)
 			}
 			return positions
 		}
 		for server, want := range [][]uint32{{}, {0, 1, 3}, {0, 1}, {2}, {2, 3}, {}} {
-			if got := of(placement.Server(server)); !slices.Equal(got, want) {
+			if got := of(placement.NodeID(server)); !slices.Equal(got, want) {
 				t.Errorf("server %d has links %v, want %v", server, got, want)
 			}
 		}
 		if m, ok := s.MemberOf(moved, 1); m != 2 || !ok {
 			t.Errorf("server 1 is member %d, %t", m, ok)
 		}
-		for _, none := range []placement.Server{0, 3} {
+		for _, none := range []placement.NodeID{0, 3} {
 			if _, ok := s.MemberOf(moved, none); ok {
 				t.Errorf("server %d is a member", none)
 			}
 		}
-		if got := s.Holders(1); !slices.Equal(got, []placement.Server{1, 2, 3, 4}) {
+		if got := s.Holders(1); !slices.Equal(got, []placement.NodeID{1, 2, 3, 4}) {
 			t.Errorf("the disk is on %v", got)
 		}
 	}

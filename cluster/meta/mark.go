@@ -21,7 +21,7 @@ import (
 // It never goes down.
 
 // upgrades are the releases that members will have once the log is agreed on.
-type upgrades map[placement.Server]uint32
+type upgrades map[placement.NodeID]uint32
 
 // logged takes note of entries that are in the log, or are about to be. One that is replaced
 // later still counts: a mark that comes too early does no harm.
@@ -33,20 +33,20 @@ func (u upgrades) logged(s *State, entries []*raftpb.Entry) {
 		}
 		switch k := p.Command.GetKind().(type) {
 		case *metapb.Command_Start:
-			u.raise(placement.Server(k.Start.Server), k.Start.Release)
+			u.raise(placement.NodeID(k.Start.Server), k.Start.Release)
 		case *metapb.Command_Join: // of one that has joined before, and never started
-			if v := s.ServerByName(k.Join.Name); v != nil {
+			if v := s.NodeByName(k.Join.Name); v != nil {
 				u.raise(v.ID, k.Join.Release)
 			}
 		case *metapb.Command_Leave:
-			if v := s.ServerByName(k.Leave.Name); v != nil {
+			if v := s.NodeByName(k.Leave.Name); v != nil {
 				u.raise(v.ID, Release)
 			}
 		}
 	}
 }
 
-func (u upgrades) raise(id placement.Server, release uint32) { u[id] = max(u[id], release) }
+func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id], release) }
 
 // formatWith returns the format that the state file needs before entries are logged after
 // the state s.
@@ -56,7 +56,7 @@ func (g *Group) formatWith(s *State, entries []*raftpb.Entry) uint32 {
 	}
 	g.wal.upgrades.logged(s, entries)
 	low := uint32(Release)
-	for id, v := range s.servers {
+	for id, v := range s.nodes {
 		if !v.Leaving {
 			low = min(low, max(v.Release, g.wal.upgrades[id]))
 		}

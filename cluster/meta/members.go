@@ -10,27 +10,27 @@ import (
 	"petal/placement"
 )
 
-// ServerKind says what a server is for.
-type ServerKind uint8
+// NodeKind says what a server is for.
+type NodeKind uint8
 
 const (
-	Data    ServerKind = iota
-	Witness            // votes, and holds no data
+	Data    NodeKind = iota
+	Witness          // votes, and holds no data
 )
 
-func (k ServerKind) String() string {
+func (k NodeKind) String() string {
 	if k == Witness {
 		return "witness"
 	}
 	return "data"
 }
 
-// Server is a member of the cluster.
-type Server struct {
-	ID          placement.Server
+// Node is a member of the cluster.
+type Node struct {
+	ID          placement.NodeID
 	Name        string // no other has it
 	Site        string // may be empty
-	Kind        ServerKind
+	Kind        NodeKind
 	Incarnation uint64   // of its latest process, from 1; 0: it has never started
 	Confirmed   uint64   // the latest incarnation that its bricks bear witness of (R14)
 	Bricks      []ID     // the first of its bricks, as it has opened it last
@@ -54,10 +54,10 @@ type Server struct {
 }
 
 // takes reports whether a server may get data.
-func (v *Server) takes() bool { return v.Kind == Data && !v.Leaving && !v.Draining }
+func (v *Node) takes() bool { return v.Kind == Data && !v.Leaving && !v.Draining }
 
 // public reports whether initiators elsewhere reach one of the server's portals.
-func (v *Server) public() bool {
+func (v *Node) public() bool {
 	return slices.ContainsFunc(v.Portals, func(p string) bool {
 		a, err := netip.ParseAddrPort(p)
 		return err != nil || !a.Addr().IsLoopback()
@@ -67,7 +67,7 @@ func (v *Server) public() bool {
 // Conf is the membership of the raft group. Outgoing voters count too until a change of
 // voters is complete.
 type Conf struct {
-	Voters, Learners, Outgoing, LearnersNext []placement.Server // ascending
+	Voters, Learners, Outgoing, LearnersNext []placement.NodeID // ascending
 	AutoLeave                                bool
 }
 
@@ -75,24 +75,24 @@ type Conf struct {
 func (c *Conf) Joint() bool { return len(c.Outgoing) > 0 }
 
 // Voter reports whether a server is a voter.
-func (c *Conf) Voter(id placement.Server) bool { return slices.Contains(c.Voters, id) }
+func (c *Conf) Voter(id placement.NodeID) bool { return slices.Contains(c.Voters, id) }
 
 // Learner reports whether a server is a learner, or is about to become one.
-func (c *Conf) Learner(id placement.Server) bool {
+func (c *Conf) Learner(id placement.NodeID) bool {
 	return slices.Contains(c.Learners, id) || slices.Contains(c.LearnersNext, id)
 }
 
 // Has reports whether raft knows the server at all.
-func (c *Conf) Has(id placement.Server) bool {
+func (c *Conf) Has(id placement.NodeID) bool {
 	return c.Voter(id) || c.Learner(id) || slices.Contains(c.Outgoing, id)
 }
 
-// Server returns a member, or nil.
-func (s *State) Server(id placement.Server) *Server { return s.servers[id] }
+// Node returns a member, or nil.
+func (s *State) Node(id placement.NodeID) *Node { return s.nodes[id] }
 
-// ServerByName returns a member, or nil.
-func (s *State) ServerByName(name string) *Server {
-	for _, v := range s.servers {
+// NodeByName returns a member, or nil.
+func (s *State) NodeByName(name string) *Node {
+	for _, v := range s.nodes {
 		if v.Name == name {
 			return v
 		}
@@ -100,14 +100,14 @@ func (s *State) ServerByName(name string) *Server {
 	return nil
 }
 
-// Servers returns the members by id.
-func (s *State) Servers() []*Server {
-	return slices.SortedFunc(maps.Values(s.servers), func(a, b *Server) int { return cmp.Compare(a.ID, b.ID) })
+// Nodes returns the members by id.
+func (s *State) Nodes() []*Node {
+	return slices.SortedFunc(maps.Values(s.nodes), func(a, b *Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// DataServers returns the members that hold data and stay, by id.
-func (s *State) DataServers() []*Server {
-	return slices.DeleteFunc(s.Servers(), func(v *Server) bool { return v.Kind != Data || v.Leaving })
+// DataNodes returns the members that hold data and stay, by id.
+func (s *State) DataNodes() []*Node {
+	return slices.DeleteFunc(s.Nodes(), func(v *Node) bool { return v.Kind != Data || v.Leaving })
 }
 
 // Conf returns raft's membership as of this state.
@@ -131,7 +131,7 @@ func (s *State) TimesPermille() uint32 { return s.times }
 // accepted, so that every member knows all commands in the log.
 func (s *State) Release() uint32 {
 	low := uint32(0)
-	for _, v := range s.servers {
+	for _, v := range s.nodes {
 		if low == 0 || v.Release < low {
 			low = v.Release
 		}
@@ -141,8 +141,8 @@ func (s *State) Release() uint32 {
 
 // Gone reports whether a server was a member and was removed: numbers are given in
 // order, and never again.
-func (s *State) Gone(id placement.Server) bool {
-	return id != 0 && id < s.nextServer && s.servers[id] == nil
+func (s *State) Gone(id placement.NodeID) bool {
+	return id != 0 && id < s.nextNode && s.nodes[id] == nil
 }
 
 // CA returns the certificate and the sealed key of the cluster's own
@@ -175,7 +175,7 @@ type Event struct {
 	Number uint64 // from 1
 	Time   time.Time
 	Kind   string           // "member", "link", "disk", "voter", "loss", ...
-	Server placement.Server // that it is about; 0: none in particular
+	Node   placement.NodeID // that it is about; 0: none in particular
 	Text   string
 	Caller string // who requested the command that caused it (see WithCaller); empty if nobody did
 }

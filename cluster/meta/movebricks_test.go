@@ -17,7 +17,7 @@ func TestDataFollowsBricks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := drawn{t}
 		servers := d.n(1, 3, "servers")
-		w := &movers{t: t, ms: goneAfter.Milliseconds(), down: map[placement.Server]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
+		w := &movers{t: t, ms: goneAfter.Milliseconds(), down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
 		first := initCmd()
 		first.GetInit().Release = Release
 		w.s = must(t, (&State{}).clone(), first)

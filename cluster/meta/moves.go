@@ -24,7 +24,7 @@ type want struct {
 
 // Homes returns the servers on which data should lie at a time: those that hold data,
 // except those that are drained or have been down for long.
-func (s *State) Homes(now time.Time) []*Server { return s.homes(now.UnixMilli()) }
+func (s *State) Homes(now time.Time) []*Node { return s.homes(now.UnixMilli()) }
 
 // Move is a copy that has to be made, or is being made.
 type Move struct {
@@ -69,7 +69,7 @@ const fullPercent = 95
 // is free there as theirs, so the one with more data seems larger, and would get still
 // more.
 func (s *State) rooms(now int64) (rooms []placement.Room) {
-	for _, v := range s.copyServers(now) {
+	for _, v := range s.copyNodes(now) {
 		for _, b := range v.AllBricks() {
 			if v.Incarnation > 0 && !b.Draining && !s.failedForLong(b.Failed, now) {
 				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number}, Site: v.Site, Weight: b.Capacity, Full: v.reluctance(b) > 0})
@@ -114,7 +114,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 		}
 		// A ring has few links, and each server leads one: the planner would let two be led
 		// by one server.
-		if first := s.first(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkServers(w.link)) {
+		if first := s.first(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkNodes(w.link)) {
 			w.head = s.LinkBricks(w.link)[0]
 		}
 	}
@@ -179,8 +179,8 @@ const settleTime = 30 * time.Second
 // steps wait while it is not known of a server whether it lives.
 func (v *situation) move() *metapb.Command {
 	s := v.state
-	unknown := func(srv *Server) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.live(srv.ID) }
-	if s.Release() < 3 || slices.ContainsFunc(s.DataServers(), unknown) {
+	unknown := func(srv *Node) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.live(srv.ID) }
+	if s.Release() < 3 || slices.ContainsFunc(s.DataNodes(), unknown) {
 		return nil
 	}
 	coming, calm := v.copiesUnderWay()
@@ -237,12 +237,12 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 }
 
 // choose returns what is to be added now, the most urgent first, given what is under way.
-func (v *situation) choose(adds []add, coming map[placement.Server][]placement.LinkID) (now []add) {
+func (v *situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
-	sizes := map[placement.Server]uint64{}
+	sizes := map[placement.NodeID]uint64{}
 	for _, a := range adds {
 		into := coming[a.to.Server]
-		if len(into) == 0 && len(coming) >= max(movesMax, len(v.state.servers)/movesMax) || len(into) >= intoLinks {
+		if len(into) == 0 && len(coming) >= max(movesMax, len(v.state.nodes)/movesMax) || len(into) >= intoLinks {
 			continue
 		}
 		bytes := v.size(a.link, sizes)
@@ -260,7 +260,7 @@ func (v *situation) choose(adds []add, coming map[placement.Server][]placement.L
 
 // size estimates how much data a link has: as much as the links of a member that has all of
 // it have on average. sizes remembers that by server.
-func (v *situation) size(link placement.LinkID, sizes map[placement.Server]uint64) (bytes uint64) {
+func (v *situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
 	l := v.state.LinkInfo(link)
 	for m, id := range l.Members() {
 		if !l.whole().Has(m) {
@@ -277,8 +277,8 @@ func (v *situation) size(link placement.LinkID, sizes map[placement.Server]uint6
 // copiesUnderWay returns the links that servers are getting, and whether data may move
 // for balance alone: no copies or shards are missing, and no server has just joined, unless
 // the operator asked for it.
-func (v *situation) copiesUnderWay() (coming map[placement.Server][]placement.LinkID, calm bool) {
-	coming, calm = map[placement.Server][]placement.LinkID{}, v.state.Rebalances() || v.state.rebalancing
+func (v *situation) copiesUnderWay() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
+	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.state.Rebalances() || v.state.rebalancing
 	for _, l := range v.state.links.all() {
 		for m, id := range l.Members() {
 			if l.Coming.Has(m) && v.copied(l) { // else it may wait for ever
@@ -288,11 +288,11 @@ func (v *situation) copiesUnderWay() (coming map[placement.Server][]placement.Li
 		calm = calm && l.Degraded.IsZero()
 	}
 	calm = v.shardsUnderWay(coming) && calm
-	young := func(srv *Server) bool {
+	young := func(srv *Node) bool {
 		age := v.unixMs - toMs(srv.Joined) // negative: the calendar was put right since
 		return age >= 0 && age < v.state.scaled(settleTime).Milliseconds()
 	}
-	return coming, calm && (v.state.rebalancing || !slices.ContainsFunc(v.state.DataServers(), young))
+	return coming, calm && (v.state.rebalancing || !slices.ContainsFunc(v.state.DataNodes(), young))
 }
 
 // add is a member that a link should get, or a brick that is to get one of its shard places.
@@ -367,7 +367,7 @@ func (v *situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 func (s *State) needs(l *Link, now int64) (why need) {
 	staying := 0
 	for m, id := range l.Members() {
-		if srv := s.servers[id]; srv != nil && !s.abandoned(srv, now) && !s.lost(l, m, now) {
+		if srv := s.nodes[id]; srv != nil && !s.abandoned(srv, now) && !s.lost(l, m, now) {
 			staying++
 		}
 	}
@@ -391,7 +391,7 @@ func (s *State) drains(l *Link) bool {
 }
 
 // drained reports whether a brick is to hold nothing any more, or its whole server.
-func (s *State) drained(id placement.Server, brick uint32) bool {
-	srv := s.servers[id]
+func (s *State) drained(id placement.NodeID, brick uint32) bool {
+	srv := s.nodes[id]
 	return srv != nil && (srv.Draining || srv.Brick(brick).Draining)
 }

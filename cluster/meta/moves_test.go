@@ -22,7 +22,7 @@ type movers struct {
 	t      *rapid.T
 	s      *State
 	ms     int64
-	down   map[placement.Server]bool
+	down   map[placement.NodeID]bool
 	has    map[placement.LinkID]map[placement.Brick]uint64
 	acked  map[placement.LinkID]uint64
 	writes int
@@ -73,7 +73,7 @@ func (w *movers) write() {
 	w.writes++
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
-		if l.InSync&l.Fenced != 0 || slices.ContainsFunc(l.Servers, func(srv placement.Server) bool { return w.down[srv] && l.InSync&l.On(srv) != 0 }) {
+		if l.InSync&l.Fenced != 0 || slices.ContainsFunc(l.Nodes, func(srv placement.NodeID) bool { return w.down[srv] && l.InSync&l.On(srv) != 0 }) {
 			continue
 		}
 		bit := uint64(1) << (w.writes % 64)
@@ -95,7 +95,7 @@ func (w *movers) serve() bool {
 		l := w.s.LinkInfo(id)
 		for m, srv := range l.Members() {
 			at := w.s.LinkBricks(id)
-			head, source := l.Servers[l.Head], placement.Brick{}
+			head, source := l.Nodes[l.Head], placement.Brick{}
 			for o, other := range l.Members() {
 				if l.whole().Has(o) && !w.down[other] {
 					source = at[o]
@@ -115,7 +115,7 @@ func (w *movers) serve() bool {
 					w.has[id] = map[placement.Brick]uint64{}
 				}
 				w.has[id][at[m]] |= w.has[id][source]
-				w.apply(&metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: g, Position: p, Ver: ver, Member: member, Incarnation: w.s.Server(srv).Incarnation}}})
+				w.apply(&metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: g, Position: p, Ver: ver, Member: member, Incarnation: w.s.Node(srv).Incarnation}}})
 				return true
 			}
 		}
@@ -125,10 +125,10 @@ func (w *movers) serve() bool {
 
 // lead has the controller take its next step; false if there is none.
 func (w *movers) lead() bool {
-	up := func(id placement.Server) bool { return !w.down[id] }
-	v := &situation{state: w.s, now: time.Hour, live: up, leaseExpired: func(id placement.Server) bool { return w.down[id] }, missed: func(id placement.Server) bool { return w.down[id] },
+	up := func(id placement.NodeID) bool { return !w.down[id] }
+	v := &situation{state: w.s, now: time.Hour, live: up, leaseExpired: func(id placement.NodeID) bool { return w.down[id] }, missed: func(id placement.NodeID) bool { return w.down[id] },
 		stable: func(placement.LinkID) time.Duration { return 0 }, unixMs: w.ms, command: time.Second, settled: true,
-		held: func(placement.Server) uint64 { return uint64(w.writes) << 24 }}
+		held: func(placement.NodeID) uint64 { return uint64(w.writes) << 24 }}
 	v.wants = func() []want { return w.s.plan(w.s.rooms(w.ms)) }
 	cmd := v.next()
 	if cmd == nil {
@@ -143,7 +143,7 @@ func (w *movers) lead() bool {
 // there; and then nothing moves any more.
 func TestDataFollows(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &movers{t: t, ms: 1, down: map[placement.Server]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
+		w := &movers{t: t, ms: 1, down: map[placement.NodeID]bool{}, has: map[placement.LinkID]map[placement.Brick]uint64{}, acked: map[placement.LinkID]uint64{}}
 		d := drawn{t}
 		first := initCmd()
 		first.GetInit().Release = Release
@@ -162,32 +162,32 @@ func TestDataFollows(t *testing.T) {
 		for range d.n(5, 60, "steps") {
 			w.write()
 			w.ms += int64(d.n(0, 3, "time")) * goneAfter.Milliseconds() / 2
-			switch server := placement.Server(d.n(1, int(w.s.nextServer)-1, "server")); d.n(0, 11, "what") {
+			switch node := placement.NodeID(d.n(1, int(w.s.nextNode)-1, "server")); d.n(0, 11, "what") {
 			case 0:
-				if len(w.down) == 0 || w.down[server] {
-					if w.down[server] = !w.down[server]; !w.down[server] {
-						delete(w.down, server)
-						w.apply(start(int(server)))
-						for _, b := range w.s.Server(server).Further {
-							w.apply(confirmBrickOf(w.s, uint32(server), b.Number))
+				if len(w.down) == 0 || w.down[node] {
+					if w.down[node] = !w.down[node]; !w.down[node] {
+						delete(w.down, node)
+						w.apply(start(int(node)))
+						for _, b := range w.s.Node(node).Further {
+							w.apply(confirmBrickOf(w.s, uint32(node), b.Number))
 						}
 					}
 				}
 			case 1:
-				if len(w.s.homes(w.ms)) > 3 || w.s.Server(server).Draining {
-					w.apply(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: w.s.NameOf(server), Off: w.s.Server(server).Draining}}})
+				if len(w.s.homes(w.ms)) > 3 || w.s.Node(node).Draining {
+					w.apply(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: w.s.NameOf(node), Off: w.s.Node(node).Draining}}})
 				}
 			case 2:
-				if w.s.nextServer < 8 {
-					w.apply(join(fmt.Sprintf("n%d", w.s.nextServer), nil))
-					w.apply(start(int(w.s.nextServer) - 1))
+				if w.s.nextNode < 8 {
+					w.apply(join(fmt.Sprintf("n%d", w.s.nextNode), nil))
+					w.apply(start(int(w.s.nextNode) - 1))
 				}
 			case 3, 4, 5:
 				w.serve()
 			case 6:
-				w.bricksOf(server)
+				w.bricksOf(node)
 			case 7:
-				if b := w.s.Server(server); b != nil && len(b.Further) > 0 && len(b.AllBricks())-len(w.s.roomsOf(server, w.ms)) == 0 {
+				if b := w.s.Node(node); b != nil && len(b.Further) > 0 && len(b.AllBricks())-len(w.s.roomsOf(node, w.ms)) == 0 {
 					w.apply(&metapb.Command{Kind: &metapb.Command_DrainBrick{DrainBrick: &metapb.DrainBrick{Node: b.Name, Brick: uint32(d.n(0, len(b.Further), "brick"))}}})
 				}
 			default:
@@ -203,15 +203,15 @@ func TestDataFollows(t *testing.T) {
 }
 
 // bricksOf gives a server that is up another brick, which it serves at once.
-func (w *movers) bricksOf(id placement.Server) {
-	if srv := w.s.Server(id); srv != nil && !w.down[id] && len(srv.Further) < 2 {
+func (w *movers) bricksOf(id placement.NodeID) {
+	if srv := w.s.Node(id); srv != nil && !w.down[id] && len(srv.Further) < 2 {
 		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(srv.Further)), fmt.Sprint("/", len(srv.Further)), 0, false))
 		w.apply(confirmBrickOf(w.s, uint32(id), uint32(len(srv.Further)+1)))
 	}
 }
 
 // roomsOf are those of a server's bricks that take part.
-func (s *State) roomsOf(id placement.Server, ms int64) []placement.Room {
+func (s *State) roomsOf(id placement.NodeID, ms int64) []placement.Room {
 	return slices.DeleteFunc(s.rooms(ms), func(r placement.Room) bool { return r.Server != id })
 }
 
@@ -219,7 +219,7 @@ func (s *State) roomsOf(id placement.Server, ms int64) []placement.Room {
 func (w *movers) settle() {
 	for steps := 0; w.lead() || w.serve(); steps++ {
 		if w.write(); steps > 5000 {
-			w.t.Fatalf("it goes on moving: %+v", slices.Collect(maps.Values(w.s.servers)))
+			w.t.Fatalf("it goes on moving: %+v", slices.Collect(maps.Values(w.s.nodes)))
 		}
 	}
 }
@@ -229,15 +229,15 @@ func (w *movers) ended() {
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
 		copies := w.s.copies(id)
-		alive := func(srv placement.Server) bool {
+		alive := func(srv placement.NodeID) bool {
 			m, member := w.s.MemberOf(id, srv)
 			return member && l.whole().Has(m) && !w.down[srv]
 		}
-		if len(homes) < copies || !slices.ContainsFunc(l.Servers, alive) {
+		if len(homes) < copies || !slices.ContainsFunc(l.Nodes, alive) {
 			continue // it has to wait
 		}
 		for m, srv := range l.Members() {
-			home := slices.ContainsFunc(homes, func(v *Server) bool { return v.ID == srv }) && !w.s.drained(srv, l.Bricks[m])
+			home := slices.ContainsFunc(homes, func(v *Node) bool { return v.ID == srv }) && !w.s.drained(srv, l.Bricks[m])
 			if !home || l.Slots.Len() != copies || !l.whole().Has(m) {
 				w.t.Fatalf("%v with %d copies: %+v, of %d servers", id, copies, l, len(homes))
 			}
@@ -255,22 +255,22 @@ func TestMoveOrder(t *testing.T) {
 	fifth := []*metapb.Command{join("n5", nil), start(5)}
 	young := []*metapb.Command{join("n5", nil), start(5)}
 	young[0].UnixMs = ms - 1000
-	all := []placement.Server{1, 2, 3, 4, 5}
+	all := []placement.NodeID{1, 2, 3, 4, 5}
 	for _, x := range []struct {
 		name string
 		cmds []*metapb.Command
-		live []placement.Server
+		live []placement.NodeID
 		want string
 	}{
 		{"all is well", nil, all, "nothing"},
 		{"a server is added", fifth, all, "add 5 to"},
 		{"others may follow it", young, all, "nothing"},
 		{"nothing moves for balance", append(fifth, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}}), all, "nothing"},
-		{"one may have died", fifth, []placement.Server{1, 2, 3, 5}, "nothing"},
+		{"one may have died", fifth, []placement.NodeID{1, 2, 3, 5}, "nothing"},
 		{"a server is drained", []*metapb.Command{drainOf("n2")}, all, "add"},
-		{"a server is briefly down", []*metapb.Command{downSince(ms-1, 2)}, []placement.Server{1, 3, 4}, "nothing"},
-		{"a server is gone", []*metapb.Command{downSince(1, 2)}, []placement.Server{1, 3, 4}, "add"},
-		{"there is no other", []*metapb.Command{downSince(1, 2), downSince(1, 3), downSince(1, 4)}, []placement.Server{1}, "nothing"},
+		{"a server is briefly down", []*metapb.Command{downSince(ms-1, 2)}, []placement.NodeID{1, 3, 4}, "nothing"},
+		{"a server is gone", []*metapb.Command{downSince(1, 2)}, []placement.NodeID{1, 3, 4}, "add"},
+		{"there is no other", []*metapb.Command{downSince(1, 2), downSince(1, 3), downSince(1, 4)}, []placement.NodeID{1}, "nothing"},
 	} {
 		s := base.with(t, x.cmds...)
 		v := situationOf(t, s, x.live, nil)
@@ -286,7 +286,7 @@ func TestMoveOrder(t *testing.T) {
 
 	// When all were off for long, who is back last is not gone for good.
 	off := base.with(t, downSince(1, 2))
-	v := situationOf(t, off, []placement.Server{1, 3, 4}, nil)
+	v := situationOf(t, off, []placement.NodeID{1, 3, 4}, nil)
 	v.unixMs, v.wants, v.settled = ms, func() []want { return off.plan(off.rooms(ms)) }, false
 	if got := words(v.move()); got != "nothing" {
 		t.Errorf("just after a start of all: %s", got)
@@ -294,11 +294,11 @@ func TestMoveOrder(t *testing.T) {
 
 	// What is drained waits for what has lost a copy.
 	s := base.with(t, drainOf("n4"), downSince(1, 2))
-	v = situationOf(t, s, []placement.Server{1, 3, 4}, nil)
+	v = situationOf(t, s, []placement.NodeID{1, 3, 4}, nil)
 	v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
-	v.held = func(placement.Server) uint64 { return 1 << 40 }
+	v.held = func(placement.NodeID) uint64 { return 1 << 40 }
 	for _, a := range toAdd(v.move()) {
-		if !slices.Contains(s.LinkServers(linkID(a.Gmap, a.Position)), 2) {
+		if !slices.Contains(s.LinkNodes(linkID(a.Gmap, a.Position)), 2) {
 			t.Errorf("first of all: %v", a)
 		}
 	}
@@ -323,8 +323,8 @@ func TestMovesAtATime(t *testing.T) {
 	}{{0, intoLinks}, {1 << 20, intoLinks}, {intoBytes / 10, 10}, {intoBytes, intoLarge}, {100 * intoBytes, intoLarge}} {
 		s := s
 		for range 3 { // it waits for those that are coming
-			v := situationOf(t, s, []placement.Server{1, 2, 3, 4, 5}, nil)
-			v.held = func(id placement.Server) uint64 { return x.link * uint64(len(s.LinksOf(id))) }
+			v := situationOf(t, s, []placement.NodeID{1, 2, 3, 4, 5}, nil)
+			v.held = func(id placement.NodeID) uint64 { return x.link * uint64(len(s.LinksOf(id))) }
 			v.unixMs, v.wants = 2*goneAfter.Milliseconds(), func() []want { return s.plan(s.rooms(0)) }
 			if cmd := v.move(); cmd != nil {
 				s = s.with(t, cmd)
@@ -349,7 +349,7 @@ func TestNoRebalance(t *testing.T) {
 	fifth.UnixMs = ms
 	s := clusterOf(t, 4).with(t, c, fifth, start(5), rebalance(&metapb.Rebalance{Off: true}))
 	at := func(s *State) *situation {
-		v := situationOf(t, s, []placement.Server{1, 2, 3, 4, 5}, nil)
+		v := situationOf(t, s, []placement.NodeID{1, 2, 3, 4, 5}, nil)
 		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		return v
 	}
@@ -375,7 +375,7 @@ func TestNoRebalance(t *testing.T) {
 		}
 		s = s.with(t, cmd).served(t)
 	}
-	for id := placement.Server(1); id <= 5; id++ {
+	for id := placement.NodeID(1); id <= 5; id++ {
 		if n := len(s.LinksOf(id)); n < 51 || n > 52 {
 			t.Errorf("server %d has %d links of 256", id, n)
 		}
@@ -430,16 +430,16 @@ func TestStaleCopiesStay(t *testing.T) {
 	id := s.Links()[0]
 	for _, x := range []struct {
 		name   string
-		live   []placement.Server
+		live   []placement.NodeID
 		wanted []placement.Brick
-		want   placement.Server
+		want   placement.NodeID
 	}{
-		{"another takes the place", []placement.Server{1, 2, 3, 4}, []placement.Brick{{Server: 1}, {Server: 4}}, 2},
-		{"both wanted have theirs", []placement.Server{1, 2, 3, 4}, []placement.Brick{{Server: 1}, {Server: 3}}, 0},
-		{"who has everything is down", []placement.Server{2, 3, 4}, []placement.Brick{{Server: 3}, {Server: 4}}, 0},
+		{"another takes the place", []placement.NodeID{1, 2, 3, 4}, []placement.Brick{{Server: 1}, {Server: 4}}, 2},
+		{"both wanted have theirs", []placement.NodeID{1, 2, 3, 4}, []placement.Brick{{Server: 1}, {Server: 3}}, 0},
+		{"who has everything is down", []placement.NodeID{2, 3, 4}, []placement.Brick{{Server: 3}, {Server: 4}}, 0},
 	} {
 		v := situationOf(t, s, x.live, nil)
-		l := Link{ID: id, Servers: []placement.Server{1, 2, 3}, Config: placement.Config{Ver: 9, InSync: 1, Slots: 7}}
+		l := Link{ID: id, Nodes: []placement.NodeID{1, 2, 3}, Config: placement.Config{Ver: 9, InSync: 1, Slots: 7}}
 		if got := v.removable(&l, x.wanted); got.Server != x.want {
 			t.Errorf("%s: %v goes, want %d", x.name, got, x.want)
 		}
@@ -484,8 +484,8 @@ func TestPlanningTakesItsTime(t *testing.T) {
 // moves to another brick there.
 func TestAnotherServerFirst(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"))
-	l := Link{ID: s.Links()[0], Servers: []placement.Server{1}, Config: placement.Config{Ver: 9, InSync: 1, Slots: 1}}
-	v := situationOf(t, s, []placement.Server{1, 2, 3}, nil)
+	l := Link{ID: s.Links()[0], Nodes: []placement.NodeID{1}, Config: placement.Config{Ver: 9, InSync: 1, Slots: 1}}
+	v := situationOf(t, s, []placement.NodeID{1, 2, 3}, nil)
 	if a, ok := v.nextMember(&l, []placement.Brick{{Server: 1, Number: 1}, {Server: 3}}); !ok || a.to.Server != 3 {
 		t.Errorf("it comes to %v", a.to)
 	}

@@ -22,7 +22,7 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 		l := placement.Sharding{Link: w.link}
 		l.Data, _ = s.gmaps[w.link.GMap].Scheme.Shards()
 		for _, p := range x.Places {
-			if to := s.servers[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
+			if to := s.nodes[p.To.Server]; to != nil && to.Maintenance && !to.Down.IsZero() {
 				p.To = placement.Brick{} // the link would seal nothing until it is back
 			}
 			l.Places = append(l.Places, placement.ShardHolder{At: p.At, To: p.To, Lost: !s.Serves(p.At)})
@@ -39,19 +39,19 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 
 // Serves reports whether a brick is open and sound, on a server that is not known to be down.
 func (s *State) Serves(b placement.Brick) bool {
-	srv := s.servers[b.Server]
+	srv := s.nodes[b.Server]
 	return srv != nil && srv.Incarnation > 0 && srv.Down.IsZero() && !srv.Absent(b.Number) && srv.Brick(b.Number).Failed.IsZero()
 }
 
 // margin returns how many more places of a link could fail before its sealed data can't be
 // read. Only whole places on the servers for which up is true count.
-func (s *State) margin(id placement.LinkID, up func(placement.Server) bool) int {
+func (s *State) margin(id placement.LinkID, up func(placement.NodeID) bool) int {
 	return s.spareOf(id, func(b placement.Brick) bool { return up(b.Server) && s.Serves(b) })
 }
 
 // rebuildable reports whether as many places of a link are in service as a stripe has data shards.
 // One that lacks some shards counts, since it may have nearly all.
-func (s *State) rebuildable(id placement.LinkID, up func(placement.Server) bool) bool {
+func (s *State) rebuildable(id placement.LinkID, up func(placement.NodeID) bool) bool {
 	k, _ := s.gmaps[id.GMap].Scheme.Shards()
 	for _, p := range s.shards.get(id).Places {
 		if s.Serves(p.At) && up(p.At.Server) {
@@ -63,7 +63,7 @@ func (s *State) rebuildable(id placement.LinkID, up func(placement.Server) bool)
 
 // placeNeeds returns why a place has to leave its brick.
 func (s *State) placeNeeds(at placement.Brick, now int64) need {
-	switch srv := s.servers[at.Server]; {
+	switch srv := s.nodes[at.Server]; {
 	case srv == nil || srv.Incarnation == 0 || s.abandoned(srv, now) || s.failedForLong(srv.Brick(at.Number).Failed, now):
 		return forSafety
 	case s.drained(at.Server, at.Number):
@@ -118,7 +118,7 @@ func (v *situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 
 // shardsUnderWay adds to coming the links of which servers are getting shards. It reports whether
 // all places are whole and in service, apart from links that are beyond repair.
-func (v *situation) shardsUnderWay(coming map[placement.Server][]placement.LinkID) (whole bool) {
+func (v *situation) shardsUnderWay(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
 	s, whole := v.state, true
 	for id, x := range s.shards.all() {
 		for _, p := range x.Places {

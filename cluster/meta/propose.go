@@ -29,7 +29,7 @@ type proposal struct {
 	done     func(*State, error)
 	deadline time.Duration
 	resend   time.Duration    // no sooner than that, unless the leader changes
-	leader   placement.Server // that has it
+	leader   placement.NodeID // that has it
 	term     uint64
 }
 
@@ -152,9 +152,9 @@ func (g *Group) offer(data []byte) error {
 	return nil
 }
 
-func (g *Group) receivePropose(from placement.Server, m *metapb.Propose) {
+func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	var p metapb.Proposal
-	if proto.Unmarshal(m.Proposal, &p) != nil || placement.Server(p.Origin) != from || !g.isLeader() || g.view.servers[from] == nil {
+	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.nodes[from] == nil {
 		return // a removed server may not propose
 	}
 	err := g.offer(m.Proposal)

@@ -30,7 +30,7 @@ const (
 	leapIncarnation = 1 << 20
 	leapVersion     = 1 << 20
 	leapFamily      = 1 << 16
-	leapEpoch        = 1 << 16
+	leapEpoch       = 1 << 16
 	leapGMap        = 1 << 16
 	leapServer      = 16 // there are few
 )
@@ -60,7 +60,7 @@ func OpenSurvivor(cfg Config) (*Survivor, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	g := &Group{cfg: cfg, dead: map[placement.Server]uint64{}}
+	g := &Group{cfg: cfg, dead: map[placement.NodeID]uint64{}}
 	if err := g.load(); err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func OpenSurvivor(cfg Config) (*Survivor, error) {
 
 type noTransport struct{}
 
-func (noTransport) Send(placement.Server, []byte) bool { return false }
+func (noTransport) Send(placement.NodeID, []byte) bool { return false }
 
 // State returns the state that the cluster would go on from: the survivor's own, including every
 // entry of its log, unless Consider has found a newer one.
@@ -92,7 +92,7 @@ func (v *Survivor) Consider(copied *State) bool {
 
 // Recovery is how a cluster goes on without a majority.
 type Recovery struct {
-	Keep []placement.Server // other survivors: they stay members
+	Keep []placement.NodeID // other survivors: they stay members
 	Who  string             // for the audit
 	Now  time.Time
 	// What the survivor's own bricks bear witness of (R14): a state that was set back
@@ -148,11 +148,11 @@ func (v *Survivor) Close() error { return errors.Join(v.g.log.Close(), v.g.lock.
 
 // Majority reports whether these servers could agree without any other. Then there is
 // nothing to recover.
-func (s *State) Majority(servers []placement.Server) bool {
-	most := func(voters []placement.Server) bool {
+func (s *State) Majority(nodes []placement.NodeID) bool {
+	most := func(voters []placement.NodeID) bool {
 		n := 0
 		for _, id := range voters {
-			if slices.Contains(servers, id) {
+			if slices.Contains(nodes, id) {
 				n++
 			}
 		}
@@ -171,10 +171,10 @@ func (v *Survivor) survive(r Recovery) (*State, Salvage, error) {
 	n.recovered = append(slices.Clone(s.recovered), end)
 	n.index, n.term = max(end.Index, r.Index)+leapIndex, end.Term+leapTerm
 	n.nextGMap += leapGMap
-	n.nextServer = min(n.nextServer+leapServer, max(n.nextServer, maxServers))
-	n.conf = Conf{Voters: []placement.Server{self}}
-	stays := func(id placement.Server) bool { return id == self || slices.Contains(r.Keep, id) }
-	lost := n.loseServers(stays)
+	n.nextNode = min(n.nextNode+leapServer, max(n.nextNode, maxNodes))
+	n.conf = Conf{Voters: []placement.NodeID{self}}
+	stays := func(id placement.NodeID) bool { return id == self || slices.Contains(r.Keep, id) }
+	lost := n.loseNodes(stays)
 	salvage, err := n.salvage(&r)
 	if err != nil {
 		return nil, salvage, err
@@ -191,7 +191,7 @@ func (v *Survivor) survive(r Recovery) (*State, Salvage, error) {
 		for m, srv := range l.Members() {
 			if stays(srv) {
 				left = left.With(m)
-			} else if s.servers[srv] != nil {
+			} else if s.nodes[srv] != nil {
 				n.former[srv] = s.NameOf(srv)
 			}
 		}
@@ -205,14 +205,14 @@ func (v *Survivor) survive(r Recovery) (*State, Salvage, error) {
 			n.shards.set(id, &Shards{Ver: x.Ver + leapVersion, Places: x.Places})
 		}
 	}
-	for _, old := range n.Servers() {
+	for _, old := range n.Nodes() {
 		srv := *old
 		if srv.ID != self {
 			srv.Incarnation += leapIncarnation
 		} else { // its bricks know
 			srv.Incarnation = max(srv.Incarnation, r.Incarnation)
 		}
-		n.servers[srv.ID] = &srv
+		n.nodes[srv.ID] = &srv
 	}
 	n.dropAllFreed()
 	n.event("loss", self, "%s: the cluster goes on from the copy of node %s, as of entry %d of term %d; %s",
@@ -232,16 +232,16 @@ func (n *State) leapFamilies() {
 	}
 }
 
-// loseServers removes all servers for which stays is false, and returns a text that
+// loseNodes removes all servers for which stays is false, and returns a text that
 // names them.
-func (n *State) loseServers(stays func(placement.Server) bool) string {
+func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	var names []string
 	var sealed []placement.LinkID
-	for _, v := range n.Servers() {
+	for _, v := range n.Nodes() {
 		if stays(v.ID) {
 			continue
 		}
-		delete(n.servers, v.ID)
+		delete(n.nodes, v.ID)
 		delete(n.sessions, v.ID)
 		names, sealed = append(names, v.Name), unionOf(sealed, n.vacatePlaces(v.ID))
 		n.event("member", v.ID, "node %s is lost for good, and no longer a member", v.Name)

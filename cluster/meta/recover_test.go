@@ -11,7 +11,7 @@ import (
 )
 
 // survivor opens the directory of a host whose process has ended.
-func (w *world) survivor(id placement.Server) *Survivor {
+func (w *world) survivor(id placement.NodeID) *Survivor {
 	w.t.Helper()
 	v, err := OpenSurvivor(w.config(w.hosts[id]))
 	if err != nil {
@@ -21,7 +21,7 @@ func (w *world) survivor(id placement.Server) *Survivor {
 }
 
 // lose crashes servers for good: nobody hears of them again.
-func (w *world) lose(ids ...placement.Server) {
+func (w *world) lose(ids ...placement.NodeID) {
 	for _, id := range ids {
 		w.crash(id)
 		delete(w.hosts, id)
@@ -29,7 +29,7 @@ func (w *world) lose(ids ...placement.Server) {
 }
 
 // recoverFrom goes on from a server, whose process is ended for it and begun again.
-func (w *world) recoverFrom(id placement.Server, keep ...placement.Server) *State {
+func (w *world) recoverFrom(id placement.NodeID, keep ...placement.NodeID) *State {
 	w.t.Helper()
 	w.crash(id)
 	v := w.survivor(id)
@@ -56,13 +56,13 @@ func TestRecoverMajorityLost(t *testing.T) {
 		t.Fatalf("without a majority: %v", err)
 	}
 	s := w.recoverFrom(4, 5)
-	if s.Disk("a") == nil || len(s.Servers()) != 2 || s.NameOf(1) != "n1" || !s.Gone(1) || s.Gone(5) {
-		t.Errorf("the survivor knows %d servers, disk %v", len(s.Servers()), s.Disk("a"))
+	if s.Disk("a") == nil || len(s.Nodes()) != 2 || s.NameOf(1) != "n1" || !s.Gone(1) || s.Gone(5) {
+		t.Errorf("the survivor knows %d servers, disk %v", len(s.Nodes()), s.Disk("a"))
 	}
 	for _, id := range s.Links() {
 		l, old := s.LinkInfo(id), before.LinkInfo(id)
-		survives := slices.ContainsFunc(s.LinkServers(id), func(srv placement.Server) bool { return srv >= 4 })
-		for m, srv := range s.LinkServers(id) {
+		survives := slices.ContainsFunc(s.LinkNodes(id), func(srv placement.NodeID) bool { return srv >= 4 })
+		for m, srv := range s.LinkNodes(id) {
 			if l.InSync.Has(placement.Member(m)) && srv < 4 && survives {
 				t.Errorf("%v: server %d is lost, and in sync beside a survivor", id, srv)
 			}
@@ -92,7 +92,7 @@ func TestRecoverOfTwo(t *testing.T) {
 	w.run(time.Second)
 	w.crash(2)
 	v := w.survivor(2)
-	if s := v.State(); s.Disk("a") == nil || s.Majority([]placement.Server{2}) || !s.Majority([]placement.Server{1}) {
+	if s := v.State(); s.Disk("a") == nil || s.Majority([]placement.NodeID{2}) || !s.Majority([]placement.NodeID{1}) {
 		t.Error("what a look shows is not so")
 	}
 	if err := v.Close(); err != nil {
@@ -122,7 +122,7 @@ func TestRecoverFromTheOlder(t *testing.T) {
 	w.run(time.Second)
 	w.lose(1, 2, 3)
 	w.isolate(4, false)
-	w.cut[[2]placement.Server{4, 5}], w.cut[[2]placement.Server{5, 4}] = true, true
+	w.cut[[2]placement.NodeID{4, 5}], w.cut[[2]placement.NodeID{5, 4}] = true, true
 	if s := w.recoverFrom(4, 5); s.Disk("a") != nil {
 		t.Fatal("it knows what it can't")
 	}

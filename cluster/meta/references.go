@@ -285,7 +285,7 @@ func (x Epoch) encode() *metapb.EpochNode {
 }
 
 func epochOf(p *metapb.EpochNode) (Epoch, error) {
-	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: servers(p.Freed), Round: p.Round}
+	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: nodes(p.Freed), Round: p.Round}
 	for _, m := range p.References {
 		r, err := referenceOf(m)
 		if err != nil {

@@ -26,9 +26,9 @@ const Release = 4
 // ReleaseToAnnounce returns the release that server self names when it starts. That is Release,
 // unless another member is more than one release behind. The server then acts as the newest
 // release that this member accepts, and announces a later one at its next start.
-func ReleaseToAnnounce(s *State, self placement.Server) uint32 {
+func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 	release := uint32(Release)
-	for _, v := range s.Servers() {
+	for _, v := range s.Nodes() {
 		if v.ID != self && !v.Leaving {
 			release = min(release, v.Release+1)
 		}
@@ -95,9 +95,9 @@ func since(cmd *metapb.Command) uint32 {
 
 // enabled refuses a command that some member does not know yet.
 func (n *State) enabled(cmd *metapb.Command) error {
-	if need := since(cmd); len(n.servers) > 0 && need > n.Release() {
+	if need := since(cmd); len(n.nodes) > 0 && need > n.Release() {
 		var old []string
-		for _, v := range n.Servers() {
+		for _, v := range n.Nodes() {
 			if v.Release < need {
 				old = append(old, v.Name)
 			}
@@ -116,7 +116,7 @@ func (n *State) needsRelease3() bool {
 	if n.shards.len()+n.scrubs.len() > 0 || n.scrub != (Scrub{}) {
 		return true
 	}
-	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataServers(), func(v *Server) bool { return v.Draining || v.Maintenance }) {
+	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || v.Maintenance }) {
 		return true
 	}
 	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap }) {
@@ -127,7 +127,7 @@ func (n *State) needsRelease3() bool {
 			return true
 		}
 	}
-	for _, v := range n.servers {
+	for _, v := range n.nodes {
 		if len(v.Further)+len(v.Hosts) > 0 || v.FirstDraining {
 			return true
 		}

@@ -5,10 +5,10 @@ import "testing"
 // atRelease returns a copy of s in which every member runs an older release.
 func atRelease(s *State, release uint32) *State {
 	s = s.clone()
-	for id, v := range s.servers {
+	for id, v := range s.nodes {
 		older := *v
 		older.Release = release
-		s.servers[id] = &older
+		s.nodes[id] = &older
 	}
 	return s
 }
@@ -18,7 +18,7 @@ func atRelease(s *State, release uint32) *State {
 func TestSkippedRelease(t *testing.T) {
 	s := atRelease(clusterOf(t, 3), 2)
 	for want := uint32(3); want <= Release; want++ {
-		for _, v := range s.Servers() {
+		for _, v := range s.Nodes() {
 			s = s.with(t, startOf(int(v.ID), ReleaseToAnnounce(s, v.ID)))
 		}
 		if got := s.Release(); got < want {

@@ -78,7 +78,7 @@ func TestReleased(t *testing.T) {
 func appliedReleased(s *State, cmd *metapb.Command) *State {
 	if cmd.Kind == nil {
 		s = (&State{}).clone()
-		s.conf = Conf{Voters: []placement.Server{1}}
+		s.conf = Conf{Voters: []placement.NodeID{1}}
 		return s
 	}
 	s, _ = apply(s, cmd) // or as it was

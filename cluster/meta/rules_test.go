@@ -25,7 +25,7 @@ func TestNoGrantWhileExcluded(t *testing.T) {
 		w.crash(id)
 		w.run(1500 * time.Millisecond)
 		h := w.open(id)
-		process := w.must(id, start(int(id))).Server(id).Incarnation
+		process := w.must(id, start(int(id))).Node(id).Incarnation
 		g := w.hosts[lead].group
 		for _, other := range w.hosts {
 			other.slow = slow
@@ -105,7 +105,7 @@ func TestFailedDiskOfAnotherVersion(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	l := placement.LinkID{GMap: 1}
 	c := complaint{link: l, ver: s.Link(l).Ver, from: 1, about: 1, by: 2, on: 2}
-	all := []placement.Server{1, 2}
+	all := []placement.NodeID{1, 2}
 	if got := words(situationOf(t, s, all, nil, c).next()); got != "1.0 v1 in 1 head 0" {
 		t.Errorf("a failed disk: %s", got)
 	}
@@ -119,9 +119,9 @@ func TestFailedDiskOfAnotherVersion(t *testing.T) {
 func TestHeadMissesNothing(t *testing.T) {
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror3"))
 	l := placement.LinkID{GMap: 1}
-	servers := s.LinkServers(l)
+	nodes := s.LinkNodes(l)
 	s = s.with(t, reconfigure(s, l, 0b101, 0)).with(t, rejoined(l, 2, 1)) // member 1 is back, and copies
-	got := situationOf(t, s, servers[1:], servers[:1]).exclude(l)
+	got := situationOf(t, s, nodes[1:], nodes[:1]).exclude(l)
 	if got == nil || got.InSync != 0b110 || got.Head != 2 {
 		t.Errorf("%+v", got)
 	}
@@ -156,11 +156,11 @@ func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
 	g := w.hosts[lead].group
 	p := &metapb.Proposal{Origin: uint32(lead), Session: 1, Number: 99, Command: &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:]}}}}
 	g.enter(func() {
-		if over := g.expiredServers(); len(over) != 1 || over[0] != id {
+		if over := g.expiredNodes(); len(over) != 1 || over[0] != id {
 			t.Fatalf("without a lease: %v", over)
 		}
 		g.leader.term++
-		if over := g.expiredServers(); len(over) != 0 {
+		if over := g.expiredNodes(); len(over) != 0 {
 			t.Errorf("by the state of another term, %v have none", over)
 		}
 		g.leader.term--
@@ -187,7 +187,7 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 	g.enter(func() {
 		var dead, alive []*metapb.Rejoined
 		for _, l := range g.view.Links() {
-			for m, srv := range g.view.LinkServers(l) {
+			for m, srv := range g.view.LinkNodes(l) {
 				c := &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: g.view.Link(l).Ver, Member: uint32(m)}
 				if srv == id {
 					dead = append(dead, c)
@@ -222,7 +222,7 @@ func TestFilledOfAFormerLife(t *testing.T) {
 	filled := func(incarnation uint64) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: incarnation}}}
 	}
-	now := s.Server(2).Incarnation
+	now := s.Node(2).Incarnation
 	refused(t, s, filled(now-1), ErrStale)
 	if i := s.with(t, filled(now)).LinkInfo(l); i.Filling != 0 {
 		t.Errorf("by its own word: %+v", i)
@@ -271,7 +271,7 @@ func TestClockJump(t *testing.T) {
 	}
 	w.until(time.Second, "it is told", func() bool {
 		return slices.ContainsFunc(h.applied.Events(), func(e *Event) bool {
-			return e.Kind == "clock" && e.Server == 2 && strings.Contains(e.Text, "jumped by 800ms")
+			return e.Kind == "clock" && e.Node == 2 && strings.Contains(e.Text, "jumped by 800ms")
 		})
 	})
 }

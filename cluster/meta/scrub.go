@@ -44,8 +44,8 @@ type LinkScrub struct {
 type Finding struct {
 	Kind metapb.ScrubFindingKind
 	placement.Key
-	Mask    placement.Mask
-	Servers []placement.Server
+	Mask  placement.Mask
+	Nodes []placement.NodeID
 }
 
 // The kinds of findings; meta.proto says what they mean.
@@ -63,8 +63,8 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 	if last := s.scrubs.get(id); last != nil {
 		return *last
 	}
-	var oldest *Server // the link is of an older release, which did not record when it was made
-	for _, v := range s.servers {
+	var oldest *Node // the link is of an older release, which did not record when it was made
+	for _, v := range s.nodes {
 		if oldest == nil || v.ID < oldest.ID {
 			oldest = v
 		}
@@ -165,8 +165,8 @@ func linkScrubOf(c *metapb.Scrubbed, endedMs int64) *LinkScrub {
 		Mended: c.Mended, Lost: c.Lost, Differing: c.Differing, Unmended: c.Unmended, Partial: c.Partial}
 	for _, f := range c.Findings[:min(len(c.Findings), MaxFindings)] {
 		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Epoch(f.Node), Chunk: placement.Chunk(f.Chunk)}
-		on := slices.Compact(slices.Sorted(slices.Values(servers(f.Servers))))
-		x.Findings = append(x.Findings, Finding{Kind: f.Kind, Key: key, Mask: placement.Mask(f.Mask), Servers: on})
+		on := slices.Compact(slices.Sorted(slices.Values(nodes(f.Servers))))
+		x.Findings = append(x.Findings, Finding{Kind: f.Kind, Key: key, Mask: placement.Mask(f.Mask), Nodes: on})
 	}
 	return x
 }
@@ -180,7 +180,7 @@ func (s *State) encodeScrubs(p *metapb.State) {
 		c := &metapb.Scrubbed{Gmap: id.GMap, Position: id.Position, Asked: x.Asked, BeganMs: toMs(x.Began), EndedMs: toMs(x.Ended), Bytes: x.Bytes,
 			Mended: x.Mended, Lost: x.Lost, Differing: x.Differing, Unmended: x.Unmended, Partial: x.Partial}
 		for _, f := range x.Findings {
-			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Node: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Servers: numbers(f.Servers)})
+			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Node: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Servers: numbers(f.Nodes)})
 		}
 		p.Scrubbed = append(p.Scrubbed, c)
 	}

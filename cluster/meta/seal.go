@@ -8,13 +8,13 @@ import (
 	"fmt"
 )
 
-// Sealer keeps secrets at rest: AES-256-GCM under the cluster's key, a random
+// Cipher keeps secrets at rest: AES-256-GCM under the cluster's key, a random
 // nonce in front. The owner's name is authenticated with it, so that a sealed
 // secret can't be moved to another account.
-type Sealer struct{ aead cipher.AEAD }
+type Cipher struct{ aead cipher.AEAD }
 
 // NewSealer makes a Sealer from a 32-byte key.
-func NewSealer(key [32]byte) (*Sealer, error) {
+func NewSealer(key [32]byte) (*Cipher, error) {
 	block, err := aes.NewCipher(key[:])
 	if err != nil {
 		return nil, err
@@ -23,11 +23,11 @@ func NewSealer(key [32]byte) (*Sealer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Sealer{aead}, nil
+	return &Cipher{aead}, nil
 }
 
 // Seal encrypts secret for owner.
-func (s *Sealer) Seal(owner string, secret []byte) []byte {
+func (s *Cipher) Seal(owner string, secret []byte) []byte {
 	nonce := make([]byte, s.aead.NonceSize())
 	rand.Read(nonce) // never fails (crypto/rand since Go 1.24)
 	return s.aead.Seal(nonce, nonce, secret, []byte(owner))
@@ -37,7 +37,7 @@ func (s *Sealer) Seal(owner string, secret []byte) []byte {
 var ErrSeal = errors.New("a stored secret cannot be decrypted with this node's key")
 
 // Open decrypts what Seal made for the same owner.
-func (s *Sealer) Open(owner string, sealed []byte) ([]byte, error) {
+func (s *Cipher) Open(owner string, sealed []byte) ([]byte, error) {
 	n := s.aead.NonceSize()
 	if len(sealed) < n {
 		return nil, fmt.Errorf("%w: %d bytes", ErrSeal, len(sealed))

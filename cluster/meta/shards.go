@@ -38,12 +38,12 @@ func (s *State) ShardsChanged(old *State) (changed bool) {
 }
 
 // PlacesOf returns the links of which a server holds shards or is getting some, in order.
-func (s *State) PlacesOf(id placement.Server) []placement.LinkID {
+func (s *State) PlacesOf(id placement.NodeID) []placement.LinkID {
 	return s.placesAt(func(b placement.Brick) bool { return b.Server == id })
 }
 
 // PlacesOn is PlacesOf for one of the server's bricks.
-func (s *State) PlacesOn(id placement.Server, brick uint32) []placement.LinkID {
+func (s *State) PlacesOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return s.placesAt(func(b placement.Brick) bool { return b == placement.Brick{Server: id, Number: brick} })
 }
 
@@ -58,12 +58,12 @@ func (s *State) placesAt(is func(placement.Brick) bool) (links []placement.LinkI
 
 // PartsOf returns the links of which a server has a copy or shards, in order. A server without
 // any holds no data.
-func (s *State) PartsOf(id placement.Server) []placement.LinkID {
+func (s *State) PartsOf(id placement.NodeID) []placement.LinkID {
 	return unionOf(s.LinksOf(id), s.PlacesOf(id))
 }
 
 // PartsOn is PartsOf for one of the server's bricks.
-func (s *State) PartsOn(id placement.Server, brick uint32) []placement.LinkID {
+func (s *State) PartsOn(id placement.NodeID, brick uint32) []placement.LinkID {
 	return unionOf(s.LinksOn(id, brick), s.PlacesOn(id, brick))
 }
 
@@ -99,7 +99,7 @@ func (s *State) SealedSurvives(id placement.LinkID, left func(placement.Brick) b
 func (x *Shards) next() *Shards { return &Shards{Ver: x.Ver + 1, Places: slices.Clone(x.Places)} }
 
 // has reports whether a server is in the place.
-func (p ShardPlace) has(id placement.Server) bool {
+func (p ShardPlace) has(id placement.NodeID) bool {
 	return id != 0 && (p.At.Server == id || p.To.Server == id)
 }
 
@@ -151,5 +151,5 @@ func decodeBrick(p *metapb.LinkMember) placement.Brick {
 	if p.GetServer() == 0 {
 		return placement.Brick{}
 	}
-	return placement.Brick{Server: placement.Server(p.Server), Number: p.Brick}
+	return placement.Brick{Server: placement.NodeID(p.Server), Number: p.Brick}
 }

@@ -27,8 +27,8 @@ func checked(s *State, id placement.LinkID, lacks, whole, moved uint32) *metapb.
 		LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: whole, Moved: moved}}}
 }
 
-func placeTo(s *State, id placement.LinkID, place int, server placement.Server, brick uint32) *metapb.Command {
-	return s.moveShardsCommand([]add{{link: id, place: place, to: placement.Brick{Server: server, Number: brick}}})
+func placeTo(s *State, id placement.LinkID, place int, node placement.NodeID, brick uint32) *metapb.Command {
+	return s.moveShardsCommand([]add{{link: id, place: place, to: placement.Brick{Server: node, Number: brick}}})
 }
 
 func drainOf(name string) *metapb.Command {
@@ -43,10 +43,10 @@ func downSince(ms int64, servers ...uint32) *metapb.Command {
 // same version, or gives it the brick that was getting its shards.
 func checkShards(t *rapid.T, old, s *State, cmd *metapb.Command) {
 	for id, x := range s.shards.all() {
-		in, was, byHead := map[placement.Server]int{}, old.Shards(id), cmd.GetShardsChecked() != nil
+		in, was, byHead := map[placement.NodeID]int{}, old.Shards(id), cmd.GetShardsChecked() != nil
 		for i, p := range x.Places {
 			for _, b := range []placement.Brick{p.At, p.To} {
-				if o, had := in[b.Server]; b.Server != 0 && (had && o != i || !s.Server(b.Server).has(b.Number)) {
+				if o, had := in[b.Server]; b.Server != 0 && (had && o != i || !s.Node(b.Server).has(b.Number)) {
 					t.Fatalf("%v: %v has %+v", cmd, id, x)
 				}
 				in[b.Server] = i
@@ -66,7 +66,7 @@ func TestParityDisks(t *testing.T) {
 	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:4+2"), ErrInvalid, "needs 6 nodes", "there are 5", "--scheme parity")
 	refused(t, clusterOf(t, 5), diskOf("a", 1, "parity:3+1"), ErrInvalid, "K 2, 4 or 8")
 	old := clusterOf(t, 3)
-	old.servers[2].Release = 2
+	old.nodes[2].Release = 2
 	refused(t, old, diskOf("a", 1, "parity:2+1"), ErrInvalid, "upgrade n2")
 
 	s := sharded(t, 3, "parity:2+1", 8).with(t, diskOf("m", 2, "mirror"))
@@ -178,7 +178,7 @@ func TestLastShardsAreNamed(t *testing.T) {
 
 func TestRecoveryGivesUpPlaces(t *testing.T) {
 	s := sharded(t, 6, "parity:4+2", 8)
-	for _, keep := range [][]placement.Server{{2, 3, 4}, {3, 5}} {
+	for _, keep := range [][]placement.NodeID{{2, 3, 4}, {3, 5}} {
 		n, _, err := (&Survivor{&Group{cfg: Config{Self: 1}, view: s}, s}).survive(Recovery{Keep: keep, Now: time.Unix(1, 0)})
 		if err != nil {
 			t.Fatal(err)
@@ -200,8 +200,8 @@ func placesBegun(t *testing.T, s *State, bytes uint64) (begun []Move) {
 	ms := 2 * goneAfter.Milliseconds()
 	for range 10 {
 		v := situationOf(t, s, nil, nil)
-		v.live = func(id placement.Server) bool { return s.Serves(placement.Brick{Server: id}) }
-		v.held = func(id placement.Server) uint64 { return bytes * uint64(len(s.LinksOf(id))+len(s.PlacesOf(id))) }
+		v.live = func(id placement.NodeID) bool { return s.Serves(placement.Brick{Server: id}) }
+		v.held = func(id placement.NodeID) uint64 { return bytes * uint64(len(s.LinksOf(id))+len(s.PlacesOf(id))) }
 		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		if cmd := v.move(); cmd != nil {
 			s = s.with(t, cmd)
@@ -272,7 +272,7 @@ func (w *movers) serveShards() bool {
 func (w *movers) shardsEnded() {
 	for id, x := range w.s.shards.all() {
 		l := w.s.LinkInfo(id)
-		waits := len(w.s.homes(w.ms)) < len(x.Places) || !(&situation{live: func(id placement.Server) bool { return !w.down[id] }}).copied(&l)
+		waits := len(w.s.homes(w.ms)) < len(x.Places) || !(&situation{live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
 		for _, p := range x.Places {
 			if p.To.Server != 0 || !waits && (w.down[p.At.Server] || w.s.drained(p.At.Server, p.At.Number)) {
 				w.t.Fatalf("%v ends with %+v", id, x)
@@ -295,7 +295,7 @@ func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 func TestNeededShardsDoNotRest(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
 	g := &Group{cfg: Config{Clock: &slowClock{}}}
-	g.cfg.Times.Lease, g.leader.process = time.Hour, map[placement.Server]uint64{1: 1, 2: 1, 3: 1}
+	g.cfg.Times.Lease, g.leader.process = time.Hour, map[placement.NodeID]uint64{1: 1, 2: 1, 3: 1}
 	for lacks, want := range map[uint32]bool{0: true, 1: false, 4: true} {
 		if g.view = s.with(t, checked(s, firstLink, lacks, 0, 0)); g.redundant(3) != want {
 			t.Errorf("places %b lack shards, and the third server may rest: %t", lacks, !want)

@@ -20,11 +20,11 @@ import (
 // in sync and complete. And no server has had to rest lately.
 type slowness struct {
 	complaints []complaint
-	warned     placement.Server // it is to rest at next
-	resting    placement.Server
+	warned     placement.NodeID // it is to rest at next
+	resting    placement.NodeID
 	until      time.Duration
 	next       time.Duration            // no server has to rest before that
-	times      map[placement.Server]int // each time it rests longer
+	times      map[placement.NodeID]int // each time it rests longer
 	out        map[outOf]time.Duration  // members that live and are not in sync, and since when
 }
 
@@ -43,9 +43,9 @@ func (s *slowness) addComplaint(c complaint) {
 	}
 }
 
-// slowServer returns the one server that two others, or another and itself, call slow;
+// slowNode returns the one server that two others, or another and itself, call slow;
 // 0 if there is none.
-func (s *slowness) slowServer() placement.Server {
+func (s *slowness) slowNode() placement.NodeID {
 	voices := 0
 	for _, c := range s.complaints {
 		if c.on != s.complaints[0].on {
@@ -60,7 +60,7 @@ func (s *slowness) slowServer() placement.Server {
 }
 
 // isCalledSlow reports whether one server calls another slow.
-func (s *slowness) isCalledSlow(by, on placement.Server) bool {
+func (s *slowness) isCalledSlow(by, on placement.NodeID) bool {
 	return slices.ContainsFunc(s.complaints, func(c complaint) bool { return c.by == by && c.on == on })
 }
 
@@ -84,7 +84,7 @@ func (g *Group) complainForSilentHeads() {
 				since = now
 			}
 			out[key] = since
-			if head := l.Servers[l.Head]; now-since >= slowWindow*g.cfg.Times.Complain && g.live(head) && s.isCalledSlow(srv, srv) {
+			if head := l.Nodes[l.Head]; now-since >= slowWindow*g.cfg.Times.Complain && g.live(head) && s.isCalledSlow(srv, srv) {
 				s.addComplaint(complaint{link: id, ver: l.Ver, from: l.Head, about: m, by: head, on: srv, at: now})
 			}
 		}
@@ -93,7 +93,7 @@ func (g *Group) complainForSilentHeads() {
 }
 
 // rests reports whether a server gets no lease because it is slow.
-func (g *Group) rests(id placement.Server) bool {
+func (g *Group) rests(id placement.NodeID) bool {
 	s := &g.leader.slow
 	return s.resting == id && id != 0 && g.now() < s.until
 }
@@ -119,7 +119,7 @@ func (g *Group) tickSlow() {
 		s.next = g.leader.elected + 2*t.Replace
 	}
 	g.complainForSilentHeads()
-	switch id := s.slowServer(); {
+	switch id := s.slowNode(); {
 	case now < s.next:
 	case s.warned != 0:
 		g.beginRest()
@@ -140,7 +140,7 @@ func (g *Group) beginRest() {
 		return
 	}
 	if s.times == nil {
-		s.times = map[placement.Server]int{}
+		s.times = map[placement.NodeID]int{}
 	}
 	rest := t.Replace / 2 << min(s.times[id], 4)
 	s.times[id]++
@@ -149,7 +149,7 @@ func (g *Group) beginRest() {
 }
 
 // redundant reports whether all data of a server is complete on others that live.
-func (g *Group) redundant(id placement.Server) bool {
+func (g *Group) redundant(id placement.NodeID) bool {
 	if !g.live(id) {
 		return false
 	}
@@ -162,6 +162,6 @@ func (g *Group) redundant(id placement.Server) bool {
 			return false
 		}
 	}
-	others := func(srv placement.Server) bool { return srv != id && g.live(srv) }
+	others := func(srv placement.NodeID) bool { return srv != id && g.live(srv) }
 	return !slices.ContainsFunc(g.view.PlacesOf(id), func(l placement.LinkID) bool { return g.view.margin(l, others) < 0 })
 }

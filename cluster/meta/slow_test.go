@@ -17,7 +17,7 @@ import (
 // lease for a while, leaves its links, and comes back; and not if there is any doubt
 // (docs/protocol.md, Exclusion).
 func TestSlowServerRests(t *testing.T) {
-	type voice struct{ by, on placement.Server }
+	type voice struct{ by, on placement.NodeID }
 	for _, c := range []struct {
 		name   string
 		voices []voice // 9 is the victim, 8 its predecessor on the ring, 7 another
@@ -39,7 +39,7 @@ func TestSlowServerRests(t *testing.T) {
 			w.leaseOracle()
 			lead := w.leader()
 			victim := lead%4 + 1
-			names := map[placement.Server]placement.Server{9: victim, 8: (victim+2)%4 + 1, 7: victim%4 + 1}
+			names := map[placement.NodeID]placement.NodeID{9: victim, 8: (victim+2)%4 + 1, 7: victim%4 + 1}
 			if c.alone {
 				s := w.state()
 				for _, l := range s.LinksOf(victim) {
@@ -116,13 +116,13 @@ func TestSlowServerRests(t *testing.T) {
 func TestRemovedServerHasNoSay(t *testing.T) {
 	w := clusterWorld(t, 16, 4)
 	victim := w.leader()%4 + 1
-	name := w.state().Server(victim).Name
+	name := w.state().Node(victim).Name
 	w.crash(victim)
 	w.must(w.leader(), &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: name}}})
-	w.until(20*time.Second, "it is no member", func() bool { return w.state().Server(victim) == nil })
+	w.until(20*time.Second, "it is no member", func() bool { return w.state().Node(victim) == nil })
 	g := w.hosts[w.leader()].group
 	cmd := &metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: "iqn.2026-01.example:x"}}}
-	say := func(from placement.Server) {
+	say := func(from placement.NodeID) {
 		body, err := proto.Marshal(&metapb.Message{Kind: &metapb.Message_Propose{Propose: &metapb.Propose{Proposal: marshalled(t, &metapb.Proposal{Origin: uint32(from), Session: 77, Number: 1, Command: cmd})}}})
 		if err != nil {
 			t.Fatal(err)
@@ -134,7 +134,7 @@ func TestRemovedServerHasNoSay(t *testing.T) {
 	if len(w.state().Targets()) != 0 {
 		t.Error("a removed server has its way")
 	}
-	for id := placement.Server(1); id <= 4 && len(w.state().Targets()) == 0; id++ {
+	for id := placement.NodeID(1); id <= 4 && len(w.state().Targets()) == 0; id++ {
 		if id != victim {
 			say(id)
 		}
@@ -158,7 +158,7 @@ func TestRejoinNeedsALease(t *testing.T) {
 	w := clusterWorld(t, 15, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
 	l := w.state().Links()[0]
-	victim, other := w.state().LinkServers(l)[1], w.state().LinkServers(l)[0]
+	victim, other := w.state().LinkNodes(l)[1], w.state().LinkNodes(l)[0]
 	w.crash(victim)
 	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	w.open(victim) // a process, which asks for no lease

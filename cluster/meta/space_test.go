@@ -10,18 +10,18 @@ import (
 func TestBrickSpace(t *testing.T) {
 	s := clusterOf(t, 2)
 	full := func(server, percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: server, Incarnation: s.Server(2).Incarnation, FullPercent: percent}}}
+		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: server, Incarnation: s.Node(2).Incarnation, FullPercent: percent}}}
 	}
 	s = s.with(t, start(2))
 	events := len(s.Events())
 	s = s.with(t, full(2, 95), full(2, 95))
-	if got := s.Server(2).Full; got != 95 || len(s.Events()) != events+1 || s.Server(1).Full != 0 {
+	if got := s.Node(2).Full; got != 95 || len(s.Events()) != events+1 || s.Node(1).Full != 0 {
 		t.Errorf("beyond %d %%, %d events", got, len(s.Events())-events)
 	}
 	refused(t, s, full(2, 101), ErrInvalid)
 	stale := full(2, 0)
 	stale.GetBrickSpace().Incarnation++
 	refused(t, s, stale, ErrStale)
-	s.servers[1].Release = 2
+	s.nodes[1].Release = 2
 	refused(t, s, full(2, 0), ErrInvalid, "upgrade")
 }

@@ -25,17 +25,17 @@ type State struct {
 	name        string
 	times       uint32 // permille of the default intervals; 0: nobody said
 	nextFamily  placement.Family
-	nextServer  placement.Server
+	nextNode    placement.NodeID
 	nextGMap    uint32
 	nextEvent   uint64
-	servers     map[placement.Server]*Server
+	nodes       map[placement.NodeID]*Node
 	gmaps       map[uint32]*placement.GMap
 	links       table[placement.LinkID, *Link, byLink]   // those that are not as they began
 	shards      table[placement.LinkID, *Shards, byLink] // of all links with parity
 	scrubs      table[placement.LinkID, *LinkScrub, byLink]
 	scrub       Scrub // zero: defaultScrub
 	conf        Conf
-	sessions    map[placement.Server]session
+	sessions    map[placement.NodeID]session
 	tokens      map[string]Token // by hash
 	access      table[string, Access, byText]
 	events      []*Event // oldest first, at most MaxEvents
@@ -43,7 +43,7 @@ type State struct {
 	caCert      []byte
 	caKey       []byte                      // sealed
 	recovered   []Recovered                 // oldest first; replaced, not modified
-	former      map[placement.Server]string // names of lost servers that links still name
+	former      map[placement.NodeID]string // names of lost servers that links still name
 	trust       trust
 	noRebalance bool
 	rebalancing bool // to even shares, for once
@@ -94,7 +94,7 @@ type Family struct {
 	NextEpoch placement.Epoch
 	Nodes     []Epoch
 	Dropped   bool               // no disk uses it; its space is being freed
-	Freed     []placement.Server // of a dropped one: who has nothing of it left, ascending
+	Freed     []placement.NodeID // of a dropped one: who has nothing of it left, ascending
 	Frozen    time.Time          // when somebody last asked that all of it be sealed; it only rises
 }
 
@@ -104,7 +104,7 @@ type Epoch struct {
 	Frozen     bool               // takes no more writes
 	Unnamed    bool               // neither a disk nor a snapshot is at it
 	Dropped    bool               // nobody reads it; its space is being freed
-	Freed      []placement.Server // of a dropped one: who has nothing of it left, ascending
+	Freed      []placement.NodeID // of a dropped one: who has nothing of it left, ascending
 	References References
 	Round      uint32 // rises when references of it begin to end, and when a child is folded into one that has some
 }
@@ -182,7 +182,7 @@ type Target struct {
 
 	Users        []CHAPUser         // by Who
 	Subnets      []netip.Prefix     // from which initiators may log in; empty: all
-	Servers      []placement.Server // that offer it; empty: all. One that has left stays in the list
+	Nodes        []placement.NodeID // that offer it; empty: all. One that has left stays in the list
 	PortalGroups []uint16           // of these servers, that offer it; empty: all
 
 	WithDisk bool // it was made with a disk and its ACL, and goes with its last disk
@@ -375,7 +375,7 @@ func (s *State) Reservation(disk ID) Reservation { return s.reservations.get(dis
 // shared and must be replaced, not modified.
 func (s *State) clone() *State {
 	n := *s
-	n.servers = cloneMap(s.servers)
+	n.nodes = cloneMap(s.nodes)
 	n.gmaps = cloneMap(s.gmaps)
 	n.sessions = cloneMap(s.sessions)
 	n.tokens = cloneMap(s.tokens)

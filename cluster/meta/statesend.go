@@ -33,7 +33,7 @@ type stateSend struct {
 }
 
 type stateReceipt struct {
-	from    placement.Server
+	from    placement.NodeID
 	id      uint64
 	message []byte
 	total   uint64
@@ -43,7 +43,7 @@ type stateReceipt struct {
 
 // sendState begins to send a follower the state, which raft wants it to have.
 func (g *Group) sendState(m *raftpb.Message) {
-	to := placement.Server(m.GetTo())
+	to := placement.NodeID(m.GetTo())
 	data := m.GetSnapshot().GetData()
 	bare := proto.Clone(m).(*raftpb.Message)
 	bare.Snapshot.Data = nil
@@ -53,7 +53,7 @@ func (g *Group) sendState(m *raftpb.Message) {
 		return
 	}
 	if g.sends == nil {
-		g.sends = map[placement.Server]*stateSend{}
+		g.sends = map[placement.NodeID]*stateSend{}
 	}
 	g.stateSendID++
 	s := &stateSend{id: g.wal.session<<32 | g.stateSendID, message: body, data: data, sum: crc32.Checksum(data, castagnoli), progress: g.now()}
@@ -61,7 +61,7 @@ func (g *Group) sendState(m *raftpb.Message) {
 	g.sendPieces(to, s)
 }
 
-func (g *Group) sendPieces(to placement.Server, s *stateSend) {
+func (g *Group) sendPieces(to placement.NodeID, s *stateSend) {
 	for s.sent-s.have < pieceWindow && (s.sent < len(s.data) || s.sent == 0) {
 		n := min(pieceBytes, len(s.data)-s.sent)
 		g.send(to, &metapb.Message{Kind: &metapb.Message_Piece{Piece: &metapb.Piece{Id: s.id, Message: s.message, Total: uint64(len(s.data)),
@@ -71,7 +71,7 @@ func (g *Group) sendPieces(to placement.Server, s *stateSend) {
 	s.again = g.now() + g.cfg.Times.Election
 }
 
-func (g *Group) receivePieceAck(from placement.Server, m *metapb.PieceAck) {
+func (g *Group) receivePieceAck(from placement.NodeID, m *metapb.PieceAck) {
 	s := g.sends[from]
 	if s == nil || s.id != m.Id || m.Have > uint64(len(s.data)) {
 		return
@@ -89,7 +89,7 @@ func (g *Group) receivePieceAck(from placement.Server, m *metapb.PieceAck) {
 
 // tickStateSends sends again what has stopped, and gives up when nothing arrives.
 func (g *Group) tickStateSends() {
-	for _, v := range g.view.Servers() {
+	for _, v := range g.view.Nodes() {
 		s := g.sends[v.ID]
 		switch {
 		case s == nil:
@@ -105,7 +105,7 @@ func (g *Group) tickStateSends() {
 
 // receivePiece assembles a state that arrives in pieces. Memory grows with what has
 // arrived, not with what was announced.
-func (g *Group) receivePiece(from placement.Server, p *metapb.Piece) {
+func (g *Group) receivePiece(from placement.NodeID, p *metapb.Piece) {
 	if p.Total > maxStateBytes || p.Offset+uint64(len(p.Data)) > p.Total || len(p.Data) > pieceBytes {
 		return
 	}

@@ -41,7 +41,7 @@ const MaxSubnets = maxLimits
 
 // Limited reports whether more than ACL and CHAP limit what hosts find of the target.
 func (t *Target) Limited() bool {
-	return len(t.Users)+len(t.Subnets)+len(t.Servers)+len(t.PortalGroups) > 0 || t.Masked()
+	return len(t.Users)+len(t.Subnets)+len(t.Nodes)+len(t.PortalGroups) > 0 || t.Masked()
 }
 
 // Masked reports whether any LUN of the target has a mask.
@@ -50,8 +50,8 @@ func (t *Target) Masked() bool {
 }
 
 // Offered reports whether a portal group of a server offers the target.
-func (t *Target) Offered(server placement.Server, portalGroup uint16) bool {
-	return (len(t.Servers) == 0 || slices.Contains(t.Servers, server)) && (len(t.PortalGroups) == 0 || slices.Contains(t.PortalGroups, portalGroup))
+func (t *Target) Offered(node placement.NodeID, portalGroup uint16) bool {
+	return (len(t.Nodes) == 0 || slices.Contains(t.Nodes, node)) && (len(t.PortalGroups) == 0 || slices.Contains(t.PortalGroups, portalGroup))
 }
 
 func (n *State) limitTarget(c *metapb.LimitTarget) error {
@@ -69,8 +69,8 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 		n.event("target", 0, "subnets from which initiators may log in to %s now: %s", t.Name, countOrAll(t.Subnets))
 	}
 	if c.Servers != nil {
-		t.Servers = servers(c.Servers.All)
-		n.event("target", 0, "nodes that offer %s now: %s", t.Name, countOrAll(t.Servers))
+		t.Nodes = nodes(c.Servers.All)
+		n.event("target", 0, "nodes that offer %s now: %s", t.Name, countOrAll(t.Nodes))
 	}
 	if c.PortalGroups != nil {
 		if t.PortalGroups, err = portalGroupsOf(c.PortalGroups.All); err != nil {
@@ -195,7 +195,7 @@ func (t *Target) encodeLimits(p *metapb.Target) {
 	for _, s := range t.Subnets {
 		p.Subnets = append(p.Subnets, s.String())
 	}
-	p.Servers = numbers(t.Servers)
+	p.Servers = numbers(t.Nodes)
 	for _, g := range t.PortalGroups {
 		p.PortalGroups = append(p.PortalGroups, uint32(g))
 	}
@@ -205,7 +205,7 @@ func (t *Target) decodeLimits(p *metapb.Target) (err error) {
 	for _, u := range p.Users {
 		t.Users = append(t.Users, CHAPUser{u.Who, chapOf(u.Chap)})
 	}
-	t.Servers = servers(p.Servers)
+	t.Nodes = nodes(p.Servers)
 	if t.Subnets, err = subnetsOf(p.Subnets); err != nil {
 		return err
 	}

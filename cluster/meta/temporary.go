@@ -13,16 +13,16 @@ import (
 const temporaryLabel = copyLabel + "server-"
 
 // TemporaryLabel returns the label of the temporary snapshots that belong to a server.
-func TemporaryLabel(owner placement.Server) string {
+func TemporaryLabel(owner placement.NodeID) string {
 	return fmt.Sprintf("%s%d", temporaryLabel, owner)
 }
 
 // Owner returns the server that a temporary snapshot belongs to. For all other snapshots, temporary is false.
-func (x *Snapshot) Owner() (owner placement.Server, temporary bool) {
+func (x *Snapshot) Owner() (owner placement.NodeID, temporary bool) {
 	for _, l := range x.Labels {
 		if text, ok := strings.CutPrefix(l, temporaryLabel); ok {
 			n, err := strconv.ParseUint(text, 10, 32)
-			return placement.Server(n), err == nil
+			return placement.NodeID(n), err == nil
 		}
 	}
 	return 0, false

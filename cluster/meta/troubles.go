@@ -29,7 +29,7 @@ const ReleaseOfTroubles = 4
 
 // Limits of troubles. Every schedule, replication and node can have one at the same time.
 const (
-	maxTroubles       = MaxSchedules + 2*MaxReplications + maxServers
+	maxTroubles       = MaxSchedules + 2*MaxReplications + maxNodes
 	maxTroubleSubject = 128
 )
 

@@ -24,13 +24,13 @@ import (
 
 // trust holds the keys by which servers are known.
 type trust struct {
-	keys   map[placement.Server]serverKey // replaced, never changed: states share it
-	knew   []placement.Server             // members when the present key was made
-	next   placement.Server               // the next server at that time; 0: it is the first key
-	former []byte                         // the keys before it, sealed with it
+	keys   map[placement.NodeID]nodeKey // replaced, never changed: states share it
+	knew   []placement.NodeID           // members when the present key was made
+	next   placement.NodeID             // the next server at that time; 0: it is the first key
+	former []byte                       // the keys before it, sealed with it
 }
 
-type serverKey struct{ public, wrapped []byte }
+type nodeKey struct{ public, wrapped []byte }
 
 // Bounds, in bytes: more than a public key has, and than all keys that there ever were.
 const (
@@ -39,7 +39,7 @@ const (
 )
 
 // know stores a server's public key, unless it is empty.
-func (t *trust) know(id placement.Server, public []byte) {
+func (t *trust) know(id placement.NodeID, public []byte) {
 	if len(public) == 0 {
 		return
 	}
@@ -48,7 +48,7 @@ func (t *trust) know(id placement.Server, public []byte) {
 		k.wrapped = nil // it can't be opened any more
 	}
 	k.public = bytes.Clone(public)
-	keys := map[placement.Server]serverKey{id: k}
+	keys := map[placement.NodeID]nodeKey{id: k}
 	for other, k := range t.keys {
 		if other != id {
 			keys[other] = k
@@ -59,8 +59,8 @@ func (t *trust) know(id placement.Server, public []byte) {
 
 // PublicKey returns the key by which a member is known, or nil if it has not sent one
 // yet.
-func (s *State) PublicKey(id placement.Server) []byte {
-	if s.servers[id] == nil {
+func (s *State) PublicKey(id placement.NodeID) []byte {
+	if s.nodes[id] == nil {
 		return nil
 	}
 	return s.trust.keys[id].public
@@ -69,7 +69,7 @@ func (s *State) PublicKey(id placement.Server) []byte {
 // Keys returns the key that opens the cluster's secrets, wrapped for a member alone,
 // and those before it, sealed with it (Sealer, owner "keys"). wrapped is nil for who
 // got the present one when it joined, or if there never was another.
-func (s *State) Keys(id placement.Server) (wrapped, former []byte) {
+func (s *State) Keys(id placement.NodeID) (wrapped, former []byte) {
 	return s.trust.keys[id].wrapped, s.trust.former
 }
 
@@ -79,12 +79,12 @@ func (s *State) AuthorityDue() bool {
 	if len(s.caCert) == 0 {
 		return false
 	}
-	for id := max(s.trust.next, 1); id < s.nextServer; id++ {
+	for id := max(s.trust.next, 1); id < s.nextNode; id++ {
 		if s.Gone(id) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(s.trust.knew, func(id placement.Server) bool { return s.Gone(id) || s.trust.keys[id].wrapped == nil })
+	return slices.ContainsFunc(s.trust.knew, func(id placement.NodeID) bool { return s.Gone(id) || s.trust.keys[id].wrapped == nil })
 }
 
 // replaceCA puts another authority and another key in the place of the present ones.
@@ -96,12 +96,12 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.SealedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
 		return refuse(ErrInvalid, thing, fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.SealedKey), len(c.FormerKeys)), "")
 	}
-	keys := map[placement.Server]serverKey{}
+	keys := map[placement.NodeID]nodeKey{}
 	for _, k := range c.Keys {
-		keys[placement.Server(k.Server)] = serverKey{bytes.Clone(k.Public), bytes.Clone(k.Wrapped)}
+		keys[placement.NodeID(k.Server)] = nodeKey{bytes.Clone(k.Public), bytes.Clone(k.Wrapped)}
 	}
-	t := trust{keys: keys, next: n.nextServer, former: bytes.Clone(c.FormerKeys)}
-	for _, v := range n.Servers() {
+	t := trust{keys: keys, next: n.nextNode, former: bytes.Clone(c.FormerKeys)}
+	for _, v := range n.Nodes() {
 		k := keys[v.ID]
 		if len(k.wrapped) == 0 || len(k.wrapped) > maxCertificate || !bytes.Equal(k.public, n.trust.keys[v.ID].public) {
 			return refuse(ErrStale, thing, fmt.Sprintf("node %s would not get the new key", n.NameOf(v.ID)), "")
@@ -132,12 +132,12 @@ func trustOf(p *metapb.Trust) (t trust) {
 	if p == nil {
 		return t
 	}
-	t.next, t.former, t.keys = placement.Server(p.NextServer), p.FormerKeys, map[placement.Server]serverKey{}
+	t.next, t.former, t.keys = placement.NodeID(p.NextServer), p.FormerKeys, map[placement.NodeID]nodeKey{}
 	for _, id := range p.Knew {
-		t.knew = append(t.knew, placement.Server(id))
+		t.knew = append(t.knew, placement.NodeID(id))
 	}
 	for _, k := range p.Keys {
-		t.keys[placement.Server(k.Server)] = serverKey{k.Public, k.Wrapped}
+		t.keys[placement.NodeID(k.Server)] = nodeKey{k.Public, k.Wrapped}
 	}
 	return t
 }

@@ -42,7 +42,7 @@ func TestReplaceCA(t *testing.T) {
 	for _, c := range []*metapb.Command{first, joining("n2"), joining("n3"), set(&metapb.SetCA{Certificate: []byte("A"), SealedKey: []byte("a")})} {
 		must(c)
 	}
-	s.conf = Conf{Voters: []placement.Server{1}}
+	s.conf = Conf{Voters: []placement.NodeID{1}}
 	must(&metapb.Command{Kind: &metapb.Command_UpdateServer{UpdateServer: &metapb.UpdateServer{Server: 1, PublicKey: []byte("key of n1")}}})
 	if s.AuthorityDue() {
 		t.Fatal("due before anybody has gone")

@@ -21,7 +21,7 @@ func droppedFrom(s *State, l placement.LinkID, server, brick uint32) *metapb.Com
 }
 
 func filledNow(s *State, l placement.LinkID, m placement.Member) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m), Incarnation: s.Server(s.LinkServers(l)[m]).Incarnation, Ver: s.Link(l).Ver}}}
+	return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m), Incarnation: s.Node(s.LinkNodes(l)[m]).Incarnation, Ver: s.Link(l).Ver}}}
 }
 
 // on returns a link of a placement that lies on brick 0 of server 1.
@@ -113,7 +113,7 @@ func TestTwoBricksAreOneCopy(t *testing.T) {
 	alone = alone.with(t, droppedFrom(alone, l, 1, 0))
 	one, _ := alone.MemberOn(l, placement.Brick{Server: 1})
 	v := situationOf(t, alone.with(t, &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: alone.Link(l).Ver, Member: uint32(one)}}}),
-		[]placement.Server{1}, []placement.Server{2})
+		[]placement.NodeID{1}, []placement.NodeID{2})
 	ch := v.exclude(l)
 	if ch == nil || ch.InSync != 0b100 {
 		t.Fatalf("the controller wants %v", ch)

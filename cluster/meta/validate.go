@@ -20,11 +20,11 @@ const (
 	MaxUserName       = 223
 	MaxReservation    = 512 << 10 // bytes of a unit's reservation value; a command must fit a log segment
 	MaxDiskSize       = 1<<64 - placement.ChunkSize
-	MaxServerName     = 63
+	MaxNodeName       = 63
 	MaxSite           = 63
 	maxAddresses      = 16
 	maxAddress        = 272  // a host name, a colon and a port, a comma and a portal group
-	maxServers        = 4095 // target port groups are numbered by them, never again by another
+	maxNodes          = 4095 // target port groups are numbered by them, never again by another
 	maxEventText      = 500
 	maxEventKind      = 32
 	maxTokens         = 100
@@ -138,9 +138,9 @@ func printable(s string, max int) bool {
 	return len(s) <= max && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == ',' })
 }
 
-// checkServer says whether a server may be described so.
-func checkServer(name, site string, addrs, portals []string) error {
-	if !printable(name, MaxServerName) {
+// checkNode says whether a server may be described so.
+func checkNode(name, site string, addrs, portals []string) error {
+	if !printable(name, MaxNodeName) {
 		return refuse(ErrInvalid, fmt.Sprintf("node name %q", name), "", "use at most 63 printable characters without commas")
 	}
 	if !printable(site, MaxSite) {

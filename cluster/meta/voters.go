@@ -13,11 +13,11 @@ import (
 // electorate is what the choice of voters depends on.
 type electorate struct {
 	state *State
-	self  placement.Server // leads
+	self  placement.NodeID // leads
 	// live: it has a lease. ready: its log is nearly complete. silent: for how
 	// long it has had none.
-	live, ready func(placement.Server) bool
-	silent      func(placement.Server) time.Duration
+	live, ready func(placement.NodeID) bool
+	silent      func(placement.NodeID) time.Duration
 	replace     time.Duration // Times.Replace
 }
 
@@ -49,7 +49,7 @@ func (e *electorate) change() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, id := range out {
 		kind := raftpb.ConfChangeAddLearnerNode
-		if srv := e.state.servers[id]; srv == nil || srv.Leaving {
+		if srv := e.state.nodes[id]; srv == nil || srv.Leaving {
 			kind = raftpb.ConfChangeRemoveNode
 		}
 		all = append(all, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))})
@@ -75,7 +75,7 @@ func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
 // the cluster.
 func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
-	for _, srv := range e.state.Servers() {
+	for _, srv := range e.state.Nodes() {
 		switch known := e.state.conf.Has(srv.ID); {
 		case !known && !srv.Leaving:
 			all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(srv.ID))})
@@ -87,7 +87,7 @@ func (e *electorate) learners() *raftpb.ConfChangeV2 {
 }
 
 // swap returns which servers begin to vote and which cease to.
-func (e *electorate) swap() (in, out []placement.Server) {
+func (e *electorate) swap() (in, out []placement.NodeID) {
 	keep, lost := e.incumbents()
 	want := votersFor(e.staying())
 	candidates := e.candidates(keep)
@@ -95,11 +95,11 @@ func (e *electorate) swap() (in, out []placement.Server) {
 	for len(keep)+len(in) < want && len(candidates) > 0 {
 		best := e.best(candidates, append(slices.Clone(keep), in...))
 		in = append(in, best)
-		candidates = slices.DeleteFunc(candidates, func(id placement.Server) bool { return id == best })
+		candidates = slices.DeleteFunc(candidates, func(id placement.NodeID) bool { return id == best })
 	}
 	// Those who are merely silent go only for a replacement: a voter that
 	// may come back is better than none.
-	leaving := slices.DeleteFunc(slices.Clone(lost), func(id placement.Server) bool { return !e.leaving(id) })
+	leaving := slices.DeleteFunc(slices.Clone(lost), func(id placement.NodeID) bool { return !e.leaving(id) })
 	silent := slices.DeleteFunc(slices.Clone(lost), e.leaving)
 	for len(silent) > 0 && len(keep)+len(in) < want {
 		keep, silent = append(keep, silent[0]), silent[1:]
@@ -111,7 +111,7 @@ func (e *electorate) swap() (in, out []placement.Server) {
 			in = in[:len(in)-1]
 		case n > 1 && (n > want || len(out) > 0):
 			worst := e.worst(keep)
-			keep = slices.DeleteFunc(keep, func(id placement.Server) bool { return id == worst })
+			keep = slices.DeleteFunc(keep, func(id placement.NodeID) bool { return id == worst })
 			out = append(out, worst)
 		default:
 			return nil, nil // an even number was there before; leave it until there is a candidate
@@ -127,7 +127,7 @@ func (e *electorate) swap() (in, out []placement.Server) {
 
 // incumbents splits the voters into those that stay, and those that leave or have been
 // silent for too long.
-func (e *electorate) incumbents() (keep, lost []placement.Server) {
+func (e *electorate) incumbents() (keep, lost []placement.NodeID) {
 	for _, id := range e.state.conf.Voters {
 		if e.leaving(id) || id != e.self && e.silent(id) >= e.replace {
 			lost = append(lost, id)
@@ -138,14 +138,14 @@ func (e *electorate) incumbents() (keep, lost []placement.Server) {
 	return keep, lost
 }
 
-func (e *electorate) leaving(id placement.Server) bool {
-	srv := e.state.servers[id]
+func (e *electorate) leaving(id placement.NodeID) bool {
+	srv := e.state.nodes[id]
 	return srv == nil || srv.Leaving
 }
 
 func (e *electorate) staying() int {
 	n := 0
-	for _, srv := range e.state.servers {
+	for _, srv := range e.state.nodes {
 		if !srv.Leaving {
 			n++
 		}
@@ -154,8 +154,8 @@ func (e *electorate) staying() int {
 }
 
 // candidates are learners that are alive and have the log.
-func (e *electorate) candidates(voters []placement.Server) []placement.Server {
-	var out []placement.Server
+func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
+	var out []placement.NodeID
 	for _, id := range e.state.conf.Learners {
 		if !e.leaving(id) && e.live(id) && e.ready(id) && !slices.Contains(voters, id) {
 			out = append(out, id)
@@ -167,16 +167,16 @@ func (e *electorate) candidates(voters []placement.Server) []placement.Server {
 // best chooses the candidate whose site has the fewest voters: the loss of a
 // site should cost few votes. A witness goes first among equals, then the
 // lowest number.
-func (e *electorate) best(candidates, voters []placement.Server) placement.Server {
-	return slices.MinFunc(candidates, func(a, b placement.Server) int {
-		return cmp.Or(cmp.Compare(e.inSite(a, voters), e.inSite(b, voters)), cmp.Compare(e.state.servers[b].Kind, e.state.servers[a].Kind), cmp.Compare(a, b))
+func (e *electorate) best(candidates, voters []placement.NodeID) placement.NodeID {
+	return slices.MinFunc(candidates, func(a, b placement.NodeID) int {
+		return cmp.Or(cmp.Compare(e.inSite(a, voters), e.inSite(b, voters)), cmp.Compare(e.state.nodes[b].Kind, e.state.nodes[a].Kind), cmp.Compare(a, b))
 	})
 }
 
 // worst chooses the voter that ceases to vote, never the leader: one that is silent,
 // then one of the site with most voters, then the one with the highest number.
-func (e *electorate) worst(voters []placement.Server) placement.Server {
-	return slices.MaxFunc(voters, func(a, b placement.Server) int {
+func (e *electorate) worst(voters []placement.NodeID) placement.NodeID {
+	return slices.MaxFunc(voters, func(a, b placement.NodeID) int {
 		if a == e.self || b == e.self {
 			return cmp.Compare(boolInt(a != e.self), boolInt(b != e.self))
 		}
@@ -191,10 +191,10 @@ func boolInt(b bool) int {
 	return 0
 }
 
-func (e *electorate) inSite(id placement.Server, voters []placement.Server) int {
+func (e *electorate) inSite(id placement.NodeID, voters []placement.NodeID) int {
 	n := 0
 	for _, v := range voters {
-		if srv := e.state.servers[v]; v != id && srv != nil && srv.Site == e.state.servers[id].Site {
+		if srv := e.state.nodes[v]; v != id && srv != nil && srv.Site == e.state.nodes[id].Site {
 			n++
 		}
 	}

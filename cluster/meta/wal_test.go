@@ -243,7 +243,7 @@ func TestPowerCutOfAll(t *testing.T) {
 		for round := range 8 {
 			for i := range 5 {
 				name := fmt.Sprintf("d%d-%d", round, i)
-				id := placement.Server(i%3 + 1)
+				id := placement.NodeID(i%3 + 1)
 				w.hosts[id].group.ProposeAsync(createCmd(name, byte(round*5+i+1), ""), func(_ *State, err error) {
 					if err == nil {
 						acked[name] = true
@@ -251,10 +251,10 @@ func TestPowerCutOfAll(t *testing.T) {
 				})
 			}
 			w.run(time.Duration(w.rnd.Int64N(int64(60 * time.Millisecond))))
-			for id := placement.Server(1); id <= 3; id++ {
+			for id := placement.NodeID(1); id <= 3; id++ {
 				w.crash(id)
 			}
-			for id := placement.Server(1); id <= 3; id++ {
+			for id := placement.NodeID(1); id <= 3; id++ {
 				w.open(id)
 			}
 			w.until(5*time.Second, "a leader", func() bool { return w.leader() != 0 })

@@ -28,17 +28,17 @@ type world struct {
 	now   time.Duration
 	queue events
 	seq   int
-	hosts map[placement.Server]*host
+	hosts map[placement.NodeID]*host
 	times times.Times
 	loss  float64                        // of messages
 	delay func() time.Duration           // of messages
 	disk  func() time.Duration           // of a write
-	cut   map[[2]placement.Server]bool   // from, to
-	drift func(placement.Server) float64 // clock rate
+	cut   map[[2]placement.NodeID]bool   // from, to
+	drift func(placement.NodeID) float64 // clock rate
 	log   bytes.Buffer
 	check func() // after every event
-	seen  func(from, to placement.Server, body []byte)
-	mute  func(from placement.Server, m *metapb.Message) bool // that message gets lost
+	seen  func(from, to placement.NodeID, body []byte)
+	mute  func(from placement.NodeID, m *metapb.Message) bool // that message gets lost
 }
 
 type event struct {
@@ -65,7 +65,7 @@ func (q *events) Pop() any {
 // host is one server: its disk outlives its processes.
 type host struct {
 	w           *world
-	id          placement.Server
+	id          placement.NodeID
 	fs          *vfs.Memory
 	group       *Group
 	process     int // counts processes; messages and timers of earlier ones are void
@@ -83,8 +83,8 @@ type host struct {
 }
 
 func newWorld(t testing.TB, seed uint64) *world {
-	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), hosts: map[placement.Server]*host{}, times: times.Default(),
-		cut: map[[2]placement.Server]bool{}, drift: func(placement.Server) float64 { return 1 }}
+	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), hosts: map[placement.NodeID]*host{}, times: times.Default(),
+		cut: map[[2]placement.NodeID]bool{}, drift: func(placement.NodeID) float64 { return 1 }}
 	w.delay = func() time.Duration {
 		return 50*time.Microsecond + time.Duration(w.rnd.Int64N(int64(400*time.Microsecond)))
 	}
@@ -148,7 +148,7 @@ func (w *world) until(d time.Duration, what string, ok func() bool) {
 
 func (w *world) describe() string {
 	var b bytes.Buffer
-	for id := placement.Server(1); int(id) <= 16; id++ {
+	for id := placement.NodeID(1); int(id) <= 16; id++ {
 		h := w.hosts[id]
 		if h == nil || h.group == nil {
 			continue
@@ -161,7 +161,7 @@ func (w *world) describe() string {
 
 // writeDisks schedules what journals have to write.
 func (w *world) writeDisks() {
-	for id := placement.Server(1); int(id) <= 16; id++ {
+	for id := placement.NodeID(1); int(id) <= 16; id++ {
 		h := w.hosts[id]
 		if h == nil || h.group == nil || h.writing {
 			continue
@@ -205,7 +205,7 @@ func (h *host) AfterFunc(d time.Duration, f func()) times.Timer {
 	return hostTimer{e}
 }
 
-func (h *host) Send(to placement.Server, body []byte) bool {
+func (h *host) Send(to placement.NodeID, body []byte) bool {
 	w, p := h.w, h.process
 	if w.seen != nil {
 		w.seen(h.id, to, body)
@@ -224,7 +224,7 @@ func (h *host) Send(to placement.Server, body []byte) bool {
 	}
 	w.after(w.delay(), func() {
 		dst := w.hosts[to]
-		if dst == nil || dst.group == nil || h.process != p || w.cut[[2]placement.Server{h.id, to}] {
+		if dst == nil || dst.group == nil || h.process != p || w.cut[[2]placement.NodeID{h.id, to}] {
 			return
 		}
 		dst.group.Receive(h.id, body)
@@ -232,7 +232,7 @@ func (h *host) Send(to placement.Server, body []byte) bool {
 	return true
 }
 
-func (w *world) host(id placement.Server) *host {
+func (w *world) host(id placement.NodeID) *host {
 	h := w.hosts[id]
 	if h == nil {
 		h = &host{w: w, id: id, fs: vfs.NewMemory(256 << 20), rate: w.drift(id), healthy: true}
@@ -242,7 +242,7 @@ func (w *world) host(id placement.Server) *host {
 }
 
 // open starts a process on a host.
-func (w *world) open(id placement.Server) *host {
+func (w *world) open(id placement.NodeID) *host {
 	w.t.Helper()
 	h := w.host(id)
 	h.process++
@@ -278,7 +278,7 @@ func (w *world) config(h *host) Config {
 }
 
 // crash ends a host's process; what was not synced is lost or torn.
-func (w *world) crash(id placement.Server) {
+func (w *world) crash(id placement.NodeID) {
 	h := w.hosts[id]
 	h.group = nil
 	h.process++
@@ -287,7 +287,7 @@ func (w *world) crash(id placement.Server) {
 	h.fs = h.fs.Crash(w.rnd.Uint64())
 }
 
-func (w *world) propose(id placement.Server, cmd *metapb.Command) (*State, error) {
+func (w *world) propose(id placement.NodeID, cmd *metapb.Command) (*State, error) {
 	w.t.Helper()
 	type result struct {
 		s   *State
@@ -299,7 +299,7 @@ func (w *world) propose(id placement.Server, cmd *metapb.Command) (*State, error
 	return r.s, r.err
 }
 
-func (w *world) must(id placement.Server, cmd *metapb.Command) *State {
+func (w *world) must(id placement.NodeID, cmd *metapb.Command) *State {
 	w.t.Helper()
 	s, err := w.propose(id, cmd)
 	if err != nil {
@@ -308,8 +308,8 @@ func (w *world) must(id placement.Server, cmd *metapb.Command) *State {
 	return s
 }
 
-func (w *world) leader() placement.Server {
-	best, term := placement.Server(0), uint64(0)
+func (w *world) leader() placement.NodeID {
+	best, term := placement.NodeID(0), uint64(0)
 	for id, h := range w.hosts {
 		if h.group == nil {
 			continue
@@ -334,19 +334,19 @@ func (w *world) bootstrap() {
 }
 
 // begin gives a host's process its incarnation and has it ask for leases.
-func (w *world) begin(id placement.Server) {
+func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
 	s := w.must(id, &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: Release}}})
 	h := w.hosts[id]
-	h.incarnation = s.Server(id).Incarnation
+	h.incarnation = s.Node(id).Incarnation
 	h.group.Serve(h.incarnation)
 }
 
 // join adds a server and waits until it has the state.
-func (w *world) join(id placement.Server, kind metapb.ServerKind) {
+func (w *world) join(id placement.NodeID, kind metapb.ServerKind) {
 	w.t.Helper()
 	s := w.must(1, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}}})
-	if got := s.ServerByName(fmt.Sprintf("n%d", id)).ID; got != id {
+	if got := s.NodeByName(fmt.Sprintf("n%d", id)).ID; got != id {
 		w.t.Fatalf("the newcomer is server %d, want %d", got, id)
 	}
 	h := w.open(id)
@@ -374,7 +374,7 @@ func TestThreeGroups(t *testing.T) {
 	w.join(2, metapb.ServerKind_DATA)
 	w.join(3, metapb.ServerKind_DATA)
 	w.voters(3)
-	for id := placement.Server(1); id <= 3; id++ {
+	for id := placement.NodeID(1); id <= 3; id++ {
 		w.must(id, disk(fmt.Sprintf("d%d", id), byte(id)))
 	}
 	w.until(time.Second, "all have all disks", func() bool {
@@ -400,7 +400,7 @@ func TestThreeGroups(t *testing.T) {
 	})
 	for round := range 6 {
 		lead := w.leader()
-		victim := placement.Server(round%3 + 1)
+		victim := placement.NodeID(round%3 + 1)
 		if round == 5 {
 			victim = lead
 		}
@@ -485,4 +485,4 @@ func groupForReal(t *testing.T) {
 
 type nobody struct{}
 
-func (nobody) Send(placement.Server, []byte) bool { return false }
+func (nobody) Send(placement.NodeID, []byte) bool { return false }

@@ -102,7 +102,7 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 		return err
 	}
 	s.liftLimit()
-	return p.welcome(ctx, s, &conn{raw: s.Conn, net: t, gather: g}, t, name.Server)
+	return p.welcome(ctx, s, &conn{raw: s.Conn, net: t, gather: g}, t, name.Node)
 }
 
 // claimsRemoved reports whether the peer says that it is a server that was removed from this
@@ -111,7 +111,7 @@ func (p *Peers) receive(s *unauthenticatedConn) error {
 // removed servers.
 func (p *Peers) claimsRemoved(state tls.ConnectionState) bool {
 	name, err := pki.NameOf(state.PeerCertificates)
-	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && p.opt.WasRemoved != nil && p.opt.WasRemoved(name.Server)
+	return err == nil && state.NegotiatedProtocol == protocolPeer && name.Cluster == p.opt.Cluster && p.opt.WasRemoved != nil && p.opt.WasRemoved(name.Node)
 }
 
 // refuseRemoved answers any request of such a peer with the refusal unknownServer.
@@ -131,14 +131,14 @@ func (p *Peers) refuseRemoved(t *tls.Conn) error {
 
 // welcome answers a Hello that is read from r. server is the number in the peer's certificate,
 // or 0 if it has none.
-func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r io.Reader, server placement.Server) error {
+func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r io.Reader, node placement.NodeID) error {
 	var m wire.Message
 	g, err := readHandshake(r, &m, wire.Hello)
 	if err != nil {
 		return err
 	}
 	hello := m.Sent
-	b, why := p.hello(ctx, &g, server)
+	b, why := p.hello(ctx, &g, node)
 	answer := p.greeting(g.From, g.Class)
 	answer.Session, answer.Refusal = g.Session, why
 	sent := p.opt.Clock.Now()
@@ -163,8 +163,8 @@ func (p *Peers) welcome(ctx context.Context, s *unauthenticatedConn, c *conn, r 
 
 // hello decides whether to accept a Hello, and reserves the connection's place in its bundle
 // (R1, R13).
-func (p *Peers) hello(ctx context.Context, g *greeting, server placement.Server) (*bundle, refusal) {
-	if server != 0 && server != g.From {
+func (p *Peers) hello(ctx context.Context, g *greeting, node placement.NodeID) (*bundle, refusal) {
+	if node != 0 && node != g.From {
 		return nil, otherServer
 	}
 	if why := p.acceptable(g, g.From, g.Class); why != welcome {
@@ -236,7 +236,7 @@ func (p *Peers) waitStarted(ctx context.Context) bool {
 }
 
 // acceptable makes the checks that both sides make of the other's greeting.
-func (p *Peers) acceptable(g *greeting, from placement.Server, class wire.Class) refusal {
+func (p *Peers) acceptable(g *greeting, from placement.NodeID, class wire.Class) refusal {
 	switch {
 	case g.Cluster != p.opt.Cluster:
 		return otherCluster
@@ -253,7 +253,7 @@ func (p *Peers) acceptable(g *greeting, from placement.Server, class wire.Class)
 // windowLeast is the smallest window that has room for any message.
 const windowLeast = 2 * wire.MaxPayload
 
-func (p *Peers) greeting(to placement.Server, class wire.Class) greeting {
+func (p *Peers) greeting(to placement.NodeID, class wire.Class) greeting {
 	return greeting{
 		Cluster: p.opt.Cluster, From: p.opt.Self, To: to, Incarnation: p.incarnation.Load(), Class: class,
 		Least: wire.Version, Most: wire.Version, Window: uint32(windows[class]), Release: p.opt.Release, Addr: p.opt.Advertise,

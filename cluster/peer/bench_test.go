@@ -19,7 +19,7 @@ type echo struct {
 	slots chan struct{}
 }
 
-func (e *echo) Receive(from placement.Server, _ uint64, m *wire.Message) {
+func (e *echo) Receive(from placement.NodeID, _ uint64, m *wire.Message) {
 	switch m.Kind {
 	case wire.Write:
 		if !m.Verify() {
@@ -31,8 +31,8 @@ func (e *echo) Receive(from placement.Server, _ uint64, m *wire.Message) {
 		e.slots <- struct{}{}
 	}
 }
-func (e *echo) Up(placement.Server, uint64) { close(e.up) }
-func (e *echo) Down(placement.Server)       {}
+func (e *echo) Up(placement.NodeID, uint64) { close(e.up) }
+func (e *echo) Down(placement.NodeID)       {}
 
 // cpu is the processor time that this process has used.
 func cpu() time.Duration {

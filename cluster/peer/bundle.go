@@ -19,7 +19,7 @@ import (
 // peer is a server and the two bundles of connections with it.
 type peer struct {
 	all    *Peers
-	id     placement.Server
+	id     placement.NodeID
 	bundle [2]*bundle // bundleData, bundleRaft
 
 	// When a process that claimed to be the peer was refused first and last, of those times that

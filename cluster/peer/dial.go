@@ -166,7 +166,7 @@ func (b *bundle) greet(ctx context.Context, raw net.Conn, s session, class wire.
 	c := &conn{bundle: b, class: class, raw: raw, net: raw, window: windows[class]}
 	if !opt.Plain {
 		c.gather = &gather{Conn: raw}
-		t := tls.Client(c.gather, opt.TLS.ClientConfig(protocolPeer, pki.Name{Cluster: opt.Cluster, Server: b.peer.id}))
+		t := tls.Client(c.gather, opt.TLS.ClientConfig(protocolPeer, pki.Name{Cluster: opt.Cluster, Node: b.peer.id}))
 		if err := t.HandshakeContext(ctx); err != nil {
 			return nil, err
 		}

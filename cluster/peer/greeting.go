@@ -28,7 +28,7 @@ import (
 //	    n  address at which to dial the sender, host:port; empty: unknown
 type greeting struct {
 	Cluster     [16]byte
-	From, To    placement.Server
+	From, To    placement.NodeID
 	Incarnation uint64
 	Session     uint64
 	Class       wire.Class
@@ -112,7 +112,7 @@ func parseGreeting(b []byte) (g greeting, err error) {
 	}
 	le := binary.LittleEndian
 	g = greeting{
-		Cluster: [16]byte(b), From: placement.Server(le.Uint32(b[16:])), To: placement.Server(le.Uint32(b[20:])),
+		Cluster: [16]byte(b), From: placement.NodeID(le.Uint32(b[16:])), To: placement.NodeID(le.Uint32(b[20:])),
 		Incarnation: le.Uint64(b[24:]), Session: le.Uint64(b[32:]), Class: wire.Class(b[40]),
 		Least: b[41], Most: b[42], Refusal: refusal(b[43]), Window: le.Uint32(b[44:]), Release: string(release), Addr: string(rest[1:]),
 	}

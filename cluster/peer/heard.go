@@ -10,7 +10,7 @@ import (
 // every connection, so a server that runs is heard even if it has nothing to say. Heard turns false
 // as soon as the connections close, and at most 0.45 Times.Lease and one Times.Renewal after the
 // last byte. It is for what people are told: nothing that keeps data safe may rest on it.
-func (p *Peers) Heard(id placement.Server) bool {
+func (p *Peers) Heard(id placement.NodeID) bool {
 	peer := (*p.table.Load())[id]
 	if peer == nil {
 		return false

@@ -10,7 +10,7 @@ import (
 // TestHeard: an idle peer is heard at every moment. One behind a cut is missed within 1.2 s,
 // whenever between two pings the cut comes, and one whose connections close is missed at once.
 func TestHeard(t *testing.T) {
-	bubbleOfTwo(t, true, func(_ *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+	bubbleOfTwo(t, true, func(_ *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		one, r1 := start(1, 10)
 		two, _ := start(2, 20)
 		r1.want("up")

@@ -111,12 +111,12 @@ func TestImpostors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	issue := func(a *pki.Authority, server placement.Server, age time.Duration) *tls.Config {
-		id, err := a.Issue(pki.Name{Cluster: clusterID, Server: server}, time.Now().Add(-age))
+	issue := func(a *pki.Authority, node placement.NodeID, age time.Duration) *tls.Config {
+		id, err := a.Issue(pki.Name{Cluster: clusterID, Node: node}, time.Now().Add(-age))
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Server: 1})
+		c := id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Node: 1})
 		c.VerifyConnection = nil
 		return c
 	}
@@ -212,7 +212,7 @@ func TestManyStrangers(t *testing.T) {
 	defer c.Close()
 	id := opt.TLS
 	opt.Listeners[0].Close()
-	if err := tls.Client(c, id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Server: 1})).Handshake(); err != nil {
+	if err := tls.Client(c, id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Node: 1})).Handshake(); err != nil {
 		t.Errorf("kept out by the others: %v", err)
 	}
 }
@@ -220,14 +220,14 @@ func TestManyStrangers(t *testing.T) {
 // traitor is a connection of a real member that says what it likes, once all its
 // classes are up.
 func traitor(t *testing.T, f *fleet, one *Peers, number uint64) map[wire.Class]net.Conn {
-	id, err := f.authority.Issue(pki.Name{Cluster: clusterID, Server: 2}, time.Now())
+	id, err := f.authority.Issue(pki.Name{Cluster: clusterID, Node: 2}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	conns := map[wire.Class]net.Conn{}
 	for _, class := range bundleClasses[bundleData] {
 		raw := dialRaw(t, one)
-		c := tls.Client(raw, id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Server: 1}))
+		c := tls.Client(raw, id.ClientConfig(protocolPeer, pki.Name{Cluster: clusterID, Node: 1}))
 		g := greeting{Cluster: clusterID, From: 2, To: 1, Incarnation: 20, Session: number, Class: class, Least: 1, Most: 1, Window: 32 << 20}
 		if err := writeHandshake(c, &wire.Message{Kind: wire.Hello, Body: g.append(nil)}); err != nil {
 			t.Fatal(err)
@@ -250,7 +250,7 @@ func TestTraitor(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)
 	one := f.start(f.options(1, 10, r))
-	one.SetPeers([]Peer{{Server: 2}})
+	one.SetPeers([]Peer{{Node: 2}})
 	frame := func(m *wire.Message) []byte {
 		b, err := m.AppendFrame(nil)
 		if err != nil {
@@ -305,9 +305,9 @@ func TestTraitor(t *testing.T) {
 func TestTraitorBeyondCredit(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)
-	r.handle(func(_ placement.Server, m *wire.Message) { m.Keep() }) // never returned
+	r.handle(func(_ placement.NodeID, m *wire.Message) { m.Keep() }) // never returned
 	one := f.start(f.options(1, 10, r))
-	one.SetPeers([]Peer{{Server: 2}})
+	one.SetPeers([]Peer{{Node: 2}})
 	conns := traitor(t, f, one, 1)
 	r.want("up")
 	m := f.writeOf(1, 1, 64<<10)

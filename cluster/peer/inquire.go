@@ -61,11 +61,11 @@ func (b *bundle) inquire(addr string) {
 
 // refusedPeer says which server was refused a connection, and why.
 type refusedPeer struct {
-	server placement.Server
-	why    refusal
+	node placement.NodeID
+	why  refusal
 }
 
-func (t refusedPeer) Error() string { return fmt.Sprintf("node %d: %v", t.server, t.why) }
+func (t refusedPeer) Error() string { return fmt.Sprintf("node %d: %v", t.node, t.why) }
 
 // reportRefused reports a refused connection if an operator should act on it. The peer must have
 // a certificate of this cluster, or the cluster must use none. Anything else is not reported,
@@ -79,22 +79,22 @@ func (p *Peers) reportRefused(from net.Conn, err error) {
 	switch errors.As(err, &t); {
 	case t.why == otherCluster:
 		p.opt.Refused(fmt.Sprintf("a node of another cluster at %s was refused: correct the addresses in its configuration", host))
-	case t.why == unknownServer && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.server): // the peer has joined, and the new state has not arrived here yet
+	case t.why == unknownServer && p.opt.WasRemoved != nil && !p.opt.WasRemoved(t.node): // the peer has joined, and the new state has not arrived here yet
 	case t.why == unknownServer:
-		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no member of this cluster any more; stop it, or let it join again with an empty directory", t.server, host))
+		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it is no member of this cluster any more; stop it, or let it join again with an empty directory", t.node, host))
 	case t.why == oldIncarnation:
-		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has been started as that node since; stop one of the two, and delete its copy of the node", t.server, host))
-	case t.why == duplicateProcess && p.staysDoubled(t.server):
-		p.opt.Refused(fmt.Sprintf("a second process at %s says that it is node %d, and was refused: stop one of the two, and delete its copy of the node", host, t.server))
+		p.opt.Refused(fmt.Sprintf("a process that runs as node %d at %s was refused: another process has been started as that node since; stop one of the two, and delete its copy of the node", t.node, host))
+	case t.why == duplicateProcess && p.staysDoubled(t.node):
+		p.opt.Refused(fmt.Sprintf("a second process at %s says that it is node %d, and was refused: stop one of the two, and delete its copy of the node", host, t.node))
 	case t.why == otherVersion:
-		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no version of the protocol in common with this node; upgrade one release at a time", t.server, host))
+		p.opt.Refused(fmt.Sprintf("node %d at %s was refused: it has no version of the protocol in common with this node; upgrade one release at a time", t.node, host))
 	}
 }
 
 // staysDoubled notes that a process was refused as a second one of a server, and reports whether
 // that has gone on for two leases. A true second process inquires without end. But after a pause or
 // a broken network, inquiries of the one process arrive late, when it is connected again.
-func (p *Peers) staysDoubled(id placement.Server) bool {
+func (p *Peers) staysDoubled(id placement.NodeID) bool {
 	peer, now, long := (*p.table.Load())[id], p.opt.Clock.Now(), 2*p.opt.Times.Lease
 	if peer == nil {
 		return false

@@ -11,7 +11,7 @@ import (
 )
 
 // telling is options with which a server says who was refused.
-func (f *fleet) telling(id placement.Server, incarnation uint64, h Handler, refused chan<- string) Options {
+func (f *fleet) telling(id placement.NodeID, incarnation uint64, h Handler, refused chan<- string) Options {
 	opt := f.options(id, incarnation, h)
 	opt.Advertise = opt.Listeners[0].Addr().String()
 	opt.Refused = func(text string) {
@@ -53,15 +53,15 @@ func nobodyDials(f *fleet) {
 	two := f.start(f.telling(2, 20, newRecorder(t), refused))
 	one := f.start(f.telling(1, 10, newRecorder(t), nil))
 	addr := two.Addrs()[0].String()
-	two.SetPeers([]Peer{{Server: 3, Addrs: []string{nowhere}}})
-	one.SetPeers([]Peer{{Server: 2, Addrs: []string{addr}}, {Server: 3, Addrs: []string{nowhere}}})
+	two.SetPeers([]Peer{{Node: 3, Addrs: []string{nowhere}}})
+	one.SetPeers([]Peer{{Node: 2, Addrs: []string{addr}}, {Node: 3, Addrs: []string{nowhere}}})
 	eventually(t, func() bool { return one.Status()[0].DeniesMembership })
 	heard(t, refused, "node 1 at 10.0.0.1", "no member of this cluster any more")
 	if one.Status()[1].DeniesMembership {
 		t.Error("one that is not there has said something")
 	}
 	// A later process of the same server has been here.
-	two.SetPeers([]Peer{{Server: 1, Addrs: []string{nowhere}}})
+	two.SetPeers([]Peer{{Node: 1, Addrs: []string{nowhere}}})
 	data := (*two.table.Load())[1].bundle[bundleData]
 	data.mu.Lock()
 	data.highest = 11
@@ -92,7 +92,7 @@ func twinOfTheLowest(f *fleet) {
 	opt := f.telling(1, 0, newRecorder(t), nil) // has no incarnation yet
 	opt.Listeners = []net.Listener{f.pipes.listen("10.0.0.1:2")}
 	second := f.start(opt)
-	second.SetPeers([]Peer{{Server: 2, Addrs: []string{two.Addrs()[0].String()}}})
+	second.SetPeers([]Peer{{Node: 2, Addrs: []string{two.Addrs()[0].String()}}})
 	eventually(t, func() bool { return second.Status()[0].Superseded })
 	heard(t, refused, "second process at 10.0.0.1", "node 1")
 	if n := r1.more() + r2.more(); n > 0 || !two.Status()[0].Data {
@@ -111,8 +111,8 @@ func moved(f *fleet) {
 	r1, r2 := newRecorder(t), newRecorder(t)
 	two := f.start(f.telling(2, 20, r2, nil))
 	one := f.start(f.telling(1, 10, r1, nil))
-	two.SetPeers([]Peer{{Server: 1, Addrs: []string{nowhere}}})
-	one.SetPeers([]Peer{{Server: 2, Addrs: []string{two.Addrs()[0].String()}}})
+	two.SetPeers([]Peer{{Node: 1, Addrs: []string{nowhere}}})
+	one.SetPeers([]Peer{{Node: 2, Addrs: []string{two.Addrs()[0].String()}}})
 	if e := r1.want("up"); e.from != 2 || e.incarnation != 20 {
 		t.Errorf("up: %+v", e)
 	}
@@ -127,10 +127,10 @@ func gone(f *fleet) {
 	t := f.t
 	refused := make(chan string, 1)
 	opt := f.telling(1, 10, newRecorder(t), refused)
-	opt.WasRemoved = func(id placement.Server) bool { return id == 2 }
+	opt.WasRemoved = func(id placement.NodeID) bool { return id == 2 }
 	one := f.start(opt)
-	one.SetPeers([]Peer{{Server: 4, Addrs: []string{nowhere}}})
-	to := []Peer{{Server: 1, Addrs: []string{one.Addrs()[0].String()}}}
+	one.SetPeers([]Peer{{Node: 4, Addrs: []string{nowhere}}})
+	to := []Peer{{Node: 1, Addrs: []string{one.Addrs()[0].String()}}}
 	two, three := f.start(f.telling(2, 20, newRecorder(t), nil)), f.start(f.telling(3, 30, newRecorder(t), nil))
 	two.SetPeers(to)
 	three.SetPeers(to)

@@ -15,7 +15,7 @@ import (
 const releaseCertainRefusal = 3
 
 // handleRefusal calls Options.Expelled if a server says for certain that this one is no member.
-func (p *Peers) handleRefusal(by placement.Server, class wire.Class, g *greeting) {
+func (p *Peers) handleRefusal(by placement.NodeID, class wire.Class, g *greeting) {
 	number, _, _ := strings.Cut(g.Release, " ")
 	release, err := strconv.Atoi(number)
 	if g.Refusal == unknownServer && class == wire.ClassRaft && err == nil && release >= releaseCertainRefusal && p.opt.Expelled != nil {

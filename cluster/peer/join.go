@@ -33,7 +33,7 @@ type JoinRequest struct {
 
 // JoinAnswer holds what the newcomer needs as a member.
 type JoinAnswer struct {
-	Server    placement.Server `json:"server"`    // the newcomer's number from this moment
+	Node      placement.NodeID `json:"server"`    // the newcomer's number from this moment
 	Cert      []byte           `json:"cert"`      // for the key of its CSR, PEM
 	Authority []byte           `json:"authority"` // PEM
 	SealKey   []byte           `json:"sealKey"`   // opens the secrets in the agreed state
@@ -159,7 +159,7 @@ func joinAt(ctx context.Context, addr string, token Token, request *JoinRequest)
 	if m.Error != "" {
 		return nil, m.err()
 	}
-	if m.Answer == nil || m.Answer.Server == 0 {
+	if m.Answer == nil || m.Answer.Node == 0 {
 		return nil, fmt.Errorf("%w without saying why", ErrRefused)
 	}
 	return m.Answer, nil
@@ -198,7 +198,7 @@ func (p *Peers) serveJoin(s *unauthenticatedConn, t *tls.Conn) error {
 		p.opt.Log.Warn("nobody joined", "from", s.RemoteAddr(), "err", err)
 		return writeJoin(t, errorMessage(err), joinAnswerMax)
 	}
-	p.opt.Log.Info("joined", "from", s.RemoteAddr(), "server", answer.Server)
+	p.opt.Log.Info("joined", "from", s.RemoteAddr(), "server", answer.Node)
 	return writeJoin(t, &joinMessage{Answer: answer}, joinAnswerMax)
 }
 

@@ -37,7 +37,7 @@ func (g *gate) Join(_ context.Context, secret [16]byte, request *JoinRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return &JoinAnswer{Server: 5, Cert: cert, Authority: g.authority.CertPEM(), SealKey: []byte("seal"), Members: []Peer{{Server: 1, Addrs: []string{"a:1"}, Name: "n1"}}, Extra: []byte("x")}, nil
+	return &JoinAnswer{Node: 5, Cert: cert, Authority: g.authority.CertPEM(), SealKey: []byte("seal"), Members: []Peer{{Node: 1, Addrs: []string{"a:1"}, Name: "n1"}}, Extra: []byte("x")}, nil
 }
 
 // gated starts server 1 with a gate, and returns a token that it knows.
@@ -75,11 +75,11 @@ func TestJoin(t *testing.T) {
 		if !reflect.DeepEqual(g.request, request) {
 			t.Errorf("asked %+v", g.request)
 		}
-		if answer.Server != 5 || string(answer.SealKey) != "seal" || string(answer.Extra) != "x" || len(answer.Members) != 1 || answer.Members[0].Addrs[0] != "a:1" {
+		if answer.Node != 5 || string(answer.SealKey) != "seal" || string(answer.Extra) != "x" || len(answer.Members) != 1 || answer.Members[0].Addrs[0] != "a:1" {
 			t.Errorf("answer %+v", answer)
 		}
 		id, err := pki.NewIdentity(key, answer.Cert, answer.Authority)
-		if err != nil || id.Name() != (pki.Name{Cluster: clusterID, Server: 5}) {
+		if err != nil || id.Name() != (pki.Name{Cluster: clusterID, Node: 5}) {
 			t.Fatalf("%v, %v", id, err)
 		}
 		opt := f.options(5, 0, newRecorder(t))

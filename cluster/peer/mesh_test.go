@@ -22,13 +22,13 @@ func TestMesh(t *testing.T) {
 	var told [n]*recorder
 	for i := range peers {
 		told[i] = newRecorder(t)
-		peers[i] = f.start(f.options(placement.Server(i+1), uint64(i+1), told[i]))
+		peers[i] = f.start(f.options(placement.NodeID(i+1), uint64(i+1), told[i]))
 	}
 	for _, p := range peers {
 		p.SetPeers(f.members)
 	}
 	for i, r := range told {
-		seen := map[placement.Server]bool{}
+		seen := map[placement.NodeID]bool{}
 		for range n - 1 {
 			e := r.want("up")
 			if seen[e.from] || e.incarnation != uint64(e.from) || int(e.from) == i+1 {
@@ -66,14 +66,14 @@ func TestSecondAddress(t *testing.T) {
 	f := newFleet(t, false)
 	r := newRecorder(t)
 	one := f.start(f.options(1, 10, newRecorder(t)))
-	one.SetPeers([]Peer{{Server: 2}})
+	one.SetPeers([]Peer{{Node: 2}})
 	deaf, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	deaf.Close()
 	two := f.start(f.options(2, 20, r))
-	two.SetPeers([]Peer{{Server: 1, Addrs: []string{deaf.Addr().String(), one.Addrs()[0].String()}}})
+	two.SetPeers([]Peer{{Node: 1, Addrs: []string{deaf.Addr().String(), one.Addrs()[0].String()}}})
 	r.want("up")
 }
 

@@ -23,26 +23,26 @@ type Handler interface {
 	// Receive handles a message. incarnation is the sender's (R1); it is 0 in the raft class when
 	// the sender has none yet. The message belongs to the handler until Receive returns: see
 	// wire.Message. The checksums of the data have not been verified: see wire.Message.Verify.
-	Receive(from placement.Server, incarnation uint64, m *wire.Message)
+	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
 	// Up is called when the data classes of peer are connected, with the peer's incarnation.
-	Up(peer placement.Server, incarnation uint64)
+	Up(peer placement.NodeID, incarnation uint64)
 	// Down is called when they are not connected any more. Messages sent since Up may be lost.
 	// Messages that the peer has sent since then and that have not arrived never will.
-	Down(peer placement.Server)
+	Down(peer placement.NodeID)
 }
 
 // Peer is a server to connect with.
 type Peer struct {
-	Server placement.Server
-	Addrs  []string // host:port, tried in order
-	Name   string   // for the log
+	Node  placement.NodeID
+	Addrs []string // host:port, tried in order
+	Name  string   // for the log
 }
 
 // Options of New. Cluster, Self, Pool and Handler are required, and TLS unless
 // Plain.
 type Options struct {
 	Cluster     [16]byte
-	Self        placement.Server
+	Self        placement.NodeID
 	Incarnation uint64 // 0: only raft connects, until Start
 	Release     string // of this program
 
@@ -66,10 +66,10 @@ type Options struct {
 	Advertise string
 	// WasRemoved reports whether a server that is no member was one. If it is nil, that is known
 	// only of servers that SetPeers has dropped.
-	WasRemoved func(placement.Server) bool
+	WasRemoved func(placement.NodeID) bool
 	// Expelled is called with a server that says for certain that this one is no member any more. It
 	// is called from any goroutine and must return soon. It may be nil.
-	Expelled func(by placement.Server)
+	Expelled func(by placement.NodeID)
 	// Refused is called with a text about each refused connection whose peer belongs to this cluster
 	// or to another one. It is called from any goroutine and must return soon. It may be nil.
 	Refused func(text string)

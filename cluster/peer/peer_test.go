@@ -20,7 +20,7 @@ var clusterID = [16]byte{1, 2, 3}
 // event is what a handler was told.
 type event struct {
 	what        string // "up", "down", or the name of a message's kind
-	from        placement.Server
+	from        placement.NodeID
 	incarnation uint64
 	op          uint64
 	data        []byte
@@ -33,7 +33,7 @@ type recorder struct {
 	mu     sync.Mutex
 	wake   chan struct{}
 	events []event
-	on     func(from placement.Server, m *wire.Message) // called before an event is kept
+	on     func(from placement.NodeID, m *wire.Message) // called before an event is kept
 }
 
 func newRecorder(t testing.TB) *recorder { return &recorder{t: t, wake: make(chan struct{}, 1)} }
@@ -56,13 +56,13 @@ func (r *recorder) more() int {
 }
 
 // handle has f called for each message from now on.
-func (r *recorder) handle(f func(from placement.Server, m *wire.Message)) {
+func (r *recorder) handle(f func(from placement.NodeID, m *wire.Message)) {
 	r.mu.Lock()
 	r.on = f
 	r.mu.Unlock()
 }
 
-func (r *recorder) Receive(from placement.Server, incarnation uint64, m *wire.Message) {
+func (r *recorder) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	r.mu.Lock()
 	on := r.on
 	r.mu.Unlock()
@@ -76,11 +76,11 @@ func (r *recorder) Receive(from placement.Server, incarnation uint64, m *wire.Me
 	r.add(event{m.Kind.String(), from, incarnation, m.Op.Number, append(data, m.Body...), m.Age})
 }
 
-func (r *recorder) Up(peer placement.Server, incarnation uint64) {
+func (r *recorder) Up(peer placement.NodeID, incarnation uint64) {
 	r.add(event{what: "up", from: peer, incarnation: incarnation})
 }
 
-func (r *recorder) Down(peer placement.Server) { r.add(event{what: "down", from: peer}) }
+func (r *recorder) Down(peer placement.NodeID) { r.add(event{what: "down", from: peer}) }
 
 // patience is for what has to come about on real sockets.
 const patience = 2 * time.Minute
@@ -141,8 +141,8 @@ func patient() times.Times {
 }
 
 // options are those of server id, which listens on a free port, or at its pipe.
-func (f *fleet) options(id placement.Server, incarnation uint64, h Handler) Options {
-	identity, err := f.authority.Issue(pki.Name{Cluster: clusterID, Server: id}, time.Now())
+func (f *fleet) options(id placement.NodeID, incarnation uint64, h Handler) Options {
+	identity, err := f.authority.Issue(pki.Name{Cluster: clusterID, Node: id}, time.Now())
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func (f *fleet) start(opt Options) *Peers {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { p.Close() })
-	f.members = append(f.members, Peer{Server: opt.Self, Addrs: []string{p.Addrs()[0].String()}})
+	f.members = append(f.members, Peer{Node: opt.Self, Addrs: []string{p.Addrs()[0].String()}})
 	return p
 }
 
@@ -208,7 +208,7 @@ func TestMessagesArrive(t *testing.T) {
 		f := newFleet(t, plain)
 		began := time.Now()
 		one, two, r1, r2 := f.pair()
-		r2.handle(func(_ placement.Server, m *wire.Message) {
+		r2.handle(func(_ placement.NodeID, m *wire.Message) {
 			if !m.Verify() {
 				t.Errorf("%v: data damaged", m)
 			}

@@ -23,17 +23,17 @@ type Peers struct {
 	wg     sync.WaitGroup // goroutines that accept, shake hands and dial
 
 	// table is replaced, never modified: Send reads it without a lock.
-	table           atomic.Pointer[map[placement.Server]*peer]
+	table           atomic.Pointer[map[placement.NodeID]*peer]
 	incarnation     atomic.Uint64
 	started         chan struct{} // closed once there is an incarnation
 	sessions        atomic.Uint64
 	unauthenticated unauthenticatedConns
 
 	mu        sync.Mutex
-	members   map[placement.Server]Peer
-	removed   map[placement.Server]bool   // former members
-	moved     map[placement.Server]string // addresses that members have given in a Hello, for members that this server dials
-	stopping  map[placement.Server]bool   // removed members with connections or callbacks that have not ended
+	members   map[placement.NodeID]Peer
+	removed   map[placement.NodeID]bool   // former members
+	moved     map[placement.NodeID]string // addresses that members have given in a Hello, for members that this server dials
+	stopping  map[placement.NodeID]bool   // removed members with connections or callbacks that have not ended
 	listeners []net.Listener
 	closed    bool
 }
@@ -44,12 +44,12 @@ func New(opt Options) (*Peers, error) {
 	if err := opt.defaults(); err != nil {
 		return nil, err
 	}
-	p := &Peers{opt: opt, listeners: slices.Clone(opt.Listeners), members: map[placement.Server]Peer{}, removed: map[placement.Server]bool{}, moved: map[placement.Server]string{}, stopping: map[placement.Server]bool{}, started: make(chan struct{})}
+	p := &Peers{opt: opt, listeners: slices.Clone(opt.Listeners), members: map[placement.NodeID]Peer{}, removed: map[placement.NodeID]bool{}, moved: map[placement.NodeID]string{}, stopping: map[placement.NodeID]bool{}, started: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	if p.incarnation.Store(opt.Incarnation); opt.Incarnation != 0 {
 		close(p.started)
 	}
-	p.table.Store(&map[placement.Server]*peer{})
+	p.table.Store(&map[placement.NodeID]*peer{})
 	p.unauthenticated.init()
 	// Session numbers must grow across restarts, even for a process that has no incarnation yet.
 	p.sessions.Store(uint64(time.Now().UnixMicro()))
@@ -97,11 +97,11 @@ func (p *Peers) SetPeers(peers []Peer) {
 		p.mu.Unlock()
 		return
 	}
-	members := map[placement.Server]Peer{}
+	members := map[placement.NodeID]Peer{}
 	for _, m := range peers {
-		if m.Server != p.opt.Self {
-			members[m.Server] = m
-			delete(p.removed, m.Server)
+		if m.Node != p.opt.Self {
+			members[m.Node] = m
+			delete(p.removed, m.Node)
 		}
 	}
 	for id := range p.members {
@@ -153,7 +153,7 @@ func (p *Peers) retire(old *peer) {
 }
 
 // newPeer creates a peer and starts the goroutines that dial it or inquire. The caller holds mu.
-func (p *Peers) newPeer(id placement.Server) *peer {
+func (p *Peers) newPeer(id placement.NodeID) *peer {
 	peer := &peer{all: p, id: id}
 	for i := range peer.bundle {
 		b := newBundle(peer, i)
@@ -171,7 +171,7 @@ func (p *Peers) newPeer(id placement.Server) *peer {
 // has a certificate of this cluster but is not known as a member may use the raft class: it may
 // have joined while this server was down, and may be the one that can tell it so. In the raft
 // class, therefore, only a server that was surely removed gets unknownServer.
-func (p *Peers) lookup(id placement.Server, class wire.Class) (*peer, refusal) {
+func (p *Peers) lookup(id placement.NodeID, class wire.Class) (*peer, refusal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, member := p.members[id]
@@ -197,7 +197,7 @@ func (p *Peers) lookup(id placement.Server, class wire.Class) (*peer, refusal) {
 // unknownMembersMax is how many servers that are not known as members may be connected.
 const unknownMembersMax = 64
 
-func (p *Peers) addrs(id placement.Server) []string {
+func (p *Peers) addrs(id placement.NodeID) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	addrs := p.members[id].Addrs
@@ -210,7 +210,7 @@ func (p *Peers) addrs(id placement.Server) []string {
 // Send queues m for a server and never waits. It returns false if the server is not connected or
 // m cannot be sent; then m will never be sent. The caller may reuse m at once, but the memory
 // that Data refers to must not change until it has been written.
-func (p *Peers) Send(to placement.Server, m *wire.Message) bool {
+func (p *Peers) Send(to placement.NodeID, m *wire.Message) bool {
 	peer := (*p.table.Load())[to]
 	class := m.Kind.Class()
 	if peer == nil || class >= wire.Classes {
@@ -235,7 +235,7 @@ func (p *Peers) Recheck() {
 }
 
 // Connected reports whether messages of a class go to a server at present.
-func (p *Peers) Connected(to placement.Server, class wire.Class) bool {
+func (p *Peers) Connected(to placement.NodeID, class wire.Class) bool {
 	peer := (*p.table.Load())[to]
 	return peer != nil && class < wire.Classes && peer.bundle[bundleOf[class]].ready[class].Load() != nil
 }

@@ -155,19 +155,19 @@ func bubble(t *testing.T, plain bool, test func(f *fleet)) {
 }
 
 // bubbleOfTwo is a bubble for servers 1 and 2, which know each other.
-func bubbleOfTwo(t *testing.T, plain bool, test func(f *fleet, n *pipes, start func(id placement.Server, incarnation uint64) (*Peers, *recorder))) {
+func bubbleOfTwo(t *testing.T, plain bool, test func(f *fleet, n *pipes, start func(id placement.NodeID, incarnation uint64) (*Peers, *recorder))) {
 	bubble(t, plain, func(f *fleet) {
-		test(f, f.pipes, func(id placement.Server, incarnation uint64) (*Peers, *recorder) {
+		test(f, f.pipes, func(id placement.NodeID, incarnation uint64) (*Peers, *recorder) {
 			r := newRecorder(f.t)
 			p := f.start(f.options(id, incarnation, r))
-			p.SetPeers([]Peer{{Server: 1, Addrs: []string{pipeOf(1)}}, {Server: 2, Addrs: []string{pipeOf(2)}}})
+			p.SetPeers([]Peer{{Node: 1, Addrs: []string{pipeOf(1)}}, {Node: 2, Addrs: []string{pipeOf(2)}}})
 			return p, r
 		})
 	})
 }
 
 // pipeOf is where a server of a bubble listens.
-func pipeOf(id placement.Server) string { return fmt.Sprintf("10.0.0.%d:1", id) }
+func pipeOf(id placement.NodeID) string { return fmt.Sprintf("10.0.0.%d:1", id) }
 
 // pass lets virtual time go by.
 func pass(d time.Duration) {
@@ -181,7 +181,7 @@ func pass(d time.Duration) {
 // afterwards.
 func TestSilentPeerIsDown(t *testing.T) {
 	both(t, func(t *testing.T, plain bool) {
-		bubbleOfTwo(t, plain, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+		bubbleOfTwo(t, plain, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 			_, r1 := start(1, 10)
 			_, r2 := start(2, 20)
 			r1.want("up")
@@ -213,12 +213,12 @@ func TestSilentPeerIsDown(t *testing.T) {
 // TestBusyHandlerIsNotSilence: who has a message for long hears nothing
 // meanwhile, which is not the peer's fault.
 func TestBusyHandlerIsNotSilence(t *testing.T) {
-	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		_, r1 := start(1, 10)
 		two, r2 := start(2, 20)
 		r1.want("up")
 		r2.want("up")
-		r1.handle(func(placement.Server, *wire.Message) { pass(time.Minute) })
+		r1.handle(func(placement.NodeID, *wire.Message) { pass(time.Minute) })
 		two.Send(1, &wire.Message{Kind: wire.Read, To: 512})
 		pass(2 * time.Minute)
 		r1.want("read")
@@ -230,7 +230,7 @@ func TestBusyHandlerIsNotSilence(t *testing.T) {
 
 // TestBackoff: a peer that is away is not dialled all the time.
 func TestBackoff(t *testing.T) {
-	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+	bubbleOfTwo(t, true, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		start(2, 20)
 		pass(time.Minute)
 		n.mu.Lock()
@@ -244,10 +244,10 @@ func TestBackoff(t *testing.T) {
 // TestStartIsNotWaitedFor: when a server gets its incarnation the data classes
 // are connected at once, whichever side dials, however long it took.
 func TestStartIsNotWaitedFor(t *testing.T) {
-	for _, late := range []placement.Server{1, 2} {
-		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
-			peers, told := map[placement.Server]*Peers{}, map[placement.Server]*recorder{}
-			for id, incarnation := range map[placement.Server]uint64{late: 0, 3 - late: 5} {
+	for _, late := range []placement.NodeID{1, 2} {
+		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
+			peers, told := map[placement.NodeID]*Peers{}, map[placement.NodeID]*recorder{}
+			for id, incarnation := range map[placement.NodeID]uint64{late: 0, 3 - late: 5} {
 				peers[id], told[id] = start(id, incarnation)
 			}
 			pass(9700 * time.Millisecond)
@@ -268,7 +268,7 @@ func TestStartIsNotWaitedFor(t *testing.T) {
 // TestBackInTouch: when a server that was away is back, data are connected as
 // soon as raft is.
 func TestBackInTouch(t *testing.T) {
-	bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+	bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 		one, _ := start(1, 10)
 		_, r2 := start(2, 20)
 		r2.want("up")
@@ -289,7 +289,7 @@ func TestBackInTouch(t *testing.T) {
 // when a handshake's time is over.
 func TestStranger(t *testing.T) {
 	for _, every := range []time.Duration{0, 100 * time.Millisecond} {
-		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.Server, uint64) (*Peers, *recorder)) {
+		bubbleOfTwo(t, false, func(f *fleet, n *pipes, start func(placement.NodeID, uint64) (*Peers, *recorder)) {
 			start(1, 10)
 			c, err := n.dial(context.Background(), "stranger", pipeOf(1))
 			if err != nil {

@@ -13,13 +13,13 @@ import (
 )
 
 // connOf is a connection that is up, or nil.
-func connOf(p *Peers, to placement.Server, class wire.Class) *conn {
+func connOf(p *Peers, to placement.NodeID, class wire.Class) *conn {
 	return (*p.table.Load())[to].bundle[bundleOf[class]].ready[class].Load()
 }
 
 // kill closes the socket under a class, once it is up, and waits until that has
 // been noticed.
-func kill(t testing.TB, p *Peers, to placement.Server, class wire.Class) {
+func kill(t testing.TB, p *Peers, to placement.NodeID, class wire.Class) {
 	var c *conn
 	eventually(t, func() bool { c = connOf(p, to, class); return c != nil })
 	c.raw.Close()
@@ -45,7 +45,7 @@ func TestLossOfAnyDataConnection(t *testing.T) {
 		if connOf(one, 2, wire.ClassRaft) != raft {
 			t.Error("raft was taken down with the data")
 		}
-		if s := one.Status(); len(s) != 1 || s[0].Server != 2 || !s[0].Data || !s[0].Raft || s[0].Resets < 6 || s[0].Incarnation != 20 {
+		if s := one.Status(); len(s) != 1 || s[0].Node != 2 || !s[0].Data || !s[0].Raft || s[0].Resets < 6 || s[0].Incarnation != 20 {
 			t.Errorf("status %+v", s)
 		}
 	})
@@ -79,7 +79,7 @@ type ledger struct {
 	signal chan struct{}
 }
 
-func (l *ledger) Up(placement.Server, uint64) {
+func (l *ledger) Up(placement.NodeID, uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.up {
@@ -88,7 +88,7 @@ func (l *ledger) Up(placement.Server, uint64) {
 	l.up, l.next = true, [wire.Classes]uint64{}
 }
 
-func (l *ledger) Down(placement.Server) {
+func (l *ledger) Down(placement.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.up {
@@ -102,7 +102,7 @@ func (l *ledger) Down(placement.Server) {
 	}
 }
 
-func (l *ledger) Receive(_ placement.Server, _ uint64, m *wire.Message) {
+func (l *ledger) Receive(_ placement.NodeID, _ uint64, m *wire.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c, n := m.Kind.Class(), m.Op.Number
@@ -131,7 +131,7 @@ func TestNothingIsLostSilently(t *testing.T) {
 		var peers [2]*Peers
 		for i := range ledgers {
 			ledgers[i] = &ledger{t: t, signal: make(chan struct{}, 1)}
-			peers[i] = f.start(f.options(placement.Server(i+1), 1, ledgers[i]))
+			peers[i] = f.start(f.options(placement.NodeID(i+1), 1, ledgers[i]))
 		}
 		for _, p := range peers {
 			p.SetPeers(f.members)
@@ -140,7 +140,7 @@ func TestNothingIsLostSilently(t *testing.T) {
 		var wg sync.WaitGroup
 		for i, p := range peers {
 			for _, kind := range []wire.Kind{wire.Replicate, wire.Write, wire.Fetched} {
-				wg.Go(func() { f.sendAll(p, placement.Server(2-i), kind, stop) })
+				wg.Go(func() { f.sendAll(p, placement.NodeID(2-i), kind, stop) })
 			}
 		}
 		seed := uint64(time.Now().UnixNano())
@@ -154,7 +154,7 @@ func TestNothingIsLostSilently(t *testing.T) {
 				return l.up && l.next[wire.ClassRequest] > 0 && l.next[wire.ClassReplicate] > 0 && l.count > 60*(round+1)
 			})
 			i := rnd.IntN(2)
-			kill(t, peers[i], placement.Server(2-i), bundleClasses[bundleData][rnd.IntN(3)])
+			kill(t, peers[i], placement.NodeID(2-i), bundleClasses[bundleData][rnd.IntN(3)])
 		}
 		close(stop)
 		wg.Wait()
@@ -171,7 +171,7 @@ func TestNothingIsLostSilently(t *testing.T) {
 
 // sendAll sends messages with growing numbers: one whose Send returned false is
 // not sent, so its number is used again.
-func (f *fleet) sendAll(p *Peers, to placement.Server, kind wire.Kind, stop chan struct{}) {
+func (f *fleet) sendAll(p *Peers, to placement.NodeID, kind wire.Kind, stop chan struct{}) {
 	m := f.writeOf(0, 3, 4096)
 	defer m.Data.Release()
 	if m.Kind = kind; kind != wire.Write {
@@ -207,7 +207,7 @@ func TestNewIncarnationWaits(t *testing.T) {
 	one, two, r1, _ := f.pair()
 	entered, leave := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	r1.handle(func(placement.Server, *wire.Message) {
+	r1.handle(func(placement.NodeID, *wire.Message) {
 		once.Do(func() { close(entered); <-leave })
 	})
 	two.Send(1, &wire.Message{Kind: wire.Cancel, Op: placement.OpID{Number: 1}})
@@ -332,7 +332,7 @@ func TestWhoIsNoPeer(t *testing.T) {
 func TestDroppedWithinAMessage(t *testing.T) {
 	f := newFleet(t, false)
 	one, two, r1, _ := f.pair()
-	r1.handle(func(_ placement.Server, m *wire.Message) {
+	r1.handle(func(_ placement.NodeID, m *wire.Message) {
 		if m.Kind == wire.Cancel {
 			one.SetPeers(nil)
 			one.SetPeers(f.members)
@@ -361,7 +361,7 @@ func TestRoomHoldsTheSenderBack(t *testing.T) {
 	var mu sync.Mutex
 	var kept []wire.Room
 	held := 0
-	r2.handle(func(_ placement.Server, m *wire.Message) {
+	r2.handle(func(_ placement.NodeID, m *wire.Message) {
 		mu.Lock()
 		defer mu.Unlock()
 		kept = append(kept, m.Keep())
@@ -440,7 +440,7 @@ func TestOverfullQueueCutsThePeer(t *testing.T) {
 	f := newFleet(t, true)
 	one, _, r1, r2 := f.pair()
 	leave := make(chan struct{})
-	r2.handle(func(placement.Server, *wire.Message) { <-leave })
+	r2.handle(func(placement.NodeID, *wire.Message) { <-leave })
 	m := f.writeOf(1, 1, 64<<10)
 	for n := 0; one.Send(2, m); n++ {
 		if n > 4*queueBytesMax/(64<<10) {
@@ -458,7 +458,7 @@ func TestOverfullQueueCutsThePeer(t *testing.T) {
 func TestSendRefuses(t *testing.T) {
 	one, _, _, _ := newFleet(t, true).pair()
 	for name, c := range map[string]struct {
-		to placement.Server
+		to placement.NodeID
 		m  wire.Message
 	}{
 		"to itself":         {1, wire.Message{Kind: wire.Cancel}},

@@ -27,7 +27,7 @@ type ClassStats struct {
 
 // Status describes a peer as this server sees it.
 type Status struct {
-	Server           placement.Server
+	Node             placement.NodeID
 	Name             string
 	Data, Raft       bool          // connected
 	Incarnation      uint64        // of the last data connection
@@ -45,12 +45,12 @@ func (p *Peers) Status() []Status {
 	var all []Status
 	for id, peer := range *p.table.Load() {
 		p.mu.Lock()
-		s := Status{Server: id, Name: p.members[id].Name}
+		s := Status{Node: id, Name: p.members[id].Name}
 		p.mu.Unlock()
 		peer.status(&s)
 		all = append(all, s)
 	}
-	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Server, b.Server) })
+	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Node, b.Node) })
 	return all
 }
 

@@ -20,7 +20,7 @@ func (s *Server) Apply(st *meta.State) { s.apply(viewOf(st, s.view.Load(), s.c.S
 
 // viewOf makes a server's view of the agreed state. It looks only at the disks and families that
 // have changed since the view before.
-func viewOf(st *meta.State, old *view, self placement.Server) *view {
+func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	v := &view{index: st.Index(), state: st, release: st.Release(), parts: old.parts, gmaps: map[uint32]*placement.GMap{}}
 	for _, g := range st.GMaps() {
 		v.gmaps[g.ID] = g
@@ -110,7 +110,7 @@ func (d *diskView) descend(f *meta.Family, epoch, first placement.Epoch) {
 }
 
 func linkOf(i *meta.Link, m placement.Member) linkView {
-	return linkView{id: i.ID, servers: i.Servers, self: m, brick: i.Bricks[m], config: i.Config, filling: i.Filling, fenced: i.Fenced.Has(m)}
+	return linkView{id: i.ID, nodes: i.Nodes, self: m, brick: i.Bricks[m], config: i.Config, filling: i.Filling, fenced: i.Fenced.Has(m)}
 }
 
 func compareLinks(a, b placement.LinkID) int {
@@ -273,10 +273,10 @@ func (s *Server) routed(id placement.LinkID) *linkMember {
 
 // begin tells a new member which peers are up, and the lease. s.mu is not held, because the member
 // may need it.
-func (l *linkMember) begin(up map[placement.Server]uint64, lease leaseGrant) {
+func (l *linkMember) begin(up map[placement.NodeID]uint64, lease leaseGrant) {
 	l.lock()
 	for m := range l.servers {
-		if _, ok := up[l.server(placement.Member(m))]; ok && placement.Member(m) != l.self {
+		if _, ok := up[l.node(placement.Member(m))]; ok && placement.Member(m) != l.self {
 			l.peer(placement.Member(m), true)
 		}
 	}
@@ -325,7 +325,7 @@ func (s *Server) SetLease(until time.Duration, index uint64) {
 
 // configure tells the machine what is agreed about its link. Most often nothing is new, but a lease
 // may wait for the index.
-func (l *linkMember) configure(v *linkView, index uint64, up map[placement.Server]uint64) {
+func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeID]uint64) {
 	l.lock()
 	if l.agreed.same(v) {
 		l.step(&link.Event{Kind: link.EventConfig, Config: v.config, Index: index})
@@ -335,7 +335,7 @@ func (l *linkMember) configure(v *linkView, index uint64, up map[placement.Serve
 	changed := l.replaceMembers(v)
 	l.setConfig(v, index)
 	for ; changed != 0; changed = changed.Without(changed.First()) {
-		if _, ok := up[l.server(changed.First())]; ok {
+		if _, ok := up[l.node(changed.First())]; ok {
 			l.peer(changed.First(), true)
 		}
 	}
@@ -346,8 +346,8 @@ func (l *linkMember) configure(v *linkView, index uint64, up map[placement.Serve
 // slots. The mutex is held.
 func (l *linkMember) replaceMembers(v *linkView) (changed placement.Members) {
 	for m := range placement.Member(placement.MaxSlots) {
-		now := v.server(m)
-		if l.server(m) == now || m == l.self {
+		now := v.node(m)
+		if l.node(m) == now || m == l.self {
 			continue
 		}
 		changed = changed.With(m)
@@ -371,7 +371,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 	l.agreed, l.filling = *v, v.filling
 	l.step(&link.Event{Kind: link.EventConfig, Config: v.config, Index: index})
 	l.verNow.Store(l.ver)
-	l.headNow.Store(uint64(l.server(l.m.Config().Head)))
+	l.headNow.Store(uint64(l.node(l.m.Config().Head)))
 	if v.fenced {
 		l.step(&link.Event{Kind: link.EventFence, Ver: v.config.Ver})
 	}

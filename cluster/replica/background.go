@@ -90,7 +90,7 @@ func (l *linkMember) nearlyFull() bool {
 
 func (st *store) nearlyFull(s *meta.State) bool {
 	used, _, total := st.Space()
-	if len(s.DataServers()) > 1 {
+	if len(s.DataNodes()) > 1 {
 		total = Shared(total)
 	}
 	return used*100 >= total*meta.FullPercent

@@ -21,7 +21,7 @@ type barrier struct {
 // BarrierID names a barrier by the server that asks for it and a number of that server's own. The
 // server repeats the request until it is answered.
 type BarrierID struct {
-	Asker  placement.Server
+	Asker  placement.NodeID
 	Number uint64
 }
 

@@ -13,7 +13,7 @@ import (
 //
 // Only the head of an open link can decide that: it has committed every record that may have taken
 // effect anywhere (R10). done is called once, without locks, before Cancel returns or later.
-func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.Status, head placement.Server)) {
+func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.Status, head placement.NodeID)) {
 	l, known := s.memberOf(key)
 	if !known {
 		done(wire.NotReady, 0)
@@ -27,7 +27,7 @@ func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.
 	st, wait := l.cancel(id, done)
 	l.unlockAndRun()
 	if !wait {
-		var head placement.Server
+		var head placement.NodeID
 		if st == wire.Redirect {
 			head, _ = l.head()
 		}
@@ -51,7 +51,7 @@ func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 
 // cancel decides, or has done called later. The mutex is held, so that the op
 // can't be admitted in between.
-func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.Server)) (st wire.Status, wait bool) {
+func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.NodeID)) (st wire.Status, wait bool) {
 	now := l.s.now()
 	if st := l.mayServe(now, true); st != wire.OK {
 		return st, false
@@ -77,12 +77,12 @@ func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.
 func (s *Server) canceled(id placement.OpID) bool { return s.tombstones.has(id) }
 
 // cancelFor cancels an operation of another server.
-func (s *Server) cancelFor(from placement.Server, m *wire.Message) {
+func (s *Server) cancelFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.CancelReply, Op: m.Op, Key: m.Key, Link: m.Link}
 	if m.Op.Coordinator != uint32(from) {
 		return
 	}
-	s.Cancel(m.Op, m.Key, func(st wire.Status, head placement.Server) {
+	s.Cancel(m.Op, m.Key, func(st wire.Status, head placement.NodeID) {
 		reply.Status, reply.Head = st, head
 		s.c.Transport.Send(from, &reply)
 	})

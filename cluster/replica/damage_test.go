@@ -152,7 +152,7 @@ func TestDamagedRecordIsSentAgain(t *testing.T) {
 	w.ok(w.write(w.nodes[0], c, 0, pattern(1, 4096)))
 	w.run(10 * time.Millisecond)
 	hurt := 0
-	w.drop = func(from, to placement.Server, m *wire.Message) bool {
+	w.drop = func(from, to placement.NodeID, m *wire.Message) bool {
 		if m.Kind != wire.Replicate || hurt > 0 {
 			return false
 		}

@@ -19,7 +19,7 @@ func TestPartialWriteWaitsForOpenLink(t *testing.T) {
 	a, b := pattern(1, 4096), pattern(2, 4096)
 	w.ok(w.write(w.nodes[0], c, 0, a))
 	w.run(10 * time.Millisecond)
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool {
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
 		return m.Kind == wire.LinkControl || m.Kind == wire.Replicate && m.Stamp.Seq > 2 // the commit is not told
 	}
 	w.ok(w.write(w.nodes[0], c, 0, b))
@@ -79,7 +79,7 @@ func TestCopyOfABadBlockIsNotOlder(t *testing.T) {
 	old, a := pattern(1, 65536), pattern(2, 65536)
 	w.ok(w.write(n, c, 0, old))
 	w.run(10 * time.Millisecond)
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.LinkControl }
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.LinkControl }
 	w.ok(w.write(n, c, 0, a))
 	n.destage()
 	n.rot(t, a[:512])

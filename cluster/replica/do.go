@@ -28,7 +28,7 @@ type Server struct {
 	members       map[placement.LinkID][]*linkMember // two while a link moves between bricks, and operations go to the first; replaced, not modified
 	order         []*linkMember                      // by LinkID
 	routes        map[uint32]routeTable              // by gmap
-	up            map[placement.Server]uint64        // incarnations of the servers that are up, this one among them
+	up            map[placement.NodeID]uint64        // incarnations of the servers that are up, this one among them
 	lease         leaseGrant
 	awaitingState []*task           // wait for a newer agreed state
 	barriers      []*barrierRequest // not answered yet
@@ -56,7 +56,7 @@ type leaseGrant struct {
 // and SetLease have given it the agreed state and a lease.
 func New(c Config) *Server {
 	c.setDefaults()
-	s := &Server{c: c, members: map[placement.LinkID][]*linkMember{}, routes: map[uint32]routeTable{}, up: map[placement.Server]uint64{c.Self: c.Incarnation}}
+	s := &Server{c: c, members: map[placement.LinkID][]*linkMember{}, routes: map[uint32]routeTable{}, up: map[placement.NodeID]uint64{c.Self: c.Incarnation}}
 	s.lazy.max = c.LazyBytes
 	s.fill.set(c.FillRate)
 	s.earlyMarksRate.set(earlyMarksPerSecond)
@@ -252,9 +252,9 @@ func (l *linkMember) refusal(v link.Verdict) wire.Status {
 
 // head returns the link's head, as far as this server knows, and the version under which it is
 // head.
-func (l *linkMember) head() (placement.Server, uint64) {
+func (l *linkMember) head() (placement.NodeID, uint64) {
 	if l == nil {
 		return 0, 0
 	}
-	return placement.Server(l.headNow.Load()), l.verNow.Load()
+	return placement.NodeID(l.headNow.Load()), l.verNow.Load()
 }

@@ -33,7 +33,7 @@ func (d *lister) Keys(f placement.Family, b placement.Bucket, from placement.Key
 // also what was zeroed meanwhile, and even if the connection breaks in between.
 func TestNewMemberDelaysNoWrites(t *testing.T) {
 	for _, breaks := range []bool{false, true} {
-		w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+		w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 		w.opened()
 		cs, _ := w.chunks(0, 40)
 		head := w.nodes[0]
@@ -46,7 +46,7 @@ func TestNewMemberDelaysNoWrites(t *testing.T) {
 			w.ok(z)
 		}
 		parts := 0
-		w.drop = func(_, _ placement.Server, m *wire.Message) bool {
+		w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
 			if m.Kind == wire.LinkControl && m.Code == codeEarlyMarks {
 				if parts++; parts == 20 {
 					w.after(0, func() { zero(10) })
@@ -83,7 +83,7 @@ func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 	late.s.stores[0].Store = d
 	var order []placement.LinkID
 	parts := 0
-	w.drop = func(_, to placement.Server, m *wire.Message) bool {
+	w.drop = func(_, to placement.NodeID, m *wire.Message) bool {
 		if to == late.id && m.Kind == wire.LinkControl && m.Code == codeEarlyMarks {
 			order = append(order, m.Link)
 			parts++
@@ -106,13 +106,13 @@ func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 // TestEarlyMarksAndOldRelease: a member of a release that does not know these lists gets everything
 // with the sync point.
 func TestEarlyMarksAndOldRelease(t *testing.T) {
-	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+	w := newWorldOf(t, 7, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.release = earlyMarksRelease - 1
 	w.apply()
 	w.opened()
 	w.run(10 * time.Millisecond)
 	w.chunks(0, 5)
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool {
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool {
 		return m.Kind == wire.LinkControl && m.Code == codeEarlyMarks
 	}
 	w.add(link10, 3)
@@ -124,12 +124,12 @@ func TestEarlyMarksAndOldRelease(t *testing.T) {
 // under the next version, which the member has not applied. The member would ignore lists that it
 // got now, and would not get them again.
 func TestLateRejoin(t *testing.T) {
-	w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+	w := newWorldOf(t, 7, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 10)
 	head, late := w.nodes[0], w.nodes[2]
 	var wish *wire.Message
-	w.drop = func(from, _ placement.Server, m *wire.Message) bool {
+	w.drop = func(from, _ placement.NodeID, m *wire.Message) bool {
 		if m.Kind != wire.Rejoin || from != late.id || wish != nil {
 			return false
 		}

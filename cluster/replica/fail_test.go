@@ -72,7 +72,7 @@ func (n *node) startOn(wrap func(spy) Store) {
 	})
 	for i := range w.links {
 		l := &w.links[i]
-		if m := slices.Index(l.servers, n.id); m >= 0 && l.config.InSync.Has(placement.Member(m)) {
+		if m := slices.Index(l.nodes, n.id); m >= 0 && l.config.InSync.Has(placement.Member(m)) {
 			l.config.Ver++
 		}
 	}
@@ -126,7 +126,7 @@ func TestIdleDiskDies(t *testing.T) {
 	h.startOn(func(s spy) Store { d = &dying{spy: s}; return d })
 	w.healed()
 	told := func() bool {
-		return slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Complain && w.links[0].servers[p.Member] == h.id })
+		return slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Complain && w.links[0].nodes[p.Member] == h.id })
 	}
 	w.auto = false
 	w.run(time.Second)
@@ -150,7 +150,7 @@ func TestBlankCatchesUp(t *testing.T) {
 	n := w.nodes[1]
 	n.stop(true)
 	for i := range w.links {
-		w.links[i].config.Blank = placement.Members(0).With(placement.Member(slices.Index(w.links[i].servers, n.id)))
+		w.links[i].config.Blank = placement.Members(0).With(placement.Member(slices.Index(w.links[i].nodes, n.id)))
 	}
 	w.exclude(n.id)
 	w.run(time.Second)
@@ -192,7 +192,7 @@ func TestNoSpaceAtAMember(t *testing.T) {
 	n.startOn(func(s spy) Store { d = &crowded{s, 1 << 40}; return d })
 	w.healed()
 	told := func() bool {
-		return slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Complain && w.links[0].servers[p.Member] == n.id })
+		return slices.ContainsFunc(w.asked, func(p Proposal) bool { return p.Kind == Complain && w.links[0].nodes[p.Member] == n.id })
 	}
 	d.avail = 0
 	x := w.write(w.nodes[0], c, 0, pattern(1, 4096))

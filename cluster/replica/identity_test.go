@@ -17,7 +17,7 @@ func TestOnlyAnOpenHeadCancels(t *testing.T) {
 		at   int
 		lead func(w *world)
 		want wire.Status
-		head placement.Server
+		head placement.NodeID
 	}{
 		{"open head", 0, func(*world) {}, wire.Canceled, 0},
 		{"not head", 1, func(*world) {}, wire.Redirect, 1},
@@ -39,8 +39,8 @@ func TestOnlyAnOpenHeadCancels(t *testing.T) {
 			w.opened()
 			x := w.op(w.nodes[0], Write, w.chunkOf(0, 0), 0, 4096)
 			c.lead(w)
-			st, head := wire.Status(0xff), placement.Server(0)
-			w.nodes[c.at].s.Cancel(x.ID, x.Key, func(s wire.Status, h placement.Server) { st, head = s, h })
+			st, head := wire.Status(0xff), placement.NodeID(0)
+			w.nodes[c.at].s.Cancel(x.ID, x.Key, func(s wire.Status, h placement.NodeID) { st, head = s, h })
 			if st != c.want || head != c.head {
 				t.Errorf("%v, head %d; want %v, %d", st, head, c.want, c.head)
 			}
@@ -58,7 +58,7 @@ func TestResendOfARecoveredRecordIsKnown(t *testing.T) {
 	w.opened()
 	c := w.chunkOf(0, 0)
 	a, b := pattern(1, 4096), pattern(2, 4096)
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.Replicate }
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate }
 	x := w.write(w.nodes[0], c, 0, a)
 	w.run(10 * time.Millisecond) // durable at the head only
 	w.drop = nil

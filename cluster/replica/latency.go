@@ -118,16 +118,16 @@ func (s *Server) reportSlow(now time.Duration) {
 // latencyMonitors has the monitor of each server.
 type latencyMonitors struct {
 	mu sync.Mutex
-	of map[placement.Server]*latencyMonitor
+	of map[placement.NodeID]*latencyMonitor
 }
 
 // latencyOf returns the monitor of a server.
-func (s *Server) latencyOf(id placement.Server) *latencyMonitor {
+func (s *Server) latencyOf(id placement.NodeID) *latencyMonitor {
 	x := &s.latency
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.of == nil {
-		x.of = map[placement.Server]*latencyMonitor{}
+		x.of = map[placement.NodeID]*latencyMonitor{}
 	}
 	if x.of[id] == nil {
 		x.of[id] = new(latencyMonitor)
@@ -136,7 +136,7 @@ func (s *Server) latencyOf(id placement.Server) *latencyMonitor {
 }
 
 // slow ends the windows that are due, and returns the servers that are slow.
-func (x *latencyMonitors) slow(now, complain time.Duration) (slow []placement.Server) {
+func (x *latencyMonitors) slow(now, complain time.Duration) (slow []placement.NodeID) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for id, p := range x.of {

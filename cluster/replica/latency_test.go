@@ -25,15 +25,15 @@ func TestSlowDiskIsNoticed(t *testing.T) {
 			}
 			w.run(50 * time.Millisecond)
 		}
-		voices := map[[2]placement.Server]bool{} // who, of whom
+		voices := map[[2]placement.NodeID]bool{} // who, of whom
 		for _, p := range w.asked {
 			if p.Kind == Slow {
-				servers := w.gmap.Members(p.Link.Position)
-				voices[[2]placement.Server{0, servers[p.Member]}] = true
+				nodes := w.gmap.Members(p.Link.Position)
+				voices[[2]placement.NodeID{0, nodes[p.Member]}] = true
 			}
 		}
-		for id := placement.Server(1); id <= 3; id++ {
-			if got, want := voices[[2]placement.Server{0, id}], slow > 0 && id == 2; got != want {
+		for id := placement.NodeID(1); id <= 3; id++ {
+			if got, want := voices[[2]placement.NodeID{0, id}], slow > 0 && id == 2; got != want {
 				t.Errorf("a disk step takes %v: server %d is called slow: %t", slow, id, got)
 			}
 		}

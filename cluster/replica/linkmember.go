@@ -113,10 +113,10 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	if v.blank() {
 		l.blankVer = v.config.Ver
 	}
-	l.m = link.New(link.Options{Self: v.self, Copies: len(v.servers), Admission: s.c.Times.Admission, Complain: s.c.Times.Complain})
-	for m, server := range v.servers {
-		l.servers[m].Store(uint32(server))
-		l.latency[m] = s.latencyOf(server)
+	l.m = link.New(link.Options{Self: v.self, Copies: len(v.nodes), Admission: s.c.Times.Admission, Complain: s.c.Times.Complain})
+	for m, node := range v.nodes {
+		l.servers[m].Store(uint32(node))
+		l.latency[m] = s.latencyOf(node)
 	}
 	l.backfill.init(l)
 	l.resyncBound.init(l)
@@ -124,15 +124,15 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	return l
 }
 
-// server returns the member in a slot, 0 if there is none.
-func (l *linkMember) server(m placement.Member) placement.Server {
-	return placement.Server(l.servers[m].Load())
+// node returns the member in a slot, 0 if there is none.
+func (l *linkMember) node(m placement.Member) placement.NodeID {
+	return placement.NodeID(l.servers[m].Load())
 }
 
 // slotOf returns which member a server is; the first, if it has two.
-func (l *linkMember) slotOf(id placement.Server) (placement.Member, bool) {
+func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
 	for m := range l.servers {
-		if id != 0 && l.server(placement.Member(m)) == id {
+		if id != 0 && l.node(placement.Member(m)) == id {
 			return placement.Member(m), true
 		}
 	}
@@ -153,7 +153,7 @@ func (l *linkMember) slots() (all placement.Members) {
 // theirs.
 func (l *linkMember) needsPair() bool {
 	for m := range l.servers {
-		if first, there := l.slotOf(l.server(placement.Member(m))); there && first != placement.Member(m) {
+		if first, there := l.slotOf(l.node(placement.Member(m))); there && first != placement.Member(m) {
 			return true
 		}
 	}

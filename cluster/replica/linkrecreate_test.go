@@ -22,7 +22,7 @@ func TestLinksAreRecreated(t *testing.T) {
 		g := *w.gmap
 		g.ID = i + 2
 		w.gmap, w.disks[diskKey1].gmap = &g, &g
-		w.links[0] = linkView{id: placement.LinkID{GMap: w.gmap.ID}, servers: w.links[0].servers, config: placement.Config{Ver: 1, InSync: 1, Slots: 1}}
+		w.links[0] = linkView{id: placement.LinkID{GMap: w.gmap.ID}, nodes: w.links[0].nodes, config: placement.Config{Ver: 1, InSync: 1, Slots: 1}}
 		w.apply()
 		w.until("the new link is open", time.Second, func() bool {
 			return slices.ContainsFunc(n.s.Status(), func(st LinkStatus) bool { return st.Link == w.links[0].id && st.Serving })

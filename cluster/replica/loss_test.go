@@ -117,7 +117,7 @@ func TestSilenceIsNoLoss(t *testing.T) {
 	w.run(10 * time.Millisecond)
 	w.nodes[0].destage()
 	w.nodes[0].rot(t, data[:64])
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.Fetched }
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Fetched }
 	x := w.read(w.nodes[0], c, 0, 4096)
 	w.done(x)
 	if x.Status != wire.NotReady {

@@ -18,11 +18,11 @@ func manyLinks(t testing.TB, n, copies, links int) *world {
 	for b := range g.Table {
 		g.Table[b] = uint16(b % links)
 	}
-	return newWorldOf(t, 1, n, g, func(position uint32) (servers []placement.Server) {
+	return newWorldOf(t, 1, n, g, func(position uint32) (nodes []placement.NodeID) {
 		for i := range copies {
-			servers = append(servers, placement.Server((int(position)+i)%n+1))
+			nodes = append(nodes, placement.NodeID((int(position)+i)%n+1))
 		}
-		return servers
+		return nodes
 	})
 }
 

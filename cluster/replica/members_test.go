@@ -12,17 +12,17 @@ import (
 )
 
 // add makes a server a member of a link: blank, in the first empty slot.
-func (w *world) add(id placement.LinkID, s placement.Server) { w.addOn(id, s, 0) }
+func (w *world) add(id placement.LinkID, s placement.NodeID) { w.addOn(id, s, 0) }
 
 // addOn is add, on one of the server's bricks.
-func (w *world) addOn(id placement.LinkID, s placement.Server, brick uint32) {
+func (w *world) addOn(id placement.LinkID, s placement.NodeID, brick uint32) {
 	l := w.link(id)
 	at := placement.Member(0)
 	for l.config.Slots.Has(at) {
 		at++
 	}
-	l.servers = append(slices.Clone(l.servers), 0)[:max(len(l.servers), int(at)+1)]
-	l.servers[at] = s
+	l.nodes = append(slices.Clone(l.nodes), 0)[:max(len(l.nodes), int(at)+1)]
+	l.nodes[at] = s
 	bricks := w.bricks[id]
 	bricks[at] = brick
 	w.bricks[id] = bricks
@@ -31,7 +31,7 @@ func (w *world) addOn(id placement.LinkID, s placement.Server, brick uint32) {
 }
 
 // take takes a server out of a link, and its slot away.
-func (w *world) take(id placement.LinkID, s placement.Server) {
+func (w *world) take(id placement.LinkID, s placement.NodeID) {
 	w.takeMember(id, w.link(id).on(s).First())
 }
 
@@ -40,10 +40,10 @@ func (w *world) takeMember(id placement.LinkID, at placement.Member) {
 	c := &l.config
 	c.InSync, c.Slots, c.Blank, c.Ver = c.InSync.Without(at), c.Slots.Without(at), c.Blank.Without(at), c.Ver+1
 	l.filling = l.filling.Without(at)
-	if l.servers = slices.Clone(l.servers); c.Head == at {
+	if l.nodes = slices.Clone(l.nodes); c.Head == at {
 		c.Head = (c.InSync &^ l.filling).First()
 	}
-	l.servers[at] = 0
+	l.nodes[at] = 0
 	w.apply()
 }
 
@@ -112,14 +112,14 @@ func (w *world) load(id placement.LinkID) (stop func()) {
 // all data, and a server that is dropped keeps nothing. When that one comes back to the link, in
 // another slot, it starts afresh.
 func TestMembersMove(t *testing.T) {
-	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	cs, data := w.chunks(0, 8)
 	for _, n := range w.nodes[:2] {
 		n.destage()
 	}
 	stop := w.load(link10)
-	for _, move := range [][2]placement.Server{{3, 1}, {1, 2}, {2, 3}} { // who comes, who goes
+	for _, move := range [][2]placement.NodeID{{3, 1}, {1, 2}, {2, 3}} { // who comes, who goes
 		w.add(link10, move[0])
 		w.healed()
 		w.take(link10, move[1])
@@ -153,7 +153,7 @@ func mirrored(t *testing.T) *placement.GMap {
 // say for certain that it was dropped, it keeps all.
 func TestDroppedWhileDown(t *testing.T) {
 	for _, old := range []bool{false, true} {
-		w := newWorldOf(t, 4, 3, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+		w := newWorldOf(t, 4, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 		w.opened()
 		w.chunks(0, 4)
 		n, l := w.nodes[1], w.link(link10)
@@ -185,7 +185,7 @@ func TestDroppedWhileDown(t *testing.T) {
 
 // TestCrashWhileDiscarding: a crash in the midst of it leaves the rest to the next start.
 func TestCrashWhileDiscarding(t *testing.T) {
-	w := newWorldOf(t, 5, 3, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+	w := newWorldOf(t, 5, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	w.chunks(0, 4)
 	n := w.nodes[1]
@@ -203,7 +203,7 @@ func TestCrashWhileDiscarding(t *testing.T) {
 // TestSlotIsReassigned: a server that gets another's slot in a link is not mistaken for it. It has
 // a connection of its own, and later messages of the former member are ignored.
 func TestSlotIsReassigned(t *testing.T) {
-	w := newWorldOf(t, 6, 3, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1, 2} })
+	w := newWorldOf(t, 6, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
 	w.opened()
 	w.chunks(0, 4)
 	w.cut(1, 3)
@@ -246,7 +246,7 @@ func (d *unreachable) Read(op *brick.ReadOp) {
 // TestCopiedFromADiskThatIsBack: a member that is to take over the only copy does not
 // count as having everything because the disk could not be read for a moment.
 func TestCopiedFromADiskThatIsBack(t *testing.T) {
-	w := newWorldOf(t, 7, 2, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1} })
+	w := newWorldOf(t, 7, 2, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()
 	cs, data := w.chunks(0, 4)
 	w.run(time.Second)

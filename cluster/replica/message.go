@@ -64,8 +64,8 @@ func (l *linkMember) sendTo(to placement.Member, m *wire.Message) bool {
 	if l.needsPair() {
 		m.Pair = wire.PairOf(l.self, to)
 	}
-	if server := l.server(to); server != l.s.c.Self {
-		return l.s.c.Transport.Send(server, m)
+	if node := l.node(to); node != l.s.c.Self {
+		return l.s.c.Transport.Send(node, m)
 	}
 	l.s.loopback.send(l.s, m)
 	return true

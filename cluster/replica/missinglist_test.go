@@ -19,7 +19,7 @@ func TestListInsteadOfRecords(t *testing.T) {
 	h := w.head(c)
 	other := w.nodes[2-h.id]
 	w.ok(w.write(h, c, 0, pattern(1, 4096)))
-	w.drop = func(_, _ placement.Server, m *wire.Message) bool { return m.Kind == wire.Replicate }
+	w.drop = func(_, _ placement.NodeID, m *wire.Message) bool { return m.Kind == wire.Replicate }
 	for k := range 20 {
 		for i := range 16 {
 			w.write(h, c+placement.Chunk(k*placement.Buckets), uint32(i*4096), pattern(byte(k+i), 4096))

@@ -127,7 +127,7 @@ func (r *random) move() {
 
 // copies counts the servers of a link.
 func (l *linkView) copies() (n int) {
-	for m, srv := range l.servers {
+	for m, srv := range l.nodes {
 		if on := l.on(srv); srv != 0 && int(on.First()) == m {
 			n++
 		}
@@ -161,10 +161,10 @@ func TestMovesAtRandom(t *testing.T) {
 // and back, be it alone, its head or not; the disk that it leaves keeps nothing, and the
 // process, or the power, may end in each phase.
 func TestMoveBetweenBricks(t *testing.T) {
-	for _, servers := range [][]placement.Server{{1}, {1, 2}, {2, 1}} {
+	for _, nodes := range [][]placement.NodeID{{1}, {1, 2}, {2, 1}} {
 		for _, crash := range []string{"", "blank", "in sync", "whole", "leaving"} {
-			t.Run(fmt.Sprint(servers, crash), func(t *testing.T) {
-				w := newWorldOf(t, 8, len(servers), mirrored(t), func(uint32) []placement.Server { return servers })
+			t.Run(fmt.Sprint(nodes, crash), func(t *testing.T) {
+				w := newWorldOf(t, 8, len(nodes), mirrored(t), func(uint32) []placement.NodeID { return nodes })
 				w.giveSecond()
 				w.opened()
 				cs, data := w.chunks(0, 8)
@@ -218,7 +218,7 @@ func TestMoveBetweenBricks(t *testing.T) {
 // TestBothAnswerABarrier: a server that has a link on two bricks answers for both, under
 // the version that holds for both; if one of them is not open, for neither.
 func TestBothAnswerABarrier(t *testing.T) {
-	w := newWorldOf(t, 9, 1, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1} })
+	w := newWorldOf(t, 9, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.giveSecond()
 	w.opened()
 	w.addOn(link10, 1, 1)
@@ -241,7 +241,7 @@ func TestBothAnswerABarrier(t *testing.T) {
 // TestBarrierWhileADiskIsAwaited: a link has to move to a disk that is not open. No data of the
 // link there count, so the server answers for the other disk.
 func TestBarrierWhileADiskIsAwaited(t *testing.T) {
-	w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1} })
+	w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()
 	w.addOn(link10, 1, 1)
 	w.run(100 * time.Millisecond)
@@ -257,7 +257,7 @@ func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 // the other one, whether writes that were acknowledged are under way or not.
 func TestFlushAfterADiskHasFailed(t *testing.T) {
 	for _, moved := range []bool{false, true} {
-		w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.Server { return []placement.Server{1} })
+		w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 		w.giveSecond()
 		w.opened()
 		n := w.nodes[0]

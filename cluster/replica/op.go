@@ -108,7 +108,7 @@ type Result struct {
 	At   uint32
 	// Head and VerHere come with Redirect: the server to ask instead, 0 if unknown, and the link's
 	// version at this server.
-	Head    placement.Server
+	Head    placement.NodeID
 	VerHere uint64
 	// VVerHere is the virtual disk's VVer at this server.
 	VVerHere uint64

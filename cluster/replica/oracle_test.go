@@ -11,7 +11,7 @@ import (
 // What the world has in raft's place: it agrees to what is proposed, and tells all.
 
 // state is what is agreed, for one server.
-func (w *world) state(self placement.Server) *view {
+func (w *world) state(self placement.NodeID) *view {
 	links := slices.Clone(w.links)
 	v := &view{index: w.index, release: w.release, gmaps: map[uint32]*placement.GMap{w.gmap.ID: w.gmap}}
 	v.version = func(id placement.LinkID) uint64 {
@@ -120,7 +120,7 @@ func (w *world) propose(n *node, p Proposal) {
 
 // exclude takes a server out of all links where another is in sync, its lease
 // being over.
-func (w *world) exclude(s placement.Server) {
+func (w *world) exclude(s placement.NodeID) {
 	for i := range w.links {
 		l := &w.links[i]
 		w.excludeMembers(l, l.on(s))

@@ -12,7 +12,7 @@ import (
 // Up says that messages can be sent to a server's process. Down says that the connection is lost,
 // with all messages under way in both directions. The calls alternate for each server. Up comes
 // before the first message of a connection, and Down after the last.
-func (s *Server) Up(peer placement.Server, incarnation uint64) {
+func (s *Server) Up(peer placement.NodeID, incarnation uint64) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
 	s.mu.Lock()
@@ -22,7 +22,7 @@ func (s *Server) Up(peer placement.Server, incarnation uint64) {
 }
 
 // Down is the opposite of Up.
-func (s *Server) Down(peer placement.Server) {
+func (s *Server) Down(peer placement.NodeID) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
 	s.mu.Lock()
@@ -31,10 +31,10 @@ func (s *Server) Down(peer placement.Server) {
 	s.peer(peer, false)
 }
 
-func (s *Server) peer(peer placement.Server, up bool) {
+func (s *Server) peer(peer placement.NodeID, up bool) {
 	for _, l := range s.allMembers() {
 		for m := range l.servers {
-			if l.server(placement.Member(m)) == peer {
+			if l.node(placement.Member(m)) == peer {
 				l.lock()
 				l.peer(placement.Member(m), up)
 				l.unlockAndRun()
@@ -99,7 +99,7 @@ func (l *linkMember) awaited() placement.Members {
 // Receive takes a message of another server that is meant for a member: those of the classes
 // replicate, request and background, except for the replies to a coordinator (Reply, CancelReply,
 // MappedReply, FlushReply). It does not keep m.
-func (s *Server) Receive(from placement.Server, incarnation uint64, m *wire.Message) {
+func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch m.Kind {
 	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:
 		s.request(from, m)
@@ -122,14 +122,14 @@ func (s *Server) Receive(from placement.Server, incarnation uint64, m *wire.Mess
 // addressee returns the member here that a message of another server is for, and the member that
 // sends it; nil if there is none. A message that does not name the two was sent under a version in
 // which no server has a second member.
-func (s *Server) addressee(from placement.Server, m *wire.Message) (*linkMember, placement.Member) {
+func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember, placement.Member) {
 	who, to, named := m.Pair.Members()
 	for _, l := range s.membersOf(m.Link) {
 		if !named {
 			who, _ = l.slotOf(from)
 			to = l.self
 		}
-		if l.self == to && who != to && l.server(who) == from {
+		if l.self == to && who != to && l.node(who) == from {
 			return l, who
 		}
 	}

@@ -36,9 +36,9 @@ func (x *coordinator) send() {
 		return
 	}
 	l := w.link(w.gmap.LinkOf(placement.BucketOf(testFamily, x.op.Key.Chunk)))
-	x.to = w.node(l.servers[l.config.Head])
+	x.to = w.node(l.nodes[l.config.Head])
 	if x.op.Kind == Read && w.rng.IntN(2) == 0 {
-		if to := l.servers[w.rng.IntN(len(l.servers))]; to != 0 {
+		if to := l.nodes[w.rng.IntN(len(l.nodes))]; to != 0 {
 			x.to = w.node(to)
 		}
 	}

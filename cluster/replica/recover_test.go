@@ -33,12 +33,12 @@ func (w *world) same() {
 		l := &w.links[i]
 		first := ""
 		for m := l.config.Slots; m != 0; m = m.Without(m.First()) {
-			n := w.node(l.servers[m.First()])
+			n := w.node(l.nodes[m.First()])
 			got := n.sumsOn(n.open()[w.bricks[l.id][m.First()]], w.gmap, l.id)
 			if m == l.config.Slots {
 				first = got
 			} else if got != first {
-				w.t.Fatalf("link %v: server %d holds\n%s\nserver %d holds\n%s", l.id, l.servers[l.config.Slots.First()], first, l.servers[m.First()], got)
+				w.t.Fatalf("link %v: server %d holds\n%s\nserver %d holds\n%s", l.id, l.nodes[l.config.Slots.First()], first, l.nodes[m.First()], got)
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func (w *world) chunks(position uint32, n int) ([]placement.Chunk, [][]byte) {
 }
 
 func TestTakeoverAndRejoin(t *testing.T) {
-	for _, crashed := range []placement.Server{1, 2} {
+	for _, crashed := range []placement.NodeID{1, 2} {
 		t.Run(fmt.Sprint("server", crashed), func(t *testing.T) {
 			w := newWorld(t, 3, 2, placement.Mirror)
 			w.opened()

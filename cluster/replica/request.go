@@ -13,7 +13,7 @@ import (
 type request struct {
 	Op
 	s     *Server
-	from  placement.Server
+	from  placement.NodeID
 	link  placement.LinkID
 	room  wire.Room
 	reply wire.Message
@@ -35,7 +35,7 @@ const CodeAgain = 1
 
 // request carries out an operation of another server. It refuses data that do not match their
 // checksums (docs/storage.md, Checksums).
-func (s *Server) request(from placement.Server, m *wire.Message) {
+func (s *Server) request(from placement.NodeID, m *wire.Message) {
 	r := newRequest()
 	r.s, r.from, r.link, r.room = s, from, m.Link, m.Keep()
 	r.ID, r.Key, r.From, r.To, r.VVer, r.Ver, r.Age, r.Sum = m.Op, m.Key, m.From, m.To, m.VVer, m.Ver, m.Age, m.Sum
@@ -124,7 +124,7 @@ func (r *request) data(m *wire.Message) {
 }
 
 // flushFor carries out Flush for another server.
-func (s *Server) flushFor(from placement.Server, m *wire.Message) {
+func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.FlushReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	s.Flush(func(err error) {
 		reply.Status = s.statusOf(err)
@@ -136,7 +136,7 @@ func (s *Server) flushFor(from placement.Server, m *wire.Message) {
 const mappedMax = 4096
 
 // mappedFor carries out Mapped for another server.
-func (s *Server) mappedFor(from placement.Server, m *wire.Message) {
+func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.MappedReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	most := mappedMax
 	if m.Code > 0 {

@@ -113,7 +113,7 @@ func TestCancel(t *testing.T) {
 	cancel := func(x *try) *wire.Status {
 		got := new(wire.Status)
 		*got = 0xff
-		n.s.Cancel(x.ID, x.Key, func(st wire.Status, _ placement.Server) { *got = st })
+		n.s.Cancel(x.ID, x.Key, func(st wire.Status, _ placement.NodeID) { *got = st })
 		return got
 	}
 	x := w.write(n, c, 0, a)

@@ -59,7 +59,7 @@ type Store interface {
 // Messages of one class arrive in the order of the calls. When the connection breaks, all later
 // ones are lost until Down and Up have been called.
 type Transport interface {
-	Send(to placement.Server, m *wire.Message) bool
+	Send(to placement.NodeID, m *wire.Message) bool
 }
 
 // Shards reads sealed blocks. *shard.Service implements it and documents the method.
@@ -70,7 +70,7 @@ type Shards interface {
 // Config has the parameters of a Server. Self, Incarnation, Store, Pool, Clock, Times and Propose
 // are required; Transport too, unless all links have one member.
 type Config struct {
-	Self        placement.Server
+	Self        placement.NodeID
 	Incarnation uint64
 	Store       Store
 	Recovery    *brick.Recovery // what opening the brick has found; nil: it has found nothing
@@ -152,7 +152,7 @@ type MappedChunk struct {
 // LinkStatus is the state of a link as one of its members sees it.
 type LinkStatus struct {
 	Link    placement.LinkID
-	Members []placement.Server // by placement.Member; 0: the slot is empty
+	Members []placement.NodeID // by placement.Member; 0: the slot is empty
 	Self    placement.Member
 	placement.Config
 	Filling placement.Members
@@ -193,4 +193,4 @@ func (c *Config) setDefaults() {
 // nowhere is the transport of a server that has no others.
 type nowhere struct{}
 
-func (nowhere) Send(placement.Server, *wire.Message) bool { return false }
+func (nowhere) Send(placement.NodeID, *wire.Message) bool { return false }

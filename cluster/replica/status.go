@@ -24,7 +24,7 @@ func (l *linkMember) status() LinkStatus {
 	now := l.s.now()
 	l.backfill.rate.roll(now)
 	st := LinkStatus{
-		Link: l.id, Members: slices.Clone(l.agreed.servers), Self: l.self, Config: l.m.Config(), Filling: l.filling,
+		Link: l.id, Members: slices.Clone(l.agreed.nodes), Self: l.self, Config: l.m.Config(), Filling: l.filling,
 		Serving: l.mayServe(now, false) == wire.OK, State: l.m.State().String(), InFlight: l.used,
 		Missing: uint64(max(0, l.store.MissingCount(l.id))), Copied: l.backfill.copied, Rate: l.backfill.rate.last, Joining: -1, Since: l.verSince, Full: l.full || l.backfill.full,
 	}

@@ -51,7 +51,7 @@ type task struct {
 	retry       func(*task)
 	parkedSince time.Duration // when the task began to wait
 	vver        uint64        // of the op
-	cancels     []func(wire.Status, placement.Server)
+	cancels     []func(wire.Status, placement.NodeID)
 }
 
 var tasks sync.Pool

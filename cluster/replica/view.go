@@ -113,7 +113,7 @@ type routeTable []atomic.Pointer[linkMember]
 // linkView is a link as agreed.
 type linkView struct {
 	id      placement.LinkID
-	servers []placement.Server // its members, by slot; 0: none
+	nodes   []placement.NodeID // its members, by slot; 0: none
 	self    placement.Member
 	brick   uint32 // of this server's, on which it lies
 	config  placement.Config
@@ -122,10 +122,10 @@ type linkView struct {
 	fenced  bool // this server is to stop serving (docs/protocol.md, Exclusion)
 }
 
-// server returns the member in a slot, 0 if there is none.
-func (l *linkView) server(m placement.Member) placement.Server {
-	if int(m) < len(l.servers) {
-		return l.servers[m]
+// node returns the member in a slot, 0 if there is none.
+func (l *linkView) node(m placement.Member) placement.NodeID {
+	if int(m) < len(l.nodes) {
+		return l.nodes[m]
 	}
 	return 0
 }
@@ -135,7 +135,7 @@ func (l *linkView) blank() bool { return l.config.Blank.Has(l.self) }
 
 // same reports whether nothing has changed.
 func (l *linkView) same(o *linkView) bool {
-	return l.config == o.config && l.filling == o.filling && l.fenced == o.fenced && l.self == o.self && l.brick == o.brick && slices.Equal(l.servers, o.servers)
+	return l.config == o.config && l.filling == o.filling && l.fenced == o.fenced && l.self == o.self && l.brick == o.brick && slices.Equal(l.nodes, o.nodes)
 }
 
 // members returns a link as each of this server's members sees it. There is none, one, or two while

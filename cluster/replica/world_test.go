@@ -36,15 +36,15 @@ type world struct {
 	disks   map[diskKey]*diskView
 	auto    bool // proposals are agreed to
 	asked   []Proposal
-	cutOf   map[[2]placement.Server]bool
-	drop    func(from, to placement.Server, m *wire.Message) bool // tests lose messages
+	cutOf   map[[2]placement.NodeID]bool
+	drop    func(from, to placement.NodeID, m *wire.Message) bool // tests lose messages
 	sent    map[wire.Kind]int
 	opNo    uint64
 	lends   bool // memory may be left with a record that nobody decides
 	idle    bool // the present event was a disk that had nothing to do
 	lanes   map[[3]uint32]time.Duration
-	epoch   map[[2]placement.Server]int // of the connection of a pair
-	up      map[[2]placement.Server]bool
+	epoch   map[[2]placement.NodeID]int // of the connection of a pair
+	up      map[[2]placement.NodeID]bool
 	pools   []*slab.Pool // of all lives
 }
 
@@ -72,7 +72,7 @@ func (q *events) Pop() any {
 // node is a server of the world, perhaps down.
 type node struct {
 	w       *world
-	id      placement.Server
+	id      placement.NodeID
 	disk    *brick.Disk
 	brick   *brick.Brick
 	second  *drive // nil: it has one brick
@@ -194,7 +194,7 @@ type transport struct {
 	life uint64
 }
 
-func (t transport) Send(to placement.Server, m *wire.Message) bool {
+func (t transport) Send(to placement.NodeID, m *wire.Message) bool {
 	w := t.n.w
 	dst := w.node(to)
 	if !t.n.alive || t.n.life != t.life || !w.connected(t.n, dst) {
@@ -230,7 +230,7 @@ func (t transport) Send(to placement.Server, m *wire.Message) bool {
 	return true
 }
 
-func (n *node) receive(from placement.Server, incarnation uint64, m *wire.Message) {
+func (n *node) receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch m.Kind {
 	case wire.Reply, wire.CancelReply, wire.MappedReply, wire.FlushReply:
 		if f := n.waits[m.Op]; f != nil {
@@ -242,11 +242,11 @@ func (n *node) receive(from placement.Server, incarnation uint64, m *wire.Messag
 	}
 }
 
-func pair(a, b placement.Server) [2]placement.Server {
-	return [2]placement.Server{min(a, b), max(a, b)}
+func pair(a, b placement.NodeID) [2]placement.NodeID {
+	return [2]placement.NodeID{min(a, b), max(a, b)}
 }
 
-func (w *world) node(id placement.Server) *node { return w.nodes[id-1] }
+func (w *world) node(id placement.NodeID) *node { return w.nodes[id-1] }
 
 func (w *world) connected(a, b *node) bool {
 	return a.alive && b.alive && !w.cutOf[pair(a.id, b.id)] && w.up[pair(a.id, b.id)]
@@ -278,8 +278,8 @@ func (w *world) wires() {
 }
 
 // cut and heal part two servers and connect them again.
-func (w *world) cut(a, b placement.Server) { w.cutOf[pair(a, b)] = true; w.wires() }
-func (w *world) heal(a, b placement.Server) {
+func (w *world) cut(a, b placement.NodeID) { w.cutOf[pair(a, b)] = true; w.wires() }
+func (w *world) heal(a, b placement.NodeID) {
 	delete(w.cutOf, pair(a, b))
 	w.wires()
 }
@@ -303,7 +303,7 @@ func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world 
 	t.Helper()
 	var places []placement.Place
 	for i := range n {
-		places = append(places, placement.Place{Server: placement.Server(i + 1)})
+		places = append(places, placement.Place{Server: placement.NodeID(i + 1)})
 	}
 	g, err := placement.New(1, scheme, places)
 	if err != nil {
@@ -313,22 +313,22 @@ func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world 
 }
 
 // newWorldOf is newWorld with a placement of its own.
-func newWorldOf(t testing.TB, seed uint64, n int, g *placement.GMap, members func(position uint32) []placement.Server) *world {
+func newWorldOf(t testing.TB, seed uint64, n int, g *placement.GMap, members func(position uint32) []placement.NodeID) *world {
 	w := &world{
 		release: earlyMarksRelease,
-		t:       t, rng: rand.New(rand.NewPCG(seed, 1)), index: 1, auto: true, cutOf: map[[2]placement.Server]bool{}, sent: map[wire.Kind]int{},
-		lanes: map[[3]uint32]time.Duration{}, epoch: map[[2]placement.Server]int{}, up: map[[2]placement.Server]bool{}, now: time.Hour,
+		t:       t, rng: rand.New(rand.NewPCG(seed, 1)), index: 1, auto: true, cutOf: map[[2]placement.NodeID]bool{}, sent: map[wire.Kind]int{},
+		lanes: map[[3]uint32]time.Duration{}, epoch: map[[2]placement.NodeID]int{}, up: map[[2]placement.NodeID]bool{}, now: time.Hour,
 		bricks: map[placement.LinkID][placement.MaxSlots]uint32{}, fences: map[placement.LinkID]fenced{},
 	}
 	for i := range n {
-		w.nodes = append(w.nodes, &node{w: w, id: placement.Server(i + 1), disk: brick.NewDisk(1 << 30)})
+		w.nodes = append(w.nodes, &node{w: w, id: placement.NodeID(i + 1), disk: brick.NewDisk(1 << 30)})
 	}
 	w.gmap = g
 	for p := range w.gmap.NumLinks {
-		servers := members(uint32(p))
+		nodes := members(uint32(p))
 		w.links = append(w.links, linkView{
-			id: placement.LinkID{GMap: 1, Position: uint32(p)}, servers: servers,
-			config: placement.Config{Ver: 1, InSync: placement.MembersOf(len(servers)), Slots: placement.MembersOf(len(servers))},
+			id: placement.LinkID{GMap: 1, Position: uint32(p)}, nodes: nodes,
+			config: placement.Config{Ver: 1, InSync: placement.MembersOf(len(nodes)), Slots: placement.MembersOf(len(nodes))},
 		})
 	}
 	w.disks = map[diskKey]*diskView{diskKey1: {vver: 1, lineage: []placement.Epoch{testEpoch}, own: 1, gmap: w.gmap}}
@@ -416,8 +416,8 @@ func (n *node) start() {
 }
 
 // on returns the members of a server.
-func (l *linkView) on(id placement.Server) (on placement.Members) {
-	for m, srv := range l.servers {
+func (l *linkView) on(id placement.NodeID) (on placement.Members) {
+	for m, srv := range l.nodes {
 		if srv == id {
 			on = on.With(placement.Member(m))
 		}
@@ -457,7 +457,7 @@ func (n *node) stop(power bool) {
 // head is the server that orders a chunk's writes, as agreed.
 func (w *world) head(c placement.Chunk) *node {
 	l := w.link(w.gmap.LinkOf(placement.BucketOf(testFamily, c)))
-	return w.node(l.servers[l.config.Head])
+	return w.node(l.nodes[l.config.Head])
 }
 
 // chunkOf returns the i-th chunk whose link is at a position.

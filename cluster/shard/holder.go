@@ -51,7 +51,7 @@ func (h *holder) has(s *meta.State, p place) bool {
 // request is a call that is being answered.
 type request struct {
 	h    *holder
-	from placement.Server
+	from placement.NodeID
 	id   placement.OpID
 	b    *brick.Brick
 	place
@@ -63,7 +63,7 @@ type request struct {
 // requests has those that have read for a host.
 var requests = sync.Pool{New: func() any { return new(request) }}
 
-func (r *request) init(h *holder, from placement.Server, m *wire.Message, key placement.Key) {
+func (r *request) init(h *holder, from placement.NodeID, m *wire.Message, key placement.Key) {
 	_, i, _ := key.Shard()
 	r.h, r.from, r.id, r.b, r.place, r.key = h, from, m.Op, h.s.c.Brick(m.Brick), place{m.Link, i, m.Brick}, key
 }
@@ -127,7 +127,7 @@ func (r *request) ofPlace(k placement.Key) bool {
 }
 
 // call answers a Call.
-func (h *holder) call(from placement.Server, m *wire.Message) {
+func (h *holder) call(from placement.NodeID, m *wire.Message) {
 	r := requests.Get().(*request)
 	marks, ok := parseMarks(r.marks[:0], m.Body)
 	key, n := m.Key, len(marks)

@@ -17,7 +17,7 @@ import (
 
 // Config has the parameters of a Service. All are required.
 type Config struct {
-	Self        placement.Server
+	Self        placement.NodeID
 	Incarnation uint64
 	Pool        *slab.Pool
 	Clock       times.Clock
@@ -28,7 +28,7 @@ type Config struct {
 	// Brick returns the open brick with a number, or nil.
 	Brick func(number uint32) *brick.Brick
 	// Send sends a message to another server, as replica.Transport does.
-	Send func(to placement.Server, m *wire.Message) bool
+	Send func(to placement.NodeID, m *wire.Message) bool
 	// Run calls f where it may wait for the disk, unless the node is closing.
 	Run func(f func())
 	// Repair is replica.Server.Repair.
@@ -60,7 +60,7 @@ func (s *Service) DegradedReads() uint64 { return s.degraded.Load() }
 
 // call is a request that waits for its answer. Whoever takes it out of Service.calls ends it.
 type call struct {
-	to    placement.Server
+	to    placement.NodeID
 	since time.Duration
 	limit time.Duration
 	late  func() // nil, or called once if it takes longer than Times.Renewal
@@ -88,7 +88,7 @@ func (s *Service) begin(c *call, m *wire.Message) bool {
 }
 
 // request sends a message of a call, or ends the call.
-func (s *Service) request(to placement.Server, m *wire.Message) bool {
+func (s *Service) request(to placement.NodeID, m *wire.Message) bool {
 	sent := s.send(to, m)
 	if !sent {
 		s.answer(to, &wire.Message{Kind: wire.CallDone, Op: m.Op, Status: wire.NotReady})
@@ -106,7 +106,7 @@ func recycle(m *wire.Message) {
 }
 
 // send sends a message to a server, which may be this one.
-func (s *Service) send(to placement.Server, m *wire.Message) bool {
+func (s *Service) send(to placement.NodeID, m *wire.Message) bool {
 	if to != s.c.Self {
 		return s.c.Send(to, m)
 	}
@@ -115,7 +115,7 @@ func (s *Service) send(to placement.Server, m *wire.Message) bool {
 }
 
 // Receive takes a Call, Put, Got or CallDone. It does not keep m.
-func (s *Service) Receive(from placement.Server, m *wire.Message) {
+func (s *Service) Receive(from placement.NodeID, m *wire.Message) {
 	if m.Flags&wire.FlagZero != 0 || from != s.c.Self && !m.Verify() {
 		m.Status = wire.Damaged
 	}
@@ -130,7 +130,7 @@ func (s *Service) Receive(from placement.Server, m *wire.Message) {
 }
 
 // answer takes an answer, or a part of one.
-func (s *Service) answer(from placement.Server, m *wire.Message) {
+func (s *Service) answer(from placement.NodeID, m *wire.Message) {
 	s.mu.Lock()
 	c, status := s.calls[m.Op.Number], m.Status
 	if c == nil || c.to != from || m.Op.Incarnation != uint32(s.c.Incarnation) {
@@ -204,7 +204,7 @@ func (s *Service) giveUp(which func(*call) bool) {
 }
 
 // Down says that the connection to a server is lost, with all messages under way.
-func (s *Service) Down(peer placement.Server) {
+func (s *Service) Down(peer placement.NodeID) {
 	s.holder.dropRuns(func(id placement.OpID) bool { return id.Coordinator == uint32(peer) })
 	s.giveUp(func(c *call) bool { return c.to == peer })
 }

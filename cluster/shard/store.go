@@ -10,7 +10,7 @@ import (
 )
 
 // put takes one shard of a run, and with the last one has the run written.
-func (h *holder) put(from placement.Server, m *wire.Message) {
+func (h *holder) put(from placement.NodeID, m *wire.Message) {
 	r := new(request)
 	r.init(h, from, m, m.Key)
 	h.mu.Lock()

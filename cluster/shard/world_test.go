@@ -56,7 +56,7 @@ func (c *clock) pass(d time.Duration) {
 
 type nobody struct{}
 
-func (nobody) Send(placement.Server, []byte) bool { return false }
+func (nobody) Send(placement.NodeID, []byte) bool { return false }
 
 func (w *world) must(err error) {
 	if w.Helper(); err != nil {
@@ -88,7 +88,7 @@ func newWorld(t testing.TB) *world {
 	w := &world{TB: t, pool: slab.New(64 << 20), bricks: map[placement.Brick]*brick.Brick{}}
 	t.Cleanup(func() { w.must(w.pool.Close()) })
 	state := w.agree()
-	for self := placement.Server(1); self <= 3; self++ {
+	for self := placement.NodeID(1); self <= 3; self++ {
 		w.addBrick(placement.Brick{Server: self})
 		s := New(Config{
 			Self: self, Incarnation: 1, Pool: w.pool, Clock: &w.clock, Times: times.Default(),
@@ -96,7 +96,7 @@ func newWorld(t testing.TB) *world {
 			Brick:  func(n uint32) *brick.Brick { return w.bricks[placement.Brick{Server: self, Number: n}] },
 			Run:    func(f func()) { f() },
 			Repair: func(_ placement.LinkID, _ uint32, _ placement.Key, _ placement.Mask, done func()) { done() },
-			Send: func(to placement.Server, m *wire.Message) bool {
+			Send: func(to placement.NodeID, m *wire.Message) bool {
 				if err := m.Check(); err != nil {
 					panic(err)
 				}

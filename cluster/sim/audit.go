@@ -15,7 +15,7 @@ import (
 
 func (s *Sim) allStarted() bool {
 	for _, m := range s.machines {
-		if !m.up() || len(m.proc.state().Servers()) != len(s.machines) || !m.servesAll() {
+		if !m.up() || len(m.proc.state().Nodes()) != len(s.machines) || !m.servesAll() {
 			return false
 		}
 	}
@@ -128,7 +128,7 @@ func (s *Sim) status() string {
 		for _, id := range st.Links() {
 			l := st.LinkInfo(id)
 			fmt.Fprintf(&b, "agreed: link %v of %v ver %d in sync %b head %d filling %b fenced %b leaving %b coming %b blank %b\n",
-				id, l.Servers, l.Ver, l.InSync, l.Head, l.Filling, l.Fenced, l.Leaving, l.Coming, l.Blank)
+				id, l.Nodes, l.Ver, l.InSync, l.Head, l.Filling, l.Fenced, l.Leaving, l.Coming, l.Blank)
 			if x := st.Shards(id); x != nil {
 				fmt.Fprintf(&b, "agreed: link %v has the places %v\n", id, *x)
 			}
@@ -136,7 +136,7 @@ func (s *Sim) status() string {
 		for _, m := range st.Moves(s.machines[0].clock.realtime()) {
 			fmt.Fprintf(&b, "wanted: %+v\n", m)
 		}
-		for _, v := range st.Servers() {
+		for _, v := range st.Nodes() {
 			fmt.Fprintf(&b, "server %d: incarnation %d drained %v down %v joined %v bricks %+v\n", v.ID, v.Incarnation, v.Draining, v.Down, v.Joined, v.AllBricks())
 		}
 	}
@@ -175,7 +175,7 @@ func (s *Sim) audit() {
 			bricks = append(bricks, o)
 			for _, l := range b.Links() {
 				if !o.has(st, l) && st.GMap(l.GMap) != nil {
-					s.failf("%v still has something of link %v of %v, which lies there on brick %d", o, l, st.LinkServers(l), st.BrickOf(l, m.id))
+					s.failf("%v still has something of link %v of %v, which lies there on brick %d", o, l, st.LinkNodes(l), st.BrickOf(l, m.id))
 				}
 			}
 		}
@@ -236,11 +236,11 @@ func (s *Sim) compare(st *meta.State, g *placement.GMap, bricks []opened, k plac
 		case err != nil:
 			s.failf("%+v at %v: %v", k, b, err)
 		case !member && sums != brick.Sums{}:
-			s.failf("%+v of link %v of %v is %+v at %v, which should have none of it", k, l.ID, l.Servers, sums, b)
+			s.failf("%+v of link %v of %v is %+v at %v, which should have none of it", k, l.ID, l.Nodes, sums, b)
 		case member && first == nil:
 			first = &sums
 		case member && sums != *first:
-			s.failf("%+v of link %v of %v is %+v at %v and %+v at one before", k, l.ID, l.Servers, sums, b, *first)
+			s.failf("%+v of link %v of %v is %+v at %v and %+v at one before", k, l.ID, l.Nodes, sums, b, *first)
 		}
 		if s.failed() {
 			return
@@ -251,15 +251,15 @@ func (s *Sim) compare(st *meta.State, g *placement.GMap, bricks []opened, k plac
 // opened is a brick that the audit has opened.
 type opened struct {
 	*brick.Brick
-	server placement.Server
+	node   placement.NodeID
 	number uint32
 }
 
-func (o opened) String() string { return fmt.Sprintf("brick %d of machine %d", o.number, o.server) }
+func (o opened) String() string { return fmt.Sprintf("brick %d of machine %d", o.number, o.node) }
 
 // has reports whether a link lies on the brick.
 func (o opened) has(st *meta.State, l placement.LinkID) bool {
-	_, member := st.MemberOn(l, placement.Brick{Server: o.server, Number: o.number})
+	_, member := st.MemberOn(l, placement.Brick{Server: o.node, Number: o.number})
 	return member
 }
 

@@ -52,7 +52,7 @@ func (s *Sim) auditShards(st *meta.State, bricks []opened) {
 				continue
 			}
 			if data := a.read(b, c); c.Key.Family.IsShards() {
-				at := shardAt{placement.Brick{Server: b.server, Number: b.number}, c.Key}
+				at := shardAt{placement.Brick{Server: b.node, Number: b.number}, c.Key}
 				a.unnamed[at], found = data, append(found, at)
 			}
 		}
@@ -150,7 +150,7 @@ func (a *shardAudit) checkSpace(b opened, chunks []brick.Listed) {
 		g := a.st.GMap(a.st.Family(c.Key.Family).GMap)
 		k, m := g.Scheme.Shards()
 		l := a.st.LinkInfo(g.LinkOf(placement.BucketOf(c.Key.Family, c.Key.Chunk)))
-		if k == 0 || l.Servers[l.Head] != b.server || c.Seals.Mask == 0 && c.Takes < placement.BlocksPerChunk {
+		if k == 0 || l.Nodes[l.Head] != b.node || c.Seals.Mask == 0 && c.Takes < placement.BlocksPerChunk {
 			continue
 		}
 		first := c.Key

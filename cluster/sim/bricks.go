@@ -89,7 +89,7 @@ func (b *store) number(m *machine, st *meta.State) (uint32, bool) {
 	if b == m.brick {
 		return 0, true
 	}
-	if srv := st.Server(m.id); srv != nil {
+	if srv := st.Node(m.id); srv != nil {
 		for _, x := range srv.Further {
 			if x.Path == b.path {
 				return x.Number, true
@@ -103,7 +103,7 @@ func (b *store) number(m *machine, st *meta.State) (uint32, bool) {
 func (b *store) serves(m *machine) bool {
 	st := m.proc.state()
 	number, ok := b.number(m, st)
-	return ok && !st.Server(m.id).Absent(number)
+	return ok && !st.Node(m.id).Absent(number)
 }
 
 func (m *machine) servesAll() bool {
@@ -177,7 +177,7 @@ func (n *membership) drainBrick(m *machine, b *store) {
 	if !known {
 		return
 	}
-	srv := st.Server(m.id)
+	srv := st.Node(m.id)
 	on := !srv.Brick(number).Draining
 	others := slices.ContainsFunc(srv.AllBricks(), func(o meta.Brick) bool { return o.Number != number && !o.Draining })
 	switch {

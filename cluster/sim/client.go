@@ -33,7 +33,7 @@ type client struct {
 	s    *Sim
 	id   int
 	rng  *rand.Rand
-	node placement.Server // the path in use
+	node placement.NodeID // the path in use
 
 	op    *command
 	fate  uint64 // of the timers of the current try
@@ -237,7 +237,7 @@ func (c *client) again() {
 
 // lost tells the client that its node's process has ended: its connection is
 // closed.
-func (c *client) lost(node placement.Server) {
+func (c *client) lost(node placement.NodeID) {
 	if c.flies && c.node == node {
 		c.fate++
 		fate := c.fate

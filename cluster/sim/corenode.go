@@ -75,7 +75,7 @@ func (s *Sim) bootCore(m *machine) (process, error) {
 			return nil, err
 		}
 	}
-	var all []placement.Server
+	var all []placement.NodeID
 	for _, o := range s.machines {
 		if o != m {
 			all = append(all, o.id)
@@ -169,7 +169,7 @@ func (b *coreNode) watch(st *meta.State) {
 	}
 	if b.replica != nil {
 		b.replica.Apply(st)
-	} else if st.Server(b.m.id) != nil && !b.starting {
+	} else if st.Node(b.m.id) != nil && !b.starting {
 		b.begin()
 	}
 }
@@ -201,7 +201,7 @@ func (b *coreNode) begin() {
 }
 
 func (b *coreNode) serve(st *meta.State) {
-	b.incarnation = st.Server(b.m.id).Incarnation
+	b.incarnation = st.Node(b.m.id).Incarnation
 	b.s.tracef("machine %d: incarnation %d", b.m.id, b.incarnation)
 	if err := b.brick.UpdateSuper(func(s *brick.Super) error { s.Incarnation = uint32(b.incarnation); return nil }); err != nil {
 		b.s.tracef("machine %d: superblock: %v", b.m.id, err)
@@ -262,7 +262,7 @@ func (b *coreNode) onLease(until time.Duration, index uint64) {
 }
 
 // Receive, Up and Down are what the transport tells.
-func (b *coreNode) Receive(from placement.Server, incarnation uint64, m *wire.Message) {
+func (b *coreNode) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch {
 	case m.Kind == wire.Raft:
 		b.group.Receive(from, append([]byte(nil), m.Body...))
@@ -273,13 +273,13 @@ func (b *coreNode) Receive(from placement.Server, incarnation uint64, m *wire.Me
 	}
 }
 
-func (b *coreNode) Up(peer placement.Server, incarnation uint64) {
+func (b *coreNode) Up(peer placement.NodeID, incarnation uint64) {
 	if b.replica != nil {
 		b.replica.Up(peer, incarnation)
 	}
 }
 
-func (b *coreNode) Down(peer placement.Server) {
+func (b *coreNode) Down(peer placement.NodeID) {
 	if b.replica != nil {
 		b.replica.Down(peer)
 	}
@@ -293,7 +293,7 @@ func (b *coreNode) Down(peer placement.Server) {
 // groupTransport carries what groups say to each other.
 type groupTransport struct{ b *coreNode }
 
-func (t groupTransport) Send(to placement.Server, body []byte) bool {
+func (t groupTransport) Send(to placement.NodeID, body []byte) bool {
 	return t.b.ends.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }
 
@@ -312,7 +312,7 @@ func (s *Sim) logger(m *machine) *slog.Logger {
 
 type traceWriter struct {
 	e  *engine
-	id placement.Server
+	id placement.NodeID
 }
 
 func (t traceWriter) Write(p []byte) (int, error) {

@@ -27,8 +27,8 @@ type coreOp struct {
 	to      uint32
 	data    []byte // write: what to write; compare and write: expected, then new
 	began   time.Duration
-	at      placement.Server // who has it, 0: nobody
-	hint    placement.Server
+	at      placement.NodeID // who has it, 0: nobody
+	hint    placement.NodeID
 	again   bool
 	tries   uint64
 	cancels bool
@@ -109,7 +109,7 @@ func (op *coreOp) send() {
 	}
 	g := st.GMap(st.Family(d.Family).GMap)
 	bucket := placement.BucketOf(op.key.Family, op.key.Chunk)
-	members, config := st.LinkServers(g.LinkOf(bucket)), st.Link(g.LinkOf(bucket))
+	members, config := st.LinkNodes(g.LinkOf(bucket)), st.Link(g.LinkOf(bucket))
 	to := members[config.Head]
 	switch {
 	case op.hint != 0:
@@ -177,7 +177,7 @@ func (op *coreOp) message(k wire.Kind) *wire.Message {
 	return &wire.Message{Kind: k, Op: op.id, Key: op.key, From: op.from, To: op.to}
 }
 
-func (op *coreOp) remote(to placement.Server, d *meta.Disk, l placement.LinkID, ver uint64) {
+func (op *coreOp) remote(to placement.NodeID, d *meta.Disk, l placement.LinkID, ver uint64) {
 	m := op.message([...]wire.Kind{opRead: wire.Read, opWrite: wire.Write, opZero: wire.Zero, opCAW: wire.CompareAndWrite}[op.kind])
 	m.VVer, m.Ver, m.Link = d.VVer, ver, l
 	if op.again {
@@ -199,7 +199,7 @@ func (op *coreOp) remote(to placement.Server, d *meta.Disk, l placement.LinkID, 
 }
 
 // reply takes another server's answer.
-func (b *coreNode) reply(from placement.Server, m *wire.Message) {
+func (b *coreNode) reply(from placement.NodeID, m *wire.Message) {
 	i := slices.IndexFunc(b.ops, func(o *coreOp) bool { return o.id == m.Op })
 	if i < 0 || b.ops[i].at != from {
 		return
@@ -244,7 +244,7 @@ func (op *coreOp) assemble(m *wire.Message) []byte {
 }
 
 // answer deals with how a try ended.
-func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.Server, detail string) {
+func (op *coreOp) answer(st wire.Status, p []byte, at int, head placement.NodeID, detail string) {
 	if op.ended {
 		return
 	}
@@ -285,14 +285,14 @@ func (op *coreOp) cancel() {
 	st := b.group.State()
 	g := st.GMap(st.Family(d.Family).GMap)
 	l := g.LinkOf(placement.BucketOf(op.key.Family, op.key.Chunk))
-	op.at = st.LinkServers(l)[st.Link(l).Head]
+	op.at = st.LinkNodes(l)[st.Link(l).Head]
 	if op.at != b.m.id {
 		m := op.message(wire.Cancel)
 		m.VVer, m.Link, m.Ver = d.VVer, l, st.Link(l).Ver
 		b.ends.Send(op.at, m)
 		return
 	}
-	b.replica.Cancel(op.id, op.key, func(st wire.Status, _ placement.Server) { op.cancelled(st) })
+	b.replica.Cancel(op.id, op.key, func(st wire.Status, _ placement.NodeID) { op.cancelled(st) })
 }
 
 // cancelled takes the answer to cancel. A COMPARE AND WRITE that had been done

@@ -80,8 +80,8 @@ type nemesis struct {
 	rng    *rand.Rand
 	kinds  []Faults
 	pace   time.Duration // mean time between faults
-	victim placement.Server
-	spared map[placement.Server]bool // holds other copies of what the victim holds
+	victim placement.NodeID
+	spared map[placement.NodeID]bool // holds other copies of what the victim holds
 	focus  *placement.LinkID         // faults prefer its members; nil: nobody
 	next   *machine                  // the next fault prefers it to those
 	latent map[sector]bool           // blocks of the victim's brick that can't be read
@@ -92,7 +92,7 @@ type nemesis struct {
 }
 
 func newNemesis(s *Sim, faults Faults) *nemesis {
-	n := &nemesis{s: s, rng: s.e.rng("faults"), decay: s.e.rng("decay"), looks: s.e.rng("looks"), bricks: s.e.rng("bricks"), spared: map[placement.Server]bool{}}
+	n := &nemesis{s: s, rng: s.e.rng("faults"), decay: s.e.rng("decay"), looks: s.e.rng("looks"), bricks: s.e.rng("bricks"), spared: map[placement.NodeID]bool{}}
 	for i := range faultNames {
 		if k := Faults(1) << i; faults&k != 0 {
 			n.kinds = append(n.kinds, k)
@@ -166,7 +166,7 @@ func (n *nemesis) target() *machine {
 	for {
 		m := n.s.machines[n.rng.IntN(len(n.s.machines))]
 		if n.focus != nil && n.rng.IntN(4) > 0 {
-			members := n.s.guests.newest.LinkServers(*n.focus)
+			members := n.s.guests.newest.LinkNodes(*n.focus)
 			if len(members) == 0 { // the disk has switched to another gmap
 				continue
 			}
@@ -306,7 +306,7 @@ func (n *nemesis) network(k Faults) {
 
 // each does something to all ways from and to a machine, and returns what heals them.
 func (n *nemesis) each(a *machine, do func(*edge)) (heal func()) {
-	all := func(f func(from, to placement.Server)) {
+	all := func(f func(from, to placement.NodeID)) {
 		for _, o := range n.s.machines {
 			if o != a {
 				f(a.id, o.id)
@@ -314,7 +314,7 @@ func (n *nemesis) each(a *machine, do func(*edge)) (heal func()) {
 			}
 		}
 	}
-	all(func(from, to placement.Server) { do(n.s.net.edge(from, to)) })
+	all(func(from, to placement.NodeID) { do(n.s.net.edge(from, to)) })
 	return func() { all(n.s.net.heal) }
 }
 

@@ -62,7 +62,7 @@ func (w *fullNode) env() cluster.Env {
 				b[i] = byte(rng.Uint32())
 			}
 		},
-		Transport: func(self placement.Server, h cluster.Handler) (cluster.Transport, error) {
+		Transport: func(self placement.NodeID, h cluster.Handler) (cluster.Transport, error) {
 			if self != w.m.id {
 				return nil, fmt.Errorf("sim: machine %d takes itself for %d", w.m.id, self)
 			}
@@ -80,9 +80,9 @@ func (w *fullNode) env() cluster.Env {
 type transport struct{ *endpoint }
 
 func (t transport) SetPeers(peers []cluster.Peer) {
-	ids := make([]placement.Server, 0, len(peers))
+	ids := make([]placement.NodeID, 0, len(peers))
 	for _, p := range peers {
-		ids = append(ids, p.Server)
+		ids = append(ids, p.Node)
 	}
 	t.setPeers(ids)
 }

@@ -49,7 +49,7 @@ type attempt struct {
 	kind    kind
 	block   uint64
 	client  int
-	node    placement.Server
+	node    placement.NodeID
 	v       value
 	mask    uint8   // sectors
 	seen    content // of a read; what a COMPARE AND WRITE expects

@@ -92,7 +92,7 @@ func (s *Sim) newDisk(n int) *metapb.Command {
 func (s *Sim) idleCost(t *testing.T) {
 	const span = 10 * time.Second
 	type cost struct{ messages, bytes float64 }
-	before := map[placement.Server]cost{}
+	before := map[placement.NodeID]cost{}
 	for _, p := range s.net.ends {
 		before[p.self] = cost{float64(p.sent), float64(p.bytes)}
 	}

@@ -23,7 +23,7 @@ import (
 //	                            paused
 type machine struct {
 	s     *Sim
-	id    placement.Server
+	id    placement.NodeID
 	rng   *rand.Rand
 	clock machineClock
 
@@ -70,7 +70,7 @@ const (
 	drift    = 0.01
 )
 
-func newMachine(s *Sim, id placement.Server) *machine {
+func newMachine(s *Sim, id placement.NodeID) *machine {
 	m := &machine{s: s, id: id, rng: s.e.rng(fmt.Sprint("machine ", id)), speed: [2]time.Duration{diskFast, diskSlow}}
 	m.node = newDisk("node", 1<<30, s.e.rng(fmt.Sprint("node disk ", id)))
 	m.node.onCrash = func() { m.powerOff("in the middle of a write") }

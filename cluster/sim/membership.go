@@ -23,7 +23,7 @@ type membership struct {
 	s       *Sim
 	joining *machine                              // asks to be let in; nil: none
 	newest  *meta.State                           // of all that were seen
-	coming  map[placement.LinkID]placement.Server // who was getting a copy then
+	coming  map[placement.LinkID]placement.NodeID // who was getting a copy then
 }
 
 // mostJoins bounds how many machines join in a run.
@@ -44,7 +44,7 @@ func (n *membership) one(over bool) {
 		n.remove(guests[rng.IntN(len(guests))])
 	case n.joining == nil && !over && len(n.s.machines) < n.s.cfg.Machines+mostJoins:
 		n.s.report.Counts.Joins++
-		n.joining = newMachine(n.s, placement.Server(len(n.s.machines)+1))
+		n.joining = newMachine(n.s, placement.NodeID(len(n.s.machines)+1))
 		n.s.faults.atBegin(n.joining)
 		n.join()
 	}
@@ -73,8 +73,8 @@ func (n *membership) join() {
 		switch {
 		case err != nil:
 			s.e.after(s.scaled(200*time.Millisecond), nil, nil, n.join)
-		case a.Server != m.id:
-			s.failf("machine %d has joined as server %d", m.id, a.Server)
+		case a.Node != m.id:
+			s.failf("machine %d has joined as server %d", m.id, a.Node)
 		default:
 			n.joining = nil
 			s.machines = append(s.machines, m)
@@ -121,7 +121,7 @@ func (n *membership) look() {
 		}
 	}
 	for _, m := range s.machines[s.cfg.Machines:] {
-		srv := st.Server(m.id)
+		srv := st.Node(m.id)
 		m.member = m.member || srv != nil
 		m.leaving = m.member && (srv == nil || srv.Leaving)
 		if m.leaving && srv == nil && !m.gone {

@@ -26,7 +26,7 @@ func (n *membership) drainSome() {
 	if via == nil {
 		return
 	}
-	if srv := via.proc.state().Server(m.id); srv != nil {
+	if srv := via.proc.state().Node(m.id); srv != nil {
 		n.drain(via, m, !srv.Draining)
 	}
 }
@@ -36,9 +36,9 @@ func (n *membership) drainSome() {
 func (n *membership) drain(via, m *machine, on bool) {
 	s := n.s
 	st := via.proc.state()
-	srv := st.Server(m.id)
+	srv := st.Node(m.id)
 	staying := 0
-	for _, v := range st.DataServers() {
+	for _, v := range st.DataNodes() {
 		if !v.Draining && v.ID != m.id {
 			staying++
 		}
@@ -90,7 +90,7 @@ func (n *membership) letDataMove() {
 // count notes who is getting a copy.
 func (n *membership) count(st *meta.State) {
 	was := n.coming
-	n.coming = map[placement.LinkID]placement.Server{}
+	n.coming = map[placement.LinkID]placement.NodeID{}
 	for _, id := range st.Links() {
 		l := st.LinkInfo(id)
 		for m, srv := range l.Members() {

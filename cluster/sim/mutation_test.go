@@ -65,7 +65,7 @@ var mutations = []mutation{
 	{"referred-without-barrier", "References", "cluster/references.go", "x.n.raiseBarrier(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier, err error) { x.confirm(err) })", "x.confirm(nil)"},
 	{"referred-without-second-look", "References", "cluster/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
 	{"ended-before-it-is-written", "References", "cluster/folds.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
-	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if node&Written != 0 {\n", "	if true {\n"},
+	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if epoch&Written != 0 {\n", "	if true {\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
 	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "b.writeMany(b.destager.runs); err != nil {", "b.writeMany(b.destager.runs); err != nil && false {"},

@@ -23,9 +23,9 @@ import (
 type network struct {
 	e     *engine
 	rng   *rand.Rand
-	edges map[[2]placement.Server]*edge // of each ordered pair
+	edges map[[2]placement.NodeID]*edge // of each ordered pair
 	ends  []*endpoint                   // living processes', by server
-	conns map[[2]placement.Server]*conn // of each pair, lower server first
+	conns map[[2]placement.NodeID]*conn // of each pair, lower server first
 
 	see func(to *machine, m *wire.Message) // if set, it is shown each message that arrives
 
@@ -65,7 +65,7 @@ const (
 )
 
 func newNetwork(e *engine, scale float64) *network {
-	return &network{e: e, scale: scale, rng: e.rng("network"), edges: map[[2]placement.Server]*edge{}, conns: map[[2]placement.Server]*conn{}}
+	return &network{e: e, scale: scale, rng: e.rng("network"), edges: map[[2]placement.NodeID]*edge{}, conns: map[[2]placement.NodeID]*conn{}}
 }
 
 // scaled draws a time-out.
@@ -74,8 +74,8 @@ func (n *network) scaled(least, most time.Duration) time.Duration {
 }
 
 // edge returns the way from a to b.
-func (n *network) edge(a, b placement.Server) *edge {
-	k := [2]placement.Server{a, b}
+func (n *network) edge(a, b placement.NodeID) *edge {
+	k := [2]placement.NodeID{a, b}
 	if n.edges[k] == nil {
 		n.edges[k] = &edge{}
 	}
@@ -87,27 +87,27 @@ type endpoint struct {
 	n           *network
 	m           *machine
 	life        *life
-	self        placement.Server
+	self        placement.NodeID
 	incarnation uint64
 	pool        *slab.Pool
 	handler     handler
-	peers       []placement.Server
-	queued      map[placement.Server]int64
-	raftLast    map[placement.Server]time.Duration
+	peers       []placement.NodeID
+	queued      map[placement.NodeID]int64
+	raftLast    map[placement.NodeID]time.Duration
 	closed      bool
 	sent, bytes uint64
 }
 
 // handler is what a process's transport tells it: see cluster.Handler.
 type handler interface {
-	Receive(from placement.Server, incarnation uint64, m *wire.Message)
-	Up(peer placement.Server, incarnation uint64)
-	Down(peer placement.Server)
+	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
+	Up(peer placement.NodeID, incarnation uint64)
+	Down(peer placement.NodeID)
 }
 
 // attach makes the transport of a process.
-func (n *network) attach(m *machine, l *life, self placement.Server, pool *slab.Pool, h handler) *endpoint {
-	p := &endpoint{n: n, m: m, life: l, self: self, pool: pool, handler: h, queued: map[placement.Server]int64{}, raftLast: map[placement.Server]time.Duration{}}
+func (n *network) attach(m *machine, l *life, self placement.NodeID, pool *slab.Pool, h handler) *endpoint {
+	p := &endpoint{n: n, m: m, life: l, self: self, pool: pool, handler: h, queued: map[placement.NodeID]int64{}, raftLast: map[placement.NodeID]time.Duration{}}
 	n.ends = slices.DeleteFunc(n.ends, func(o *endpoint) bool { return o.self == self })
 	n.ends = append(n.ends, p)
 	slices.SortFunc(n.ends, func(a, b *endpoint) int { return int(a.self) - int(b.self) })
@@ -115,7 +115,7 @@ func (n *network) attach(m *machine, l *life, self placement.Server, pool *slab.
 }
 
 // setPeers says whom to talk to.
-func (p *endpoint) setPeers(peers []placement.Server) {
+func (p *endpoint) setPeers(peers []placement.NodeID) {
 	p.peers = slices.Clone(peers)
 	slices.Sort(p.peers)
 	for _, o := range p.n.ends {
@@ -153,8 +153,8 @@ func (n *network) detach(p *endpoint, least, most time.Duration) {
 	}
 }
 
-func pair(a, b placement.Server) [2]placement.Server {
-	return [2]placement.Server{min(a, b), max(a, b)}
+func pair(a, b placement.NodeID) [2]placement.NodeID {
+	return [2]placement.NodeID{min(a, b), max(a, b)}
 }
 
 func (c *conn) side(p *endpoint) int {
@@ -264,7 +264,7 @@ func (n *network) closeSide(c *conn, side int, d time.Duration) {
 	})
 }
 
-func (n *network) redial(k [2]placement.Server) {
+func (n *network) redial(k [2]placement.NodeID) {
 	var found [2]*endpoint
 	for _, p := range n.ends {
 		for i := range k {
@@ -279,7 +279,7 @@ func (n *network) redial(k [2]placement.Server) {
 }
 
 // Send never calls back: what happens, happens in a later event.
-func (p *endpoint) Send(to placement.Server, m *wire.Message) bool {
+func (p *endpoint) Send(to placement.NodeID, m *wire.Message) bool {
 	if p.life.over || p.closed {
 		return false
 	}
@@ -300,7 +300,7 @@ func (p *endpoint) Send(to placement.Server, m *wire.Message) bool {
 	return true
 }
 
-func (p *endpoint) encode(to placement.Server, m *wire.Message) []byte {
+func (p *endpoint) encode(to placement.NodeID, m *wire.Message) []byte {
 	m.Sent = p.m.clock.now().Truncate(time.Microsecond)
 	frame, err := m.AppendFrame(nil)
 	if err != nil {
@@ -315,7 +315,7 @@ func (p *endpoint) encode(to placement.Server, m *wire.Message) []byte {
 	return frame
 }
 
-func (n *network) delay(from, to placement.Server) time.Duration {
+func (n *network) delay(from, to placement.NodeID) time.Duration {
 	d := between(n.rng, 40*time.Microsecond, 250*time.Microsecond)
 	if n.rng.IntN(50) == 0 {
 		d *= 20
@@ -374,7 +374,7 @@ func (n *network) deliver(from, to *endpoint, frame []byte, sent time.Duration, 
 
 // sendRaft carries the raft class: in order for each pair, but anything may be
 // lost, and nobody is told.
-func (p *endpoint) sendRaft(to placement.Server, m *wire.Message) bool {
+func (p *endpoint) sendRaft(to placement.NodeID, m *wire.Message) bool {
 	n := p.n
 	if !slices.Contains(p.peers, to) {
 		return false
@@ -409,7 +409,7 @@ func (p *endpoint) sendRaft(to placement.Server, m *wire.Message) bool {
 
 // cut stops what goes from a to b, raft class included or not. Data connections
 // through it are given up after a while unless it heals before.
-func (n *network) cut(a, b placement.Server, raftToo bool) {
+func (n *network) cut(a, b placement.NodeID, raftToo bool) {
 	edge := n.edge(a, b)
 	edge.cut, edge.cutRaft = true, edge.cutRaft || raftToo
 	if c := n.conns[pair(a, b)]; c != nil {
@@ -424,7 +424,7 @@ func (n *network) cut(a, b placement.Server, raftToo bool) {
 }
 
 // heal ends a cut and lets go what it held.
-func (n *network) heal(a, b placement.Server) {
+func (n *network) heal(a, b placement.NodeID) {
 	edge := n.edge(a, b)
 	*edge = edge0
 	if c := n.conns[pair(a, b)]; c != nil {
@@ -439,7 +439,7 @@ func (n *network) heal(a, b placement.Server) {
 var edge0 edge
 
 // reset loses the connection of a pair: whatever is under way is gone.
-func (n *network) reset(a, b placement.Server) {
+func (n *network) reset(a, b placement.NodeID) {
 	if c := n.conns[pair(a, b)]; c != nil {
 		n.teardown(c, 0, 30*time.Millisecond)
 	}

@@ -10,11 +10,11 @@ import (
 )
 
 // talker is a process that only has connections.
-type talker struct{ up map[placement.Server]bool }
+type talker struct{ up map[placement.NodeID]bool }
 
-func (t *talker) Receive(placement.Server, uint64, *wire.Message) {}
-func (t *talker) Up(p placement.Server, _ uint64)                 { t.up[p] = true }
-func (t *talker) Down(p placement.Server)                         { delete(t.up, p) }
+func (t *talker) Receive(placement.NodeID, uint64, *wire.Message) {}
+func (t *talker) Up(p placement.NodeID, _ uint64)                 { t.up[p] = true }
+func (t *talker) Down(p placement.NodeID)                         { delete(t.up, p) }
 
 // TestRestartWhileDialling: whoever starts again while another one still dials
 // the process before it gets a connection in the end.
@@ -22,11 +22,11 @@ func TestRestartWhileDialling(t *testing.T) {
 	s := newSim(Config{Seed: 1})
 	pool := slab.New(1 << 20)
 	defer pool.Discard()
-	start := func(id placement.Server) *talker {
-		m, o := s.machine(id), &talker{map[placement.Server]bool{}}
+	start := func(id placement.NodeID) *talker {
+		m, o := s.machine(id), &talker{map[placement.NodeID]bool{}}
 		m.life = &life{}
 		m.ends = s.net.attach(m, m.life, id, pool, o)
-		m.ends.setPeers([]placement.Server{1, 2})
+		m.ends.setPeers([]placement.NodeID{1, 2})
 		m.ends.SetIncarnation(1)
 		return o
 	}

@@ -69,7 +69,7 @@ func TestCollectedDespiteLoss(t *testing.T) {
 		x.carryOut(opWrite, x.off+3*stripeBytes, placement.BlockSize)
 		x.e.run(x.e.now + 2*time.Second) // it is destaged
 		head := x.head()
-		for _, id := range x.state().LinkServers(x.link) {
+		for _, id := range x.state().LinkNodes(x.link) {
 			x.machine(id).brick.trouble = func(op vfs.Op) verdict {
 				if op.Len > placement.BlockSize {
 					return verdict{}

@@ -239,7 +239,7 @@ func (x *mapper) cut(a *area, then func()) {
 			end(errBusy)
 			return
 		}
-		w.node.CutAsync([]cluster.CutDisk{{Disk: d.Name, Snapshot: name}}, labels, func(_ *meta.State, err error) { end(harmless(err)) })
+		w.node.SnapshotAsync([]cluster.CutDisk{{Disk: d.Name, Snapshot: name}}, labels, func(_ *meta.State, err error) { end(harmless(err)) })
 	}, func(err error) {
 		if err == nil {
 			x.kept = append(x.kept, &area{a.disk, name, a.off, slices.Clone(a.want)})

@@ -96,7 +96,7 @@ func newSim(cfg Config) *Sim {
 	s.net = newNetwork(s.e, s.cfg.Scale)
 	s.net.see = s.upkeep.see
 	for i := range s.cfg.Machines {
-		s.machines = append(s.machines, newMachine(s, placement.Server(i+1)))
+		s.machines = append(s.machines, newMachine(s, placement.NodeID(i+1)))
 	}
 	s.work = newWorkload(s)
 	s.faults = newNemesis(s, s.cfg.Faults)

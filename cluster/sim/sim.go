@@ -111,10 +111,10 @@ func (s *Sim) tracef(format string, args ...any) {
 	}
 }
 
-func (s *Sim) machine(id placement.Server) *machine { return s.machines[id-1] }
+func (s *Sim) machine(id placement.NodeID) *machine { return s.machines[id-1] }
 
 // reach returns the machine if an initiator could have a session with it.
-func (s *Sim) reach(id placement.Server) *machine {
+func (s *Sim) reach(id placement.NodeID) *machine {
 	if id == 0 {
 		return nil
 	}
@@ -135,9 +135,9 @@ func (s *Sim) reachAny(r *rand.Rand) *machine {
 }
 
 // otherNode draws a node that is not id.
-func (s *Sim) otherNode(id placement.Server, r *rand.Rand) placement.Server {
+func (s *Sim) otherNode(id placement.NodeID, r *rand.Rand) placement.NodeID {
 	for {
-		if o := placement.Server(1 + r.IntN(len(s.machines))); o != id {
+		if o := placement.NodeID(1 + r.IntN(len(s.machines))); o != id {
 			return o
 		}
 	}

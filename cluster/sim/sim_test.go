@@ -209,7 +209,7 @@ func TestCheckFindsBits(t *testing.T) {
 	if s.failed() {
 		t.Fatal(s.report.Failures)
 	}
-	flipped := s.flipBits(s.machine(s.state().LinkServers(s.linkOf(s.work.hot[0] * placement.BlocksPerChunk))[1]))
+	flipped := s.flipBits(s.machine(s.state().LinkNodes(s.linkOf(s.work.hot[0] * placement.BlocksPerChunk))[1]))
 	s.audit()
 	if !s.failed() || !strings.Contains(s.report.Failures[0], "is not as it was written: data") {
 		t.Fatalf("%d bits flipped, and the audit says %q", flipped, s.report.Failures)

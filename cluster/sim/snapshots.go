@@ -66,7 +66,7 @@ func (s *Sim) snapshot(m *machine, done func(*snapshot, error)) {
 	}
 	snap := s.newSnapshot()
 	s.tracef("snapshot %s: through %d", snap.name, m.id)
-	w.node.CutAsync([]cluster.CutDisk{{Disk: diskName, Snapshot: snap.name}}, nil, func(_ *meta.State, err error) {
+	w.node.SnapshotAsync([]cluster.CutDisk{{Disk: diskName, Snapshot: snap.name}}, nil, func(_ *meta.State, err error) {
 		if w.life.over {
 			return
 		}

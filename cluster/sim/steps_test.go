@@ -107,7 +107,7 @@ func (x *scenario) move() {
 // drained reports whether a machine is drained or not, as wanted. If not it asks for that.
 func (x *scenario) drained(m *machine, want bool) bool {
 	via := x.reachAny(x.faults.rng)
-	if via == nil || via.proc.state().Server(m.id).Draining == want {
+	if via == nil || via.proc.state().Node(m.id).Draining == want {
 		return via != nil
 	}
 	x.command(via, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: fmt.Sprint("m", m.id), Off: !want}}})
@@ -148,7 +148,7 @@ func (x *scenario) end() {
 func (x *scenario) head() *machine {
 	x.guests.look()
 	l := x.guests.newest.LinkInfo(x.link)
-	return x.machine(l.Servers[l.Head])
+	return x.machine(l.Nodes[l.Head])
 }
 
 func (x *scenario) places() []meta.ShardPlace {

@@ -34,7 +34,7 @@ func TestSecondAttemptSaysSoHere(t *testing.T) {
 func TestSecondAttemptSaysSoElsewhere(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
 	var said []uint16
-	b.server[2] = func(m *wire.Message) *wire.Message {
+	b.node[2] = func(m *wire.Message) *wire.Message {
 		if said = append(said, uint16(m.Code)); len(said) == 1 {
 			return nil // it was carried out, perhaps, and then the connection broke
 		}

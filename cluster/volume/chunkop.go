@@ -37,7 +37,7 @@ type chunkOp struct {
 	// The coordinator's. Whoever removes the op from a list of the coordinator,
 	// under the list's lock, owns the op.
 	place      opPlace
-	server     placement.Server // who has it, or had it last
+	node       placement.NodeID // who has it, or had it last
 	began      uint32           // coordinator's tick when it was admitted; 0: it never was
 	tries      int
 	inDoubt    bool // an earlier attempt may have taken effect
@@ -53,8 +53,8 @@ type chunkOp struct {
 	second        bool             // it is the later one of the two
 	wide          bool             // a read: the head may fetch from other members what it lacks
 	sent          time.Duration    // when a read's last attempt began; 0: not measured
-	hint          placement.Server // where the last answer redirected to; 0: nowhere
-	avoid         placement.Server // a read: the server that could not serve it the last time
+	hint          placement.NodeID // where the last answer redirected to; 0: nowhere
+	avoid         placement.NodeID // a read: the server that could not serve it the last time
 	slot          int              // a read's place in its command
 	attemptHalves atomic.Int32     // of a local attempt that are over: sendLocal and Done
 	atReplica     bool             // this node's replica has the embedded Op
@@ -105,7 +105,7 @@ func (p *chunkOp) free() {
 	p.Again, p.Lazy, p.Local, p.Age = false, false, false, 0
 	p.held, p.inDoubt, p.wasInDoubt, p.cancelling, p.anew, p.orphan, p.atReplica, p.place, p.cancelErr = false, false, false, false, false, false, false, unlisted, nil
 	p.hedge, p.second, p.wide = nil, false, false
-	p.server, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
+	p.node, p.hint, p.avoid, p.began, p.tries, p.due, p.sent = 0, 0, 0, 0, 0, 0, 0
 	chunkOpPool.Put(p)
 }
 

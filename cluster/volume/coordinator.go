@@ -16,7 +16,7 @@ import (
 // Replica is this node's own part of the links, as the coordinator uses it.
 type Replica interface {
 	Do(*replica.Op)
-	Cancel(id placement.OpID, key placement.Key, done func(status wire.Status, head placement.Server))
+	Cancel(id placement.OpID, key placement.Key, done func(status wire.Status, head placement.NodeID))
 	Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done func(found []replica.MappedChunk, more bool, status wire.Status))
 	Flush(done func(error))
 	Prefetch(placement.Key)
@@ -35,14 +35,14 @@ type Brick interface {
 type Sender interface {
 	// Send reports false if the message has not left and never will. It neither
 	// blocks nor calls back, and keeps references to the data.
-	Send(to placement.Server, m *wire.Message) bool
+	Send(to placement.NodeID, m *wire.Message) bool
 }
 
 // Coordinator is what the volumes of a node share: the ops under way, the choice of the
 // server that each is sent to, and what is known about the servers. Methods are safe
 // for concurrent use.
 type Coordinator struct {
-	self  placement.Server
+	self  placement.NodeID
 	pool  *slab.Pool
 	clock times.Clock
 	times times.Times
@@ -126,7 +126,7 @@ func (l *opList) remove(p *chunkOp) {
 
 // New returns the coordinator of server self. Its commands wait until Start. net is
 // nil if there are no other servers.
-func New(self placement.Server, pool *slab.Pool, clock times.Clock, t times.Times, net Sender) *Coordinator {
+func New(self placement.NodeID, pool *slab.Pool, clock times.Clock, t times.Times, net Sender) *Coordinator {
 	c := &Coordinator{self: self, pool: pool, clock: clock, times: t, net: net}
 	c.messages.New = func() any { return new(wire.Message) }
 	c.volumes.open = map[meta.ID]*Volume{}
@@ -222,7 +222,7 @@ func (c *Coordinator) sendLocal(p *chunkOp, r *route) {
 		c.wait(p)
 		return
 	}
-	p.server, p.atReplica, p.Age, p.wasInDoubt = c.self, true, 0, p.inDoubt
+	p.node, p.atReplica, p.Age, p.wasInDoubt = c.self, true, 0, p.inDoubt
 	p.Op.Local = !p.writes() && !p.wide
 	if p.Lazy = p.Lazy && r.singleCopy(); p.Lazy {
 		p.v.lazy.Store(true)
@@ -270,7 +270,7 @@ func (c *Coordinator) localAttemptEnded(p *chunkOp) {
 }
 
 // sendRemote has another server carry the op out.
-func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.Server) {
+func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.NodeID) {
 	if c.net == nil {
 		c.wait(p)
 		return
@@ -298,7 +298,7 @@ func (c *Coordinator) sendRemote(p *chunkOp, r *route, to placement.Server) {
 	if p.writes() {
 		p.inDoubt = true // until a server says that it had no effect
 	}
-	p.server, p.atReplica, p.Lazy = to, false, false
+	p.node, p.atReplica, p.Lazy = to, false, false
 	c.copies.begin(p)
 	id := p.ID
 	p.Again = true
@@ -362,7 +362,7 @@ const (
 )
 
 // claim removes and returns the op that server has under this id, nil if it has none.
-func (c *Coordinator) claim(id placement.OpID, server placement.Server) *chunkOp {
+func (c *Coordinator) claim(id placement.OpID, node placement.NodeID) *chunkOp {
 	if id.Coordinator != uint32(c.self) || id.Incarnation != c.incarnation.Load() {
 		return nil
 	}
@@ -370,7 +370,7 @@ func (c *Coordinator) claim(id placement.OpID, server placement.Server) *chunkOp
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.by[id.Number]
-	if p == nil || p.server != server || p.atReplica {
+	if p == nil || p.node != node || p.atReplica {
 		return nil
 	}
 	c.untrack(s, p)
@@ -378,20 +378,20 @@ func (c *Coordinator) claim(id placement.OpID, server placement.Server) *chunkOp
 }
 
 // sendFailed handles an attempt whose message has not left and never will.
-func (c *Coordinator) sendFailed(id placement.OpID, server placement.Server) {
-	if p := c.claim(id, server); p != nil {
+func (c *Coordinator) sendFailed(id placement.OpID, node placement.NodeID) {
+	if p := c.claim(id, node); p != nil {
 		c.copies.end(p, c, false)
 		if !p.cancelling {
 			p.inDoubt = p.wasInDoubt
 		}
-		p.avoid = server
+		p.avoid = node
 		c.wait(p)
 	}
 }
 
 // Receive gets a Reply, CancelReply or MappedReply. Its data are lent until it
 // returns, unless they are retained.
-func (c *Coordinator) Receive(from placement.Server, m *wire.Message) {
+func (c *Coordinator) Receive(from placement.NodeID, m *wire.Message) {
 	switch m.Kind {
 	case wire.Reply:
 		c.receiveReply(from, m)
@@ -403,7 +403,7 @@ func (c *Coordinator) Receive(from placement.Server, m *wire.Message) {
 }
 
 // receiveReply handles another server's answer to an attempt.
-func (c *Coordinator) receiveReply(from placement.Server, m *wire.Message) {
+func (c *Coordinator) receiveReply(from placement.NodeID, m *wire.Message) {
 	c.copies.setQueue(from, m.Load)
 	p := c.claim(m.Op, from)
 	if p == nil {
@@ -463,17 +463,17 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 		return
 	}
 	p.Bufs.Release()
-	p.Again, p.avoid = true, p.server
+	p.Again, p.avoid = true, p.node
 	if !p.cancelling {
 		p.inDoubt = p.wasInDoubt // this attempt had no effect, except as said below
 	}
 	switch p.Status {
 	case wire.Redirect, wire.MissingHere:
 		c.counts.redirects.Add(1)
-		if p.hint = p.Head; p.hint == p.server {
+		if p.hint = p.Head; p.hint == p.node {
 			p.hint = 0
 			if !p.writes() && !p.wide { // the head itself lacks blocks: it is to fetch them, or to say that nobody has them
-				p.hint, p.wide = p.server, true
+				p.hint, p.wide = p.node, true
 			}
 		}
 		if p.hint != 0 && p.tries < redirectsMax {
@@ -505,7 +505,7 @@ func (c *Coordinator) attemptEnded(p *chunkOp) {
 // op's chunk: then no retry can help.
 func (c *Coordinator) diskFailed(p *chunkOp) error {
 	h, r := c.localNode.Load(), p.route()
-	if p.server != c.self || h == nil || !r.singleCopy() {
+	if p.node != c.self || h == nil || !r.singleCopy() {
 		return nil
 	}
 	return h.Failed(r.link)
@@ -515,7 +515,7 @@ func (c *Coordinator) diskFailed(p *chunkOp) error {
 // opened.
 func (c *Coordinator) missing(p *chunkOp) bool {
 	h, r := c.localNode.Load(), p.route()
-	return p.server == c.self && h != nil && r.singleCopy() && h.Missing(r.link) != nil
+	return p.node == c.self && h != nil && r.singleCopy() && h.Missing(r.link) != nil
 }
 
 // redirectsMax is how many redirects an op follows at once. Beyond, it waits a little

@@ -59,35 +59,35 @@ func (c *handClock) step(limit time.Duration) bool {
 // bench is a coordinator, number 1, with a network that is a queue, a clock that
 // goes by hand, and members that answer as the test says.
 type bench struct {
-	t      *testing.T
-	clock  handClock
-	c      *Coordinator
-	v      *Volume
-	local  *fakeMember
-	server map[placement.Server]func(m *wire.Message) *wire.Message // nil: no answer
-	down   map[placement.Server]bool
-	queue  []func()
-	sent   []string
-	ops    []placement.OpID
+	t     *testing.T
+	clock handClock
+	c     *Coordinator
+	v     *Volume
+	local *fakeMember
+	node  map[placement.NodeID]func(m *wire.Message) *wire.Message // nil: no answer
+	down  map[placement.NodeID]bool
+	queue []func()
+	sent  []string
+	ops   []placement.OpID
 }
 
-func newBench(t *testing.T, scheme placement.Scheme, servers ...placement.Server) *bench {
-	b := &bench{t: t, server: map[placement.Server]func(*wire.Message) *wire.Message{}, down: map[placement.Server]bool{}, local: newFake(t)}
+func newBench(t *testing.T, scheme placement.Scheme, nodes ...placement.NodeID) *bench {
+	b := &bench{t: t, node: map[placement.NodeID]func(*wire.Message) *wire.Message{}, down: map[placement.NodeID]bool{}, local: newFake(t)}
 	b.clock.now = time.Hour
 	b.local.deliver = func(f func()) { b.queue = append(b.queue, f) }
 	b.c = New(1, b.local.pool, &b.clock, times.Default(), b)
-	b.c.copies.grow([]placement.Server{1, 2, 3, 4})
-	for _, s := range servers {
+	b.c.copies.grow([]placement.NodeID{1, 2, 3, 4})
+	for _, s := range nodes {
 		b.c.Up(s)
 	}
 	b.c.SetLocal(b.local, b.local)
 	b.c.Start(9)
-	b.v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, testRoutes(scheme, servers...))
+	b.v = newVolume(b.c, &meta.Disk{Size: 1 << 30, BlockSize: 512, Family: 3, Epoch: 1, FirstEpoch: 1, VVer: 5}, testRoutes(scheme, nodes...))
 	return b
 }
 
 // Send implements sender.
-func (b *bench) Send(to placement.Server, m *wire.Message) bool {
+func (b *bench) Send(to placement.NodeID, m *wire.Message) bool {
 	b.sent = append(b.sent, m.Kind.String())
 	b.ops = append(b.ops, m.Op)
 	if b.down[to] {
@@ -102,7 +102,7 @@ func (b *bench) Send(to placement.Server, m *wire.Message) bool {
 		if _, err := got.DecodeFrame(frame, b.local.pool); err != nil {
 			b.t.Fatal(err)
 		}
-		if f := b.server[to]; f != nil {
+		if f := b.node[to]; f != nil {
 			if reply := f(got); reply != nil {
 				reply.Op = got.Op
 				b.queue = append(b.queue, func() { b.receive(to, reply) })
@@ -113,7 +113,7 @@ func (b *bench) Send(to placement.Server, m *wire.Message) bool {
 	return true
 }
 
-func (b *bench) receive(from placement.Server, m *wire.Message) {
+func (b *bench) receive(from placement.NodeID, m *wire.Message) {
 	b.c.Receive(from, m)
 	m.Data.Release()
 }
@@ -144,7 +144,7 @@ func status(s wire.Status) func(*wire.Message) *wire.Message {
 }
 
 // headOf finds a chunk whose head is a server.
-func (b *bench) chunkAt(head placement.Server) uint64 {
+func (b *bench) chunkAt(head placement.NodeID) uint64 {
 	r := b.v.state.Load().routes
 	for c := placement.Chunk(0); ; c++ {
 		if r.linkOf(3, c).head() == head {
@@ -175,7 +175,7 @@ func pending[T any](b *bench, ch <-chan T) {
 func TestWriteAtHead(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	data := volumetest.Pattern(1, 5*512)
-	b.server[2] = func(m *wire.Message) *wire.Message {
+	b.node[2] = func(m *wire.Message) *wire.Message {
 		if m.Kind != wire.Write || m.From != 512 || m.To != 6*512 || !m.Verify() || m.VVer != 5 || m.Ver != 1 || m.Key != (placement.Key{Family: 3, Node: 1, Chunk: m.Key.Chunk}) || m.Code != 0 {
 			t.Errorf("%v: %+v", m, m)
 		}
@@ -204,7 +204,7 @@ func bytesOf(refs cache.Refs) (out [][]byte) {
 func TestResendKeepsTheIdentity(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
 	n := 0
-	b.server[2] = func(m *wire.Message) *wire.Message {
+	b.node[2] = func(m *wire.Message) *wire.Message {
 		n++
 		if (m.Code == replica.CodeAgain) != (n > 1) {
 			t.Errorf("attempt %d: code %d", n, m.Code)
@@ -221,7 +221,7 @@ func TestResendKeepsTheIdentity(t *testing.T) {
 		r.Head = 3
 		return r
 	}
-	b.server[3] = status(wire.OK)
+	b.node[3] = status(wire.OK)
 	ch := volumetest.Write(b.v, b.chunkAt(2), volumetest.Pattern(1, 4096), false)
 	b.run(200 * time.Millisecond)
 	pending(b, ch)
@@ -263,10 +263,10 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, placement.Mirror, 2, 3, 4)
-			b.server[2], b.down[2] = c.server, c.down
+			b.node[2], b.down[2] = c.server, c.down
 			var last time.Duration // of a message that asks for a write
 			if c.server != nil {
-				b.server[2] = func(m *wire.Message) *wire.Message {
+				b.node[2] = func(m *wire.Message) *wire.Message {
 					if m.Kind == wire.Write {
 						last = b.clock.now
 					}
@@ -303,7 +303,7 @@ func TestCommandsAgeEndsIt(t *testing.T) {
 // (R13).
 func TestWaitingForALockAges(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
-	b.server[2] = func(m *wire.Message) *wire.Message {
+	b.node[2] = func(m *wire.Message) *wire.Message {
 		if m.Kind == wire.Cancel {
 			return status(wire.Canceled)(m)
 		}
@@ -337,7 +337,7 @@ func TestLateAnswers(t *testing.T) {
 	b.c.Down(2)
 	b.receive(2, late)
 	pending(b, ch)
-	b.server[2] = status(wire.OK)
+	b.node[2] = status(wire.OK)
 	b.c.Up(2)
 	b.run(time.Millisecond)
 	if err := result(b, ch); err != nil {
@@ -366,7 +366,7 @@ func TestOldVVer(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, placement.Mirror, 2, 3, 4)
 			vver := uint64(6)
-			b.server[2] = func(m *wire.Message) *wire.Message {
+			b.node[2] = func(m *wire.Message) *wire.Message {
 				switch {
 				case m.Kind == wire.Cancel:
 					return status(wire.Canceled)(m)
@@ -414,9 +414,9 @@ func TestReadTriesTheOtherCopy(t *testing.T) {
 		"short": func(m *wire.Message) *wire.Message { r := serve(m); r.Zeros &^= 1 << 5; return r },
 	} {
 		tried := 0
-		b.server[2], b.server[3] = first, serve
-		other := b.server[2]
-		b.server[2] = func(m *wire.Message) *wire.Message { tried++; return other(m) }
+		b.node[2], b.node[3] = first, serve
+		other := b.node[2]
+		b.node[2] = func(m *wire.Message) *wire.Message { tried++; return other(m) }
 		for range 20 {
 			ch := volumetest.Read(b.v, b.chunkAt(2)+512, 16*4096-1024)
 			b.run(20 * time.Millisecond)
@@ -437,10 +437,10 @@ func TestReadTriesTheOtherCopy(t *testing.T) {
 // a while.
 func TestSlowCopyIsLeft(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
-	count := map[placement.Server]int{}
-	late := map[placement.Server]time.Duration{2: 100 * time.Millisecond, 3: time.Millisecond}
-	for _, s := range []placement.Server{2, 3} {
-		b.server[s] = func(m *wire.Message) *wire.Message {
+	count := map[placement.NodeID]int{}
+	late := map[placement.NodeID]time.Duration{2: 100 * time.Millisecond, 3: time.Millisecond}
+	for _, s := range []placement.NodeID{2, 3} {
+		b.node[s] = func(m *wire.Message) *wire.Message {
 			count[s]++
 			r := status(wire.OK)(m)
 			r.Zeros, r.Op = wire.SpanMask(m.From, m.To), m.Op
@@ -478,7 +478,7 @@ func TestLocalMemberHangs(t *testing.T) {
 	var held []func()
 	b.local.deliver = func(f func()) { held = append(held, f) }
 	b.local.deliverRead = b.local.deliver
-	b.server[2] = func(*wire.Message) *wire.Message { return nil }
+	b.node[2] = func(*wire.Message) *wire.Message { return nil }
 	w := volumetest.Write(b.v, b.chunkAt(1), volumetest.Pattern(1, 4096), false)
 	r := volumetest.Read(b.v, b.chunkAt(1)+8192, 4096)
 	b.run(6 * time.Second)
@@ -507,8 +507,8 @@ func TestLongZeroFollowsHeads(t *testing.T) {
 	zeroed := map[placement.Chunk]int{}
 	asked := 0
 	var moved bool
-	for _, s := range []placement.Server{2, 3, 4} {
-		b.server[s] = func(m *wire.Message) *wire.Message {
+	for _, s := range []placement.NodeID{2, 3, 4} {
+		b.node[s] = func(m *wire.Message) *wire.Message {
 			if m.Kind != wire.Mapped {
 				zeroed[m.Key.Chunk]++
 				return status(wire.OK)(m)

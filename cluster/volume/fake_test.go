@@ -21,7 +21,7 @@ import (
 // how things end.
 type fakeMember struct {
 	t    testing.TB
-	self placement.Server
+	self placement.NodeID
 	pool *slab.Pool
 
 	mu     sync.Mutex
@@ -280,7 +280,7 @@ func (f *fakeMember) read(op *replica.Op) {
 	op.Done(op)
 }
 
-func (f *fakeMember) Cancel(id placement.OpID, _ placement.Key, done func(wire.Status, placement.Server)) {
+func (f *fakeMember) Cancel(id placement.OpID, _ placement.Key, done func(wire.Status, placement.NodeID)) {
 	f.mu.Lock()
 	r, ended := f.ended[id]
 	f.mu.Unlock()
@@ -356,9 +356,9 @@ func (f *fakeMember) fail(err error) {
 func oneServer() *routes { return testRoutes(placement.Stripe, 1) }
 
 // testRoutes are the routes of a gmap over servers as they begin.
-func testRoutes(scheme placement.Scheme, servers ...placement.Server) *routes {
+func testRoutes(scheme placement.Scheme, nodes ...placement.NodeID) *routes {
 	var places []placement.Place
-	for _, s := range servers {
+	for _, s := range nodes {
 		places = append(places, placement.Place{Server: s})
 	}
 	g, err := placement.New(1, scheme, places)
@@ -373,7 +373,7 @@ func routesAtFirst(g *placement.GMap) *routes {
 	links := make([]route, g.NumLinks)
 	for p := range links {
 		m := g.Members(uint32(p))
-		links[p] = route{link: placement.LinkID{GMap: 1, Position: uint32(p)}, servers: m,
+		links[p] = route{link: placement.LinkID{GMap: 1, Position: uint32(p)}, nodes: m,
 			Config: placement.Config{Ver: 1, InSync: placement.MembersOf(len(m))}}
 	}
 	return routesOf(g, links)
@@ -388,7 +388,7 @@ func volumeOver(m interface {
 	Brick
 }, pool *slab.Pool, size uint64, blockSize int, writeBack bool) *Volume {
 	c := New(1, pool, times.Real{}, times.Default().Scale(100), nil) // on a machine that stands still no command gets too old
-	c.copies.grow([]placement.Server{1})
+	c.copies.grow([]placement.NodeID{1})
 	c.SetLocal(m, m)
 	c.Start(9)
 	return newVolume(c, &meta.Disk{Size: size, BlockSize: blockSize, WriteBack: writeBack, Family: 3, Epoch: 1, FirstEpoch: 1}, oneServer())

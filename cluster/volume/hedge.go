@@ -93,10 +93,10 @@ func (c *Coordinator) secondOp(p *chunkOp, now time.Duration) *chunkOp {
 	if p.sent == 0 || p.hedge != nil || p.cancelling || r.InSync.Len() < 2 {
 		return nil
 	}
-	var to placement.Server
-	for i, id := range r.servers {
+	var to placement.NodeID
+	for i, id := range r.nodes {
 		s := c.copies.of(id)
-		if id == p.server || !r.InSync.Has(placement.Member(i)) || s == nil || id != c.self && !s.up.Load() || time.Duration(s.avoidUntil.Load()) > now {
+		if id == p.node || !r.InSync.Has(placement.Member(i)) || s == nil || id != c.self && !s.up.Load() || time.Duration(s.avoidUntil.Load()) > now {
 			continue
 		}
 		if now-p.sent >= max(s.lateAfter(), lateMin) {

@@ -16,10 +16,10 @@ import (
 // readBench is a bench whose servers answer reads with what the test says, as
 // late as it says.
 // Server 1 is the bench itself, which has the blocks in memory.
-func readBench(t *testing.T, servers []placement.Server, late func(s placement.Server, m *wire.Message) (time.Duration, wire.Status)) *bench {
-	b := newBench(t, placement.Mirror, servers...)
-	for _, s := range servers {
-		b.server[s] = func(m *wire.Message) *wire.Message {
+func readBench(t *testing.T, nodes []placement.NodeID, late func(s placement.NodeID, m *wire.Message) (time.Duration, wire.Status)) *bench {
+	b := newBench(t, placement.Mirror, nodes...)
+	for _, s := range nodes {
+		b.node[s] = func(m *wire.Message) *wire.Message {
 			d, st := late(s, m)
 			if d < 0 {
 				return nil
@@ -74,8 +74,8 @@ func TestHedge(t *testing.T) {
 		{"the second never answers", 50 * time.Millisecond, -1, wire.OK, 50 * time.Millisecond, 51 * time.Millisecond, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var asked []placement.Server
-			b := readBench(t, []placement.Server{2, 3, 4}, func(s placement.Server, _ *wire.Message) (time.Duration, wire.Status) {
+			var asked []placement.NodeID
+			b := readBench(t, []placement.NodeID{2, 3, 4}, func(s placement.NodeID, _ *wire.Message) (time.Duration, wire.Status) {
 				if asked = append(asked, s); len(asked) == 1 {
 					return c.first, wire.OK
 				}
@@ -117,7 +117,7 @@ func TestHedge(t *testing.T) {
 // few that were saved up.
 func TestHedgesArePaidFor(t *testing.T) {
 	asked := 0
-	b := readBench(t, []placement.Server{2, 3, 4}, func(placement.Server, *wire.Message) (time.Duration, wire.Status) {
+	b := readBench(t, []placement.NodeID{2, 3, 4}, func(placement.NodeID, *wire.Message) (time.Duration, wire.Status) {
 		asked++
 		return 100 * time.Millisecond, wire.OK
 	})
@@ -156,7 +156,7 @@ func TestHedgesUnderTrouble(t *testing.T) {
 	}
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		b := readBench(t, []placement.Server{1, 2, 3}, func(placement.Server, *wire.Message) (time.Duration, wire.Status) {
+		b := readBench(t, []placement.NodeID{1, 2, 3}, func(placement.NodeID, *wire.Message) (time.Duration, wire.Status) {
 			st := wire.OK
 			switch rng.IntN(10) {
 			case 0:
@@ -194,7 +194,7 @@ func TestHedgesUnderTrouble(t *testing.T) {
 			b.run(time.Duration(rng.IntN(8)) * time.Millisecond)
 			switch rng.IntN(60) {
 			case 0:
-				s := placement.Server(2 + rng.IntN(2))
+				s := placement.NodeID(2 + rng.IntN(2))
 				b.c.Down(s)
 				b.c.Up(s)
 			case 1:
@@ -221,7 +221,7 @@ func TestHedgesCutTheTail(t *testing.T) {
 	const reads, usual, late = 2000, time.Millisecond, 250 * time.Millisecond
 	tail := func(paid uint64) (p999 time.Duration, hedges, wins uint64) {
 		answers := 0
-		b := readBench(t, []placement.Server{2, 3, 4}, func(placement.Server, *wire.Message) (time.Duration, wire.Status) {
+		b := readBench(t, []placement.NodeID{2, 3, 4}, func(placement.NodeID, *wire.Message) (time.Duration, wire.Status) {
 			if answers++; answers%150 == 0 {
 				return late, wire.OK
 			}

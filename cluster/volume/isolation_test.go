@@ -18,29 +18,29 @@ func TestCutOff(t *testing.T) {
 	const down, up = false, true
 	for _, c := range []struct {
 		name   string
-		live   []placement.Server
+		live   []placement.NodeID
 		two    bool          // whether server 2, the head, can be reached
 		three  bool          // server 3, which has the other copy
 		since  time.Duration // began before the command did
 		read   bool
 		cutOff bool
 	}{
-		{"the head lives", []placement.Server{2, 3}, down, up, time.Minute, false, true},
-		{"the head lives, and was lost with the command on its way", []placement.Server{2, 3}, down, up, 0, false, true},
-		{"the head was lost a moment ago", []placement.Server{2, 3}, down, up, -2 * time.Second, false, false},
+		{"the head lives", []placement.NodeID{2, 3}, down, up, time.Minute, false, true},
+		{"the head lives, and was lost with the command on its way", []placement.NodeID{2, 3}, down, up, 0, false, true},
+		{"the head was lost a moment ago", []placement.NodeID{2, 3}, down, up, -2 * time.Second, false, false},
 		{"nobody lives", nil, down, down, time.Minute, false, false},
-		{"the other copy lives", []placement.Server{3}, down, up, time.Minute, false, false},
-		{"the head is there and busy", []placement.Server{2, 3}, up, down, time.Minute, false, false},
-		{"a read, both live", []placement.Server{2, 3}, down, down, time.Minute, true, true},
-		{"a read, one lives", []placement.Server{3}, down, down, time.Minute, true, true},
+		{"the other copy lives", []placement.NodeID{3}, down, up, time.Minute, false, false},
+		{"the head is there and busy", []placement.NodeID{2, 3}, up, down, time.Minute, false, false},
+		{"a read, both live", []placement.NodeID{2, 3}, down, down, time.Minute, true, true},
+		{"a read, one lives", []placement.NodeID{3}, down, down, time.Minute, true, true},
 		{"a read, none lives", nil, down, down, time.Minute, true, false},
-		{"a read, one is there and busy", []placement.Server{2, 3}, down, up, time.Minute, true, false},
+		{"a read, one is there and busy", []placement.NodeID{2, 3}, down, up, time.Minute, true, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, placement.Mirror, 2, 3, 4)
 			b.c.copies.setLive(c.live, b.clock.now-time.Minute)
-			b.server[2], b.server[3] = status(wire.TooOld), status(wire.TooOld)
-			set := func(id placement.Server, up bool) {
+			b.node[2], b.node[3] = status(wire.TooOld), status(wire.TooOld)
+			set := func(id placement.NodeID, up bool) {
 				if !up {
 					b.down[id] = true
 					b.c.Down(id)

@@ -34,7 +34,7 @@ func lapsed(b *bench, what string, err error) {
 // The end of the lease ends every command at once, wherever its parts are (R5).
 func TestLapseEndsCommands(t *testing.T) {
 	b := newBench(t, placement.Mirror, 1, 2, 3)
-	b.server[2] = func(*wire.Message) *wire.Message { return nil }
+	b.node[2] = func(*wire.Message) *wire.Message { return nil }
 	b.down[3] = true
 	b.local.deliverRead = b.local.deliver
 	away, here, down := b.chunkAt(2), b.chunkAt(1), b.chunkAt(3)
@@ -78,7 +78,7 @@ func TestNothingOvertakesAnOrphan(t *testing.T) {
 		b := newBench(t, placement.Mirror, 2, 3, 4)
 		var got []string
 		answer := false
-		b.server[2] = func(m *wire.Message) *wire.Message {
+		b.node[2] = func(m *wire.Message) *wire.Message {
 			got = append(got, m.Kind.String())
 			switch {
 			case m.Kind == wire.Write && len(got) > 1:
@@ -118,7 +118,7 @@ func TestNothingOvertakesAnOrphan(t *testing.T) {
 // effect (R13), and what waits for it goes on, or is too old itself.
 func TestOrphanAges(t *testing.T) {
 	b := newBench(t, placement.Mirror, 2, 3, 4)
-	b.server[2] = func(m *wire.Message) *wire.Message { return nil }
+	b.node[2] = func(m *wire.Message) *wire.Message { return nil }
 	at := b.chunkAt(2)
 	began := b.clock.now
 	first := volumetest.Write(b.v, at, volumetest.Pattern(1, 4096), false)
@@ -128,7 +128,7 @@ func TestOrphanAges(t *testing.T) {
 	b.leased()
 	b.run(2 * time.Second)
 	var sent time.Duration
-	b.server[2] = func(m *wire.Message) *wire.Message {
+	b.node[2] = func(m *wire.Message) *wire.Message {
 		if m.Kind == wire.Write {
 			sent = b.clock.now
 			return status(wire.OK)(m)

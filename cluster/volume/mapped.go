@@ -19,7 +19,7 @@ type pendingCalls struct {
 
 type pendingCall struct {
 	id   placement.OpID
-	to   placement.Server
+	to   placement.NodeID
 	done func(found []replica.MappedChunk, more bool, status wire.Status)
 }
 
@@ -48,7 +48,7 @@ func (a *pendingCalls) remove(which func(*pendingCall) bool) (out []*pendingCall
 }
 
 // down ends the calls that a server will not answer any more.
-func (a *pendingCalls) down(peer placement.Server) {
+func (a *pendingCalls) down(peer placement.NodeID) {
 	for _, q := range a.remove(func(q *pendingCall) bool { return q.to == peer }) {
 		q.done(nil, false, wire.NotReady)
 	}
@@ -90,14 +90,14 @@ func (c *Coordinator) listMapped(h *headLinks, key placement.Key, since placemen
 }
 
 // callEnded removes a call and tells its caller the answer.
-func (c *Coordinator) callEnded(id placement.OpID, from placement.Server, found []replica.MappedChunk, more bool, status wire.Status) {
+func (c *Coordinator) callEnded(id placement.OpID, from placement.NodeID, found []replica.MappedChunk, more bool, status wire.Status) {
 	for _, q := range c.calls.remove(func(q *pendingCall) bool { return q.id == id && q.to == from }) {
 		q.done(found, more, status)
 	}
 }
 
 // receiveMapped handles another server's answer.
-func (c *Coordinator) receiveMapped(from placement.Server, m *wire.Message) {
+func (c *Coordinator) receiveMapped(from placement.NodeID, m *wire.Message) {
 	if m.Status != wire.OK {
 		c.callEnded(m.Op, from, nil, false, m.Status)
 		return

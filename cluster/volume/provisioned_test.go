@@ -38,8 +38,8 @@ func TestHeadsAreAskedForAllTheyLead(t *testing.T) {
 		for c := range 40 { // a run of more than what is asked for first
 			data[300+c] = placement.Full
 		}
-		for _, s := range []placement.Server{2, 3, 4} {
-			b.server[s] = func(m *wire.Message) *wire.Message {
+		for _, s := range []placement.NodeID{2, 3, 4} {
+			b.node[s] = func(m *wire.Message) *wire.Message {
 				links := placement.Positions(m.Body)
 				if !g.Uniform {
 					links = placement.Positions{}

@@ -43,17 +43,17 @@ type copyState struct {
 	avoidUntil  atomic.Int64  // until then
 }
 
-// serversMax bounds the server ids in the table. Those of a real cluster are small.
-const serversMax = 1 << 16
+// nodesMax bounds the server ids in the table. Those of a real cluster are small.
+const nodesMax = 1 << 16
 
 // grow makes room for the servers of a state. One call at a time.
-func (t *copyTable) grow(ids []placement.Server) {
+func (t *copyTable) grow(ids []placement.NodeID) {
 	var list []*copyState
 	if old := t.servers.Load(); old != nil {
 		list = append(list, *old...)
 	}
 	for _, id := range ids {
-		for int(id) >= len(list) && id < serversMax {
+		for int(id) >= len(list) && id < nodesMax {
 			list = append(list, new(copyState))
 		}
 	}
@@ -61,7 +61,7 @@ func (t *copyTable) grow(ids []placement.Server) {
 }
 
 // of returns what is known about a server, or nil.
-func (t *copyTable) of(id placement.Server) *copyState {
+func (t *copyTable) of(id placement.NodeID) *copyState {
 	list := t.servers.Load()
 	if list == nil || int(id) >= len(*list) {
 		return nil
@@ -70,7 +70,7 @@ func (t *copyTable) of(id placement.Server) *copyState {
 }
 
 // setUp says whether there is a connection to a server.
-func (t *copyTable) setUp(id placement.Server, up bool, now time.Duration) {
+func (t *copyTable) setUp(id placement.NodeID, up bool, now time.Duration) {
 	if s := t.of(id); s != nil {
 		if s.up.Swap(up) && !up {
 			s.down.Store(int64(now))
@@ -82,10 +82,10 @@ func (t *copyTable) setUp(id placement.Server, up bool, now time.Duration) {
 }
 
 // setLive says which servers have a lease.
-func (t *copyTable) setLive(ids []placement.Server, now time.Duration) {
+func (t *copyTable) setLive(ids []placement.NodeID, now time.Duration) {
 	if list := t.servers.Load(); list != nil {
 		for id, s := range *list {
-			if live := slices.Contains(ids, placement.Server(id)); !live {
+			if live := slices.Contains(ids, placement.NodeID(id)); !live {
 				s.live.Store(0)
 			} else if s.live.Load() == 0 {
 				s.live.Store(int64(now))
@@ -95,11 +95,11 @@ func (t *copyTable) setLive(ids []placement.Server, now time.Duration) {
 }
 
 // SetLive says which servers have a lease, according to the leader.
-func (c *Coordinator) SetLive(ids []placement.Server) { c.copies.setLive(ids, c.clock.Now()) }
+func (c *Coordinator) SetLive(ids []placement.NodeID) { c.copies.setLive(ids, c.clock.Now()) }
 
 // Isolated reports whether a server has had a lease and been out of this node's reach for
 // so long that it can't be dead.
-func (c *Coordinator) Isolated(id placement.Server) bool {
+func (c *Coordinator) Isolated(id placement.NodeID) bool {
 	s := c.copies.of(id)
 	return s != nil && s.isolated(c.clock.Now(), c.isolatedAfter())
 }
@@ -112,7 +112,7 @@ func (s *copyState) isolated(now, patience time.Duration) bool {
 }
 
 // setQueue records the length of the queue that a server reports.
-func (t *copyTable) setQueue(id placement.Server, l wire.Load) {
+func (t *copyTable) setQueue(id placement.NodeID, l wire.Load) {
 	if s := t.of(id); s != nil {
 		s.queue.Store(l.Queue)
 	}
@@ -124,10 +124,10 @@ func (t *copyTable) begin(p *chunkOp) {
 	if p.writes() || p.cancelling {
 		return
 	}
-	if s := t.of(p.server); s != nil {
+	if s := t.of(p.node); s != nil {
 		s.outstanding.Add(1)
 	}
-	if p.server != p.v.c.self {
+	if p.node != p.v.c.self {
 		p.sent = p.v.c.clock.Now()
 	}
 }
@@ -136,12 +136,12 @@ func (t *copyTable) end(p *chunkOp, c *Coordinator, ok bool) {
 	if p.writes() || p.cancelling {
 		return
 	}
-	s := t.of(p.server)
+	s := t.of(p.node)
 	if s == nil {
 		return
 	}
 	s.outstanding.Add(-1)
-	if p.server == c.self {
+	if p.node == c.self {
 		s.queue.Store(p.Load.Queue)
 	}
 	if p.sent == 0 {
@@ -197,17 +197,17 @@ func (s *copyState) estimate() int64 {
 }
 
 // choose returns the server that a read goes to.
-func (c *Coordinator) choose(p *chunkOp, r *route) placement.Server {
+func (c *Coordinator) choose(p *chunkOp, r *route) placement.NodeID {
 	t := &c.copies
 	n := t.reads.Add(1)
 	if r.InSync.Len() == 1 {
-		return r.servers[r.InSync.First()]
+		return r.nodes[r.InSync.First()]
 	}
 	probe := n%probeEvery == 0
 	now := time.Duration(0)
-	best, least := placement.Server(0), int64(0)
+	best, least := placement.NodeID(0), int64(0)
 	holder := r.holder(p.span.chunk)
-	for i, id := range r.servers {
+	for i, id := range r.nodes {
 		s := t.of(id)
 		if !r.InSync.Has(placement.Member(i)) || s == nil || id == p.avoid || id != c.self && !s.up.Load() {
 			continue
@@ -245,9 +245,9 @@ func (c *Coordinator) choose(p *chunkOp, r *route) placement.Server {
 }
 
 // avoidSlow sends no reads for a while to copies that take far longer than the best.
-func (c *Coordinator) avoidSlow(r *route, best placement.Server) {
+func (c *Coordinator) avoidSlow(r *route, best placement.NodeID) {
 	fastest := c.copies.of(best)
-	for i, id := range r.servers {
+	for i, id := range r.nodes {
 		s := c.copies.of(id)
 		if id == best || s == nil || !r.InSync.Has(placement.Member(i)) || s.avoidUntil.Load() != 0 {
 			continue

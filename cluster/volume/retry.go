@@ -67,10 +67,10 @@ func (c *Coordinator) expire(p *chunkOp) bool {
 // does not: then it is errIsolated.
 func (c *Coordinator) expiryError(p *chunkOp) error {
 	r := p.route()
-	could := []placement.Server{r.head()}
+	could := []placement.NodeID{r.head()}
 	if !p.writes() {
 		could = could[:0]
-		for i, id := range r.servers {
+		for i, id := range r.nodes {
 			if r.InSync.Has(placement.Member(i)) {
 				could = append(could, id)
 			}
@@ -109,9 +109,9 @@ func (c *Coordinator) abandon(p *chunkOp, err error) {
 }
 
 // sendCancel asks the head to cancel the op, or to say that it has been done (R12).
-func (c *Coordinator) sendCancel(p *chunkOp, to placement.Server) {
+func (c *Coordinator) sendCancel(p *chunkOp, to placement.NodeID) {
 	c.counts.cancels.Add(1)
-	p.server, p.atReplica = to, false
+	p.node, p.atReplica = to, false
 	id, link, key := p.ID, p.route().link, p.Key
 	m := c.localReplica()
 	if to == c.self && m == nil || to != c.self && c.net == nil {
@@ -120,7 +120,7 @@ func (c *Coordinator) sendCancel(p *chunkOp, to placement.Server) {
 	}
 	c.track(p)
 	if to == c.self {
-		m.Cancel(id, key, func(status wire.Status, head placement.Server) { c.cancelEnd(to, id, status, head) })
+		m.Cancel(id, key, func(status wire.Status, head placement.NodeID) { c.cancelEnd(to, id, status, head) })
 		return
 	}
 	if !c.net.Send(to, &wire.Message{Kind: wire.Cancel, Op: id, Link: link, Key: key}) {
@@ -129,7 +129,7 @@ func (c *Coordinator) sendCancel(p *chunkOp, to placement.Server) {
 }
 
 // cancelEnd handles the answer to sendCancel.
-func (c *Coordinator) cancelEnd(from placement.Server, id placement.OpID, status wire.Status, head placement.Server) {
+func (c *Coordinator) cancelEnd(from placement.NodeID, id placement.OpID, status wire.Status, head placement.NodeID) {
 	p := c.claim(id, from)
 	if p == nil {
 		return
@@ -210,9 +210,9 @@ func (c *Coordinator) resend(which func(*chunkOp) bool) {
 
 // Down says that the connection to a server is lost. The ops that it had may or may not
 // take effect; they are sent again.
-func (c *Coordinator) Down(peer placement.Server) {
+func (c *Coordinator) Down(peer placement.NodeID) {
 	c.copies.setUp(peer, false, c.clock.Now())
-	for _, p := range c.claimAll(func(p *chunkOp) bool { return p.server == peer && !p.atReplica }) {
+	for _, p := range c.claimAll(func(p *chunkOp) bool { return p.node == peer && !p.atReplica }) {
 		c.copies.end(p, c, false)
 		p.Status, p.avoid = wire.NotReady, peer
 		c.wait(p)
@@ -221,7 +221,7 @@ func (c *Coordinator) Down(peer placement.Server) {
 }
 
 // Up says that there is a connection to a server.
-func (c *Coordinator) Up(peer placement.Server) {
+func (c *Coordinator) Up(peer placement.NodeID) {
 	c.copies.setUp(peer, true, c.clock.Now())
 	c.Wake()
 }
@@ -261,14 +261,14 @@ func (c *Coordinator) onTick() {
 // cancelRequest has what a server must be told to cancel an op that stays tracked.
 type cancelRequest struct {
 	id    placement.OpID
-	to    placement.Server
+	to    placement.NodeID
 	link  placement.LinkID
 	key   placement.Key
 	local bool
 }
 
 func (p *chunkOp) cancelRequest() cancelRequest {
-	return cancelRequest{p.ID, p.server, p.route().link, p.Key, p.atReplica}
+	return cancelRequest{p.ID, p.node, p.route().link, p.Key, p.atReplica}
 }
 
 // cancelAt has a server cancel an op. Whichever answer comes first counts: that to the
@@ -276,7 +276,7 @@ func (p *chunkOp) cancelRequest() cancelRequest {
 func (c *Coordinator) cancelAt(x cancelRequest) {
 	c.counts.cancels.Add(1)
 	if x.local {
-		c.localReplica().Cancel(x.id, x.key, func(wire.Status, placement.Server) {}) // Done comes, too
+		c.localReplica().Cancel(x.id, x.key, func(wire.Status, placement.NodeID) {}) // Done comes, too
 	} else if !c.net.Send(x.to, &wire.Message{Kind: wire.Cancel, Op: x.id, Link: x.link, Key: x.key}) {
 		c.sendFailed(x.id, x.to)
 	}

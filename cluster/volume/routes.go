@@ -12,25 +12,25 @@ import (
 type routes struct {
 	gmap  *placement.GMap
 	links []route          // by position
-	sole  placement.Server // has the only copy of everything; 0: none does
+	sole  placement.NodeID // has the only copy of everything; 0: none does
 
-	slots map[placement.Server]int // how many members of the links each server is
+	slots map[placement.NodeID]int // how many members of the links each server is
 }
 
 // route is one link.
 type route struct {
 	link placement.LinkID
 	placement.Config
-	servers []placement.Server // by member; 0: nobody has that slot
-	copies  int                // how many servers are members
-	data    []meta.ShardPlace  // of the data shards, if the link has parity
+	nodes  []placement.NodeID // by member; 0: nobody has that slot
+	copies int                // how many servers are members
+	data   []meta.ShardPlace  // of the data shards, if the link has parity
 }
 
 // head is the server that orders the link's writes.
-func (r *route) head() placement.Server { return r.servers[r.Head] }
+func (r *route) head() placement.NodeID { return r.nodes[r.Head] }
 
 // holder returns the server that has a chunk if that is sealed, or 0.
-func (r *route) holder(c placement.Chunk) placement.Server {
+func (r *route) holder(c placement.Chunk) placement.NodeID {
 	if len(r.data) == 0 {
 		return 0
 	}
@@ -47,7 +47,7 @@ func (r *routes) linkOf(f placement.Family, c placement.Chunk) *route {
 }
 
 // noRoute leads nowhere.
-var noRoute = &route{servers: make([]placement.Server, 1)}
+var noRoute = &route{nodes: make([]placement.NodeID, 1)}
 
 // home is where a disk's data is. It changes when the disk goes on as its copy.
 type home struct {
@@ -71,7 +71,7 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 	links := make([]route, g.NumLinks)
 	for p := range links {
 		id := placement.LinkID{GMap: g.ID, Position: uint32(p)}
-		links[p] = route{link: id, Config: s.Link(id), servers: s.LinkServers(id)}
+		links[p] = route{link: id, Config: s.Link(id), nodes: s.LinkNodes(id)}
 		if k, _ := g.Scheme.Shards(); k > 0 {
 			links[p].data = s.Shards(id).Places[:k]
 		}
@@ -81,12 +81,12 @@ func newRoutes(s *meta.State, g *placement.GMap) *routes {
 
 // routesOf fills in what follows from the links' servers.
 func routesOf(g *placement.GMap, links []route) *routes {
-	r := &routes{gmap: g, links: links, sole: links[0].head(), slots: map[placement.Server]int{}}
+	r := &routes{gmap: g, links: links, sole: links[0].head(), slots: map[placement.NodeID]int{}}
 	for i := range links {
 		l := &links[i]
-		for m, srv := range l.servers {
+		for m, srv := range l.nodes {
 			r.slots[srv]++
-			if srv != 0 && !slices.Contains(l.servers[:m], srv) {
+			if srv != 0 && !slices.Contains(l.nodes[:m], srv) {
 				l.copies++
 			}
 		}
@@ -99,7 +99,7 @@ func routesOf(g *placement.GMap, links []route) *routes {
 
 // headLinks are links that a server is the head of.
 type headLinks struct {
-	by    placement.Server
+	by    placement.NodeID
 	links placement.Positions
 	one   placement.LinkID // of them
 }
@@ -133,13 +133,13 @@ func (r *routes) adjacent(f placement.Family, c, last placement.Chunk) ([]headLi
 // equal reports whether two routes are the same in every link.
 func (r *routes) equal(o *routes) bool {
 	return slices.EqualFunc(r.links, o.links, func(a, b route) bool {
-		return a.link == b.link && a.Config == b.Config && slices.Equal(a.servers, b.servers) && slices.Equal(a.data, b.data)
+		return a.link == b.link && a.Config == b.Config && slices.Equal(a.nodes, b.nodes) && slices.Equal(a.data, b.data)
 	})
 }
 
 // inSyncAt reports whether a server is a member in sync.
-func (r *route) inSyncAt(id placement.Server) bool {
-	for i, srv := range r.servers {
+func (r *route) inSyncAt(id placement.NodeID) bool {
+	for i, srv := range r.nodes {
 		if srv == id && r.InSync.Has(placement.Member(i)) {
 			return true
 		}

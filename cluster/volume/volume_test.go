@@ -531,7 +531,7 @@ func TestUsage(t *testing.T) {
 	}
 	// This server has one link of four: the disk has four times as much as is here.
 	st := *v.state.Load()
-	st.routes = routesOf(st.routes.gmap, []route{{servers: []placement.Server{2, 1}}, {servers: []placement.Server{2, 3}}, {servers: []placement.Server{3, 2}}, {servers: []placement.Server{2, 3}}})
+	st.routes = routesOf(st.routes.gmap, []route{{nodes: []placement.NodeID{2, 1}}, {nodes: []placement.NodeID{2, 3}}, {nodes: []placement.NodeID{3, 2}}, {nodes: []placement.NodeID{2, 3}}})
 	v.state.Store(&st)
 	if used := v.Used(); used != 4*8192 {
 		t.Errorf("with one link of four: %d", used)

@@ -114,8 +114,8 @@ func (vs *volumes) openDisk(c *Coordinator, s *meta.State, d *meta.Disk) *Volume
 // Apply brings the volumes up to a new agreed state. Those whose disk is gone
 // refuse new commands. What waits is tried again with the next Wake.
 func (c *Coordinator) Apply(s *meta.State) {
-	var ids []placement.Server
-	for _, srv := range s.Servers() {
+	var ids []placement.NodeID
+	for _, srv := range s.Nodes() {
 		ids = append(ids, srv.ID)
 	}
 	c.copies.grow(ids)

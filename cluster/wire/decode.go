@@ -82,7 +82,7 @@ func (m *Message) detail(b []byte, r *row, payload int) error {
 		m.Load = Load{uint32(d.u64()), d.u64()}
 	}
 	if d.next(fieldHead) {
-		m.Head = placement.Server(d.u64())
+		m.Head = placement.NodeID(d.u64())
 	}
 	if d.next(fieldIndex) {
 		m.Index = d.u64()

@@ -54,7 +54,7 @@ type Message struct {
 	Excluded  placement.Members // members out of date that lack this record (R8)
 
 	Load  Load
-	Head  placement.Server // the server to ask instead, as a hint
+	Head  placement.NodeID // the server to ask instead, as a hint
 	Index uint64           // raft's, or a count
 	At    time.Duration    // a time of the receiver's own clock, given back; microseconds count
 

@@ -107,7 +107,7 @@ func OpenAuthority(cert, key []byte) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n, err := nameOf(c); err != nil || n.Server != 0 || !c.IsCA {
+	if n, err := nameOf(c); err != nil || n.Node != 0 || !c.IsCA {
 		return nil, fmt.Errorf("%w: not an authority's", ErrName)
 	}
 	if !k.PublicKey.Equal(c.PublicKey) {
@@ -134,8 +134,8 @@ func Fingerprint(cert *x509.Certificate) [sha256.Size]byte { return sha256.Sum25
 
 // Sign makes a certificate for a server from its request (PEM): see NewRequest. It uses only the
 // key in the request, and checks that the sender holds it. The certificate is returned as PEM.
-func (a *Authority) Sign(request []byte, server placement.Server, now time.Time) ([]byte, error) {
-	if server == 0 {
+func (a *Authority) Sign(request []byte, node placement.NodeID, now time.Time) ([]byte, error) {
+	if node == 0 {
 		return nil, errors.New("pki: no node has number 0")
 	}
 	der, err := one(request, blockRequest)
@@ -153,20 +153,20 @@ func (a *Authority) Sign(request []byte, server placement.Server, now time.Time)
 	if err := req.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("pki: certificate request: %w", err)
 	}
-	cert, err := a.certify(public, server, now)
+	cert, err := a.certify(public, node, now)
 	if err != nil {
 		return nil, err
 	}
 	return certPEM(cert), nil
 }
 
-func (a *Authority) certify(public *ecdsa.PublicKey, server placement.Server, now time.Time) (*x509.Certificate, error) {
+func (a *Authority) certify(public *ecdsa.PublicKey, node placement.NodeID, now time.Time) (*x509.Certificate, error) {
 	end := now.Add(cmp.Or(a.Life, ServerLife))
 	if end.After(a.Cert.NotAfter) {
 		end = a.Cert.NotAfter
 	}
 	return sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: fmt.Sprintf("petal server %d", server)}, URIs: []*url.URL{Name{a.Cluster(), server}.url()},
+		Subject: pkix.Name{CommonName: fmt.Sprintf("petal server %d", node)}, URIs: []*url.URL{Name{a.Cluster(), node}.url()},
 		NotBefore: now.Add(-clockError), NotAfter: end,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

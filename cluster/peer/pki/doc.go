@@ -37,23 +37,23 @@ import (
 // Name is what a certificate certifies: that its holder is this server of this cluster.
 type Name struct {
 	Cluster [16]byte
-	Server  placement.Server // 0: the authority itself
+	Node    placement.NodeID // 0: the authority itself
 }
 
 const scheme = "petal"
 
 func (n Name) String() string {
 	s := scheme + "://" + hex.EncodeToString(n.Cluster[:])
-	if n.Server != 0 {
-		s += "/server/" + strconv.FormatUint(uint64(n.Server), 10)
+	if n.Node != 0 {
+		s += "/server/" + strconv.FormatUint(uint64(n.Node), 10)
 	}
 	return s
 }
 
 func (n Name) url() *url.URL {
 	u := &url.URL{Scheme: scheme, Host: hex.EncodeToString(n.Cluster[:])}
-	if n.Server != 0 {
-		u.Path = "/server/" + strconv.FormatUint(uint64(n.Server), 10)
+	if n.Node != 0 {
+		u.Path = "/server/" + strconv.FormatUint(uint64(n.Node), 10)
 	}
 	return u
 }
@@ -85,7 +85,7 @@ func nameOf(c *x509.Certificate) (n Name, err error) {
 	if !ok || err != nil || server == 0 {
 		return n, ErrName
 	}
-	n.Server = placement.Server(server)
+	n.Node = placement.NodeID(server)
 	if n.String() != u.String() { // one way to write each name
 		return Name{}, ErrName
 	}
@@ -99,7 +99,7 @@ func NameOf(chain []*x509.Certificate) (Name, error) {
 		return Name{}, fmt.Errorf("%w: none given", ErrName)
 	}
 	n, err := nameOf(chain[0])
-	if err == nil && n.Server == 0 {
+	if err == nil && n.Node == 0 {
 		return n, ErrName
 	}
 	return n, err

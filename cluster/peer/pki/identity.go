@@ -25,7 +25,7 @@ type Identity struct {
 	// Known returns the public key of a known server, in the form of Public, or nil. Whoever holds
 	// that key is accepted as that server, whichever authority has signed its certificate. Known
 	// must be set before the first connection. If it is nil, no server is known.
-	Known func(placement.Server) []byte
+	Known func(placement.NodeID) []byte
 }
 
 // NewIdentity combines a key, its certificate and the authority's certificate (PEM). It returns
@@ -67,7 +67,7 @@ func (id *Identity) use(key *ecdsa.PrivateKey, leaf *x509.Certificate) error {
 // Issue creates the identity of a server with a new key. It is used for the authority's own
 // server, and for renewal on a server that has the authority's key.
 func (a *Authority) Issue(name Name, now time.Time) (*Identity, error) {
-	if name.Cluster != a.Cluster() || name.Server == 0 {
+	if name.Cluster != a.Cluster() || name.Node == 0 {
 		return nil, fmt.Errorf("%w: %v is not of cluster %x", ErrOther, name, a.Cluster())
 	}
 	key, err := NewKey()
@@ -78,7 +78,7 @@ func (a *Authority) Issue(name Name, now time.Time) (*Identity, error) {
 }
 
 func (a *Authority) issue(key Key, name Name, now time.Time) (*Identity, error) {
-	leaf, err := a.certify(&key.key.PublicKey, name.Server, now)
+	leaf, err := a.certify(&key.key.PublicKey, name.Node, now)
 	if err != nil {
 		return nil, err
 	}
@@ -188,12 +188,12 @@ func (id *Identity) verify(s tls.ConnectionState, protocol string, want Name) er
 	if err != nil {
 		return err
 	}
-	if n.Cluster != id.name.Cluster || want.Server != 0 && n != want {
+	if n.Cluster != id.name.Cluster || want.Node != 0 && n != want {
 		return fmt.Errorf("%w: %v", ErrOther, n)
 	}
 	leaf := s.PeerCertificates[0]
 	if id.Known != nil {
-		if known := id.Known(n.Server); known != nil && bytes.Equal(known, publicOf(leaf)) {
+		if known := id.Known(n.Node); known != nil && bytes.Equal(known, publicOf(leaf)) {
 			id.learn(s.PeerCertificates)
 			return nil
 		}

@@ -32,8 +32,8 @@ func authority(t testing.TB, cluster [16]byte) *Authority {
 	return a
 }
 
-func issue(t testing.TB, a *Authority, server placement.Server, now time.Time) *Identity {
-	id, err := a.Issue(Name{a.Cluster(), server}, now)
+func issue(t testing.TB, a *Authority, node placement.NodeID, now time.Time) *Identity {
+	id, err := a.Issue(Name{a.Cluster(), node}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,10 +135,10 @@ func forged(t *testing.T, a *Authority, name Name) *Identity {
 }
 
 // signedBy returns a certificate that a server has signed with its own key.
-func signedBy(t *testing.T, id *Identity, server placement.Server) *Identity {
+func signedBy(t *testing.T, id *Identity, node placement.NodeID) *Identity {
 	key, _ := NewKey()
 	c := id.current.Load()
-	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{Name{cluster, server}.url()}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)},
+	leaf, err := sign(&x509.Certificate{URIs: []*url.URL{Name{cluster, node}.url()}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)},
 		c.Leaf, &key.key.PublicKey, c.PrivateKey.(*ecdsa.PrivateKey))
 	if err != nil {
 		t.Fatal(err)
@@ -200,7 +200,7 @@ func TestSignRefuses(t *testing.T) {
 	_, ed, _ := ed25519.GenerateKey(rand.Reader)
 	for name, c := range map[string]struct {
 		request []byte
-		server  placement.Server
+		node    placement.NodeID
 	}{
 		"server 0":        {request, 0},
 		"nothing":         {nil, 5},
@@ -211,7 +211,7 @@ func TestSignRefuses(t *testing.T) {
 		"P-384":           {make(p384), 5},
 		"Ed25519":         {make(ed), 5},
 	} {
-		if _, err := a.Sign(c.request, c.server, time.Now()); err == nil {
+		if _, err := a.Sign(c.request, c.node, time.Now()); err == nil {
 			t.Errorf("%s: signed", name)
 		}
 	}
@@ -314,8 +314,8 @@ func TestReplacedAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	heard, away, newcomer := issue(t, old, 1, now), issue(t, old, 2, now), issue(t, next, 4, now)
-	keys := map[placement.Server][]byte{1: heard.Public(), 2: away.Public()}
-	known := func(s placement.Server) []byte { return keys[s] }
+	keys := map[placement.NodeID][]byte{1: heard.Public(), 2: away.Public()}
+	known := func(s placement.NodeID) []byte { return keys[s] }
 	heard.Known, away.Known, newcomer.Known = known, known, known
 	if err := next.Reissue(heard, now); err != nil {
 		t.Fatal(err)
