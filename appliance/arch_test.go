@@ -60,9 +60,10 @@ appliance/config
 appliance/api
 appliance/stream
 appliance/image           > appliance/stream
+appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/times, placement
 appliance/notify          > appliance/api, appliance/config
 appliance/web             > appliance/api, appliance/config
-appliance                 > target, target/lun, target/scsi, cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, cluster/volume, journal, journal/vfs, placement, appliance/api, appliance/config, appliance/notify, appliance/stream, appliance/web
+appliance                 > target, target/lun, target/scsi, cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, cluster/volume, journal, journal/vfs, placement, appliance/api, appliance/config, appliance/health, appliance/notify, appliance/stream, appliance/web
 appliance/cli             > appliance, appliance/api, appliance/config, appliance/image, appliance/stream, target/initiator, target/initiator/load, target/iscsi
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config

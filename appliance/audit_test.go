@@ -15,6 +15,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 )
@@ -88,7 +89,7 @@ func TestEventsShowNoToken(t *testing.T) {
 	if _, err := e.node.CreateDisk(meta.WithCaller(t.Context(), "uid 7 on n1"), cluster.DiskSpec{Name: token, Size: 1 << 20, BlockSize: 512}); err == nil {
 		t.Fatal("the name is accepted")
 	}
-	events := describeEvents(e.node.State(), 0)
+	events := health.Events(e.node.State(), 0)
 	at := slices.IndexFunc(events, func(e api.Event) bool { return e.Kind == "refused" })
 	if at < 0 || strings.Contains(events[at].Text, token) || events[at].By != "uid 7 on n1" {
 		t.Errorf("%+v", events)

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -28,16 +28,16 @@ func TestWaitingWorkIsReported(t *testing.T) {
 	}
 	lists := func(s *meta.State, want string) {
 		t.Helper()
-		if got := strings.Join(clusterProblems(s, api.Cluster{Quorum: true, Lease: true}, time.Minute), "\n"); !strings.Contains(got, want) {
+		if got := strings.Join(problemsAt(s, time.Now(), time.Now()), "\n"); !strings.Contains(got, want) {
 			t.Errorf("the problems are %q, without %q", got, want)
 		}
 	}
 	const text = "deleted snapshots of disk data keep their space: a block cannot be read"
-	seen := lastEvent(e.node.State())
+	seen := health.LastEvent(e.node.State())
 	s := propose(e.node.State().BeginTrouble(meta.FoldTrouble, "1", text))
 	lists(s, text)
 	s = propose(s.EndTrouble(meta.FoldTrouble, "1", "deleted snapshots of disk data no longer wait to be merged"))
-	if got := describeEvents(s, seen); len(got) != 2 || !got[0].Attention || !got[1].Resolved {
+	if got := health.Events(s, seen); len(got) != 2 || !got[0].Attention || !got[1].Resolved {
 		t.Errorf("the events are %+v", got)
 	}
 }

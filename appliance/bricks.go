@@ -3,11 +3,10 @@ package appliance
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster/meta"
+	"petal/appliance/health"
 )
 
 // DrainBrick moves the data of one of a node's disks to others, or stops doing so.
@@ -17,7 +16,7 @@ func (a *appliance) DrainBrick(ctx context.Context, node string, brick uint32, o
 	if err != nil {
 		return err
 	}
-	if why := stuck(s, srv, brick, time.Now()); on && why != "" {
+	if why := health.BrickDrainObstacle(s, srv, brick, time.Now()); on && why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, srv.Name, why),
 			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
 	}
@@ -26,15 +25,6 @@ func (a *appliance) DrainBrick(ctx context.Context, node string, brick uint32, o
 	}
 	a.log.Info("drain", "node", srv.Name, "brick", brick, "on", on)
 	return nil
-}
-
-// stuck says why the data of a brick can't be moved anywhere. It is empty if the data can be
-// moved.
-func stuck(s *meta.State, srv *meta.Node, brick uint32, now time.Time) string {
-	if slices.ContainsFunc(srv.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && srv.Takes(&b) }) {
-		return ""
-	}
-	return tooFew(s, srv, homesWithout(s, srv, now))
 }
 
 // RemoveBrick removes an empty disk from a node.

@@ -2,7 +2,6 @@ package appliance
 
 import (
 	"go/ast"
-	"go/types"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -179,56 +178,4 @@ func TestTidyConfiguration(t *testing.T) {
 	if differ := config.Changes(said, plain); len(differ) > 0 {
 		t.Errorf("the page has other defaults than petal for %v", differ)
 	}
-}
-
-// statusTexts are the functions that make what petal status and petal cluster status say.
-var statusTexts = []string{"Problems", "Status", "clusterProblems", "drainProblems", "spaceProblems", "voteProblem", "resyncProblems", "brickProblems", "certificateProblems", "notifyProblems", "introduce", "reasons", "explainAway", "explainShards", "scrubProblems", "explainUnserved", "explainLost"}
-
-var breaks = regexp.MustCompile("%[a-z]|%%|[;:,`\"]")
-
-// TestTidyMessages: the page of administration has all that a status may say is wrong.
-func TestTidyMessages(t *testing.T) {
-	page, found := pages(t)["docs/administration.md"], 0
-	for _, s := range sources(t) {
-		if s.pkg() != "appliance" || s.test {
-			continue
-		}
-		for _, d := range s.file.Decls {
-			f, ok := d.(*ast.FuncDecl)
-			if !ok || !slices.Contains(statusTexts, f.Name.Name) {
-				continue
-			}
-			for _, text := range messages(f) {
-				parts := breaks.Split(text, -1)
-				said := strings.TrimSpace(parts[slices.IndexFunc(parts, func(p string) bool { return strings.Contains(strings.TrimSpace(p), " ") })])
-				if found++; !strings.Contains(page, said) {
-					t.Errorf("%s says %s, and docs/administration.md has no %q", f.Name.Name, text, said)
-				}
-			}
-		}
-	}
-	if found < 25 {
-		t.Errorf("only %d messages found", found)
-	}
-}
-
-// messages are the sentences in a function, without what it says to mend something.
-func messages(f *ast.FuncDecl) (texts []string) {
-	var look func(n ast.Node) bool
-	look = func(n ast.Node) bool {
-		switch n := n.(type) {
-		case *ast.CallExpr:
-			return len(n.Args) == 0 || !strings.Contains(types.ExprString(n.Args[0]), "fix")
-		case *ast.BinaryExpr:
-			ast.Inspect(n.X, look) // the rest goes on with it
-			return false
-		case *ast.BasicLit:
-			if strings.Count(n.Value, " ") >= 4 && !strings.HasPrefix(n.Value, `", `) {
-				texts = append(texts, n.Value)
-			}
-		}
-		return true
-	}
-	ast.Inspect(f, look)
-	return texts
 }

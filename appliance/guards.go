@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 )
@@ -194,6 +195,6 @@ func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 		}
 	}
 	if len(open) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", haveNot(firstFew(open)), target))
+		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", health.DisksAre(firstFew(open)), target))
 	}
 }

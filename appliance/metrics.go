@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/meta"
 	"petal/target"
 	"petal/target/scsi"
@@ -280,7 +281,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	state := c.a.node.State()
 	c.collectNodes(gauge, st, state)
 	gauge(descMoves, float64(len(state.Moves(time.Now()))))
-	for _, r := range describeReplications(state, time.Now()) {
+	for _, r := range health.Replications(state, time.Now()) {
 		for _, disk := range r.Disks {
 			gauge(descReplicaFails, float64(r.Failures), disk)
 			gauge(descReplicaLate, one(r.Late), disk)
@@ -290,7 +291,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	for _, x := range state.AllSchedules() {
-		gauge(descSchedule, one(scheduleProblem(state, x, c.a.started, time.Now()) != ""), state.ScheduleSubject(x))
+		gauge(descSchedule, one(health.ScheduleProblem(state, x, c.a.started, time.Now()) != ""), state.ScheduleSubject(x))
 	}
 	for _, r := range st.Resync {
 		gauge(descResyncLeft, float64(r.Left), r.Link)

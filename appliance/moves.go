@@ -11,9 +11,9 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -98,11 +98,6 @@ func describeWay(s *meta.State, from, to placement.Brick) *api.Move {
 	return m
 }
 
-// replaced returns when the copies of a server that is down will be made anew elsewhere.
-func replaced(s *meta.State, srv *meta.Node) time.Time {
-	return srv.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
-}
-
 // DrainNode moves a node's data to the other nodes, or stops doing so.
 func (a *appliance) DrainNode(ctx context.Context, name string, on bool) error {
 	s := a.node.State()
@@ -143,8 +138,8 @@ func (a *appliance) RebalanceNow(ctx context.Context) error {
 // drainable returns an error if a drain could not end because the other nodes are too few or too
 // small.
 func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Node) error {
-	homes := homesWithout(s, srv, time.Now())
-	if why := tooFew(s, srv, homes); why != "" {
+	homes := health.HomesWithout(s, srv, time.Now())
+	if why := health.DrainObstacle(s, srv, homes); why != "" {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
 			Advice: "let another node join first (`petal cluster token`), or start one that is down; or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
 	}
@@ -155,54 +150,6 @@ func (a *appliance) drainable(ctx context.Context, s *meta.State, srv *meta.Node
 			Advice: "give their bricks more space, let another node join first (`petal cluster token`), or delete or unmap what is not needed"}
 	}
 	return nil
-}
-
-// homesWithout returns the nodes that can take the data of another one.
-func homesWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
-	return slices.DeleteFunc(s.Homes(now), func(v *meta.Node) bool { return v.ID == but.ID })
-}
-
-// tooFew lists the disks on a node that need more nodes than are left without it. It is empty if
-// there are none.
-func tooFew(s *meta.State, srv *meta.Node, homes []*meta.Node) string {
-	if len(homes) == 0 {
-		return "no other node could take its data"
-	}
-	held := map[uint32]bool{}
-	for _, l := range s.PartsOf(srv.ID) {
-		held[l.GMap] = true
-	}
-	var widest placement.Scheme
-	var disks []string
-	needsMore := func(name string, f placement.Family) {
-		g := s.GMap(s.Family(f).GMap)
-		if !held[g.ID] || g.Scheme.Width() <= len(homes) {
-			return
-		}
-		if disks = append(disks, name); g.Scheme.Width() > widest.Width() {
-			widest = g.Scheme
-		}
-	}
-	for _, d := range s.Disks() {
-		needsMore(d.Name, d.Family)
-		for _, x := range s.Snapshots(d.ID) {
-			if x.Family != d.Family { // it keeps the scheme that the disk had
-				needsMore(d.Name+"@"+x.Name, x.Family)
-			}
-		}
-	}
-	if len(disks) == 0 {
-		return ""
-	}
-	what := "disk " + disks[0] + " needs"
-	if len(disks) > 1 {
-		what = "disks " + listed(disks) + " need"
-	}
-	parts := "copies"
-	if widest.Seals() {
-		parts = "shards of " + widest.String()
-	}
-	return fmt.Sprintf("%s %s for the %s, and without %s there is only %s", what, plural(widest.Width(), "node"), parts, srv.Name, listed(nodeNames(homes)))
 }
 
 // tooSmall says that the other nodes lack the space for a node's data. It is empty if they have

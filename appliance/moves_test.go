@@ -1,7 +1,6 @@
 package appliance
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,40 +32,17 @@ func moves(t *testing.T) {
 	}
 	says(s, time.Now(), "n3", 0)
 
-	n3 := s.Node(3)
-	if why := tooFew(s, n3, homesWithout(s, n3, time.Now())); why != "disk three needs 3 nodes for the copies, and without n3 there is only n1 and n2" {
-		t.Errorf("three copies on two nodes: %q", why)
-	}
-	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}})
-	if p := drainProblems(s); len(p) != 1 || !strings.Contains(p[0], "the drain of n3 can't end: disk three needs 3 nodes") {
-		t.Errorf("%q", p)
-	}
-	s = agree(join("n4"), start(4))
-	if p := drainProblems(s); len(p) > 0 {
-		t.Errorf("with a fourth node: %q", p)
-	}
+	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}, join("n4"), start(4))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
 	// A copy comes before another one goes: until then the link has one more.
 	m := s.Moves(time.Now())[0]
 	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
-	for _, d := range s.Disks() {
-		if h := healthsIn(s, true).of(d); h.State != "healthy" || len(h.Why) > 0 {
-			t.Errorf("%s, with a copy more: %+v", d.Name, h)
-		}
-	}
 
-	// Who stays away is replaced.
-	s = agree(exclude(s, 2), &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
+	// The copies of a node that has just gone down do not move yet.
+	s = agree(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
 	says(s, time.Now(), "n2", 0)
-	h := healthsIn(s, true).of(s.Disk("two"))
-	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "other nodes get its copies from "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
-		t.Errorf("one is down: %q", fix)
-	}
-	if len(s.Moves(replaced(s, s.Node(2)))) <= len(s.Moves(time.Now())) {
-		t.Error("5 minutes later its copies are not to be made")
-	}
 }
 
 // TestLinkSize: who has few links left, or none whole, does not say how large one is.

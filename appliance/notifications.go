@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/health"
 	"petal/appliance/notify"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -45,7 +46,7 @@ type notifiedNode struct{ a *appliance }
 func (n notifiedNode) Config() config.Notify { return n.a.live.Load().Notify }
 
 func (n notifiedNode) Events(after uint64) []api.Event {
-	return describeEvents(n.a.node.State(), after)
+	return health.Events(n.a.node.State(), after)
 }
 
 func (n notifiedNode) Status() api.Status {
@@ -57,7 +58,7 @@ func (n notifiedNode) View(receiver string) notify.View {
 	node := n.a.node
 	s := node.State()
 	d := s.Delivery(receiver)
-	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: lastEvent(s),
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: health.LastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
 	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -40,7 +41,7 @@ func (a *appliance) parities(ctx context.Context, s *meta.State, only placement.
 			return out
 		}
 		if _, known := waits[g.ID]; !known {
-			waits[g.ID] = sealingWaits(viewLinks(s, g.ID))
+			waits[g.ID] = health.SealingWaits(s, g.ID)
 		}
 		out.Parity = &api.Parity{Waits: waits[g.ID]}
 		addSpace(out.Parity, spaces()[d.Family])
@@ -88,7 +89,7 @@ func (a *appliance) Sealing(ctx context.Context, name string) (api.Sealing, erro
 	ctx, cancel := a.askingNodes(ctx)
 	defer cancel()
 	g := gmapOf(s, d)
-	out := api.Sealing{Links: g.NumLinks, Waits: sealingWaits(viewLinks(s, g.ID))}
+	out := api.Sealing{Links: g.NumLinks, Waits: health.SealingWaits(s, g.ID)}
 	if frozen := s.Family(d.Family).Frozen; !frozen.IsZero() {
 		out.Left = max(0, g.NumLinks-a.node.AllSealedLinks(ctx, d.Family, frozen))
 	}

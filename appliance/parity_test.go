@@ -2,15 +2,12 @@ package appliance
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"petal/appliance/api"
 	"petal/cluster"
-	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -44,43 +41,16 @@ func TestChooseScheme(t *testing.T) {
 	})
 }
 
-// TestHealthOfShards has 4+1 on five nodes. Copies lie on neighbours, so they outlive the loss of n2
-// and n4; shards do not.
-func TestHealthOfShards(t *testing.T) { synctest.Test(t, healthOfShards) }
+// TestMovesOfShards checks that the shards of two nodes that are down are counted and moved.
+func TestMovesOfShards(t *testing.T) { synctest.Test(t, movesOfShards) }
 
-func healthOfShards(t *testing.T) {
+func movesOfShards(t *testing.T) {
 	agree := agreeing(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), join("n4"), start(4), join("n5"), start(5), create("d", 1, "parity:4+1"))
-	is := func(s *meta.State, state string, served int, risks string, words ...string) {
-		t.Helper()
-		links := viewLinks(s, 1)
-		h, waits := healthOf(links), sealingWaits(links)
-		if h.State != state || h.Served != served || riskWords(h.Risks) != risks || (waits == "") != (words == nil) {
-			t.Errorf("%+v, %q; want %s, %d, %q", h, waits, state, served, risks)
-		}
-		wantWords(t, slices.Concat(h.Why, h.Fix, []string{waits}), words...)
-	}
-	id := s.Links()[0]
-	checked := func(lacks uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: &metapb.ShardsChecked{Gmap: 1, LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: 31 &^ lacks}}}
-	}
-	down := func(who uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{who}}}}
-	}
-	is(s, "healthy", 100, "")
-	wantWords(t, []string{tooFew(s, s.Node(5), homesWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
 	if b := bricksOf(s, s.Node(5))[0]; b.Links != 5 || b.Shards != 5 {
 		t.Errorf("a brick with two copies and five places: %+v", b)
 	}
-	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost", "n3 lacks some", "rebuilt on n3", "20 % of the disk is not sealed because shards are missing")
-	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
-	s = agree(checked(0), down(2))
-	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "take the missing shards", "because n2 is out of service")
-	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) || !slices.Equal(stopsWithout(s, s.Node(4)), []string{"d"}) {
-		t.Errorf("the link is %+v, and without n4 stop %v", l, stopsWithout(s, s.Node(4)))
-	}
-	is(agree(down(4)), "unavailable", 0, "", "sealed data in 100 % of the disk is not served", "as n2 and n4 come back")
-
+	agree(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2, 4}}}})
 	s = agree(join("n6"), start(6), join("n7"), start(7))
 	places := 0
 	for _, m := range sumMoves(s, s.Moves(time.Now().Add(time.Hour)), nil) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/appliance/config"
+	"petal/appliance/health"
 	"petal/cluster"
 )
 
@@ -189,7 +190,7 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	links := map[string][]string{} // links to be forced, by server
 	for _, p := range d.Parts {
 		share[p.Copy] += p.Buckets
-		since[p.Copy] = earlier(since[p.Copy], p.Since)
+		since[p.Copy] = health.Earlier(since[p.Copy], p.Since)
 		if p.Copy == cluster.StaleCopy || p.Copy == cluster.PartialCopy {
 			if links[p.Server] == nil {
 				servers = append(servers, p.Server)
@@ -208,18 +209,18 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 		}
 		at := since[left].Local().Format(time.DateTime)
 		text = append(text, map[cluster.SurvivingCopy]string{
-			cluster.WholeCopy:   fmt.Sprintf("%d %% whole", percent(n)),
-			cluster.AbsentCopy:  fmt.Sprintf("%d %% on an absent brick", percent(n)),
-			cluster.PartialCopy: fmt.Sprintf("%d %% without the blocks that had not been copied since %s", percent(n), at),
-			cluster.StaleCopy:   fmt.Sprintf("%d %% without the writes since %s", percent(n), at),
-			cluster.NoCopy:      fmt.Sprintf("%d %% gone", percent(n)),
+			cluster.WholeCopy:   fmt.Sprintf("%d %% whole", health.Percent(n)),
+			cluster.AbsentCopy:  fmt.Sprintf("%d %% on an absent brick", health.Percent(n)),
+			cluster.PartialCopy: fmt.Sprintf("%d %% without the blocks that had not been copied since %s", health.Percent(n), at),
+			cluster.StaleCopy:   fmt.Sprintf("%d %% without the writes since %s", health.Percent(n), at),
+			cluster.NoCopy:      fmt.Sprintf("%d %% gone", health.Percent(n)),
 		}[left])
 	}
 	if out.Text = strings.Join(text, ", "); out.Left == "whole" {
 		out.Text = "whole"
 	}
 	if d.SealedLost > 0 {
-		out.Left, out.Text = "gone", fmt.Sprintf("sealed data: %d %% gone; data that is not sealed yet: %s", percent(d.SealedLost), out.Text)
+		out.Left, out.Text = "gone", fmt.Sprintf("sealed data: %d %% gone; data that is not sealed yet: %s", health.Percent(d.SealedLost), out.Text)
 	}
 	return out, next
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/meta"
 )
 
@@ -129,7 +130,7 @@ func (j *replicateJob) mayGoOn() bool {
 // cutsOf returns the snapshots of disks that were made in a cut, or nil if one has none.
 func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
 	for _, id := range disks {
-		x := cutOf(s, id, cut)
+		x := health.SnapshotOfCut(s, id, cut)
 		if x == nil {
 			return nil
 		}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -162,28 +161,4 @@ func readers(s *meta.State) func(epoch) []string {
 		known[of] = who
 		return who
 	}
-}
-
-// scrubProblems lists the damage that scrubs did not mend, and says if they are late.
-func scrubProblems(x api.Scrub) (out []string) {
-	where := func(kind string, bytes uint64) string {
-		text := config.FormatSize(bytes)
-		if i := slices.IndexFunc(x.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
-			text += fmt.Sprintf(", first in %s at LBA %d", x.Findings[i].Disk, x.Findings[i].LBA)
-		}
-		return text + "; see `petal scrub status`"
-	}
-	if x.Lost > 0 {
-		out = append(out, fmt.Sprintf("a scrub has found data without a good copy (%s): reading it is an I/O error; restore it from a backup, then `petal scrub now`", where("lost", x.Lost)))
-	}
-	if x.Differing > 0 {
-		out = append(out, fmt.Sprintf("a scrub has found copies that differ (%s): hosts may read either; write the right data there, then `petal scrub now`", where("differing", x.Differing)))
-	}
-	if x.Unmended > 0 {
-		out = append(out, fmt.Sprintf("a scrub could not mend damage that other nodes make up for (%s): make room on that brick or replace it, then `petal scrub now`", where("unmended", x.Unmended)))
-	}
-	if x.Overdue > 0 {
-		out = append(out, fmt.Sprintf("the scrub is overdue for %s: damage may go unnoticed; give it a higher rate, more hours or more days with `petal scrub set`", plural(x.Overdue, "link")))
-	}
-	return out
 }

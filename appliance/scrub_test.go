@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster/meta/metapb"
 )
 
@@ -16,6 +18,9 @@ func TestScrubReport(t *testing.T) { synctest.Test(t, scrubReport) }
 func scrubReport(t *testing.T) {
 	agree, now := agreeing(t), time.Now()
 	s := agree(start(1), create("d", 1, "stripe"))
+	scrubProblems := func(x api.Scrub) []string {
+		return health.Problems(s, health.Facts{Scrub: x, Cluster: api.Cluster{Quorum: true, Lease: true}})
+	}
 	d, late := s.Disk("d"), now.Add(29*24*time.Hour)
 	if x := describeScrub(s, late, late); x.Due != 1 || scrubProblems(x) != nil {
 		t.Errorf("just after an upgrade: %+v", x)

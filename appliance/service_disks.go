@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/target/lun"
@@ -17,11 +18,11 @@ import (
 
 func (a *appliance) Disks(ctx context.Context) ([]api.Disk, error) {
 	state, sessions := a.node.State(), a.sessionsOf()
-	health, withParity := healthsIn(state, a.Quorum()), a.parities(ctx, state, 0)
+	disks, withParity := health.NewDisks(state, a.Quorum()), a.parities(ctx, state, 0)
 	tree := sync.OnceValue(func() tree { return treeOf(state) })
 	out := []api.Disk{}
 	for _, d := range state.Disks() {
-		out = append(out, withParity(d, a.describeDisk(state, d, sessions, tree, health)))
+		out = append(out, withParity(d, a.describeDisk(state, d, sessions, tree, disks)))
 	}
 	return out, nil
 }
@@ -34,14 +35,14 @@ func (a *appliance) Disk(ctx context.Context, name string) (api.Disk, error) {
 	}
 	withParity := a.parities(ctx, state, d.Family)
 	family := func() tree { return treeAmong(state, a.families.disksIn(state, d.Family)) }
-	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), family, healthsIn(state, a.Quorum()))), nil
+	return withParity(d, a.describeDisk(state, d, a.sessionsOf(), family, health.NewDisks(state, a.Quorum()))), nil
 }
 
 // describeDisk calls tree only for a clone.
-func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, health healths) api.Disk {
+func (a *appliance) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
 	out := api.Disk{ID: uuid(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
-		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: health.of(d), Earlier: health.earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
+		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	if _, out.Clone = beginning(state, d); out.Clone {
 		out.From = tree().origin(state, d)

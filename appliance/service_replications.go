@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -16,56 +17,7 @@ import (
 var _ api.ReplicationService = (*appliance)(nil)
 
 func (a *appliance) Replications(context.Context) ([]api.Replication, error) {
-	return describeReplications(a.node.State(), time.Now()), nil
-}
-
-func describeReplications(s *meta.State, now time.Time) []api.Replication {
-	out := []api.Replication{}
-	for _, x := range s.Replications() {
-		out = append(out, describeReplication(s, x, now))
-	}
-	return out
-}
-
-func describeReplication(s *meta.State, x *meta.Replication, now time.Time) api.Replication {
-	out := api.Replication{Disks: diskNames(s, x.Disks), Names: x.Names, To: x.To, Every: uint64(x.Every / time.Second), Keep: x.Keep, Scheme: x.Scheme, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
-	if sent := cutOf(s, x.Disks[0], x.Sent); sent != nil {
-		out.Snapshot, out.Made, out.Sent, out.Lag = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
-		every := promisedInterval(s, x)
-		out.Late = every > 0 && isLate(sent.Created, now, every)
-	}
-	if next := cutOf(s, x.Disks[0], x.Sending); next != nil {
-		out.Sending = next.Name
-	}
-	if !x.Since.IsZero() {
-		out.Failing = &x.Since
-	}
-	switch trouble := ownScheduleTrouble(s, x); {
-	case x.Failed != "":
-	case trouble != nil:
-		out.Error, out.Hint, _ = strings.Cut(trouble.Text, "; ")
-		out.Failing = &trouble.Since
-	case out.Late:
-		out.Error = "the newest snapshot there is from " + out.Made.Local().Format(time.DateTime)
-		out.Hint = "check that the disks get snapshots together (`petal snapshot schedule list`), and that the network can send their changes in time"
-	}
-	return out
-}
-
-func diskNames(s *meta.State, ids []meta.ID) (out []string) {
-	for _, id := range ids {
-		out = append(out, s.DiskByID(id).Name)
-	}
-	return out
-}
-
-// cutOf returns the snapshot of a disk that was made in a cut, or nil.
-func cutOf(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
-	all := s.Snapshots(disk)
-	if at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return x.Cut == cut }); at >= 0 {
-		return all[at]
-	}
-	return nil
+	return health.Replications(a.node.State(), time.Now()), nil
 }
 
 // latestCut returns the snapshots of disks, in their order, that were made at one moment, the
@@ -107,26 +59,6 @@ func before(s *meta.State, disk meta.ID, family placement.Family, epoch placemen
 	return all
 }
 
-// replicationProblems are those that an operator should look at.
-func replicationProblems(s *meta.State, now time.Time) (out []string) {
-	for _, x := range describeReplications(s, now) {
-		switch {
-		case x.Failing != nil:
-			out = append(out, fmt.Sprintf("%s not replicated to %s since %s: %s; %s", haveNot(x.Disks), x.To[0], x.Failing.Local().Format(time.DateTime), x.Error, x.Hint))
-		case x.Late:
-			out = append(out, fmt.Sprintf("%s not replicated to %s in time: %s; %s", haveNot(x.Disks), x.To[0], x.Error, x.Hint))
-		}
-	}
-	return out
-}
-
-func haveNot(disks []string) string {
-	if len(disks) == 1 {
-		return "disk " + disks[0] + " is"
-	}
-	return "disks " + listed(disks) + " are"
-}
-
 // disksNamed returns disks by their names, each once.
 func (a *appliance) disksNamed(names []string) (out []*meta.Disk, err error) {
 	for _, name := range names {
@@ -165,7 +97,7 @@ func (a *appliance) SetReplication(ctx context.Context, n api.NewReplication) (a
 		x.Disks = append(x.Disks, d.ID)
 	}
 	if len(x.Names) == 0 {
-		x.Names = diskNames(a.node.State(), x.Disks)
+		x.Names = health.DiskNames(a.node.State(), x.Disks)
 	}
 	if err := a.changed(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
 		return api.Replication{}, err
@@ -176,7 +108,7 @@ func (a *appliance) SetReplication(ctx context.Context, n api.NewReplication) (a
 		if err := a.tryReplication(ctx, now); err != nil {
 			api.Warn(ctx, fmt.Sprintf("set, but nothing can be sent at present: %v; %s", err, meta.HintOf(err)))
 		}
-		return describeReplication(state, now, time.Now()), nil
+		return health.Replication(state, now, time.Now()), nil
 	}
 	return api.Replication{}, noReplication(n.Disks[0]) // it was removed meanwhile
 }
@@ -234,7 +166,7 @@ func (a *appliance) ReplicateNow(ctx context.Context, disk string) (api.Snapshot
 		return api.Snapshot{}, err
 	}
 	state := a.node.State()
-	names := diskNames(state, x.Disks)
+	names := health.DiskNames(state, x.Disks)
 	name := snapshotNow(state, meta.ReplicationSchedule+"-", names, time.Now())
 	var cut []cluster.CutDisk
 	for _, d := range names {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster"
+	"petal/appliance/health"
 	"petal/cluster/meta"
 )
 
@@ -22,10 +22,10 @@ func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Sc
 	for _, id := range x.Disks {
 		out.Disks = append(out.Disks, s.DiskByID(id).Name)
 	}
-	if last := cluster.LastScheduled(s, x); !last.IsZero() {
+	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}
-	out.Error = scheduleProblem(s, x, started, time.Now())
+	out.Error = health.ScheduleProblem(s, x, started, time.Now())
 	return out
 }
 

@@ -4,14 +4,9 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"petal/appliance/api"
-	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
@@ -29,10 +24,6 @@ func (c still) AfterFunc(d time.Duration, f func()) times.Timer { return time.Af
 type nobody struct{}
 
 func (nobody) Send(placement.NodeID, []byte) bool { return false }
-
-// TestHealthOfAState: what health is judged by is what is agreed: of each member of
-// each link whether it is up, in sync, and has a brick; and who votes.
-func TestHealthOfAState(t *testing.T) { synctest.Test(t, healthOfAState) }
 
 // agreeing is a lone node that agrees on whatever it is told.
 func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
@@ -68,70 +59,6 @@ func create(name string, id byte, scheme string) *metapb.Command {
 	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme}}}
 }
 
-func healthOfAState(t *testing.T) {
-	agree := agreeing(t)
-	down := func(who ...uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: who}}}
-	}
-	says := func(s *meta.State, c api.Cluster, words ...string) {
-		t.Helper()
-		got := clusterProblems(s, c, time.Minute)
-		if len(got) != len(words) {
-			t.Errorf("problems %q, want those of %q", got, words)
-			return
-		}
-		for i, w := range words {
-			if !strings.Contains(got[i], w) {
-				t.Errorf("problem %q, want %q", got[i], w)
-			}
-		}
-	}
-	healthy := func(s *meta.State, state string, served int, why, risks string) {
-		t.Helper()
-		h := healthsIn(s, true).of(s.Disk("d"))
-		if h.State != state || h.Served != served || !strings.Contains(strings.Join(h.Why, "; "), why) || riskWords(h.Risks) != risks {
-			t.Errorf("%+v, want %s, %d, %q, %q", h, state, served, why, risks)
-		}
-		if list := unwell(s, true); (len(list) == 0) != (state == "healthy") {
-			t.Errorf("disks that are not healthy: %+v", list)
-		}
-	}
-	well := api.Cluster{Quorum: true, Lease: true, Voters: []string{"n1"}}
-	s := agree(start(1))
-	says(s, well)
-	if v := viewVotes(s); v != nil {
-		t.Errorf("alone: %v", v)
-	}
-	s = agree(join("n2"), start(2))
-	says(s, well, "two nodes and no third vote: the loss of n1 stops both")
-	s = agree(join("n3"), start(3), create("d", 1, "mirror"))
-	says(s, well, "only n1 votes: its loss would stop the whole cluster")
-	says(s, api.Cluster{}, "if most of them are lost for good, see `petal cluster recover --help`", "no lease")
-	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no quorum: this node hears from no majority of the voters n1 (h1:1)", "no lease", "this node does not reach n2 and n3, which another node does")
-	healthy(s, "healthy", 100, "", "n1 100")
-	if !spareVoters(s) {
-		t.Error("nobody could vote in another's place")
-	}
-	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
-	}
-	says(agree(full(80)), well, "the brick of n3 is more than 80 % full: when it is full, writes to new places of the disks that have a part there fail at all nodes (disks d)", "only n1 votes")
-	says(agree(full(0)), well, "only n1 votes")
-
-	s = agree(exclude(s, 2), down(2))
-	if h := healthsIn(s, true).of(s.Disk("d")); h.Since == nil || len(h.Risks) != 2 || !h.Risks[0].Majority || h.Risks[1].Majority {
-		t.Errorf("since %v, risks %+v: n1 alone votes", h.Since, h.Risks)
-	}
-	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")
-	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
-	healthy(s, "unavailable", 67, "the brick of n3 has failed", "n1 100 lost")
-	s = agree(down(1, 3))
-	if v := viewVotes(s); !slices.Equal(v, []voteView{{"n1", true}}) || spareVoters(s) {
-		t.Errorf("all are down: voters %v, others could vote: %t", v, spareVoters(s))
-	}
-	healthy(s, "unavailable", 0, "n1 is down", "")
-}
-
 // exclude takes a server out of all links where another one is in sync.
 func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 	r := &metapb.Reconfigure{}
@@ -143,13 +70,4 @@ func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 		}
 	}
 	return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
-}
-
-// TestBrickOfAClusterIsFull although it has the space left that it keeps for writes under way.
-func TestBrickOfAClusterIsFull(t *testing.T) {
-	for kept, want := range map[uint64]int{0: 0, 64 << 20: 1} {
-		if got := brickProblems(cluster.BrickStatus{Total: 200 << 20, Available: 60 << 20, Kept: kept}); len(got) != want {
-			t.Errorf("with %d bytes kept: %q", kept, got)
-		}
-	}
 }

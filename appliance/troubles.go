@@ -4,76 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 )
-
-// lateAfter is the shortest time by which a snapshot may be late without being reported.
-const lateAfter = time.Minute
-
-// isLate reports whether the newest snapshot is older than an interval promises. Creating and sending
-// it may take half of the interval. A time as far in the future says nothing about its age, so that
-// counts as late too.
-func isLate(made, now time.Time, every time.Duration) bool {
-	return now.Sub(made).Abs() > every+max(every/2, lateAfter)
-}
-
-// scheduleProblem says what is wrong with a schedule. It is empty if the schedule works. A node that has
-// just started does not call a schedule late, since the snapshot that was missed is about to be made.
-func scheduleProblem(s *meta.State, x *meta.Schedule, started, now time.Time) string {
-	subject := s.ScheduleSubject(x)
-	if t := s.Trouble(meta.ScheduleTrouble, subject); t != nil {
-		return t.Text
-	}
-	if last := cluster.LastScheduled(s, x); !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter {
-		return fmt.Sprintf("schedule %s is late: its newest snapshot is from %s; see `petal cluster status` and the log of the first node that is up",
-			subject, last.Local().Format(time.DateTime))
-	}
-	return ""
-}
-
-// scheduleProblems leaves out the schedules of replications: replicationProblems reports those.
-func scheduleProblems(s *meta.State, started, now time.Time) (out []string) {
-	for _, x := range s.Schedules() {
-		if text := scheduleProblem(s, x, started, now); text != "" {
-			out = append(out, text)
-		}
-	}
-	return out
-}
-
-func clockProblems(s *meta.State) (out []string) {
-	for _, t := range s.Troubles(meta.ClockTrouble) {
-		out = append(out, t.Text)
-	}
-	return out
-}
-
-// promisedInterval returns how often the other cluster should get a snapshot: the shortest interval of
-// the schedules that include all disks of the replication. Schedules that include only some of the disks
-// never produce a snapshot that can be sent; if there are no others, the longest of them counts. The
-// result is 0 if only administrators make snapshots.
-func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
-	if x.Every > 0 {
-		return x.Every
-	}
-	var complete, partial []time.Duration
-	for _, schedule := range s.Schedules() {
-		switch missing := slices.DeleteFunc(slices.Clone(x.Disks), func(id meta.ID) bool { return slices.Contains(schedule.Disks, id) }); {
-		case len(missing) == 0:
-			complete = append(complete, schedule.Every)
-		case len(missing) < len(x.Disks):
-			partial = append(partial, schedule.Every)
-		}
-	}
-	if len(complete) > 0 {
-		return slices.Min(complete)
-	}
-	return slices.Max(append(partial, 0))
-}
 
 // lateReplications records replications that are late as troubles, so that they cause an event.
 type lateReplications struct {
@@ -99,7 +35,7 @@ func (l *lateReplications) report(ctx context.Context, node *cluster.Node, now t
 		}
 	}
 	for _, x := range s.Replications() {
-		d := describeReplication(s, x, now)
+		d := health.Replication(s, x, now)
 		subject := d.Disks[0]
 		thing := fmt.Sprintf("the replication of disk %s to %s", subject, x.To[0])
 		if exists[subject] = true; !d.Late {
@@ -116,12 +52,4 @@ func (l *lateReplications) report(ctx context.Context, node *cluster.Node, now t
 		}
 	}
 	return err
-}
-
-// ownScheduleTrouble returns the failure of the schedule that `replicate set --every` has made, or nil.
-func ownScheduleTrouble(s *meta.State, x *meta.Replication) *meta.Trouble {
-	if own := x.Schedule(); own != nil {
-		return s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(own))
-	}
-	return nil
 }

@@ -5,9 +5,16 @@ import (
 	"testing"
 	"time"
 
+	"petal/appliance/api"
+	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 )
+
+// problemsAt returns the problems of a node that has a majority and a lease.
+func problemsAt(s *meta.State, started, now time.Time) []string {
+	return health.Problems(s, health.Facts{Now: now, Started: started, Cluster: api.Cluster{Quorum: true, Lease: true}})
+}
 
 // TestLateAndFailing follows a replication and a schedule through status and events.
 func TestLateAndFailing(t *testing.T) {
@@ -34,24 +41,26 @@ func TestLateAndFailing(t *testing.T) {
 	after := func(hours time.Duration) time.Time { return sent.Created.Add(hours * time.Hour) }
 	const late = "disk data is not replicated to there:1 in time"
 
-	says(replicationProblems(a.node.State(), after(1000)), "") // nothing is promised
+	says(problemsAt(a.node.State(), after(1000), after(1000)), "") // nothing is promised
 	daily := &meta.Schedule{Name: "daily", Disks: []meta.ID{d.ID}, Every: 24 * time.Hour, Keep: meta.Keep{Last: 1}}
 	must(a.node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
 	must(nil, a.node.SetSchedule(ctx, daily))
 	s := a.node.State()
-	says(replicationProblems(s, after(35)), "")
-	says(replicationProblems(s, after(37)), late)
-	says(replicationProblems(s, after(-37)), late)
-	says(scheduleProblems(s, after(0), after(35)), "")
-	says(scheduleProblems(s, after(0), after(37)), "schedule daily is late")
-	says(scheduleProblems(s, after(37), after(37)), "") // the node has just started
+	says(problemsAt(s, after(35), after(35)), "")
+	says(problemsAt(s, after(37), after(37)), late)
+	says(problemsAt(s, after(-37), after(-37)), late)
+	says(problemsAt(s, after(0), after(35)), "")
+	says(problemsAt(s, after(0), after(37)), "schedule daily is late")
+	if got := problemsAt(s, after(37), after(37)); len(got) != 1 {
+		t.Errorf("a node that has just started reports more than the replication: %q", got)
+	}
 
-	seen := lastEvent(s)
+	seen := health.LastEvent(s)
 	events := func(want string, err error) {
 		t.Helper()
 		must(nil, err)
 		var got []string
-		for _, e := range describeEvents(a.node.State(), seen) {
+		for _, e := range health.Events(a.node.State(), seen) {
 			if seen = e.Number; e.Attention || e.Resolved {
 				got = append(got, map[bool]string{true: "+", false: "-"}[e.Attention]+e.Subject)
 			}
@@ -67,7 +76,7 @@ func TestLateAndFailing(t *testing.T) {
 	events("-late-replication data", watch.report(ctx, a.node, after(1)))
 	_, err = a.node.Propose(ctx, s.BeginTrouble(meta.ClockTrouble, "n 1", "the clock of node n 1 differs from the other nodes"))
 	events("+clock n 1", err)
-	says(clockProblems(a.node.State()), "the clock of node n 1 differs")
+	says(problemsAt(a.node.State(), after(0), after(0)), "the clock of node n 1 differs")
 	_, err = a.node.Propose(ctx, a.node.State().EndTrouble(meta.ClockTrouble, "n 1", "the clock of node n 1 agrees with the other nodes again"))
 	events("-clock n 1", err)
 }

@@ -1,23 +1,11 @@
 package cluster
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"petal/cluster/meta"
 )
-
-// scheduled returns the snapshots of a disk that a schedule has made, newest first. The order is
-// that in which they were made, whatever the clocks said at the time.
-func scheduled(s *meta.State, disk meta.ID, name string) []*meta.Snapshot {
-	label := meta.ScheduleLabel + name
-	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return !slices.Contains(x.Labels, label) })
-	slices.SortFunc(all, func(a, b *meta.Snapshot) int {
-		return cmp.Or(cmp.Compare(b.Family, a.Family), cmp.Compare(cmp.Or(b.First, b.Epoch), cmp.Or(a.First, a.Epoch)))
-	})
-	return all
-}
 
 // expired returns the snapshots that a schedule does not keep. all is ordered as by scheduled.
 func expired(all []*meta.Snapshot, keep meta.Keep) []*meta.Snapshot {

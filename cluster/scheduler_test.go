@@ -48,7 +48,7 @@ func (c scheduling) pass(minutes int) {
 func (c scheduling) has(disk meta.ID, schedule string, minutes int) {
 	c.t.Helper()
 	var got, want []string
-	for i, x := range scheduled(c.nodes[0].State(), disk, schedule) {
+	for i, x := range c.nodes[0].State().Scheduled(disk, schedule) {
 		got = append(got, x.Created.Format("2006-01-02 15:04"))
 		want = append(want, c.nodes[0].env.Wall().UTC().Add(-time.Duration(i)*time.Minute).Format("2006-01-02 15:04"))
 	}

@@ -169,7 +169,7 @@ func (r *scheduler) create(s *meta.State, x *meta.Schedule, step scheduleStep, n
 func prunable(s *meta.State, x *meta.Schedule) (out []*meta.Snapshot) {
 	for _, id := range x.Disks {
 		to := s.CopyOf(id)
-		out = append(out, slices.DeleteFunc(expired(scheduled(s, id, x.Name), x.Keep), func(snap *meta.Snapshot) bool {
+		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep), func(snap *meta.Snapshot) bool {
 			return s.Replicates(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
 		})...)
 	}
@@ -228,21 +228,6 @@ func (n *Node) RemoveSchedule(ctx context.Context, name string) error {
 	return err
 }
 
-// LastScheduled returns when a schedule's newest snapshot was made that all its disks have; zero:
-// there is none.
-func LastScheduled(s *meta.State, x *meta.Schedule) (last time.Time) {
-	for i, id := range x.Disks {
-		made := scheduled(s, id, x.Name)
-		if len(made) == 0 {
-			return time.Time{}
-		}
-		if at := made[0].Created; i == 0 || at.Before(last) {
-			last = at
-		}
-	}
-	return last
-}
-
 func scheduledName(x *meta.Schedule, at time.Time) string {
 	return x.Name + "-" + at.UTC().Format("2006-01-02T15:04Z")
 }
@@ -254,7 +239,7 @@ func scheduledName(x *meta.Schedule, at time.Time) string {
 func dueAt(s *meta.State, x *meta.Schedule, now time.Time) (at time.Time, due bool) {
 	at = now.Truncate(x.Every)
 	return at, slices.ContainsFunc(x.Disks, func(id meta.ID) bool {
-		made := scheduled(s, id, x.Name)
+		made := s.Scheduled(id, x.Name)
 		if len(made) == 0 {
 			return true
 		}

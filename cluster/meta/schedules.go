@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -140,4 +141,30 @@ func (x *Schedule) Command() *metapb.Schedule {
 		p.Disks = append(p.Disks, id[:])
 	}
 	return p
+}
+
+// Scheduled returns the snapshots of a disk that a schedule has made, newest first. The order is
+// that in which they were made, whatever the clocks said at the time.
+func (s *State) Scheduled(disk ID, name string) []*Snapshot {
+	label := ScheduleLabel + name
+	all := slices.DeleteFunc(s.Snapshots(disk), func(x *Snapshot) bool { return !slices.Contains(x.Labels, label) })
+	slices.SortFunc(all, func(a, b *Snapshot) int {
+		return cmp.Or(cmp.Compare(b.Family, a.Family), cmp.Compare(cmp.Or(b.First, b.Epoch), cmp.Or(a.First, a.Epoch)))
+	})
+	return all
+}
+
+// LastScheduled returns when a schedule's newest snapshot was made that all its disks have; zero:
+// there is none.
+func (s *State) LastScheduled(x *Schedule) (last time.Time) {
+	for i, id := range x.Disks {
+		made := s.Scheduled(id, x.Name)
+		if len(made) == 0 {
+			return time.Time{}
+		}
+		if at := made[0].Created; i == 0 || at.Before(last) {
+			last = at
+		}
+	}
+	return last
 }

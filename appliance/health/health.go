@@ -1,4 +1,4 @@
-package appliance
+package health
 
 import (
 	"fmt"
@@ -117,7 +117,7 @@ func merged(links []linkView) (out []linkView) {
 			continue
 		}
 		o := &out[i]
-		o.alike, o.buckets, o.degraded = append(o.alike, l.id), o.buckets+l.buckets, earlier(o.degraded, l.degraded)
+		o.alike, o.buckets, o.degraded = append(o.alike, l.id), o.buckets+l.buckets, Earlier(o.degraded, l.degraded)
 	}
 	return out
 }
@@ -213,7 +213,7 @@ func healthOf(links []linkView) api.Health {
 		h.State = worse(h.State, "degraded")
 		since := l.degraded
 		for _, m := range l.holders() {
-			since = earlier(earlier(since, m.down), m.failed)
+			since = Earlier(Earlier(since, m.down), m.failed)
 		}
 		if !l.isServed("") || !l.shards.isServed("") {
 			h.State = worse(h.State, "unavailable")
@@ -223,7 +223,7 @@ func healthOf(links []linkView) api.Health {
 			h.Since = &since
 		}
 	}
-	h.Served = 100 - percent(lost)
+	h.Served = 100 - Percent(lost)
 	h.Why, h.Fix = reasons(links)
 	h.Risks = risks(links)
 	return h
@@ -246,15 +246,16 @@ func worse(a, b string) string {
 	return b
 }
 
-func earlier(a, b time.Time) time.Time {
+// Earlier returns the earlier of two times, ignoring a zero time.
+func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
 }
 
-// percent returns the share of so many buckets, in percent. It is at least 1 if there are any.
-func percent(buckets int) int {
+// Percent returns the share of so many buckets, in percent. It is at least 1 if there are any.
+func Percent(buckets int) int {
 	if buckets == 0 {
 		return 0
 	}
@@ -307,7 +308,7 @@ func reasons(links []linkView) (why, fix []string) {
 		}
 	}
 	if bare > 0 {
-		say(&why, "%d %% of the disk lacks a copy", percent(bare))
+		say(&why, "%d %% of the disk lacks a copy", Percent(bare))
 	}
 	if len(coming) > 0 {
 		say(&fix, "wait: copies are on their way to %s", listed(coming))
@@ -348,7 +349,7 @@ func (m memberView) explainAway(say func(*[]string, string, ...any), why, fix *[
 func (l *linkView) explainUnserved(say func(*[]string, string, ...any), why, fix *[]string) {
 	since := l.degraded.Local().Format(time.DateTime)
 	if who, gone := l.onlyPartial(); who != "" && !l.hasSource() {
-		say(why, "no node can serve %v, %d %% of the disk: %s the writes since %s, and the blocks that %s had not copied before are on %s", l, percent(l.buckets), onlyHave([]string{who}), since, who, strings.Join(gone, " or "))
+		say(why, "no node can serve %v, %d %% of the disk: %s the writes since %s, and the blocks that %s had not copied before are on %s", l, Percent(l.buckets), onlyHave([]string{who}), since, who, strings.Join(gone, " or "))
 		say(fix, "start %[2]s and also %[3]s: together they have all of %[1]v", l, who, strings.Join(gone, " or "))
 		say(fix, "as the last resort, if %s never comes back: `petal link force %s --node %s --accept-loss` loses the writes since %s, and any blocks that %s had not copied by then", who, l.names(), gone[0], since, gone[0])
 		return
@@ -368,7 +369,7 @@ func (l *linkView) explainUnserved(say func(*[]string, string, ...any), why, fix
 			lack = append(lack, m.name)
 		}
 	}
-	say(why, "no node that is up has all of %v, %d %% of the disk: %s", l, percent(l.buckets), onlyHave(have))
+	say(why, "no node that is up has all of %v, %d %% of the disk: %s", l, Percent(l.buckets), onlyHave(have))
 	say(fix, "all of %v is served again as soon as %s is up", l, strings.Join(have, " or "))
 	if len(lack) > 0 {
 		say(fix, "as the last resort, if %s never comes back: `petal link force %s --node %s --accept-loss` loses the writes since %s, and any blocks that %s had not copied by then", strings.Join(have, " and "), l.names(), lack[0], since, lack[0])
@@ -402,10 +403,10 @@ func (l *linkView) explainLost(say func(*[]string, string, ...any), why, fix *[]
 		say(why, "the blocks that %s had not copied of %v are lost: only %s had them", filling, l, strings.Join(had, " and "))
 		say(fix, "`petal link force %s --node %s --accept-loss` gives up the blocks that %s has not copied, so that the rest is served", l.names(), filling, filling)
 	case len(older) > 0:
-		say(why, "no node has all of %v any more, %d %% of the disk: only %s had", l, percent(l.buckets), strings.Join(had, " and "))
+		say(why, "no node has all of %v any more, %d %% of the disk: only %s had", l, Percent(l.buckets), strings.Join(had, " and "))
 		say(fix, "`petal link force %s --node %s --accept-loss` serves the copy of %s, without the writes since %s and without any blocks that %s had not copied by then", l.names(), older[0], older[0], since, older[0])
 	default:
-		say(why, "all of %v, %d %% of the disk, is lost: only %s had it", l, percent(l.buckets), strings.Join(had, " and "))
+		say(why, "all of %v, %d %% of the disk, is lost: only %s had it", l, Percent(l.buckets), strings.Join(had, " and "))
 		say(fix, "restore the disk from a backup into a new one, and delete this one")
 	}
 	return true
@@ -442,7 +443,7 @@ func risks(links []linkView) (out []api.Risk) {
 			lost = lost || !l.shards.survives(name) || !slices.ContainsFunc(l.members, func(m memberView) bool { return m.name != name && m.isComplete() })
 		}
 		if gone > 0 {
-			out = append(out, api.Risk{Node: name, Percent: percent(gone), Lost: lost})
+			out = append(out, api.Risk{Node: name, Percent: Percent(gone), Lost: lost})
 		}
 	}
 	return out

@@ -1,4 +1,4 @@
-package appliance
+package health
 
 import (
 	"fmt"
@@ -47,7 +47,7 @@ func withLoss(h api.Health, s *meta.State, d *meta.Disk) api.Health {
 		h.State, h.Since = "degraded", &since
 	}
 	h.Why = append([]string{fmt.Sprintf("%s, %d %% of the disk, lost data for good at %s: hosts read zeros or older data there, without an error",
-		someLinks(links), percent(buckets), since.Local().Format(time.DateTime))}, h.Why...)
+		someLinks(links), Percent(buckets), since.Local().Format(time.DateTime))}, h.Why...)
 	if g.Scheme.Seals() {
 		h.Why[0] += ", or get an I/O error where sealed data has too few shards"
 	}

@@ -1,9 +1,7 @@
-package appliance
+package health
 
 import (
 	"fmt"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,7 +18,7 @@ func eventsThatNeedSomebody(t *testing.T) {
 	after := func(want string, cmds ...*metapb.Command) {
 		t.Helper()
 		s, got := agree(cmds...), []string{}
-		for _, e := range describeEvents(s, seen) {
+		for _, e := range Events(s, seen) {
 			if e.Attention {
 				got = append(got, "+"+e.Subject)
 			}
@@ -29,9 +27,9 @@ func eventsThatNeedSomebody(t *testing.T) {
 			}
 		}
 		if strings.Join(got, ",") != want {
-			t.Errorf("%q, want %q, of %+v", got, want, describeEvents(s, seen))
+			t.Errorf("%q, want %q, of %+v", got, want, Events(s, seen))
 		}
-		seen = lastEvent(s)
+		seen = LastEvent(s)
 	}
 	down := func(who uint32) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{who}}}}
@@ -71,24 +69,4 @@ func eventsThatNeedSomebody(t *testing.T) {
 		agree(note("disk", fmt.Sprint("later ", i)))
 	}
 	after("+down 2", maintain(false))
-}
-
-// TestEventRulesFitTheTexts fails when an event is reworded, and its rule is not.
-func TestEventRulesFitTheTexts(t *testing.T) {
-	var code strings.Builder
-	for _, s := range sources(t) {
-		if !s.test && slices.Contains([]string{"cluster", "cluster/meta"}, s.pkg()) {
-			code.Write(s.text)
-		}
-	}
-	variable := regexp.MustCompile(`\(\?s\)\^|\([^)]*\) ?\??|\\S\+|\.\*`)
-	words := []string{maintenanceBegins + `"`, maintenanceEnds + `"`}
-	for _, r := range eventRules {
-		words = append(append(words, `"`+r.kind+`"`), variable.Split(r.text.String(), -1)...)
-	}
-	for _, w := range words {
-		if !strings.Contains(code.String(), w) {
-			t.Errorf("no event says %q any more: add a rule for the new text to eventRules", w)
-		}
-	}
 }

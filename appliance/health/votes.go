@@ -1,4 +1,4 @@
-package appliance
+package health
 
 import (
 	"cmp"
@@ -104,3 +104,6 @@ func voterAddresses(s *meta.State) string {
 	}
 	return strings.Join(out, ", ")
 }
+
+// NeededVoters returns the nodes that the cluster cannot lose without losing its majority.
+func NeededVoters(s *meta.State) []string { return pivotal(viewVotes(s)) }

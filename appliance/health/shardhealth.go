@@ -1,4 +1,4 @@
-package appliance
+package health
 
 import (
 	"fmt"
@@ -103,14 +103,14 @@ func explainShards(links []linkView, say func(*[]string, string, ...any), why, f
 		}
 	}
 	if weak > 0 {
-		say(why, "%d %% of the disk lacks shards: what is sealed there is read from the others, and nothing new is sealed", percent(weak))
+		say(why, "%d %% of the disk lacks shards: what is sealed there is read from the others, and nothing new is sealed", Percent(weak))
 	}
 	if unread > 0 {
-		say(why, "sealed data in %d %% of the disk is not served: too few of its shards are on nodes that are up", percent(unread))
+		say(why, "sealed data in %d %% of the disk is not served: too few of its shards are on nodes that are up", Percent(unread))
 		say(fix, "sealed data is served again as %s come back", listed(distinct(away)))
 	}
 	if lost > 0 {
-		say(why, "sealed data in %d %% of the disk has too few shards left: reading what can't be rebuilt is an I/O error", percent(lost))
+		say(why, "sealed data in %d %% of the disk has too few shards left: reading what can't be rebuilt is an I/O error", Percent(lost))
 		say(fix, "restore the disk from a backup; `petal scrub now --wait` lists blocks that are lost")
 	}
 	if weak > 0 && len(coming) > 0 {
@@ -121,8 +121,9 @@ func explainShards(links []linkView, say func(*[]string, string, ...any), why, f
 	}
 }
 
-// sealingWaits says why some links seal nothing now. It is empty if all can.
-func sealingWaits(links []linkView) string {
+// SealingWaits says why some links seal nothing now. It is empty if all can.
+func SealingWaits(s *meta.State, gmap uint32) string {
+	links := viewLinks(s, gmap)
 	var causes []string
 	buckets := 0
 	for i := range links {
@@ -147,7 +148,7 @@ func sealingWaits(links []linkView) string {
 	if buckets == 0 {
 		return ""
 	}
-	return fmt.Sprintf("new data in %d %% of the disk is not sealed because %s", percent(buckets), listed(distinct(causes)))
+	return fmt.Sprintf("new data in %d %% of the disk is not sealed because %s", Percent(buckets), listed(distinct(causes)))
 }
 
 // distinct sorts names, and returns each once.

@@ -1,7 +1,6 @@
-package appliance
+package health
 
 import (
-	"context"
 	"fmt"
 	"regexp"
 	"slices"
@@ -12,9 +11,8 @@ import (
 	"petal/placement"
 )
 
-func (a *appliance) Events(_ context.Context, after uint64) ([]api.Event, error) {
-	return describeEvents(a.node.State(), after), nil
-}
+// maxEventText is the longest text of an event that is shown, in bytes.
+const maxEventText = 8 << 10
 
 // effect is what an event means to those who look after a cluster.
 type effect int
@@ -83,10 +81,10 @@ const (
 	maintenanceEnds   = " is not in maintenance any more"
 )
 
-// describeEvents returns the events after a number, oldest first.
-func describeEvents(s *meta.State, after uint64) []api.Event {
+// Events returns the events after a number, oldest first.
+func Events(s *meta.State, after uint64) []api.Event {
 	out, all := []api.Event{}, s.Events()
-	if lastEvent(s) <= after {
+	if LastEvent(s) <= after {
 		return out
 	}
 	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.NodeID]bool{}}
@@ -96,7 +94,7 @@ func describeEvents(s *meta.State, after uint64) []api.Event {
 		})
 	}
 	for _, e := range all {
-		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: api.Excerpt(e.Text, maxLogValue), By: e.Caller}
+		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: api.Excerpt(e.Text, maxEventText), By: e.Caller}
 		if t.judge(e, &x); e.Number <= after {
 			continue
 		}
@@ -108,8 +106,8 @@ func describeEvents(s *meta.State, after uint64) []api.Event {
 	return out
 }
 
-// lastEvent returns the number of the latest event, or 0.
-func lastEvent(s *meta.State) uint64 {
+// LastEvent returns the number of the latest event, or 0.
+func LastEvent(s *meta.State) uint64 {
 	if all := s.Events(); len(all) > 0 {
 		return all[len(all)-1].Number
 	}
