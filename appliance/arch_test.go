@@ -64,7 +64,7 @@ appliance/health          > appliance/api, appliance/config, cluster/meta, clust
 appliance/notify          > appliance/api, appliance/config
 appliance/web             > appliance/api, appliance/config
 appliance                 > target, target/lun, target/scsi, cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, cluster/volume, journal, journal/vfs, placement, appliance/api, appliance/config, appliance/health, appliance/notify, appliance/stream, appliance/web
-appliance/cli             > appliance, appliance/api, appliance/config, appliance/image, appliance/stream, target/initiator, target/initiator/load, target/iscsi
+appliance/cli             > cluster/meta, appliance, appliance/api, appliance/config, appliance/image, appliance/stream, target/initiator, target/initiator/load, target/iscsi
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
@@ -81,6 +81,7 @@ target/peers/gotgt
 //   - appliance > cluster/brick, cluster/slab: the offline check needs no node
 //   - appliance > cluster/volume: it is the lun.Disk that units are made of
 //   - appliance > cluster/times: the times of petal.toml become the cluster's
+//   - cli > cluster/meta: the names of versions and features
 //   - cli > initiator, iscsi: petal bench, which says why its login was refused
 //   - wire, peer > cache: cache.Refs is what data are lent as, from the socket to the disk and back
 

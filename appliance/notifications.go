@@ -14,9 +14,6 @@ import (
 
 var _ api.MonitorService = (*appliance)(nil)
 
-// releaseOfDeliveries is the release from which on nodes agree on what was notified.
-const releaseOfDeliveries = 3
-
 func newNotifier(a *appliance) *notify.Notifier {
 	return notify.New(notifiedNode{a}, Times(a.conf.Time).Lease, a.log)
 }
@@ -58,7 +55,7 @@ func (n notifiedNode) View(receiver string) notify.View {
 	node := n.a.node
 	s := node.State()
 	d := s.Delivery(receiver)
-	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Release() >= releaseOfDeliveries, LastEvent: health.LastEvent(s),
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.Quorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Supports(meta.Deliveries), LastEvent: health.LastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
 	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {

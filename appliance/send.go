@@ -36,7 +36,7 @@ func contentsID(x *meta.Snapshot) string {
 // Send writes a stream of a snapshot, or of what has changed since another one. If no snapshot is named, it sends a
 // temporary one. That needs release 4 on all nodes, because older ones would delete the snapshot while it is being sent.
 func (a *appliance) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
-	if of == (api.Contents{}) && a.node.State().Release() >= 4 {
+	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
 		return withSnapshot(ctx, a, disk, forExport, func(snapshot string) error {
 			return a.sendFrom(ctx, disk, api.Contents{Snapshot: snapshot}, 0, false, to)
 		})

@@ -119,7 +119,7 @@ func (a *appliance) tryReplication(ctx context.Context, x *meta.Replication) err
 	if err != nil {
 		return err
 	}
-	if status, err := there.Status(ctx); err == nil && status.Cluster.Release < meta.ReleaseOfGuards {
+	if status, err := there.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
 		api.Warn(ctx, "the other cluster has nodes of an older release, so its replicas do not get the access rules of these disks: "+
 			"upgrade it, or give --to and set CHAP when you take over there")
 	}

@@ -15,7 +15,7 @@ import (
 
 // mayRename reports whether a disk renames its snapshot when it receives another one of the same name.
 func mayRename(s *meta.State, d *meta.Disk) bool {
-	return d.Replica && s.Release() >= meta.ReleaseOfRenamedSnapshots
+	return d.Replica && s.Supports(meta.SnapshotRenames)
 }
 
 // freeSnapshotName renames a snapshot of a replica that has the name of the one which arrives, but other

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer/pki"
 )
@@ -34,13 +35,13 @@ func (n *Node) CreateAccess(ctx context.Context, name, role string, ttl time.Dur
 	if ttl != 0 {
 		cmd.ExpiresMs = n.env.Wall().Add(ttl).UnixMilli()
 	}
-	_, err = n.Propose(ctx, command(cmd))
+	_, err = n.Propose(ctx, meta.Command(cmd))
 	return secret, authority, err
 }
 
 // RemoveAccess removes a token. From then on it is refused.
 func (n *Node) RemoveAccess(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.RemoveAccess{Name: name}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveAccess{Name: name}))
 	return err
 }
 

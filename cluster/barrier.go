@@ -139,7 +139,7 @@ func (b *barrier) complete() {
 		cmd.Answers = append(cmd.Answers, &metapb.BarrierAnswer{Gmap: a.Link.GMap, Position: a.Link.Position, Ver: a.Ver, Member: uint32(a.Member)})
 	}
 	b.n.fanouts.mu.Unlock()
-	b.n.ProposeAsync(command(cmd), func(_ *meta.State, err error) {
+	b.n.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
 		b.completing.Store(false)
 		if err == nil {
 			b.fanout.end(nil)

@@ -24,9 +24,9 @@ func cutOutlivesADisk(t *testing.T) {
 		hold.Disks, cut.disks = append(hold.Disks, d.ID[:]), append(cut.disks, d.ID)
 		cut.cmd.Disks = append(cut.cmd.Disks, &metapb.CutDisk{Disk: d.ID[:], Snapshot: "s"})
 	}
-	held, err := n.Propose(t.Context(), command(hold))
+	held, err := n.Propose(t.Context(), meta.Command(hold))
 	if err == nil {
-		_, err = n.Propose(t.Context(), command(&metapb.DeleteDisk{Name: "last"}))
+		_, err = n.Propose(t.Context(), meta.Command(&metapb.DeleteDisk{Name: "last"}))
 	}
 	if err != nil {
 		t.Fatal(err)

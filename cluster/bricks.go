@@ -186,7 +186,7 @@ func (n *Node) registerBricks(incarnation uint64, list []*furtherBrick) {
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
-	n.proposeUntilDecided(command(cmd), func(s *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
 			x.fail(err)
 		} else {
@@ -238,7 +238,7 @@ func (x *furtherBrick) open(number uint32) {
 	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(atomic.Int64)})
 	n.storage.Store(&st)
 	n.applying.Unlock()
-	n.proposeUntilDecided(command(&metapb.Confirm{Server: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Server: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
 		if err != nil {
 			x.fail(err)
 			return
@@ -273,7 +273,7 @@ func (x *furtherBrick) fail(err error) {
 			n.reportBrickFailed(x.incarnation, b.Number, err)
 			return
 		}
-		n.proposeUntilDecided(command(&metapb.RemoveBrick{Node: s.NameOf(n.self), Brick: b.Number}), func(*meta.State, error) {}) // it has never served
+		n.proposeUntilDecided(meta.Command(&metapb.RemoveBrick{Node: s.NameOf(n.self), Brick: b.Number}), func(*meta.State, error) {}) // it has never served
 		break
 	}
 	n.logEvent("brick", fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), func() {})
@@ -331,7 +331,7 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
 		return // the node is just starting: serve looks again
 	}
-	n.proposeUntilDecided(command(&metapb.BrickFailed{Server: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.BrickFailed{Server: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("the cluster could not be told that a brick has failed", "brick", number, "error", err)
 		}

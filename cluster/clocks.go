@@ -36,7 +36,7 @@ func (n *Node) WatchClocks(ctx context.Context) {
 			timer.Stop()
 			return
 		}
-		if s := n.State(); n.isFirstUp(s) && s.Release() >= meta.ReleaseOfTroubles {
+		if s := n.State(); n.isFirstUp(s) && s.Supports(meta.Troubles) {
 			reportClocks(n, clockOffsets(n))
 		}
 	}

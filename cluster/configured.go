@@ -159,13 +159,13 @@ func (n *Node) isLeaving(c *configuredBrick) bool {
 
 // DrainBrick starts to move the data of one of a server's bricks to other bricks, or stops that.
 func (n *Node) DrainBrick(ctx context.Context, server string, brick uint32, on bool) error {
-	_, err := n.Propose(ctx, command(&metapb.DrainBrick{Node: server, Brick: brick, Off: !on}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.DrainBrick{Node: server, Brick: brick, Off: !on}))
 	return err
 }
 
 // RemoveBrick removes a brick that holds no data any more from a server.
 func (n *Node) RemoveBrick(ctx context.Context, server string, brick uint32) error {
-	_, err := n.Propose(ctx, command(&metapb.RemoveBrick{Node: server, Brick: brick}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveBrick{Node: server, Brick: brick}))
 	return err
 }
 

@@ -55,7 +55,7 @@ func brickComesAndGoes(t *testing.T) {
 	if all, _ := inSyncOn(s.State(), 1, 1); all < 40 {
 		t.Errorf("%d links of a new disk are on the new brick", all)
 	}
-	remove := command(&metapb.RemoveBrick{Node: "n1", Brick: 1})
+	remove := meta.Command(&metapb.RemoveBrick{Node: "n1", Brick: 1})
 	if _, err := s.Propose(t.Context(), remove); !errors.Is(err, meta.ErrInUse) {
 		t.Errorf("a brick with data is removed: %v", err)
 	}

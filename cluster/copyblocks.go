@@ -120,7 +120,7 @@ func salvageRun(n *Node, from, to *volume.Volume, gmap uint32, r *blockRun, done
 				r.advance(int(before.off - r.off))
 				done(err)
 			})
-		case s.Release() < meta.ReleaseOfMoves || s.AwaitsCopies(gmap):
+		case !s.Supports(meta.MovingMerges) || s.AwaitsCopies(gmap):
 			done(err)
 		default:
 			n.env.Clock.AfterFunc(n.opt.Times.Lease, func() { confirmLoss(n, s, from, to, gmap, r, done) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -74,26 +75,26 @@ func parseCopying(b []byte) (c Copying, ok bool) {
 
 // DrainNode starts to move a server's data to the other servers, or stops that.
 func (n *Node) DrainNode(ctx context.Context, name string, on bool) error {
-	_, err := n.Propose(ctx, command(&metapb.Drain{Name: name, Off: !on}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Drain{Name: name, Off: !on}))
 	return err
 }
 
 // MaintainNode announces that a server will be down for a while and will come back with its
 // data, or ends such an announcement.
 func (n *Node) MaintainNode(ctx context.Context, name string, on bool) error {
-	_, err := n.Propose(ctx, command(&metapb.Maintain{Name: name, Off: !on}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Maintain{Name: name, Off: !on}))
 	return err
 }
 
 // RebalanceNow moves data until all servers have their share, even if Rebalance has turned that
 // off. It returns when the move has begun.
 func (n *Node) RebalanceNow(ctx context.Context) error {
-	_, err := n.Propose(ctx, command(&metapb.Rebalance{Now: true}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Rebalance{Now: true}))
 	return err
 }
 
 // Rebalance turns on or off that data moves until all servers have their share.
 func (n *Node) Rebalance(ctx context.Context, on bool) error {
-	_, err := n.Propose(ctx, command(&metapb.Rebalance{Off: !on}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Rebalance{Off: !on}))
 	return err
 }

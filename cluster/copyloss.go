@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
 )
@@ -65,7 +66,7 @@ func (c *copier) reportLoss(ctx context.Context, run blockRun) error {
 	id := c.disk
 	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %x-%x-%x-%x-%x): "+
 		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, id[:4], id[4:6], id[6:8], id[8:10], id[10:])
-	if _, err := c.n.Propose(ctx, command(&metapb.Note{Kind: "loss", Text: text})); err != nil {
+	if _, err := c.n.Propose(ctx, meta.Command(&metapb.Note{Kind: "loss", Text: text})); err != nil {
 		return err
 	}
 	c.lossReported.Store(true)

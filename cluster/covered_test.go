@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
@@ -77,7 +78,7 @@ func deletedSnapshotsTakeNothing(t *testing.T) {
 	}
 
 	snapshot("three")
-	if _, err := n.Propose(t.Context(), command(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: "three"})); err != nil {
+	if _, err := n.Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: "three"})); err != nil {
 		t.Fatal(err)
 	}
 	remove("three")

@@ -83,7 +83,7 @@ func (n *Node) cut(caller string, disks []CutDisk, labels []string, between func
 			done(nil, err)
 			return
 		}
-		n.ProposeAsync(command(hold), func(s *meta.State, err error) {
+		n.ProposeAsync(meta.Command(hold), func(s *meta.State, err error) {
 			if err != nil {
 				done(nil, err)
 				return
@@ -173,7 +173,7 @@ func (c *diskCut) finish() {
 		gmap := s.Family(d.Family).GMap
 		c.cmd.Versions = append(c.cmd.Versions, &metapb.GMapVersions{Gmap: gmap, Sum: s.Versions(gmap)})
 	}
-	c.n.ProposeAsync(commandBy(c.caller, c.cmd), func(s *meta.State, err error) {
+	c.n.ProposeAsync(meta.CommandBy(c.caller, c.cmd), func(s *meta.State, err error) {
 		switch {
 		case errors.Is(err, meta.ErrNotYet):
 			c.settle(c.n.State())
@@ -189,12 +189,12 @@ func (c *diskCut) finish() {
 
 // giveUp lets the writes go on. If that is not heard, the leader does it.
 func (c *diskCut) giveUp(err error) {
-	c.n.ProposeAsync(command(&metapb.ReleaseHold{Cut: c.cmd.Cut}), func(*meta.State, error) { c.done(nil, err) })
+	c.n.ProposeAsync(meta.Command(&metapb.ReleaseHold{Cut: c.cmd.Cut}), func(*meta.State, error) { c.done(nil, err) })
 }
 
 // DeleteSnapshot removes a snapshot of a disk. Its clones stay, and space that nobody else
 // needs is freed in the background.
 func (n *Node) DeleteSnapshot(ctx context.Context, disk, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.DeleteSnapshot{Disk: disk, Name: name}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.DeleteSnapshot{Disk: disk, Name: name}))
 	return err
 }

@@ -62,7 +62,7 @@ func snapshots(t *testing.T) {
 	check("snapshot of b", of("b", "one"), second, zeros)
 	check("disk a", a, first[:64<<10], third, zeros[:64<<10])
 
-	if _, err = n.Propose(t.Context(), command(&metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"})); err != nil {
+	if _, err = n.Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"})); err != nil {
 		t.Fatal(err)
 	}
 	clone := c.volume(0, "clone")
@@ -128,7 +128,7 @@ func schedule(t *testing.T) {
 		t.Fatal(err)
 	}
 	every := &meta.Schedule{Name: "often", Disks: []meta.ID{disk.ID}, Every: time.Minute, Keep: meta.Keep{Last: 3}}
-	if _, err = c.nodes[0].Propose(t.Context(), command(every.Command())); err != nil {
+	if _, err = c.nodes[0].Propose(t.Context(), meta.Command(every.Command())); err != nil {
 		t.Fatal(err)
 	}
 	snapshots := func(i int) []*meta.Snapshot { return c.nodes[i].State().Snapshots(disk.ID) }

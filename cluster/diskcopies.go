@@ -66,7 +66,7 @@ func (n *Node) watchCopies() {
 
 // copyDisk works on a copy until it is whole, or something is in the way.
 func (n *Node) copyDisk(d *meta.Disk) {
-	s, err := n.Propose(n.ctx, command(&metapb.StepCopy{Disk: d.ID[:], Run: d.Copy.Run, Begin: true}))
+	s, err := n.Propose(n.ctx, meta.Command(&metapb.StepCopy{Disk: d.ID[:], Run: d.Copy.Run, Begin: true}))
 	if err != nil {
 		return // the next look tries again
 	}
@@ -336,7 +336,7 @@ func (c *copier) chunk(ctx context.Context, from *volume.Volume, gmap uint32, x 
 // step takes the copy on in the agreed state.
 func (c *copier) step(x *metapb.StepCopy) error {
 	x.Disk, x.Run = c.disk[:], c.run
-	_, err := c.n.Propose(c.n.ctx, command(x))
+	_, err := c.n.Propose(c.n.ctx, meta.Command(x))
 	return err
 }
 

@@ -110,7 +110,7 @@ func replaceDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, n, func(s *meta.State) bool { return s.Disk("to") == nil })
-	if _, err := n.Propose(t.Context(), command(&metapb.DeleteDisk{Name: "data"})); err != nil {
+	if _, err := n.Propose(t.Context(), meta.Command(&metapb.DeleteDisk{Name: "data"})); err != nil {
 		t.Errorf("the copy's own snapshot is in the way: %v", err)
 	}
 }

@@ -140,7 +140,7 @@ func (n *Node) send(to placement.NodeID, m *wire.Message) {
 // askNodes asks all other nodes at which initiators may log in, but for those of an
 // older release than the request. done comes after 2 Times.Lease and an attempt at the
 // latest.
-func (n *Node) askNodes(release uint32, request wire.Message, accept func(from placement.NodeID, body []byte) bool, done func(silent []placement.NodeID)) {
+func (n *Node) askNodes(feature meta.Feature, request wire.Message, accept func(from placement.NodeID, body []byte) bool, done func(silent []placement.NodeID)) {
 	var answered []placement.NodeID
 	asked := false
 	n.fanOut(&fanout{request: request, limit: 2 * n.opt.Times.Lease, done: done,
@@ -149,7 +149,7 @@ func (n *Node) askNodes(release uint32, request wire.Message, accept func(from p
 				// Nobody is logged in at a node without a lease (R5). It is asked once all
 				// the same: it may be back without anybody having noted it yet.
 				idle := srv.Kind == meta.Witness || srv.Incarnation == 0 || !srv.Down.IsZero() && asked
-				if srv.ID != n.self && !idle && srv.Release >= release && !slices.Contains(answered, srv.ID) {
+				if srv.ID != n.self && !idle && feature.In(srv.Release) && !slices.Contains(answered, srv.ID) {
 					out = append(out, srv.ID)
 				}
 			}
@@ -171,7 +171,7 @@ func (n *Node) gather(ctx context.Context, code uint8, question, own []byte) map
 	var mu sync.Mutex
 	all := map[placement.NodeID][]byte{n.self: own}
 	over := make(chan struct{})
-	n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: code, Body: question}, func(from placement.NodeID, body []byte) bool {
+	n.askNodes(meta.Questions, wire.Message{Kind: wire.Ask, Code: code, Body: question}, func(from placement.NodeID, body []byte) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		all[from] = slices.Clone(body)

@@ -122,7 +122,7 @@ func (x *fold) list() {
 			x.fail(err)
 			return
 		case end:
-			x.n.ProposeAsync(command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}), x.agreed)
+			x.n.ProposeAsync(meta.Command(&metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}), x.agreed)
 			return
 		}
 		x.work()
@@ -302,7 +302,7 @@ func (x *fold) move(r blockRun, done func(error)) {
 
 // merge moves blocks from the child into the node. Sealed blocks keep their shards, and only the seals move.
 func (x *fold) merge(r blockRun, done func(error)) {
-	if x.n.State().Release() < meta.ReleaseOfMoves {
+	if !x.n.State().Supports(meta.MovingMerges) {
 		x.rewrite(r, done)
 		return
 	}

@@ -25,7 +25,7 @@ func newCramped(t *testing.T, nodes int, scheme string, room int) *modelled {
 		}
 	})
 	const size = 128 << 20
-	s, err := c.nodes[0].Propose(t.Context(), command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
+	s, err := c.nodes[0].Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func (n *Node) watchSpace() {
 	defer n.env.Clock.AfterFunc(n.opt.Times.Admission, func() { n.run(n.watchSpace) })
 	s := n.State()
 	srv := s.Node(n.self)
-	if srv == nil || s.Release() < 3 {
+	if srv == nil || !s.Supports(meta.SeveralBricks) {
 		return
 	}
 	known, held := srv.AllBricks(), uint64(0)
@@ -89,7 +89,7 @@ func (n *Node) reportSpace(b openBrick, known *meta.Brick, used, total uint64) {
 	grown := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // or shrunk: what it shares a file system with counts
 	path := b.conf.Path
 	if now := fullness(used, total, known.Full); now != known.Full || grown || path != known.Path {
-		n.ProposeAsync(command(&metapb.BrickSpace{Server: uint32(n.self), Incarnation: n.incarnationNow(), Brick: b.number, Path: path, FullPercent: uint32(now), Bytes: total}), func(_ *meta.State, err error) {
+		n.ProposeAsync(meta.Command(&metapb.BrickSpace{Server: uint32(n.self), Incarnation: n.incarnationNow(), Brick: b.number, Path: path, FullPercent: uint32(now), Bytes: total}), func(_ *meta.State, err error) {
 			if err != nil {
 				n.opt.Log.Info("the cluster could not be told that the brick fills up; trying again", "error", err)
 			}

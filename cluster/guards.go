@@ -127,14 +127,14 @@ func sealGuard(n *Node, g *Guard, target string) *metapb.Guard {
 }
 
 // StoreGuard sets the access rules of a disk that is in no target. It is durable on return. It does
-// nothing until all nodes have meta.ReleaseOfGuards.
+// nothing until all nodes have meta.Guards.
 func (n *Node) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
-	if n.State().Release() < meta.ReleaseOfGuards {
+	if !n.State().Supports(meta.Guards) {
 		return nil
 	}
 	p := sealGuard(n, g, storedOwner)
 	p.Disk = disk[:]
-	_, err := n.Propose(ctx, &metapb.Command{Kind: &metapb.Command_SetGuard{SetGuard: p}})
+	_, err := n.Propose(ctx, meta.Command(p))
 	return err
 }
 
@@ -156,7 +156,7 @@ func (n *Node) CheckGuarded(target string, g *Guard) error {
 
 // inherit adds access rules to the command that creates a disk.
 func inherit(n *Node, cmd *metapb.CreateDisk, g *Guard) error {
-	known := n.State().Release() >= meta.ReleaseOfGuards
+	known := n.State().Supports(meta.Guards)
 	if cmd.Target == "" {
 		if known {
 			cmd.Guard = sealGuard(n, g, storedOwner)
@@ -183,10 +183,10 @@ func guardedExport(n *Node, target string, g *Guard) (*metapb.MapLun, error) {
 	switch {
 	case g.Closed:
 		return nil, conflict("the access rules of the source are unknown, or admit no initiator")
-	case s.Release() < meta.ReleaseOfGuards && t == nil && !g.sameLogin(&Guard{}):
+	case !s.Supports(meta.Guards) && t == nil && !g.sameLogin(&Guard{}):
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Why: "a disk can inherit CHAP accounts, subnets and portals only when all nodes are upgraded",
 			Advice: "finish the upgrade (`petal cluster status` shows how far it is), or give --to or --no-export"}
-	case s.Release() < meta.ReleaseOfGuards && t == nil: // older nodes can set an access list
+	case !s.Supports(meta.Guards) && t == nil: // older nodes can set an access list
 		cmd.Make, cmd.Acl = true, g.Initiators
 		return cmd, nil
 	case t == nil:

@@ -18,9 +18,6 @@ type Introduction struct {
 	Hosts   *[]string // the initiators that stand in its site; nil: as they are
 }
 
-// releaseOfNames is the first release whose servers may change their names.
-const releaseOfNames = 3
-
 // Introduce makes the cluster agree on what is new in i, and on the public key of this server.
 // It does nothing if nothing is new. Without a majority the error is meta.ErrNoQuorum.
 func (n *Node) Introduce(ctx context.Context, i Introduction) error {
@@ -31,7 +28,7 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	}
 	cmd, news := &metapb.UpdateServer{Server: uint32(n.self)}, false
 	if i.Name != "" && i.Name != srv.Name {
-		if s.Release() < releaseOfNames {
+		if !s.Supports(meta.NodeRenames) {
 			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "some node runs a release that cannot rename nodes", Advice: "upgrade all nodes, then start this one again"}
 		}
 		cmd.Name, news = i.Name, true
@@ -51,6 +48,6 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	if !news {
 		return nil
 	}
-	_, err := n.Propose(ctx, command(cmd))
+	_, err := n.Propose(ctx, meta.Command(cmd))
 	return err
 }

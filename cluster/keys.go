@@ -161,14 +161,11 @@ func (n *Node) renewIfDue() {
 // nil if the cluster knows the key, or if some member runs a release that does not use it.
 func (n *Node) publicKey(s *meta.State) []byte {
 	_, own := n.identity()
-	if own == nil || s.Release() < releaseOfKeys || bytes.Equal(s.PublicKey(n.self), own.Public()) {
+	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(n.self), own.Public()) {
 		return nil
 	}
 	return own.Public()
 }
-
-// releaseOfKeys is the first release whose servers are known by their keys.
-const releaseOfKeys = 3
 
 // maintainKeys publishes this server's key, replaces the authority and seals secrets anew, as far
 // as that is due: see publicKey, replaceAuthority and reseal.
@@ -178,7 +175,7 @@ func (n *Node) maintainKeys() {
 		return
 	}
 	if key := n.publicKey(s); key != nil && n.publishing.CompareAndSwap(false, true) {
-		n.ProposeAsync(command(&metapb.UpdateServer{Server: uint32(n.self), PublicKey: key}), func(*meta.State, error) { n.publishing.Store(false) }) // again in a minute
+		n.ProposeAsync(meta.Command(&metapb.UpdateServer{Server: uint32(n.self), PublicKey: key}), func(*meta.State, error) { n.publishing.Store(false) }) // again in a minute
 	}
 	n.replaceAuthority()
 	n.reseal()
@@ -197,7 +194,7 @@ func (n *Node) replaceAuthority() {
 		n.opt.Log.Error("the cluster's authority could not be replaced: a removed node still knows its key", "error", err)
 		return
 	}
-	n.ProposeAsync(command(cmd), func(_ *meta.State, err error) {
+	n.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
 		if n.replacing.Store(false); err != nil {
 			n.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
 			return
@@ -209,7 +206,7 @@ func (n *Node) replaceAuthority() {
 // replaceable reports whether the authority is to be replaced and can be: all members
 // are known by their keys.
 func replaceable(s *meta.State) bool {
-	return s.AuthorityDue() && s.Release() >= releaseOfKeys &&
+	return s.AuthorityDue() && s.Supports(meta.NodeKeys) &&
 		!slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return s.PublicKey(srv.ID) == nil })
 }
 

@@ -64,7 +64,7 @@ func (n *Node) proposeLinks(kind replica.ProposalKind) {
 		return
 	}
 	now := min(len(all), linkChangesMax)
-	if n.State().Release() < 3 { // it knows one at a time
+	if !n.State().Supports(meta.LinkBatches) { // it knows one at a time
 		now = 1
 	}
 	c.next[kind] = all[now:]
@@ -86,25 +86,25 @@ func (n *Node) linkCommand(kind replica.ProposalKind, changes []replica.Proposal
 			return &metapb.Rejoined{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}
 		})
 		all[0].More = all[1:]
-		return command(all[0])
+		return meta.Command(all[0])
 	case replica.Filled:
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Filled {
 			return &metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member), Incarnation: incarnation}
 		})
 		all[0].More = all[1:]
-		return command(all[0])
+		return meta.Command(all[0])
 	case replica.Fenced:
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.FenceConfirm {
 			return &metapb.FenceConfirm{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}
 		})
 		all[0].More = all[1:]
-		return command(all[0])
+		return meta.Command(all[0])
 	default: // Reopen
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Reopen {
 			return &metapb.Reopen{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Server: self, Incarnation: incarnation}
 		})
 		all[0].More = all[1:]
-		return command(all[0])
+		return meta.Command(all[0])
 	}
 }
 

@@ -53,7 +53,7 @@ func memberError(opt *Options, id *identity) error {
 
 // makeAuthority gives a lone server's cluster an authority.
 func (n *Node) makeAuthority(ctx context.Context) error {
-	if _, err := n.Propose(ctx, command(&metapb.UpdateServer{Server: uint32(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals})); err != nil {
+	if _, err := n.Propose(ctx, meta.Command(&metapb.UpdateServer{Server: uint32(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals})); err != nil {
 		return err
 	}
 	id := &identity{Cluster: hexID(n.State().ClusterID()), Node: n.self}
@@ -86,7 +86,7 @@ func (n *Node) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = n.Propose(ctx, command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: n.seal.Seal(caOwner, key)}))
+	_, err = n.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: n.seal.Seal(caOwner, key)}))
 	return a, err
 }
 
@@ -122,7 +122,7 @@ func (n *Node) CreateToken(ctx context.Context, ttl time.Duration, uses int) (to
 	}
 	t.Addrs = t.Addrs[:min(len(t.Addrs), tokenAddrs)]
 	hash := sha256.Sum256(t.Secret[:])
-	_, err = n.Propose(ctx, command(&metapb.CreateToken{Hash: hash[:], ExpiresMs: expires.UnixMilli(), Uses: uint32(min(max(uses, 0), 1<<20))}))
+	_, err = n.Propose(ctx, meta.Command(&metapb.CreateToken{Hash: hash[:], ExpiresMs: expires.UnixMilli(), Uses: uint32(min(max(uses, 0), 1<<20))}))
 	return t.String(), expires, err
 }
 
@@ -156,9 +156,9 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	if r.Witness {
 		kind = metapb.ServerKind_WITNESS
 	}
-	cmd := command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: kind, Addresses: r.Addresses, Portals: r.Portals,
+	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: kind, Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
-	if min(n.State().Release(), r.Release) >= releaseOfKeys {
+	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
 	}
 	n.ProposeAsync(cmd, func(s *meta.State, err error) {

@@ -327,7 +327,7 @@ func newLoad(c *memCluster) *load { return newLoadOn(c, c.nodes[0].State().NewLi
 func newLoadOn(c *memCluster, links uint32) *load {
 	c.t.Helper()
 	const blocks = 512
-	if _, err := c.nodes[0].Propose(c.t.Context(), command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 16 << 20, BlockSize: 4096, Links: links})); err != nil {
+	if _, err := c.nodes[0].Propose(c.t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 16 << 20, BlockSize: 4096, Links: links})); err != nil {
 		c.t.Fatal(err)
 	}
 	l := &load{c: c}

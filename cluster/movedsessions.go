@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
+	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -33,8 +34,8 @@ func (n *Node) answerTarget(from placement.NodeID, m *wire.Message) {
 // AskTarget asks the target of another node, every half Times.Renewal, until it answers or ctx
 // ends, but for no longer than Times.Barrier. It needs neither a lease nor a majority.
 func (n *Node) AskTarget(ctx context.Context, to placement.NodeID, question []byte) ([]byte, error) {
-	if srv := n.State().Node(to); srv == nil || srv.Release < releaseOfAsk || n.net == nil {
-		return nil, fmt.Errorf("node %d is no member of release %d or later", to, releaseOfAsk)
+	if srv := n.State().Node(to); srv == nil || !meta.Questions.In(srv.Release) || n.net == nil {
+		return nil, fmt.Errorf("node %d is not a member that runs petal 0.2 or later", to)
 	}
 	return waitFor(ctx, func(done func([]byte, error)) {
 		var answer []byte

@@ -18,20 +18,20 @@ type Account struct {
 // The zero Account removes it. Secrets are stored sealed; their lengths are
 // the caller's to check.
 func (n *Node) SetCHAP(ctx context.Context, target string, a Account) error {
-	_, err := n.Propose(ctx, command(&metapb.SetChap{Target: target, Chap: n.sealCHAP(target, "", a)}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.SetChap{Target: target, Chap: n.sealCHAP(target, "", a)}))
 	return err
 }
 
 // SetCHAPUser is SetCHAP for the account of an initiator or a group. It refuses to remove the last
 // account of a target.
 func (n *Node) SetCHAPUser(ctx context.Context, target, who string, a Account) error {
-	_, err := n.Propose(ctx, command(&metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: n.sealCHAP(target, who, a)}}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: n.sealCHAP(target, who, a)}}))
 	return err
 }
 
 // ClearCHAP removes all accounts of a target.
 func (n *Node) ClearCHAP(ctx context.Context, target string) error {
-	_, err := n.Propose(ctx, command(&metapb.SetChapUser{Target: target, Clear: true}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.SetChapUser{Target: target, Clear: true}))
 	return err
 }
 
@@ -130,7 +130,7 @@ func (n *Node) reseal() {
 		n.resealing.Store(false)
 		return
 	}
-	n.ProposeAsync(command(cmd), func(_ *meta.State, err error) {
+	n.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
 		if n.resealing.Store(false); err == nil { // else again in a minute
 			n.env.Clock.AfterFunc(0, n.reseal)
 		}

@@ -63,7 +63,7 @@ func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, er
 	}
 	n.lunRule(spec.Target, func(rule metapb.LunRule) {
 		cmd.LunRule = rule
-		n.ProposeAsync(commandBy(caller, cmd), func(s *meta.State, err error) {
+		n.ProposeAsync(meta.CommandBy(caller, cmd), func(s *meta.State, err error) {
 			if err != nil {
 				done(nil, err)
 				return
@@ -80,7 +80,7 @@ func (n *Node) lunRule(target string, then func(metapb.LunRule)) {
 	s := n.State()
 	t := s.Target(target)
 	switch {
-	case s.Release() < releaseOfAsk:
+	case !s.Supports(meta.LUNReuse):
 		then(metapb.LunRule_NEVER_AGAIN)
 	case t == nil:
 		then(metapb.LunRule_ANEW)
@@ -133,7 +133,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 	if before != nil && c.Size != nil {
 		cmd.IfSize = &before.Size // else it may have shrunk since, and grow over what is not trimmed yet
 	}
-	s, err := n.Propose(ctx, command(cmd))
+	s, err := n.Propose(ctx, meta.Command(cmd))
 	if err != nil {
 		return nil, err
 	}
@@ -160,19 +160,19 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 // hosts may be logged in to it: other disks do not get its LUNs while others are free. A
 // disk that has snapshots is deleted only with them.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
-	_, err := n.Propose(ctx, command(&metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Release() >= releaseOfAsk, Snapshots: snapshots}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots}))
 	return err
 }
 
 // CreateTarget makes a target without LUNs.
 func (n *Node) CreateTarget(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.CreateTarget{Name: name}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.CreateTarget{Name: name}))
 	return err
 }
 
 // DeleteTarget removes a target that has no LUNs.
 func (n *Node) DeleteTarget(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.DeleteTarget{Name: name, Forget: n.State().Release() >= releaseOfAsk}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.DeleteTarget{Name: name, Forget: n.State().Supports(meta.LUNReuse)}))
 	return err
 }
 
@@ -196,7 +196,7 @@ func (n *Node) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uin
 	s, err := waitFor(ctx, func(done func(*meta.State, error)) {
 		n.lunRule(cmd.Target, func(rule metapb.LunRule) {
 			cmd.LunRule = rule
-			n.ProposeAsync(commandBy(meta.CallerOf(ctx), cmd), done)
+			n.ProposeAsync(meta.CommandBy(meta.CallerOf(ctx), cmd), done)
 		})
 	})
 	if err != nil {
@@ -216,13 +216,13 @@ func (n *Node) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uin
 
 // UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
 func (n *Node) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
-	_, err := n.Propose(ctx, command(&metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && n.State().Release() >= releaseOfAsk}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && n.State().Supports(meta.LUNReuse)}))
 	return err
 }
 
 // SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
 // are in small letters. Once all nodes support it, they may be any text otherwise.
 func (n *Node) SetACL(ctx context.Context, target string, initiators []string) error {
-	_, err := n.Propose(ctx, command(&metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Release() >= releaseOfAsk}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Supports(meta.FreeformACLs)}))
 	return err
 }

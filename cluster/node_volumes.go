@@ -136,7 +136,7 @@ func (b *openBrick) drop(what placement.Key, done func(error)) {
 }
 
 func (n *Node) reportFreed(what placement.Key) {
-	n.proposeUntilDecided(command(&metapb.FamilyFreed{Family: uint32(what.Family), Node: uint32(what.Node), Server: uint32(n.self)}), func(s *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.FamilyFreed{Family: uint32(what.Family), Node: uint32(what.Node), Server: uint32(n.self)}), func(s *meta.State, err error) {
 		n.mu.Lock()
 		delete(n.freeing, what)
 		n.mu.Unlock()

@@ -118,7 +118,7 @@ func (n *Node) failStart(err error) {
 // requestIncarnation gives this process its incarnation. The agreed state has it before the
 // brick does, so that a crash in between never makes the brick look newer.
 func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
-	n.proposeUntilDecided(command(cmd), func(s *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
 			n.fail(err)
 			return
@@ -300,10 +300,10 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 		return nil
 	}
 	text := fmt.Sprintf("node %s goes on without acknowledged writes that only it had: they have rotted in its journal, and that was accepted", n.State().NameOf(n.self))
-	if n.State().Release() < releaseOfAsk { // it would not know of them
+	if !n.State().Supports(meta.LossRecords) { // it would not know of them
 		lost = nil
 	}
-	_, err := n.Propose(n.ctx, command(&metapb.Note{Kind: "loss", Server: uint32(n.self), Text: text, Lost: lost}))
+	_, err := n.Propose(n.ctx, meta.Command(&metapb.Note{Kind: "loss", Server: uint32(n.self), Text: text, Lost: lost}))
 	return err
 }
 
@@ -350,7 +350,7 @@ func (n *Node) confirmStart(incarnation uint64) {
 	if n.opt.Witness {
 		return
 	}
-	n.proposeUntilDecided(command(&metapb.Confirm{Server: uint32(n.self), Incarnation: incarnation}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Server: uint32(n.self), Incarnation: incarnation}), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("the start could not be confirmed", "error", err)
 		}

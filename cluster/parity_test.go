@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
@@ -29,7 +31,7 @@ const modelledLinks = 8
 // newModelled makes a cluster with a filled disk.
 func newModelled(t *testing.T, nodes int, scheme string, size int, coldAfter time.Duration) *modelled {
 	c := newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.ColdAfter = coldAfter })
-	s, err := c.nodes[0].Propose(t.Context(), command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
+	s, err := c.nodes[0].Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,9 +47,9 @@ func (d *modelled) must(err error) {
 	}
 }
 
-func (d *modelled) propose(cmd any) *meta.State {
+func (d *modelled) propose(cmd proto.Message) *meta.State {
 	d.t.Helper()
-	s, err := d.nodes[0].Propose(d.t.Context(), command(cmd))
+	s, err := d.nodes[0].Propose(d.t.Context(), meta.Command(cmd))
 	d.must(err)
 	return s
 }

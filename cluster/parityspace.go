@@ -111,7 +111,7 @@ func (n *Node) parityUsage(only placement.Family) []byte {
 
 // Freeze has all that a family with parity holds now sealed in the background.
 func (n *Node) Freeze(ctx context.Context, f placement.Family) error {
-	_, err := n.Propose(ctx, command(&metapb.Freeze{Family: uint32(f)}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Freeze{Family: uint32(f)}))
 	return err
 }
 

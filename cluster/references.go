@@ -180,7 +180,7 @@ func (x *referral) ifBlank(otherwise func()) {
 
 func (x *referral) propose() {
 	add := &metapb.AddReference{Disk: x.disk[:], Family: uint32(x.family), Node: uint32(x.node.ID), Vver: x.vver, Reference: x.reference.Encode()}
-	x.n.ProposeAsync(command(add), func(s *meta.State, err error) {
+	x.n.ProposeAsync(meta.Command(add), func(s *meta.State, err error) {
 		switch {
 		case err == nil:
 			x.n.raiseBarrier(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier, err error) { x.confirm(err) })
@@ -241,7 +241,7 @@ func (n *Node) tendSources() {
 		return
 	}
 	for _, x := range s.NeedlessSources(n.env.Wall()) {
-		n.ProposeAsync(command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}), func(*meta.State, error) {})
+		n.ProposeAsync(meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}), func(*meta.State, error) {})
 	}
 	for _, d := range s.Disks() {
 		if s.AwaitsCut(d) {

@@ -75,7 +75,7 @@ func truncate(text string, most int) string {
 // logEvent writes an event into the agreed state. then, if not nil, is called when that has
 // succeeded or failed.
 func (n *Node) logEvent(kind, text string, then func()) {
-	n.ProposeAsync(command(&metapb.Note{Kind: kind, Server: uint32(n.self), Text: text}), func(_ *meta.State, err error) {
+	n.ProposeAsync(meta.Command(&metapb.Note{Kind: kind, Server: uint32(n.self), Text: text}), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Info("an event could not be recorded", "event", text, "error", err)
 		}

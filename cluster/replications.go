@@ -24,7 +24,7 @@ const tokenOwner = "replicate"
 // the other cluster, and is kept sealed. It is durable on return.
 func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
 	x.Token = n.seal.Seal(tokenOwner, []byte(token))
-	_, err := n.Propose(ctx, command(x.Command()))
+	_, err := n.Propose(ctx, meta.Command(x.Command()))
 	return err
 }
 
@@ -36,13 +36,13 @@ func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
 
 // RemoveReplication ends the replication that has a disk. What is at the other cluster stays.
 func (n *Node) RemoveReplication(ctx context.Context, disk meta.ID) error {
-	_, err := n.Propose(ctx, command(&metapb.RemoveReplication{Disk: disk[:]}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveReplication{Disk: disk[:]}))
 	return err
 }
 
 // NoteReplicated says how far a replication is.
 func (n *Node) NoteReplicated(ctx context.Context, x *meta.Replication, now meta.Replicated) error {
-	_, err := n.Propose(ctx, command(x.Note(now)))
+	_, err := n.Propose(ctx, meta.Command(x.Note(now)))
 	return err
 }
 

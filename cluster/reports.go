@@ -75,5 +75,5 @@ func (n *Node) Reports(ctx context.Context, question []byte) map[placement.NodeI
 }
 
 func (n *Node) mayReport(srv *meta.Node) bool {
-	return srv.ID != n.self && srv.Release >= releaseOfAsk && srv.Incarnation > 0 && srv.Down.IsZero() && !n.Silent(srv.ID)
+	return srv.ID != n.self && meta.Questions.In(srv.Release) && srv.Incarnation > 0 && srv.Down.IsZero() && !n.Silent(srv.ID)
 }

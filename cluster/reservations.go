@@ -81,7 +81,7 @@ func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, 
 
 // StoreAsync is Store for callers that must not wait.
 func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, done func(error)) {
-	r.node.ProposeAsync(command(&metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}), func(s *meta.State, err error) {
+	r.node.ProposeAsync(meta.Command(&metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}), func(s *meta.State, err error) {
 		if err != nil || r.isBarrierDone() {
 			done(err)
 			return
@@ -97,7 +97,7 @@ func (r *Reservations) Announce(ctx context.Context) {
 }
 
 // Upgraded reports whether all servers can read every format of a reservation, which is so from release 3 on.
-func (r *Reservations) Upgraded() bool { return r.node.State().Release() >= releaseOfAsk }
+func (r *Reservations) Upgraded() bool { return r.node.State().Supports(meta.SharedReservations) }
 
 // Watch registers f to be called after every change.
 func (r *Reservations) Watch(f func()) {
@@ -147,7 +147,7 @@ func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 
 // ResetAsync is Reset for callers that must not wait.
 func (n *Node) ResetAsync(disk meta.ID, hard bool, done func(error)) {
-	n.ProposeAsync(command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Release() >= 3}), func(s *meta.State, err error) {
+	n.ProposeAsync(meta.Command(&metapb.BumpVVer{Disk: disk[:], Hard: hard && n.State().Supports(meta.SharedReservations)}), func(s *meta.State, err error) {
 		if err != nil {
 			done(err)
 			return

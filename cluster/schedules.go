@@ -181,7 +181,7 @@ func (r *scheduler) prune(s *meta.State, step scheduleStep, old []*meta.Snapshot
 		return
 	}
 	for _, snap := range old {
-		r.n.ProposeAsync(command(&metapb.DeleteSnapshot{Disk: s.DiskByID(snap.Disk).Name, Name: snap.Name}), func(_ *meta.State, err error) {
+		r.n.ProposeAsync(meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(snap.Disk).Name, Name: snap.Name}), func(_ *meta.State, err error) {
 			if err != nil && !errors.Is(err, meta.ErrNotFound) {
 				r.failed(step, "it cannot delete an expired snapshot", err)
 			}
@@ -218,13 +218,13 @@ func (r *scheduler) failed(step scheduleStep, what string, err error) {
 
 // SetSchedule makes a schedule, or takes the place of the one of that name. It is durable on return.
 func (n *Node) SetSchedule(ctx context.Context, x *meta.Schedule) error {
-	_, err := n.Propose(ctx, command(x.Command()))
+	_, err := n.Propose(ctx, meta.Command(x.Command()))
 	return err
 }
 
 // RemoveSchedule removes a schedule and leaves its snapshots.
 func (n *Node) RemoveSchedule(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.RemoveSchedule{Name: name}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: name}))
 	return err
 }
 

@@ -23,7 +23,7 @@ func (n *Node) SetScrub(ctx context.Context, c ScrubChange) error {
 	if c.Window != nil {
 		set.Window = &metapb.ScrubWindow{FromS: c.Window[0], UntilS: c.Window[1]}
 	}
-	_, err := n.Propose(ctx, command(set))
+	_, err := n.Propose(ctx, meta.Command(set))
 	return err
 }
 

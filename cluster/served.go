@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -23,7 +24,6 @@ const (
 	askSealed      = 5  // body: a family, u32, and when it was frozen, unix ms in u64; answer: SealedLinks, u32
 	askSpace       = 9  // body: a family, u32; answer: serverSpace
 	askBudget      = 16 // see budget.take
-	releaseOfAsk   = 3
 )
 
 // servedIndex is up to which index this node serves what was agreed on.
@@ -66,7 +66,7 @@ func (n *Node) Served(index uint64) {
 // It waits for a node that has died only until its death is known.
 func (n *Node) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
 	return waitFor(ctx, func(done func([]placement.NodeID, error)) {
-		n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askServed, Body: binary.LittleEndian.AppendUint64(nil, index)},
+		n.askNodes(meta.Questions, wire.Message{Kind: wire.Ask, Code: askServed, Body: binary.LittleEndian.AppendUint64(nil, index)},
 			func(placement.NodeID, []byte) bool { return true }, func(silent []placement.NodeID) { done(silent, nil) })
 	})
 }

@@ -102,11 +102,11 @@ func (n *Node) Logins(ctx context.Context, target string) (Logins, error) {
 			}
 			l := Logins{At: map[placement.NodeID][]string{}}
 			for _, srv := range s.Nodes() {
-				if srv.Kind != meta.Witness && srv.Release < releaseOfAsk && srv.Down.IsZero() && srv.Incarnation > 0 {
+				if srv.Kind != meta.Witness && !meta.Questions.In(srv.Release) && srv.Down.IsZero() && srv.Incarnation > 0 {
 					l.Silent = append(l.Silent, srv.ID)
 				}
 			}
-			n.askNodes(releaseOfAsk, wire.Message{Kind: wire.Ask, Code: askLogins, Body: []byte(target)}, func(from placement.NodeID, body []byte) bool {
+			n.askNodes(meta.Questions, wire.Message{Kind: wire.Ask, Code: askLogins, Body: []byte(target)}, func(from placement.NodeID, body []byte) bool {
 				names, ok := parseNames(body)
 				if ok && len(names) > 0 {
 					l.At[from] = names

@@ -35,7 +35,7 @@ type brickSpace struct {
 func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
 	answers := map[placement.NodeID]nodeSpace{n.self: n.ownSpace(f)}
 	question := wire.Message{Kind: wire.Ask, Code: askSpace, Body: binary.LittleEndian.AppendUint32(nil, uint32(f))}
-	n.askNodes(releaseOfAsk, question, func(from placement.NodeID, body []byte) bool {
+	n.askNodes(meta.Questions, question, func(from placement.NodeID, body []byte) bool {
 		answer, ok := parseNodeSpace(body)
 		if ok {
 			answers[from] = answer

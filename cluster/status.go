@@ -60,7 +60,7 @@ func (n *Node) ReportDeath(node placement.NodeID, incarnation uint64) {
 
 // RemoveNode takes a server out of the cluster for good.
 func (n *Node) RemoveNode(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, command(&metapb.Leave{Name: name}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.Leave{Name: name}))
 	return err
 }
 
@@ -72,6 +72,6 @@ func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placemen
 	if !ok {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is no member of it", Advice: "see `petal cluster status`"}
 	}
-	_, err := n.Propose(ctx, command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who}))
+	_, err := n.Propose(ctx, meta.Command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who}))
 	return err
 }

@@ -41,5 +41,5 @@ func deleteAbandoned(n *Node, s *meta.State) {
 
 // deleteLater proposes to delete a snapshot, and does not wait. If that fails, the next periodic check tries again.
 func deleteLater(n *Node, s *meta.State, x *meta.Snapshot) {
-	n.ProposeAsync(command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}), func(*meta.State, error) {})
+	n.ProposeAsync(meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}), func(*meta.State, error) {})
 }

@@ -17,6 +17,7 @@ import (
 	"petal/appliance"
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/meta"
 )
 
 func (s streams) brickAdd() *cli.Command {
@@ -125,7 +126,7 @@ func mayAdd(ctx context.Context, node *api.Client, path string) error {
 	if err != nil {
 		return err
 	}
-	if u := upgradeOf(nodes); u != nil && st.Cluster.Release < releaseOfBricks {
+	if u := upgradeOf(nodes); u != nil && !meta.SeveralBricks.In(st.Cluster.Release) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a node gets one more brick when all nodes know of such: %v", u), Advice: "`petal cluster status` shows how far the upgrade is"}
 	}
 	open := slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && (b.State == "ok" || b.Opening) })

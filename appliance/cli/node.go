@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/meta"
 )
 
 func (s streams) node() *cli.Command {
@@ -59,7 +60,7 @@ func showNodes(w io.Writer, nodes []api.Node) {
 	if upgradeOf(nodes) != nil {
 		headers = append(headers, ">release")
 		for i, n := range nodes {
-			rows[i] = append(rows[i], fmt.Sprint(n.Release))
+			rows[i] = append(rows[i], meta.Version(n.Release))
 		}
 	}
 	columns(w, headers, rows)

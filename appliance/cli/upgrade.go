@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
+	"petal/cluster/meta"
 )
 
 // upgrade describes the progress of a cluster that gets a new release, one node after the other.
@@ -44,11 +45,8 @@ func (u *upgrade) String() string {
 	if u.restart {
 		step = "restart the others once more, one at a time"
 	}
-	return fmt.Sprintf("%d of %d nodes run release %d; %s: %s", u.nodes-len(u.Left), u.nodes, u.Release, step, strings.Join(u.Left, " "))
+	return fmt.Sprintf("%d of %d nodes run petal %s; %s: %s", u.nodes-len(u.Left), u.nodes, meta.Version(u.Release), step, strings.Join(u.Left, " "))
 }
-
-// releaseOfBricks is the first release whose nodes report their bricks and may have several.
-const releaseOfBricks = 3
 
 // brickNodes lists the nodes with their bricks.
 func brickNodes(ctx context.Context, node *api.Client) ([]api.Node, error) {

@@ -13,7 +13,7 @@ func backgroundProblems(s *meta.State) (out []string) {
 		out = append(out, t.Text)
 	}
 	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Folds(f), s.FoldAwaitsSpace) }
-	if s.Release() < meta.ReleaseOfMoves && slices.ContainsFunc(s.Families(), waits) { // older nodes do not know troubles
+	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) { // older nodes do not know troubles
 		out = append(out, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded; finish the upgrade")
 	}
 	for _, d := range s.Copies() {

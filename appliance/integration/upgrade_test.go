@@ -130,7 +130,7 @@ func (d *demo) halfUpgraded(upgraded, older int) {
 		if err := there.DeleteDisk(ctx, name, api.DeleteDisk{Force: true}); err != nil {
 			d.t.Fatal(err)
 		}
-		d.want(n.here, "2 of 4 nodes run release", "cluster", "status")
+		d.want(n.here, "2 of 4 nodes run petal", "cluster", "status")
 	}
 }
 

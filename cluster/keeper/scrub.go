@@ -87,7 +87,7 @@ func (j *job) scrub() error {
 			return err
 		}
 	}
-	if err := j.propose(&metapb.Command{Kind: &metapb.Command_Scrubbed{Scrubbed: x.result}}); err != nil {
+	if err := j.propose(meta.Command(x.result)); err != nil {
 		return err
 	}
 	j.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
 	"petal/cluster/wire"
@@ -90,7 +91,7 @@ func (t *tally) report(c *metapb.ShardsChecked) error {
 		return nil
 	}
 	c.Gmap, c.Position, c.LinkVer, c.Ver = t.ID.GMap, t.ID.Position, t.head.Ver, t.Shards.Ver
-	return t.propose(&metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: c}})
+	return t.propose(meta.Command(c))
 }
 
 // fail notes holders with which something went wrong. The tally goes on with the others.

@@ -74,7 +74,8 @@ func (n *State) createAccess(c *metapb.Access) error {
 	return nil
 }
 
-func (n *State) removeAccess(name string) error {
+func (n *State) removeAccess(c *metapb.RemoveAccess) error {
+	name := c.GetName()
 	if _, had := n.access.find(name); !had {
 		return refuse(ErrNotFound, accessThing(name), "", "see `petal access list`")
 	}

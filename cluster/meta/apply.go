@@ -10,134 +10,6 @@ import (
 	"petal/placement"
 )
 
-// apply returns the state after cmd, or s itself and the reason why the
-// command is refused. It is deterministic: nothing but its arguments decides.
-func apply(s *State, cmd *metapb.Command) (*State, error) {
-	n := s.clone()
-	err := n.apply(cmd)
-	if err != nil {
-		return s, err
-	}
-	return n, nil
-}
-
-func (n *State) apply(cmd *metapb.Command) error {
-	if _, first := cmd.Kind.(*metapb.Command_Init); !first && n.clusterID == (ID{}) {
-		return refuse(ErrNotFound, "cluster", "it has no identity yet", "make one with `petal cluster init`, or join one with `petal node join`")
-	}
-	if err := n.enabled(cmd); err != nil {
-		return err
-	}
-	n.now, n.caller = cmd.UnixMs, cmd.Caller
-	defer func() { n.now, n.caller = 0, "" }()
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_CreateDisk:
-		return n.createDisk(k.CreateDisk)
-	case *metapb.Command_UpdateDisk:
-		return n.updateDisk(k.UpdateDisk)
-	case *metapb.Command_DeleteDisk:
-		return n.deleteDisk(k.DeleteDisk)
-	case *metapb.Command_FamilyFreed:
-		return n.familyFreed(k.FamilyFreed)
-	case *metapb.Command_CreateTarget:
-		return n.createTarget(k.CreateTarget.GetName())
-	case *metapb.Command_DeleteTarget:
-		return n.deleteTarget(k.DeleteTarget)
-	case *metapb.Command_MapLun:
-		return n.mapLUN(k.MapLun)
-	case *metapb.Command_UnmapLun:
-		return n.unmapLUN(k.UnmapLun)
-	case *metapb.Command_SetAcl:
-		return n.setACL(k.SetAcl)
-	case *metapb.Command_SetChap:
-		return n.setCHAP(k.SetChap)
-	case *metapb.Command_SwapReservation:
-		return n.swapReservation(k.SwapReservation)
-	case *metapb.Command_BumpVver:
-		return n.bumpVVer(k.BumpVver)
-	case *metapb.Command_CompleteBarrier:
-		return n.completeBarrier(k.CompleteBarrier)
-	case *metapb.Command_Hold:
-		return n.hold(k.Hold)
-	case *metapb.Command_ReleaseHold:
-		return n.releaseHold(k.ReleaseHold)
-	case *metapb.Command_FoldNode:
-		return n.mergeEpoch(k.FoldNode)
-	case *metapb.Command_AddReference:
-		return n.addReference(k.AddReference)
-	case *metapb.Command_Cut:
-		return n.cut(k.Cut)
-	case *metapb.Command_SetSchedule:
-		return n.setSchedule(k.SetSchedule)
-	case *metapb.Command_RemoveSchedule:
-		return n.removeSchedule(k.RemoveSchedule)
-	case *metapb.Command_SetReplication:
-		return n.setReplication(k.SetReplication)
-	case *metapb.Command_RemoveReplication:
-		return n.removeReplication(k.RemoveReplication)
-	case *metapb.Command_NoteReplicated:
-		return n.noteReplicated(k.NoteReplicated)
-	case *metapb.Command_DeleteSnapshot:
-		return n.deleteSnapshot(k.DeleteSnapshot)
-	case *metapb.Command_RenameSnapshot:
-		return n.renameSnapshot(k.RenameSnapshot)
-	case *metapb.Command_StepCopy:
-		return n.stepCopy(k.StepCopy)
-	}
-	return n.applyHosts(cmd)
-}
-
-// applyCluster is apply for the commands that are about servers and access.
-func (n *State) applyCluster(cmd *metapb.Command) error {
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_Init:
-		return n.init(k.Init)
-	case *metapb.Command_Start:
-		return n.start(k.Start)
-	case *metapb.Command_Join:
-		return n.join(k.Join)
-	case *metapb.Command_Leave:
-		return n.leave(k.Leave)
-	case *metapb.Command_Confirm:
-		return n.confirm(k.Confirm)
-	case *metapb.Command_UpdateServer:
-		return n.updateNode(k.UpdateServer)
-	case *metapb.Command_BrickFailed:
-		return n.brickFailed(k.BrickFailed)
-	case *metapb.Command_OpenBrick:
-		return n.openBrick(k.OpenBrick)
-	case *metapb.Command_DrainBrick:
-		return n.drainBrick(k.DrainBrick)
-	case *metapb.Command_RemoveBrick:
-		return n.removeBrick(k.RemoveBrick)
-	case *metapb.Command_BrickSpace:
-		return n.brickSpace(k.BrickSpace)
-	case *metapb.Command_Drain:
-		return n.drain(k.Drain)
-	case *metapb.Command_Rebalance:
-		return n.rebalance(k.Rebalance)
-	case *metapb.Command_Maintain:
-		return n.maintain(k.Maintain)
-	case *metapb.Command_CreateToken:
-		return n.createToken(k.CreateToken)
-	case *metapb.Command_DeleteToken:
-		return n.deleteToken(k.DeleteToken)
-	case *metapb.Command_CreateAccess:
-		return n.createAccess(k.CreateAccess)
-	case *metapb.Command_RemoveAccess:
-		return n.removeAccess(k.RemoveAccess.GetName())
-	case *metapb.Command_SetCa:
-		return n.setCA(k.SetCa)
-	case *metapb.Command_Note:
-		return n.note(k.Note)
-	case *metapb.Command_SetTrouble:
-		return n.setTrouble(k.SetTrouble)
-	case *metapb.Command_SetDelivery:
-		return n.setDelivery(k.SetDelivery)
-	}
-	return n.applyLinks(cmd)
-}
-
 func (n *State) createDisk(c *metapb.CreateDisk) error {
 	id, err := idOf(c.Id, "disk id")
 	if err != nil {
@@ -204,7 +76,7 @@ func (n *State) targetFor(c *metapb.MapLun) error {
 	if there || !c.Make {
 		return nil
 	}
-	if err := n.createTarget(c.Target); err != nil || len(c.Acl) == 0 {
+	if err := n.createTarget(&metapb.CreateTarget{Name: c.Target}); err != nil || len(c.Acl) == 0 {
 		return err
 	}
 	t := *n.targets.get(c.Target)
@@ -215,7 +87,7 @@ func (n *State) targetFor(c *metapb.MapLun) error {
 
 // blankDisk makes a disk in a family of its own.
 func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint32) (*Disk, error) {
-	if n.Release() < 3 { // it would make of it what this does
+	if !n.Supports(DataMoves) { // it would make of it what this does
 		links = 0
 	}
 	g, err := n.placementFor(scheme, int(links))
@@ -370,7 +242,8 @@ func (n *State) unexport(d *Disk, inUse bool) {
 	}
 }
 
-func (n *State) createTarget(name string) error {
+func (n *State) createTarget(c *metapb.CreateTarget) error {
+	name := c.GetName()
 	if err := CheckISCSIName(name); err != nil {
 		return err
 	}

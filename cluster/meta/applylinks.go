@@ -9,54 +9,6 @@ import (
 	"petal/placement"
 )
 
-// applyLinks is apply for the commands that are about links, their shards and their scrubs.
-func (n *State) applyLinks(cmd *metapb.Command) error {
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_Reopen:
-		return severally(k.Reopen, k.Reopen.More, n.reopen)
-	case *metapb.Command_Reconfigure:
-		return n.reconfigure(k.Reconfigure)
-	case *metapb.Command_Fence:
-		return n.fence(k.Fence)
-	case *metapb.Command_FenceConfirm:
-		return severally(k.FenceConfirm, k.FenceConfirm.More, n.fenceConfirm)
-	case *metapb.Command_Rejoined:
-		return severally(k.Rejoined, k.Rejoined.More, n.rejoined)
-	case *metapb.Command_Filled:
-		return severally(k.Filled, k.Filled.More, n.filled)
-	case *metapb.Command_AddMember:
-		return severally(k.AddMember, k.AddMember.More, n.addMember)
-	case *metapb.Command_DropMember:
-		return severally(k.DropMember, k.DropMember.More, n.dropMember)
-	case *metapb.Command_ForceLink:
-		return n.forceLink(k.ForceLink)
-	case *metapb.Command_MoveShards:
-		return severally(k.MoveShards, k.MoveShards.More, n.moveShards)
-	case *metapb.Command_ShardsChecked:
-		return n.shardsChecked(k.ShardsChecked)
-	case *metapb.Command_Freeze:
-		return n.freeze(k.Freeze)
-	case *metapb.Command_SetScrub:
-		return n.setScrub(k.SetScrub)
-	case *metapb.Command_Scrubbed:
-		return n.scrubbed(k.Scrubbed)
-	}
-	// A command of a newer release: never guess. The gate lets none through that
-	// a member does not know, so this is damage or a server that was let in by force.
-	return refuse(ErrInvalid, "command", "of a kind this release does not know", "upgrade this node")
-}
-
-// severally applies what one command says of many links. It is refused if all are.
-func severally[C any](first C, more []C, apply func(C) error) error {
-	err := apply(first)
-	for _, c := range more {
-		if apply(c) == nil {
-			err = nil
-		}
-	}
-	return err
-}
-
 func linkThing(l placement.LinkID) string { return "link " + l.String() }
 
 func linkID(gmap, position uint32) placement.LinkID {
@@ -299,7 +251,7 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 	if l.Coming.Has(m) {
 		again = ""
 	}
-	if l.Blank.Has(m) && n.Release() >= 3 { // a newcomer is one already
+	if l.Blank.Has(m) && n.Supports(DataMoves) { // a newcomer is one already
 		l.Coming = l.Coming.With(m)
 	}
 	l.InSync, l.Filling = l.InSync.With(m), l.Filling.With(m)

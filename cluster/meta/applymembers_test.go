@@ -230,7 +230,7 @@ func TestWhoTakesData(t *testing.T) {
 		t.Error("a new disk lies on a server that is drained")
 	}
 	drained.with(t, drain("n3", true), added(s, 3))
-	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "releases before 3 don't know") // it would have new disks lie on n3
+	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2") // it would have new disks lie on n3
 	witness := join("w", nil)
 	witness.GetJoin().Kind = metapb.ServerKind_WITNESS
 	refused(t, s.with(t, witness), added(s, 5), ErrInvalid, "w takes no data")
@@ -242,10 +242,10 @@ func TestWhoTakesData(t *testing.T) {
 	v := *old.nodes[4]
 	v.Release = 2
 	old.nodes[4] = &v
-	refused(t, old, added(s, 3), ErrInvalid, "all nodes need release 3 for that: upgrade n4 first")
+	refused(t, old, added(s, 3), ErrInvalid, "all nodes need petal 0.2 for that: upgrade n4 first")
 	s = atRelease(s, 3)
 	s.with(t, startOf(4, 2))
-	refused(t, s.with(t, added(s, 3)), startOf(4, 2), ErrInvalid, "releases before 3 don't know")
+	refused(t, s.with(t, added(s, 3)), startOf(4, 2), ErrInvalid, "uses features of petal 0.2")
 }
 
 // TestLastHolderOfADeletedDisk: a server that had yet to free its part of a deleted disk

@@ -13,7 +13,7 @@ import (
 // NewLinks is the number of links that a new disk asks for: many, of which each can move
 // by itself. Releases before 3 know only one for each server.
 func (s *State) NewLinks() uint32 {
-	if s.Release() < 3 {
+	if !s.Supports(DataMoves) {
 		return 0
 	}
 	return uint32(placement.LinksFor(len(s.DataNodes())))
@@ -176,7 +176,7 @@ func (n *State) scaled(d time.Duration) time.Duration {
 // elsewhere. From release 4 on, a time that is as far in the future counts too: it comes from
 // a clock that was wrong.
 func (n *State) gone(v *Node, now int64) bool {
-	if v.Down.UnixMilli() > now && n.Release() >= 4 {
+	if v.Down.UnixMilli() > now && n.Supports(ClockChecks) {
 		return n.failedForLong(v.Down, now)
 	}
 	return !v.Down.IsZero() && now-v.Down.UnixMilli() >= n.goneAfter().Milliseconds()

@@ -43,7 +43,7 @@ func TestUniformPlacement(t *testing.T) {
 			t.Errorf("%s, and a new disk lies on %v", what, g.Ring)
 		}
 	}
-	refused(t, atRelease(s, 3), startOf(4, 2), ErrInvalid, "releases before 3 don't know")
+	refused(t, atRelease(s, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2")
 	two := atRelease(clusterOf(t, 3), 3).with(t, startOf(3, 2), of("a", 1))
 	if g := gmap(two, "a"); g.Uniform || two.newFamily(g) != 3 {
 		t.Errorf("a server of release 2 knows nothing of %d links", g.NumLinks)

@@ -59,7 +59,7 @@ func (n *State) eventOnce(kind string, node placement.NodeID, text string) {
 	since := unixMs(max(n.now-onceIn.Milliseconds(), 1))
 	repeats := func(e *Event) bool {
 		return e.Kind == kind && e.Text == text && e.Caller == n.caller && e.Time.After(since) &&
-			(toMs(e.Time) < n.now+onceIn.Milliseconds() || n.Release() < 4) // an event from a clock that was ahead is not recent
+			(toMs(e.Time) < n.now+onceIn.Milliseconds() || !n.Supports(ClockChecks)) // an event from a clock that was ahead is not recent
 	}
 	if slices.ContainsFunc(n.events, repeats) {
 		return

@@ -185,15 +185,16 @@ func (n *State) compatible(thing string, self placement.NodeID, release, times u
 			continue
 		}
 		if release > v.Release+1 || v.Release > release+1 {
-			return refuse(ErrInvalid, thing, fmt.Sprintf("it has release %d and node %s has release %d; they must be at most one apart", release, v.Name, v.Release),
-				"upgrade one release at a time, all nodes")
+			return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s and node %s runs petal %s; their versions must be at most one apart",
+				Version(release), v.Name, Version(v.Release)),
+				"upgrade all nodes by one version at a time")
 		}
 	}
 	if release < 3 && n.needsRelease3() {
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it has release %d, and the cluster has agreed on what releases before 3 don't know", release), "upgrade it")
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s, but the cluster uses features of petal 0.2", Version(release)), "upgrade it")
 	}
-	if agreed := n.Release(); agreed >= 4 && release < agreed {
-		return refuse(ErrInvalid, thing, fmt.Sprintf("it has release %d, and all nodes of the cluster have release %d", release, agreed), "upgrade it")
+	if agreed := n.Release(); NoDowngrade.In(agreed) && release < agreed {
+		return refuse(ErrInvalid, thing, fmt.Sprintf("it runs petal %s, but all nodes of the cluster run petal %s", Version(release), Version(agreed)), "upgrade it")
 	}
 	if times != 0 && n.times != 0 && times != n.times {
 		scale := func(permille uint32) string { return strconv.FormatFloat(float64(permille)/1000, 'f', -1, 64) }

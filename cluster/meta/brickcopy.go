@@ -89,7 +89,7 @@ func messageOfPart(part []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: a part of %d bytes", ErrRotten, len(part))
 	}
 	if release := binary.LittleEndian.Uint32(part); release > Release {
-		return nil, fmt.Errorf("%w: release %d, and this is release %d", ErrNewer, release, Release)
+		return nil, fmt.Errorf("%w: petal %s, and this is petal %s", ErrNewer, Version(release), Version(Release))
 	}
 	return part[4:], nil
 }

@@ -5,9 +5,6 @@ import (
 	"strings"
 )
 
-// releaseOfCallers is the first release whose events name the caller of a command.
-const releaseOfCallers = 4
-
 // maxCaller is the greatest length of a caller's description, in bytes.
 const maxCaller = 200
 
@@ -28,7 +25,7 @@ func CallerOf(ctx context.Context) string {
 // eventText cuts the text of an event to maxEventText bytes. Since release 4 it marks the cut.
 func (n *State) eventText(text string) string {
 	const mark = " [cut]"
-	if len(text) <= maxEventText || n.Release() < releaseOfCallers {
+	if len(text) <= maxEventText || !n.Supports(Callers) {
 		return short(text)
 	}
 	return strings.ToValidUTF8(text[:maxEventText-len(mark)], "") + mark

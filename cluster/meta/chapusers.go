@@ -101,7 +101,7 @@ func (t *Target) resealed(list []*metapb.Resealed) (next *Target, replaced int) 
 	return next, replaced
 }
 
-func (n *State) reseal(c *metapb.Reseal) {
+func (n *State) reseal(c *metapb.Reseal) error {
 	for i, r := range c.Secrets {
 		if r.Token {
 			n.resealToken(r)
@@ -115,6 +115,7 @@ func (n *State) reseal(c *metapb.Reseal) {
 			n.setTarget(t)
 		}
 	}
+	return nil
 }
 
 // resealToken replaces the token of a replication, unless it has been set again.

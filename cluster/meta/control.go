@@ -103,7 +103,7 @@ func (g *Group) endHold() *metapb.Command {
 	if g.now()-l.holdingSince < g.cfg.Times.Admission {
 		return nil
 	}
-	return &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: &metapb.ReleaseHold{Cut: holds[0].Cut[:]}}}
+	return Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
 }
 
 // command proposes the controller's command. The controller does nothing more until

@@ -46,13 +46,13 @@ type complaint struct {
 // next returns the next command, or nil if nothing needs to change.
 func (v *situation) next() *metapb.Command {
 	if r := v.reconfigure(); r != nil {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
+		return Command(r)
 	}
 	if f := v.fence(); f != nil {
-		return &metapb.Command{Kind: &metapb.Command_Fence{Fence: f}}
+		return Command(f)
 	}
 	if r := v.heads(); r != nil {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
+		return Command(r)
 	}
 	return v.move()
 }
@@ -169,7 +169,7 @@ func (v *situation) fence() *metapb.Fence {
 			if who.node == who.other {
 				f.Reason = "one of its bricks does not keep up with the other"
 			}
-		case who == first && v.state.Release() >= 3:
+		case who == first && v.state.Supports(LinkBatches):
 			f.More = append(f.More, one)
 		}
 	}

@@ -28,7 +28,7 @@ func (s *State) Delivery(receiver string) Delivery { return s.deliveries.get(rec
 // Command returns the command that stores d. It is refused with ErrStale unless d.Turn is the
 // next one.
 func (d Delivery) Command() *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_SetDelivery{SetDelivery: d.encode()}}
+	return Command(d.encode())
 }
 
 func (d Delivery) encode() *metapb.Delivery {

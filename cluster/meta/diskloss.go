@@ -18,7 +18,7 @@ type Loss struct {
 // keeps its marks until somebody clears them, or it goes back to a snapshot without them. A
 // snapshot keeps them for good: nothing can restore it.
 func (n *State) recordLoss(links ...placement.LinkID) {
-	if n.Release() < 3 { // it would not know of them
+	if !n.Supports(LossRecords) { // it would not know of them
 		return
 	}
 	with := func(old Loss, family placement.Family) Loss {

@@ -16,7 +16,7 @@ const maxUnmerged = 8 * MaxEpochs
 // SnapshotsLeft returns how many more snapshots and clones a family can have. Deleted ones count only as long as
 // a server has a release before 4.
 func (s *State) SnapshotsLeft(f *Family) int {
-	left, all := MaxEpochs, s.Release() < 4
+	left, all := MaxEpochs, !s.Supports(LazyEpochs)
 	for i := range f.Nodes {
 		if all || !f.Nodes[i].Unnamed {
 			left--
@@ -29,7 +29,7 @@ func (s *State) SnapshotsLeft(f *Family) int {
 // gets one more snapshot or disk with it.
 func (n *State) grow(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
 	f := n.families.get(family).clone()
-	if (counts || n.Release() < 4) && n.SnapshotsLeft(f) <= 0 {
+	if (counts || !n.Supports(LazyEpochs)) && n.SnapshotsLeft(f) <= 0 {
 		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxEpochs),
 			"delete old snapshots: `petal snapshot list` shows them")
 	}

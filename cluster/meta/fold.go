@@ -36,10 +36,6 @@ func (x Fold) Itself() bool { return x.Into == x.From }
 // Moves reports whether the child's blocks move into the node, after which the child is dropped.
 func (x Fold) Moves() bool { return !x.Stays && !x.Itself() }
 
-// ReleaseOfMoves is the first release whose folds erase each block at the child as soon as the node has it, and
-// which can mark blocks as lost. In earlier ones a fold needs as much space as the child takes.
-const ReleaseOfMoves = 4
-
 // FoldTrouble is the kind of the troubles of folds. The subject is the number of the family.
 const FoldTrouble = "merge"
 
@@ -49,7 +45,7 @@ func (s *State) FoldAwaitsSpace(x Fold) bool {
 		return s.FullHolder(x.AsDisk()) != nil
 	}
 	fillsUp := func(id placement.NodeID) bool { return s.nodes[id] != nil && s.nodes[id].Fullest() > 0 }
-	return x.Moves() && s.Release() < ReleaseOfMoves && slices.ContainsFunc(s.Holders(s.Family(x.Family).GMap), fillsUp)
+	return x.Moves() && !s.Supports(MovingMerges) && slices.ContainsFunc(s.Holders(s.Family(x.Family).GMap), fillsUp)
 }
 
 // FullPercent is the usage of a brick, in percent, at which background work stops adding data to it.

@@ -41,7 +41,7 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Release() >= 4) })
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) })
 		if len(c.Nodes) < len(f.Nodes) {
 			n.setFamily(c)
 		}

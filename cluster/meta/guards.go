@@ -20,9 +20,6 @@ type Guard struct {
 	Closed bool
 }
 
-// ReleaseOfGuards is the first release that stores guards and creates targets from them.
-const ReleaseOfGuards = 4
-
 // Restricts reports whether the guard limits who may use the disk, or where.
 func (g *Guard) Restricts() bool {
 	return g.Closed || len(g.ACL) > 0 || g.CHAP.Enabled() || g.Limited()
@@ -92,13 +89,15 @@ func (s *State) Admitted(t *Target, names []string) (out []string) {
 
 // keepGuard stores the rules of a disk that is about to lose these exports, if it has no others.
 func (n *State) keepGuard(disk ID, leaving ...Export) {
-	if n.Release() < ReleaseOfGuards || len(leaving) < len(n.Exports(disk)) {
+	if !n.Supports(Guards) || len(leaving) < len(n.Exports(disk)) {
 		return
 	}
 	if all := n.Guards(disk); len(all) > 0 {
 		n.guards.set(disk, all[0])
 	}
 }
+
+func (n *State) setGuard(c *metapb.Guard) error { return n.storeGuard(c.GetDisk(), c) }
 
 // storeGuard sets the rules of a disk that is in no target.
 func (n *State) storeGuard(disk []byte, p *metapb.Guard) error {
@@ -129,7 +128,7 @@ func (n *State) createGuardedTarget(name string, p *metapb.Guard) error {
 	if g.Closed || g.Name != name {
 		return refuse(ErrInvalid, targetThing(name), "the access rules are not for this target", "")
 	}
-	if err := n.createTarget(name); err != nil {
+	if err := n.createTarget(&metapb.CreateTarget{Name: name}); err != nil {
 		return err
 	}
 	g.WithDisk = true

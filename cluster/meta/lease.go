@@ -239,7 +239,7 @@ func (g *Group) reopen() {
 		return
 	}
 	l.reopening = true
-	cmd := &metapb.Command{Kind: &metapb.Command_Reopen{Reopen: &metapb.Reopen{Server: uint32(g.cfg.Self), Incarnation: l.incarnation}}}
+	cmd := Command(&metapb.Reopen{Server: uint32(g.cfg.Self), Incarnation: l.incarnation})
 	g.propose(cmd, func(_ *State, err error) {
 		g.enter(func() {
 			l.reopening = false

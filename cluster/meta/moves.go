@@ -180,7 +180,7 @@ const settleTime = 30 * time.Second
 func (v *situation) move() *metapb.Command {
 	s := v.state
 	unknown := func(srv *Node) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.live(srv.ID) }
-	if s.Release() < 3 || slices.ContainsFunc(s.DataNodes(), unknown) {
+	if !s.Supports(DataMoves) || slices.ContainsFunc(s.DataNodes(), unknown) {
 		return nil
 	}
 	coming, calm := v.copiesUnderWay()
@@ -202,7 +202,7 @@ func (v *situation) move() *metapb.Command {
 	}
 	if len(drops) > 0 {
 		drops[0].More = drops[1:]
-		return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: drops[0]}}
+		return Command(drops[0])
 	}
 	if len(cancels) > 0 {
 		return s.moveShardsCommand(cancels)
@@ -215,7 +215,7 @@ func (v *situation) move() *metapb.Command {
 		return s.addCommand(now)
 	}
 	if s.rebalancing && there {
-		return &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Done: true}}}
+		return Command(&metapb.Rebalance{Done: true})
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Server: uint32(a.to.Server), Brick: &a.to.Number})
 	}
 	all[0].More = all[1:]
-	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: all[0]}}
+	return Command(all[0])
 }
 
 // choose returns what is to be added now, the most urgent first, given what is under way.

@@ -150,5 +150,5 @@ func (s *State) moveShardsCommand(adds []add) *metapb.Command {
 		byLink[a.link].To[a.place] = encodeBrick(a.to)
 	}
 	all[0].More = all[1:]
-	return &metapb.Command{Kind: &metapb.Command_MoveShards{MoveShards: all[0]}}
+	return Command(all[0])
 }

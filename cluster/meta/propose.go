@@ -44,7 +44,7 @@ func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*State, error)) {
 }
 
 func (g *Group) propose(cmd *metapb.Command, done func(*State, error)) {
-	if cmd.Caller != "" && g.view.Release() < releaseOfCallers {
+	if cmd.Caller != "" && !g.view.Supports(Callers) {
 		cmd.Caller = ""
 	}
 	if err := g.proposable(cmd); err != nil {
@@ -73,7 +73,7 @@ func (g *Group) patience() time.Duration {
 // proposeEvent proposes a line for the event log. Without a majority it is only in this
 // server's own log.
 func (g *Group) proposeEvent(kind, text string) {
-	cmd := &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: kind, Server: uint32(g.cfg.Self), Text: text}}}
+	cmd := Command(&metapb.Note{Kind: kind, Server: uint32(g.cfg.Self), Text: text})
 	g.propose(cmd, func(_ *State, err error) {
 		if err != nil {
 			g.cfg.Log.Info("an event was not written down", "event", text, "error", err)
@@ -95,7 +95,8 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	if _, err := proto.Marshal(cmd); err != nil {
 		return refuse(ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
-	return g.view.enabled(cmd) // a leader of an older release would not see what is new in it
+	_, r := unwrap(cmd)
+	return g.view.checkRelease(r.release) // a leader of an older release would not see what is new in it
 }
 
 // maxCommand is the greatest size of a command: it fits a message and a log record.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -14,13 +13,13 @@ import (
 // member has it:
 //
 //	1  one node: disks, targets, reservations
-//	2  several nodes: members, links, leases, barriers
-//	3  what a unit shares over all nodes, recovery of a lost majority, data that moves, parity, scrubs
-//	4  inherited access rules, failures of background work, the authors of events
+//	2  petal 0.1: several nodes: members, links, leases, barriers
+//	3  petal 0.2: what a unit shares over all nodes, recovery of a lost majority, data that moves, parity, scrubs
+//	4  petal 0.3: inherited access rules, failures of background work, the authors of events
 //
 // What apply makes of a command never changes, since a log that an older release
 // wrote is applied again: other behaviour is asked for by a new field of the
-// command, which proposers set only where State.Release says that all know it.
+// command, which proposers set only where State.Supports reports that all know it.
 const Release = 4
 
 // ReleaseToAnnounce returns the release that server self names when it starts. That is Release,
@@ -36,73 +35,65 @@ func ReleaseToAnnounce(s *State, self placement.NodeID) uint32 {
 	return release
 }
 
-// since returns the release that introduced a command; it is 1 if the command is not
-// listed.
-func since(cmd *metapb.Command) uint32 {
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_SetTrouble, *metapb.Command_SetGuard, *metapb.Command_RenameSnapshot:
-		return 4
-	case *metapb.Command_CreateDisk:
-		if k.CreateDisk.Guard != nil || len(k.CreateDisk.Mask) > 0 || k.CreateDisk.TargetExists {
-			return 4
-		}
-		if len(k.CreateDisk.Acl) > 0 || k.CreateDisk.Copy || strings.HasPrefix(k.CreateDisk.Scheme, "parity") {
-			return 3
-		}
-	case *metapb.Command_Note:
-		if len(k.Note.Lost) > 0 {
-			return 3
-		}
-		return 2
-	case *metapb.Command_MapLun:
-		if k.MapLun.Guard != nil {
-			return 4
-		}
-		if k.MapLun.Make || len(k.MapLun.Mask) > 0 {
-			return 3
-		}
-	case *metapb.Command_ChangeGroup, *metapb.Command_LimitTarget, *metapb.Command_MaskLun, *metapb.Command_SetChapUser, *metapb.Command_RenameTarget, *metapb.Command_Reseal:
-		return 3
-	case *metapb.Command_UpdateDisk:
-		if k.UpdateDisk.Rename != "" || k.UpdateDisk.Limits != nil || k.UpdateDisk.ByMap != nil {
-			return 3
-		}
-	case *metapb.Command_BumpVver:
-		if k.BumpVver.Hard {
-			return 3
-		}
-		return 2
-	case *metapb.Command_UpdateServer:
-		if k.UpdateServer.Hosts != nil {
-			return 3
-		}
-		return 2
-	case *metapb.Command_Join, *metapb.Command_Leave, *metapb.Command_Confirm, *metapb.Command_Reopen,
-		*metapb.Command_Reconfigure, *metapb.Command_Fence, *metapb.Command_FenceConfirm, *metapb.Command_Rejoined, *metapb.Command_Filled,
-		*metapb.Command_ForceLink, *metapb.Command_CompleteBarrier, *metapb.Command_CreateToken,
-		*metapb.Command_DeleteToken, *metapb.Command_SetCa, *metapb.Command_BrickFailed:
-		return 2
-	case *metapb.Command_BrickSpace, *metapb.Command_AddMember, *metapb.Command_DropMember, *metapb.Command_Drain, *metapb.Command_Rebalance,
-		*metapb.Command_OpenBrick, *metapb.Command_Maintain, *metapb.Command_DrainBrick, *metapb.Command_RemoveBrick,
-		*metapb.Command_CreateAccess, *metapb.Command_RemoveAccess, *metapb.Command_SetDelivery,
-		*metapb.Command_Hold, *metapb.Command_ReleaseHold, *metapb.Command_Cut, *metapb.Command_DeleteSnapshot, *metapb.Command_FoldNode, *metapb.Command_AddReference, *metapb.Command_SetSchedule, *metapb.Command_RemoveSchedule,
-		*metapb.Command_SetReplication, *metapb.Command_RemoveReplication, *metapb.Command_NoteReplicated, *metapb.Command_StepCopy,
-		*metapb.Command_MoveShards, *metapb.Command_ShardsChecked, *metapb.Command_Freeze, *metapb.Command_SetScrub, *metapb.Command_Scrubbed:
-		return 3
+// Version returns the version of petal that people know a release by, such as "0.2".
+func Version(release uint32) string {
+	versions := [Release + 1]string{"pre-0.1", "pre-0.1", "0.1", "0.2", "0.3"}
+	if release > Release {
+		return fmt.Sprintf("post-%s (release %d)", versions[Release], release)
 	}
-	return 1
+	return versions[release]
 }
 
-// enabled refuses a command that some member does not know yet.
-func (n *State) enabled(cmd *metapb.Command) error {
-	if need := since(cmd); len(n.nodes) > 0 && need > n.Release() {
+// A Feature is behaviour that older nodes lack. Its value is the release that introduced it.
+type Feature uint32
+
+// The features of petal 0.2.
+const (
+	Questions          Feature = 3 // nodes answer wire.Ask
+	NodeKeys           Feature = 3 // nodes are known by their public keys
+	NodeRenames        Feature = 3 // a node can change its name
+	SeveralBricks      Feature = 3 // a node has several bricks and reports their space
+	DataMoves          Feature = 3 // a placement has many links, which move between nodes
+	LinkBatches        Feature = 3 // one command changes many links
+	EarlyMarks         Feature = 3 // a head tells a new member in advance which chunks it lacks
+	LossRecords        Feature = 3 // the state records which disks have lost data
+	Scrubs             Feature = 3 // links are scrubbed
+	LUNReuse           Feature = 3 // a LUN number that no host remembers is used again
+	FreeformACLs       Feature = 3 // an access list can hold names that are not iqn., eui. or naa.
+	SharedReservations Feature = 3 // all formats of a reservation, and hard barriers
+	Replications       Feature = 3 // disks are replicated to other clusters
+	Deliveries         Feature = 3 // the state records which notifications were sent
+)
+
+// The features of petal 0.3.
+const (
+	Callers            Feature = 4 // events name the caller of their command
+	Guards             Feature = 4 // a disk keeps the access rules of its last target
+	Troubles           Feature = 4 // the state records failures of background work
+	SnapshotRenames    Feature = 4 // a snapshot can be renamed
+	TemporarySnapshots Feature = 4 // a temporary snapshot stays for as long as its node uses it
+	MovingMerges       Feature = 4 // a merge erases each block at the child, so it needs no extra space; blocks can be marked as lost
+	LazyEpochs         Feature = 4 // deleted epochs neither count towards MaxEpochs nor wait for nodes that are down
+	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
+	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
+)
+
+// In reports whether a release has the feature.
+func (f Feature) In(release uint32) bool { return release >= uint32(f) }
+
+// Supports reports whether all members have the feature.
+func (s *State) Supports(f Feature) bool { return f.In(s.Release()) }
+
+// checkRelease refuses a command of a release that some member does not have yet.
+func (n *State) checkRelease(need uint32) error {
+	if len(n.nodes) > 0 && need > n.Release() {
 		var old []string
 		for _, v := range n.Nodes() {
 			if v.Release < need {
 				old = append(old, v.Name)
 			}
 		}
-		return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need release %d for that: upgrade %s first", need, strings.Join(old, " and ")),
+		return refuse(ErrInvalid, "", fmt.Sprintf("all nodes need petal %s for that: upgrade %s first", Version(need), strings.Join(old, " and ")),
 			"`petal cluster status` shows how far the upgrade is")
 	}
 	return nil

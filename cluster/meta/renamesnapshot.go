@@ -6,9 +6,6 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// ReleaseOfRenamedSnapshots is the first release that can rename a snapshot.
-const ReleaseOfRenamedSnapshots = 4
-
 // renameSnapshot changes the name of a snapshot. Clones and replications refer to a snapshot by its
 // identity, so they are not affected. Copies and references use the name, so they prevent it.
 func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {

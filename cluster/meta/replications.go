@@ -78,7 +78,7 @@ var partName = regexp.MustCompile(`\.part-[0-9a-f]{16}$`)
 // without events, which would leave no room for others.
 func IsPart(name string) bool { return partName.MatchString(name) }
 
-func (n *State) isQuiet(name string) bool { return n.Release() >= 3 && IsPart(name) }
+func (n *State) isQuiet(name string) bool { return n.Supports(Replications) && IsPart(name) }
 
 // setReplication makes a replication, or takes the place of those of its disks.
 func (n *State) setReplication(c *metapb.Replication) error {

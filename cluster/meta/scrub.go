@@ -80,7 +80,7 @@ func (s *State) Scrubbed(id placement.LinkID) LinkScrub {
 func (s *State) ScrubDue(id placement.LinkID, now time.Time) bool {
 	x, last := s.Scrub(), s.Scrubbed(id)
 	again := last.Partial && !s.ScrubLeavesOut(id) // what the last one left out is back
-	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Release() >= 3
+	return (again || x.Asked > last.Asked || x.Every > 0 && now.Sub(last.Began).Abs() >= x.Every) && s.Supports(Scrubs)
 }
 
 // ScrubLeavesOut reports whether a copy or a place of a link can't be scrubbed now.

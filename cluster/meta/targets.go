@@ -11,28 +11,6 @@ import (
 	"petal/placement"
 )
 
-// applyHosts is apply for the commands that say which hosts find what, and where.
-func (n *State) applyHosts(cmd *metapb.Command) error {
-	switch k := cmd.Kind.(type) {
-	case *metapb.Command_ChangeGroup:
-		return n.changeGroup(k.ChangeGroup)
-	case *metapb.Command_LimitTarget:
-		return n.limitTarget(k.LimitTarget)
-	case *metapb.Command_MaskLun:
-		return n.maskLUN(k.MaskLun)
-	case *metapb.Command_SetChapUser:
-		return n.setCHAPUser(k.SetChapUser)
-	case *metapb.Command_RenameTarget:
-		return n.renameTarget(k.RenameTarget)
-	case *metapb.Command_SetGuard:
-		return n.storeGuard(k.SetGuard.GetDisk(), k.SetGuard)
-	case *metapb.Command_Reseal:
-		n.reseal(k.Reseal)
-		return nil
-	}
-	return n.applyCluster(cmd)
-}
-
 // maxLimits bounds the subnets, the servers and the portal groups of a target, each.
 const maxLimits = 256
 

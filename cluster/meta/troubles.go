@@ -24,9 +24,6 @@ const (
 	ClockTrouble       = "clock"       // the subject is the name of a node
 )
 
-// ReleaseOfTroubles is the first release that records troubles.
-const ReleaseOfTroubles = 4
-
 // Limits of troubles. Every schedule, replication and node can have one at the same time.
 const (
 	maxTroubles       = MaxSchedules + 2*MaxReplications + maxNodes
@@ -48,7 +45,7 @@ func (s *State) Troubles(kind string) []*Trouble {
 // BeginTrouble returns the command that records a trouble or updates its text. It returns nil if
 // the state has that text already, or if some node is too old for the command.
 func (s *State) BeginTrouble(kind, subject, text string) *metapb.Command {
-	if old := s.Trouble(kind, subject); s.Release() < ReleaseOfTroubles || old != nil && old.Text == short(text) {
+	if old := s.Trouble(kind, subject); !s.Supports(Troubles) || old != nil && old.Text == short(text) {
 		return nil
 	}
 	return &metapb.Command{Kind: &metapb.Command_SetTrouble{SetTrouble: &metapb.Trouble{Kind: kind, Subject: subject, Text: short(text)}}}

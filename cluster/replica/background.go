@@ -74,7 +74,7 @@ func (t *task) sealsChanged() bool { return t.watch.written[t.childKey()]&t.rec.
 
 // mergesInto reports whether a key's node is one into which a fold may be moving blocks.
 func (v *view) mergesInto(k placement.Key) bool {
-	if v.release < 4 || v.state == nil {
+	if !meta.MovingMerges.In(v.release) || v.state == nil {
 		return false
 	}
 	f := v.state.Family(k.Family)

@@ -7,6 +7,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/meta"
 	"petal/cluster/wire"
 	"petal/placement"
 )
@@ -40,8 +41,6 @@ type earlyMarks struct {
 }
 
 const (
-	// earlyMarksRelease is the first release whose members understand these lists.
-	earlyMarksRelease = 3
 	// earlyMarksPerSecond is how many chunks a server lists in a second, for all members together: each
 	// member's brick has to write every one down.
 	earlyMarksPerSecond = 50_000
@@ -51,7 +50,7 @@ const (
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	c := l.m.Config()
 	if msg.Kind != link.MsgRejoin || msg.Ver != l.ver || !msg.First || !msg.Last || l.closed || l.m.State() != link.Open || !l.m.Head() ||
-		!c.Blank.Has(from) || l.m.Joining() || l.s.view.Load().release < earlyMarksRelease {
+		!c.Blank.Has(from) || l.m.Joining() || !meta.EarlyMarks.In(l.s.view.Load().release) {
 		return false
 	}
 	x := l.earlyMarks

@@ -9,6 +9,7 @@ import (
 	"petal/cluster/blocklock"
 	"petal/cluster/brick"
 	"petal/cluster/link"
+	"petal/cluster/meta"
 	"petal/cluster/slab"
 	"petal/cluster/wire"
 	"petal/placement"
@@ -178,7 +179,7 @@ func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	op, r := t.op, t.rec
 	t.buf = buf
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
-	r.Key.Node, r.Merge = t.d.target(), t.d.merges && t.s.view.Load().release >= 4
+	r.Key.Node, r.Merge = t.d.target(), t.d.merges && meta.MovingMerges.In(t.s.view.Load().release)
 	if kind == brick.Write && t.d.yields && t.l.nearlyFull() && !t.hasSpace() {
 		t.reply(wire.NoSpace)
 		return

@@ -73,7 +73,7 @@ func (s *Sim) resize(rng *rand.Rand) {
 		size *= 2
 	}
 	s.report.Counts.Resizes++
-	s.command(m, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: diskName, Size: &size, AllowShrink: true}}})
+	s.command(m, meta.Command(&metapb.UpdateDisk{Name: diskName, Size: &size, AllowShrink: true}))
 }
 
 // otherName is the name of the disk that comes and goes.
@@ -87,16 +87,16 @@ func (s *Sim) churn(rng *rand.Rand) {
 	}
 	s.report.Counts.Churns++
 	if m.proc.state().Disk(otherName) != nil {
-		s.command(m, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: otherName}}})
+		s.command(m, meta.Command(&metapb.DeleteDisk{Name: otherName}))
 		return
 	}
 	id := [16]byte{2}
 	for i := range 4 {
 		id[4+i] = byte(rng.Uint32())
 	}
-	s.command(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
+	s.command(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: otherName, Size: diskChunks * placement.ChunkSize, BlockSize: placement.BlockSize, Scheme: s.scheme.String(), Links: s.links(),
-	}}})
+	}))
 }
 
 // command proposes what may be refused: somebody else may have been faster.

@@ -183,10 +183,10 @@ func (n *membership) drainBrick(m *machine, b *store) {
 	switch {
 	case !on && number != 0 && len(st.PartsOn(m.id, number)) == 0:
 		b.removed = true
-		s.command(via, &metapb.Command{Kind: &metapb.Command_RemoveBrick{RemoveBrick: &metapb.RemoveBrick{Node: srv.Name, Brick: number}}})
+		s.command(via, meta.Command(&metapb.RemoveBrick{Node: srv.Name, Brick: number}))
 	case !on || others:
 		s.report.Counts.Drains++
-		s.command(via, &metapb.Command{Kind: &metapb.Command_DrainBrick{DrainBrick: &metapb.DrainBrick{Node: srv.Name, Brick: number, Off: !on}}})
+		s.command(via, meta.Command(&metapb.DrainBrick{Node: srv.Name, Brick: number, Off: !on}))
 	}
 }
 

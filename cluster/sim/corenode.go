@@ -184,7 +184,7 @@ func (b *coreNode) begin() {
 	for _, l := range sortedLinks(super.Links) {
 		start.Links = append(start.Links, &metapb.SeenLink{Gmap: l.GMap, Position: l.Position, Ver: super.Links[l].Ver})
 	}
-	b.group.ProposeAsync(&metapb.Command{Kind: &metapb.Command_Start{Start: start}}, func(st *meta.State, err error) {
+	b.group.ProposeAsync(meta.Command(start), func(st *meta.State, err error) {
 		if b.life.over {
 			return
 		}
@@ -219,7 +219,7 @@ func (b *coreNode) serve(st *meta.State) {
 
 func (b *coreNode) confirm() {
 	b.group.Serve(b.incarnation)
-	b.command(&metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: uint32(b.m.id), Incarnation: b.incarnation}}})
+	b.command(meta.Command(&metapb.Confirm{Server: uint32(b.m.id), Incarnation: b.incarnation}))
 }
 
 func (b *coreNode) command(cmd *metapb.Command) {
@@ -235,15 +235,15 @@ func (b *coreNode) forwardProposal(p replica.Proposal) {
 	b.s.tracef("machine %d proposes: %v link %v member %d ver %d", b.m.id, p.Kind, p.Link, p.Member, p.Ver)
 	switch p.Kind {
 	case replica.Rejoined:
-		b.command(&metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}}})
+		b.command(meta.Command(&metapb.Rejoined{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}))
 	case replica.Filled:
-		b.command(&metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Member: uint32(p.Member), Incarnation: b.incarnation, Ver: p.Ver}}})
+		b.command(meta.Command(&metapb.Filled{Gmap: p.Link.GMap, Position: p.Link.Position, Member: uint32(p.Member), Incarnation: b.incarnation, Ver: p.Ver}))
 	case replica.Fenced:
-		b.command(&metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}}})
+		b.command(meta.Command(&metapb.FenceConfirm{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}))
 	case replica.Reopen:
-		b.command(&metapb.Command{Kind: &metapb.Command_Reopen{Reopen: &metapb.Reopen{
+		b.command(meta.Command(&metapb.Reopen{
 			Server: uint32(b.m.id), Incarnation: b.incarnation, Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver,
-		}}})
+		}))
 	case replica.Complain:
 		b.group.Complain(p.Link, p.Ver, p.By, p.Member)
 	case replica.Slow:

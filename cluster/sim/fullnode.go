@@ -91,9 +91,9 @@ func (t transport) SetPeers(peers []cluster.Peer) {
 // know, as a join by token does.
 func (s *Sim) join(first, m *machine) {
 	if s.cfg.Bare {
-		s.propose(first, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{
+		s.propose(first, meta.Command(&metapb.Join{
 			Name: fmt.Sprintf("m%d", m.id), Release: meta.Release, Addresses: []string{fmt.Sprintf("m%d", m.id)},
-		}}})
+		}))
 		return
 	}
 	name, ended := fmt.Sprintf("m%d", m.id), false

@@ -95,7 +95,7 @@ func (n *membership) remove(m *machine) {
 			return
 		}
 		n.s.report.Counts.Leaves++
-		n.s.command(via, &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: fmt.Sprintf("m%d", m.id)}}})
+		n.s.command(via, meta.Command(&metapb.Leave{Name: fmt.Sprintf("m%d", m.id)}))
 	}
 }
 

@@ -47,14 +47,14 @@ func (n *membership) drain(via, m *machine, on bool) {
 		return
 	}
 	s.report.Counts.Drains++
-	s.command(via, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: srv.Name, Off: !on}}})
+	s.command(via, meta.Command(&metapb.Drain{Name: srv.Name, Off: !on}))
 }
 
 // balance switches off, or on again, that data moves only to spread it.
 func (n *membership) balance() {
 	if via := n.s.reachAny(n.s.faults.rng); via != nil {
 		n.s.report.Counts.Balances++
-		n.s.command(via, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: via.proc.state().Rebalances()}}})
+		n.s.command(via, meta.Command(&metapb.Rebalance{Off: via.proc.state().Rebalances()}))
 	}
 }
 
@@ -82,7 +82,7 @@ func (n *membership) letDataMove() {
 		if via == nil || via.proc.state().Rebalances() {
 			return via != nil
 		}
-		s.command(via, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{}}})
+		s.command(via, meta.Command(&metapb.Rebalance{}))
 		return false
 	})
 }

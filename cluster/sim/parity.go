@@ -135,7 +135,7 @@ func (u *upkeep) count(x keeper.Stats) {
 }
 
 func scrubNow() *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_SetScrub{SetScrub: &metapb.SetScrub{Now: true}}}
+	return meta.Command(&metapb.SetScrub{Now: true})
 }
 
 // scrubAlways asks for scrubs again and again.

@@ -45,11 +45,11 @@ type mapper struct {
 // startMappers makes the second disk and starts the hosts, in chunks that nobody else uses.
 func (s *Sim) startMappers() {
 	m, id := s.machines[0], [16]byte{6}
-	s.propose(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
+	s.propose(m, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: secondName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
-	}}})
+	}))
 	for _, name := range []string{diskName, secondName} {
-		s.propose(m, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: name, ByMap: new(true)}}})
+		s.propose(m, meta.Command(&metapb.UpdateDisk{Name: name, ByMap: new(true)}))
 	}
 	taken := append(slices.Clone(s.work.hot), s.hostsChunk())
 	for c := uint64(diskChunks - areaChunks); len(s.mappers) < 3; c -= areaChunks {

@@ -261,9 +261,9 @@ func (s *Sim) form() {
 		return
 	}
 	id := [16]byte{1}
-	s.propose(first, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
+	s.propose(first, meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: diskName, Size: diskChunks * placement.ChunkSize, BlockSize: uint32(s.work.unit), Scheme: s.scheme.String(), Links: s.links(),
-	}}})
+	}))
 	if !s.until(formWithin, s.allServe) {
 		s.failf("the links do not open within %v:\n%s", formWithin, s.status())
 		return

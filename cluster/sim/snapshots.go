@@ -94,7 +94,7 @@ func (s *Sim) useClone(m *machine, rng *rand.Rand) {
 		id := [16]byte{4}
 		binary.LittleEndian.PutUint64(id[1:], rng.Uint64())
 		from := s.snapshots[rng.IntN(len(s.snapshots))].name
-		s.command(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: id[:], Name: cloneName, FromDisk: diskName, FromSnapshot: from}}})
+		s.command(m, meta.Command(&metapb.CreateDisk{Id: id[:], Name: cloneName, FromDisk: diskName, FromSnapshot: from}))
 		return
 	}
 	if v, err := w.node.Volume(d.ID); err == nil && w.node.Leased() {
@@ -110,11 +110,11 @@ func (s *Sim) useClone(m *machine, rng *rand.Rand) {
 }
 
 func deleteDisk(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: name}}}
+	return meta.Command(&metapb.DeleteDisk{Name: name})
 }
 
 func deleteSnapshot(disk, name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: disk, Name: name}}}
+	return meta.Command(&metapb.DeleteSnapshot{Disk: disk, Name: name})
 }
 
 // deleteSnapshots deletes all clones and snapshots. The audit then finds only what the disk needs.
@@ -164,7 +164,7 @@ func (s *Sim) readSnapshots() {
 		}
 		id := [16]byte{3, byte(len(snap.name)), snap.name[1], snap.name[len(snap.name)-1]}
 		if i%2 == 0 {
-			s.propose(m, &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: id[:], Name: snap.name, FromDisk: diskName, FromSnapshot: snap.name}}})
+			s.propose(m, meta.Command(&metapb.CreateDisk{Id: id[:], Name: snap.name, FromDisk: diskName, FromSnapshot: snap.name}))
 		}
 		if s.failed() {
 			return

@@ -48,9 +48,9 @@ func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
 	}
 	disk := st.Disk(diskName)
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
-	m.proc.propose(&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{
+	m.proc.propose(meta.Command(&metapb.CreateDisk{
 		Id: id[:], Name: copyName, Size: disk.Size, BlockSize: uint32(disk.BlockSize), Scheme: scheme.String(), Links: links,
-	}}}, func(_ *meta.State, err error) {
+	}), func(_ *meta.State, err error) {
 		if x.failed(err) {
 			return
 		}

@@ -1,0 +1,210 @@
+package meta
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"petal/cluster/meta/metapb"
+)
+
+// commands has one row for each field of the oneof metapb.Command.kind: the release that introduced the command,
+// and the function that applies it. The function's parameter type selects the command. A field that a later
+// release adds to a command is listed in releaseOfFields.
+var commands = commandTable(
+	row(1, (*State).init),
+	row(1, (*State).start),
+	row(1, (*State).createDisk),
+	row(1, (*State).updateDisk),
+	row(1, (*State).deleteDisk),
+	row(1, (*State).familyFreed),
+	row(1, (*State).createTarget),
+	row(1, (*State).deleteTarget),
+	row(1, (*State).mapLUN),
+	row(1, (*State).unmapLUN),
+	row(1, (*State).setACL),
+	row(1, (*State).setCHAP),
+	row(1, (*State).swapReservation),
+
+	row(2, (*State).join),
+	row(2, (*State).leave),
+	row(2, (*State).confirm),
+	row(2, (*State).updateNode),
+	row(2, (*State).brickFailed),
+	row(2, (*State).createToken),
+	row(2, (*State).deleteToken),
+	row(2, (*State).setCA),
+	row(2, (*State).note),
+	row(2, batched((*State).reopen)),
+	row(2, (*State).reconfigure),
+	row(2, (*State).fence),
+	row(2, batched((*State).fenceConfirm)),
+	row(2, batched((*State).rejoined)),
+	row(2, batched((*State).filled)),
+	row(2, (*State).forceLink),
+	row(2, (*State).bumpVVer),
+	row(2, (*State).completeBarrier),
+
+	row(3, (*State).brickSpace),
+	row(3, (*State).openBrick),
+	row(3, (*State).drainBrick),
+	row(3, (*State).removeBrick),
+	row(3, (*State).drain),
+	row(3, (*State).rebalance),
+	row(3, (*State).maintain),
+	row(3, batched((*State).addMember)),
+	row(3, batched((*State).dropMember)),
+	row(3, batched((*State).moveShards)),
+	row(3, (*State).shardsChecked),
+	row(3, (*State).freeze),
+	row(3, (*State).setScrub),
+	row(3, (*State).scrubbed),
+	row(3, (*State).createAccess),
+	row(3, (*State).removeAccess),
+	row(3, (*State).setDelivery),
+	row(3, (*State).hold),
+	row(3, (*State).releaseHold),
+	row(3, (*State).cut),
+	row(3, (*State).deleteSnapshot),
+	row(3, (*State).mergeEpoch),
+	row(3, (*State).addReference),
+	row(3, (*State).stepCopy),
+	row(3, (*State).setSchedule),
+	row(3, (*State).removeSchedule),
+	row(3, (*State).setReplication),
+	row(3, (*State).removeReplication),
+	row(3, (*State).noteReplicated),
+	row(3, (*State).changeGroup),
+	row(3, (*State).limitTarget),
+	row(3, (*State).maskLUN),
+	row(3, (*State).setCHAPUser),
+	row(3, (*State).renameTarget),
+	row(3, (*State).reseal),
+
+	row(4, (*State).setTrouble),
+	row(4, (*State).setGuard),
+	row(4, (*State).renameSnapshot),
+)
+
+// releaseOfFields returns the release that introduced the newest field which msg sets. It returns 0 if msg sets
+// no field that is newer than its command. An older node would ignore such a field and reach a different state.
+func releaseOfFields(msg proto.Message) uint32 {
+	var in3, in4 bool
+	switch c := msg.(type) {
+	case *metapb.CreateDisk:
+		in3 = len(c.Acl) > 0 || c.Copy || strings.HasPrefix(c.Scheme, "parity")
+		in4 = c.Guard != nil || len(c.Mask) > 0 || c.TargetExists
+	case *metapb.MapLun:
+		in3, in4 = c.Make || len(c.Mask) > 0, c.Guard != nil
+	case *metapb.UpdateDisk:
+		in3 = c.Rename != "" || c.Limits != nil || c.ByMap != nil
+	case *metapb.Note:
+		in3 = len(c.Lost) > 0
+	case *metapb.BumpVVer:
+		in3 = c.Hard
+	case *metapb.UpdateServer:
+		in3 = c.Hosts != nil
+	}
+	switch {
+	case in4:
+		return 4
+	case in3:
+		return 3
+	}
+	return 0
+}
+
+type commandRow struct {
+	message protoreflect.MessageDescriptor
+	release uint32
+	apply   func(*State, proto.Message) error
+}
+
+func row[M proto.Message](release uint32, apply func(*State, M) error) commandRow {
+	var msg M
+	return commandRow{msg.ProtoReflect().Descriptor(), release, func(n *State, msg proto.Message) error { return apply(n, msg.(M)) }}
+}
+
+// batched applies a command for one link, and those for further links that it carries. The batch is refused only
+// if all of them are.
+func batched[M interface{ GetMore() []M }](apply func(*State, M) error) func(*State, M) error {
+	return func(n *State, first M) error {
+		err := apply(n, first)
+		for _, c := range first.GetMore() {
+			if apply(n, c) == nil {
+				err = nil
+			}
+		}
+		return err
+	}
+}
+
+func commandTable(rows ...commandRow) map[protoreflect.MessageDescriptor]commandRow {
+	table := map[protoreflect.MessageDescriptor]commandRow{}
+	for _, r := range rows {
+		table[r.message] = r
+	}
+	return table
+}
+
+var commandKinds = (*metapb.Command)(nil).ProtoReflect().Descriptor().Oneofs().ByName("kind")
+
+// Command wraps a message such as *metapb.CreateDisk for proposing. It panics if the message is not a command.
+func Command(msg proto.Message) *metapb.Command {
+	cmd, m, fields := &metapb.Command{}, msg.ProtoReflect(), commandKinds.Fields()
+	for i := range fields.Len() {
+		if field := fields.Get(i); field.Message() == m.Descriptor() {
+			cmd.ProtoReflect().Set(field, protoreflect.ValueOfMessage(m))
+			return cmd
+		}
+	}
+	panic(fmt.Sprintf("meta: %T is not a command", msg))
+}
+
+// CommandBy is Command for a request whose caller is known without a context. See WithCaller.
+func CommandBy(caller string, msg proto.Message) *metapb.Command {
+	cmd := Command(msg)
+	cmd.Caller = caller
+	return cmd
+}
+
+// unwrap returns the message in cmd and its row, whose release takes the message's fields into account.
+// The message is nil if this program does not know the command.
+func unwrap(cmd *metapb.Command) (proto.Message, commandRow) {
+	field := cmd.ProtoReflect().WhichOneof(commandKinds)
+	if field == nil {
+		return nil, commandRow{}
+	}
+	msg, r := cmd.ProtoReflect().Get(field).Message().Interface(), commands[field.Message()]
+	r.release = max(r.release, releaseOfFields(msg))
+	return msg, r
+}
+
+// apply returns the state after cmd, or s itself and the reason why the command is refused.
+// The result depends only on the arguments.
+func apply(s *State, cmd *metapb.Command) (*State, error) {
+	n := s.clone()
+	if err := n.apply(cmd); err != nil {
+		return s, err
+	}
+	return n, nil
+}
+
+func (n *State) apply(cmd *metapb.Command) error {
+	if cmd.GetInit() == nil && n.clusterID == (ID{}) {
+		return refuse(ErrNotFound, "cluster", "it has no identity yet", "make one with `petal cluster init`, or join one with `petal node join`")
+	}
+	msg, r := unwrap(cmd)
+	if err := n.checkRelease(r.release); err != nil {
+		return err
+	}
+	if msg == nil {
+		// The log accepts only commands that all members know, so it is damaged or this node was admitted by force.
+		return refuse(ErrInvalid, "command", "of a kind that this version of petal does not know", "upgrade this node")
+	}
+	n.now, n.caller = cmd.UnixMs, cmd.Caller
+	defer func() { n.now, n.caller = 0, "" }()
+	return r.apply(n, msg)
+}
