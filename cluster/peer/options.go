@@ -33,9 +33,9 @@ type Handler interface {
 
 // Peer is a server to connect with.
 type Peer struct {
-	Node  placement.NodeID
-	Addrs []string // host:port, tried in order
-	Name  string   // for the log
+	Node  placement.NodeID `json:"Server"` // the answer to a join request uses this key
+	Addrs []string         // host:port, tried in order
+	Name  string           // for the log
 }
 
 // Options of New. Cluster, Self, Pool and Handler are required, and TLS unless
