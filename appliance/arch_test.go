@@ -37,6 +37,7 @@ placement/erasure         > placement
 
 cluster/times
 cluster/slab
+cluster/job               > cluster/times
 cluster/qos               > cluster/times
 cluster/blocklock         > placement
 cluster/cache             > cluster/slab, placement
@@ -49,11 +50,11 @@ cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, cluster/wire, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
-cluster/keeper            > cluster/brick, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
+cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume/volumetest
-cluster                   > cluster/brick, cluster/cache, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
-cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
+cluster                   > cluster/brick, cluster/cache, cluster/job, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
+cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
 cluster/explore           > cluster/link, placement
 
 appliance/config

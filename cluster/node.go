@@ -12,6 +12,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/qos"
@@ -38,6 +39,7 @@ type Node struct {
 	cache *cache.Cache
 	net   Transport // nil: alone
 	coord *volume.Coordinator
+	jobs  *job.Runner
 
 	shares *qos.Node
 	pacers map[meta.ID]*qos.Pacer // under mu
@@ -155,6 +157,7 @@ func (n *Node) open() (err error) {
 	if n.self = 1; id != nil {
 		n.self = id.Node
 	}
+	n.jobs = newRunner(n)
 	if id != nil && id.Expelled != "" {
 		return n.notMemberError(id.Expelled)
 	}

@@ -288,8 +288,8 @@ func (n *Node) Abandon() {
 		for _, b := range s.bricks {
 			b.Kill()
 		}
-		s.keeper.Close()
 	}
+	n.jobs.Close()
 	n.pool.Discard()
 }
 
@@ -314,7 +314,9 @@ func (n *Node) release() error {
 		for _, b := range st.bricks {
 			err = errors.Join(err, b.Close())
 		}
-		st.keeper.Close()
+	}
+	if n.jobs != nil {
+		n.jobs.Close()
 	}
 	if n.cache != nil {
 		n.cache.Clear() // of disks that are no more there may be something, too

@@ -83,24 +83,6 @@ func (r *scheduler) look() {
 	r.startDue()
 }
 
-// proposeIfAny proposes a command unless it is nil. The caller repeats it if it has had no effect.
-func (n *Node) proposeIfAny(cmd *metapb.Command) {
-	if cmd != nil {
-		n.ProposeAsync(cmd, func(*meta.State, error) {})
-	}
-}
-
-// upNodes returns the servers that hold data and are up, in the same order at every node.
-func upNodes(s *meta.State) []*meta.Node {
-	return slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return !v.Down.IsZero() })
-}
-
-// isFirstUp reports whether this node is the first one that holds data and is up.
-func (n *Node) isFirstUp(s *meta.State) bool {
-	up := upNodes(s)
-	return len(up) > 0 && up[0].ID == n.self && n.Leased()
-}
-
 // startDue begins the snapshots that are due. A disk can be in only one cut at a time, so schedules
 // that share a disk run one after the other.
 func (r *scheduler) startDue() {

@@ -29,8 +29,8 @@ func (n *Node) newShards(incarnation uint64) *shard.Service {
 // newKeeper returns what seals, rebuilds and scrubs the links that this node leads.
 func (n *Node) newKeeper(s *storage) *keeper.Keeper {
 	return keeper.New(keeper.Config{
-		Self: n.self, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall, Log: n.opt.Log,
-		ColdAfter: cmp.Or(n.opt.ColdAfter, DefaultColdAfter), Brick: n.brickAt, Run: n.run, Propose: n.ProposeAsync,
+		Self: n.self, Jobs: n.jobs, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
+		ColdAfter: cmp.Or(n.opt.ColdAfter, DefaultColdAfter), Brick: n.brickAt, Propose: n.ProposeAsync,
 	})
 }
 

@@ -1,13 +1,13 @@
-// Package keeper does the background work on the links that this server leads.
+// Package keeper does the background work on the links of which this node is the head. It has three jobs:
 //
-//	seal.go    codes what a cut or a snapshot has frozen, puts the shards, commits the seals
-//	tally.go   holds the shards that places have against the seals that the link has: rebuilds or
-//	           moves those that are lacking, and deletes those that nothing names
-//	scrub.go   has every copy and every shard read, compares them, and mends what has rotted
+//	seal      erasure-codes the data that a cut or a snapshot has frozen (seal.go)
+//	rebuild   compares the shards in a link's places with the link's seals, rebuilds or moves the shards that are
+//	          missing, and deletes those that no seal names (tally.go)
+//	scrub     reads and compares all copies and shards, and repairs those that are corrupt (scrub.go)
 //
-// Nothing of it has a state of its own on a disk. What is to be done follows from the agreed state and from
-// what the bricks hold, so any step may be cut short, and the next head begins anew. docs/protocol.md,
-// Parity, has the rules.
+// The keeper stores nothing durably. Its work follows from the cluster state and from the contents of the bricks, so
+// any step may be interrupted, and the next head starts over. The rules are under "Parity" in the description of the
+// protocol.
 //
-// Each brick has one worker for seals and tallies, which must not overlap, and one for scrubs.
+// Sealing and tallying must not overlap in a link. On each brick they share one lane, and scrubs have another one.
 package keeper

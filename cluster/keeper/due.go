@@ -3,9 +3,10 @@ package keeper
 import (
 	"cmp"
 	"maps"
-	"math"
+	"slices"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
@@ -19,10 +20,10 @@ type situation struct {
 	whole       bool // the link has all its copies, and no member lacks anything
 }
 
-func (j *job) situation() situation {
-	l := j.state.LinkInfo(j.ID)
-	_, up := j.Holders()
-	return situation{j.head.Ver, j.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0}
+func (w *work) situation() situation {
+	l := w.state.LinkInfo(w.ID)
+	_, up := w.Holders()
+	return situation{w.head.Ver, w.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0}
 }
 
 // wanting returns the holders that are up and known to lack shards, and how many places are safe.
@@ -42,89 +43,87 @@ func wanting(l shard.Link) (lack shard.Holders, safe int) {
 }
 
 // maySeal reports whether a new stripe would get all its shards, and its seals all their copies.
-func (j *job) maySeal() bool {
-	all, _ := j.Holders()
-	_, safe := wanting(j.Link)
-	return safe == j.K+j.M && all.To() == 0 && j.situation().whole
+func (w *work) maySeal() bool {
+	all, _ := w.Holders()
+	_, safe := wanting(w.Link)
+	return safe == w.K+w.M && all.To() == 0 && w.situation().whole
 }
 
-// urgent returns the link of the worker's brick that needs shards most, if any does and may be tried.
-func (w *worker) urgent() (most *job) {
-	least := math.MaxInt
-	for _, h := range w.heads() {
-		if j := w.parityJob(h); j != nil {
-			if lack, safe := wanting(j.Link); lack != 0 && safe-j.K < least {
-				most, least = j, safe-j.K
-			}
-		}
-	}
-	return most
+// knowsSeals reports whether the link has parity and its head knows all seals. A head that is still copying blocks
+// does not.
+func (w *work) knowsSeals() bool {
+	l := w.state.LinkInfo(w.ID)
+	return w.Shards != nil && !l.Filling.Has(l.Head)
 }
 
-// parityJob returns a job for a parity link that may be tried now, or nil. A head that still copies
-// blocks does not know all seals.
-func (w *worker) parityJob(h replica.Head) *job {
-	j := w.newJob(h)
-	if j == nil || j.Shards == nil {
-		return nil
-	}
+// tallyDue reports whether the whole link must be tallied.
+func (w *work) tallyDue() bool {
+	now := w.situation()
+	lack, _ := wanting(w.Link)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if l := j.state.LinkInfo(j.ID); l.Filling.Has(l.Head) || w.now() < j.notes.retry.until && j.notes.tried == j.situation() {
+	was := &w.notes.tallied
+	was.up, was.whole = was.up&now.up, was.whole && now.whole // a loss alone leaves nothing to do
+	return *was != now || lack != 0
+}
+
+// rebuildItem describes the link for RebuildJob. Links that lack shards go first, beginning with the one that can
+// tolerate the fewest further failures.
+func (w *work) rebuildItem() job.Item {
+	if !w.knowsSeals() || !w.tallyDue() {
+		return job.Item{Idle: true}
+	}
+	x := job.Item{Version: w.situation()}
+	if lack, safe := wanting(w.Link); lack != 0 {
+		x.Priority = 1 + placement.MaxShards - (safe - w.K)
+	}
+	return x
+}
+
+// tallyLink is an attempt of RebuildJob.
+func (w *work) tallyLink() error {
+	if !w.knowsSeals() || !w.tallyDue() {
 		return nil
 	}
-	return j
+	now := w.situation()
+	w.mu.Lock()
+	if w.notes.tried != now {
+		w.notes.tried, w.notes.lostSince = now, 0
+	}
+	w.mu.Unlock()
+	if err := w.tallyAll(); err != nil {
+		return err
+	}
+	w.setTallied(now)
+	return nil
 }
 
-// keepAll does what is due in each parity link of the brick. Links that lack shards go first.
-func (w *worker) keepAll() {
-	var seen *meta.State
-	for todo := w.heads(); len(todo) > 0; {
-		var j *job
-		if s := w.c.Replica.State(); s != seen {
-			if j = w.urgent(); j == nil {
-				seen = s
-			}
-		}
-		if j == nil {
-			if j, todo = w.parityJob(todo[0]), todo[1:]; j == nil {
-				continue
-			}
-		}
-		err := j.keep()
-		if j.ended(&j.notes.retry, "sealing or rebuilding", err); err != nil && w.sleep(w.c.Times.Renewal/16) != nil {
-			return
-		}
+// sealItem describes the link for SealJob. Sealing waits until the link has been tallied.
+func (w *work) sealItem() job.Item {
+	if !w.knowsSeals() || w.tallyDue() {
+		return job.Item{Idle: true}
 	}
+	w.mu.Lock()
+	maps.DeleteFunc(w.notes.families, func(f placement.Family, _ pass) bool { return w.state.FamilyGone(f) })
+	w.mu.Unlock()
+	cut, seals := w.lastCut(), w.maySeal()
+	due := slices.ContainsFunc(w.families(), func(f *meta.Family) bool {
+		p := w.plan(f, cut, seals)
+		return p.walks || p.isCut && seals
+	})
+	return job.Item{Idle: !due, Version: w.situation()}
 }
 
-// keep does what is due in the link.
-func (j *job) keep() error {
-	now := j.situation()
-	lack, _ := wanting(j.Link)
-	j.mu.Lock()
-	was := &j.notes.tallied
-	was.up, was.whole = was.up&now.up, was.whole && now.whole // a loss alone leaves nothing to do
-	due := *was != now || lack != 0
-	if j.notes.tried != now {
-		j.notes.tried, j.notes.lost = now, 0
+// sealLink is an attempt of SealJob. A family that fails does not hold up the others.
+func (w *work) sealLink() (first error) {
+	if !w.knowsSeals() || w.tallyDue() {
+		return job.ErrInterrupted
 	}
-	maps.DeleteFunc(j.notes.families, func(f placement.Family, _ pass) bool { return j.state.FamilyGone(f) })
-	j.mu.Unlock()
-	if due {
-		if err := j.tallyAll(); err != nil {
-			return err
-		}
-		j.setTallied(now)
-		if lack != 0 {
-			return nil // the places are others now
-		}
-	}
-	cut, seals := j.lastCut(), j.maySeal()
-	var first error
-	for _, f := range j.families() {
-		err := j.keepFamily(f, cut, seals)
-		if err == errChanged || err == errClosed {
+	cut, seals, families := w.lastCut(), w.maySeal(), w.families()
+	for i, f := range families {
+		w.task.Progress(uint64(i), uint64(len(families)))
+		err := w.keepFamily(f, cut, seals)
+		if err == job.ErrInterrupted {
 			return err
 		}
 		first = cmp.Or(first, err)
@@ -132,10 +131,10 @@ func (j *job) keep() error {
 	return first
 }
 
-func (j *job) setTallied(s situation) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.notes.tallied = s
+func (w *work) setTallied(s situation) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notes.tallied = s
 }
 
 // crowdedPercent is how full a brick is when cuts come crowdedCuts times as often.
@@ -146,12 +145,12 @@ const (
 
 // lastCut returns the time of the last internal cut. All servers cut by the calendar, so they need not
 // agree on it, and a restart does not put the next one off.
-func (j *job) lastCut() time.Time {
-	every := j.c.ColdAfter
-	if used, _, total := j.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
+func (w *work) lastCut() time.Time {
+	every := w.c.ColdAfter
+	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
 		every /= crowdedCuts
 	}
-	return j.c.Wall().Truncate(every)
+	return w.c.Wall().Truncate(every)
 }
 
 // version is equal as long as nothing of a family has been written in a link.
@@ -172,46 +171,65 @@ type pass struct {
 	at          version
 }
 
-// keepFamily seals and tallies a family, if it has been cut, has other nodes, or was unmapped in part.
-func (j *job) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error) {
-	at, began := version{j.head.Ver, j.head.Changes(f.ID)}, j.now()
-	j.mu.Lock()
-	p, known := j.notes.families[f.ID]
-	if !known { // what is there waits for the next cut
-		p.cut = cut
-		j.notes.families[f.ID] = p
+// plan is what is due in one family of a link.
+type plan struct {
+	last    pass
+	at      version
+	isCut   bool // there has been a cut since the last pass
+	written bool // isCut is true, and the family has been written since that pass
+	walks   bool // the family must be sealed, if that is possible, and tallied
+}
+
+// plan returns what is due in a family. The family is walked if it was written before a cut, its epochs have changed,
+// or parts of it were unmapped. cut is the time of the last internal cut, and seals is the result of maySeal.
+func (w *work) plan(f *meta.Family, cut time.Time, seals bool) plan {
+	at, wall := version{w.head.Ver, w.head.Changes(f.ID)}, w.c.Wall()
+	w.mu.Lock()
+	last, known := w.notes.families[f.ID]
+	if !known { // existing data waits for the next cut
+		last.cut = cut
+		w.notes.families[f.ID] = last
 	}
-	j.mu.Unlock()
-	asked := f.Frozen.After(p.frozen) && j.c.Wall().Sub(f.Frozen) < j.c.ColdAfter // else a cut has followed
-	isCut := asked || cut.After(p.cut) || p.cut.After(j.c.Wall())
-	written := isCut && at != p.at
-	j.skipped = false
-	if p.family != f || at.Zeros != p.zeros && began >= p.quiet || seals && (written || !p.sealed) {
+	w.mu.Unlock()
+	asked := f.Frozen.After(last.frozen) && wall.Sub(f.Frozen) < w.c.ColdAfter // otherwise a regular cut has followed
+	p := plan{last: last, at: at, isCut: asked || cut.After(last.cut) || last.cut.After(wall)}
+	p.written = p.isCut && at != last.at
+	unmapped := at.Zeros != last.zeros && w.c.Clock.Now() >= last.quiet
+	p.walks = last.family != f || unmapped || seals && (p.written || !last.sealed)
+	return p
+}
+
+// keepFamily does what is due in a family.
+func (w *work) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error) {
+	due, began := w.plan(f, cut, seals), w.task.Now()
+	p := due.last
+	w.skipped = false
+	if due.walks {
 		if seals {
-			err = j.seal(f, written)
+			err = w.seal(f, due.written)
 		}
-		if err == errChanged || err == errClosed {
+		if err == job.ErrInterrupted {
 			return err
 		}
-		t := tally{job: j}
+		t := tally{work: w}
 		if err = cmp.Or(err, t.family(f.ID), t.failure); t.lacked != 0 {
-			j.setTallied(situation{})
+			w.setTallied(situation{})
 		}
 		if err != nil {
 			return err
 		}
-		p.family, p.zeros, p.sealed = f, at.Zeros, seals
-		p.quiet = j.now() + min(max(4*j.c.Times.Lease, 10*(j.now()-began)), j.c.Times.Replace)
+		p.family, p.zeros, p.sealed = f, due.at.Zeros, seals
+		p.quiet = w.task.Now() + min(max(4*w.c.Times.Lease, 10*(w.task.Now()-began)), w.c.Times.Replace)
 	}
-	if isCut && seals {
-		p.cut, p.frozen, p.at = cut, f.Frozen, at
+	if due.isCut && seals {
+		p.cut, p.frozen, p.at = cut, f.Frozen, due.at
 	}
-	if j.skipped {
+	if w.skipped {
 		p.at = version{}
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.notes.families[f.ID] = p
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notes.families[f.ID] = p
 	return nil
 }
 

@@ -1,14 +1,14 @@
 package keeper
 
 import (
-	"log/slog"
+	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -18,146 +18,113 @@ import (
 	"petal/placement"
 )
 
+// The names of the keeper's jobs. The subject of their items is the number of the head's brick.
+const (
+	SealJob    = "seal"
+	RebuildJob = "rebuild"
+	ScrubJob   = "scrub"
+)
+
 // Config has the parameters of a Keeper. All are required.
 type Config struct {
 	Self    placement.NodeID
+	Jobs    *job.Runner
 	Replica *replica.Server
 	Shards  *shard.Service
 	Pool    *slab.Pool
 	Clock   times.Clock
 	Times   times.Times
 	Wall    func() time.Time
-	Log     *slog.Logger
 
 	// ColdAfter is the time from one internal cut to the next.
 	ColdAfter time.Duration
 
-	// Brick and Run are those of shard.Config.
+	// Brick returns the open brick with a number, or nil.
 	Brick func(number uint32) *brick.Brick
-	Run   func(f func())
-	// Propose has a command agreed on, and calls done when this server has applied it, or with an error.
+	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
 	Propose func(cmd *metapb.Command, done func(*meta.State, error))
 }
 
-// Keeper does the background work of one server. Methods are safe for concurrent use.
+// Keeper seals, rebuilds and scrubs on one node. Its methods are safe for concurrent use.
 type Keeper struct {
 	c Config
 
-	sealed, rebuilt, collected, scrubbed atomic.Uint64 // bytes
+	sealed, rebuilt, collected, scrubbed atomic.Uint64 // see Stats
 
 	mu       sync.Mutex
 	links    map[placement.LinkID]*notes
-	workers  map[workerID]*worker
-	closed   bool
-	state    *meta.State               // that families is of
+	state    *meta.State               // the state from which families was built
 	families map[uint32][]*meta.Family // by gmap
 }
 
-// Stats counts what a server has done since its start, in bytes but for the last two.
+// Stats counts what a node has done since its start.
 type Stats struct {
-	Sealed        uint64 // of data that was coded
-	Rebuilt       uint64 // of shards that were made anew or moved
-	Collected     uint64 // of shards that nothing named any more
-	Scrubbed      uint64 // that scrubs of the links which it leads have read, on all servers
-	DegradedReads uint64 // reads of hosts that needed parity
-	Retrying      int    // links whose sealing or rebuilding has failed, and pauses now
+	Sealed        uint64 // bytes of data that were erasure-coded
+	Rebuilt       uint64 // bytes of shards that were rebuilt or moved
+	Collected     uint64 // bytes of shards that were deleted because no seal named them
+	Scrubbed      uint64 // bytes that its scrubs have read, on all nodes
+	DegradedReads uint64 // reads by hosts that needed parity
 }
 
-// New returns a Keeper, which looks for work twice in each Times.Lease.
+// New returns a Keeper, and adds its jobs to c.Jobs.
 func New(c Config) *Keeper {
-	k := &Keeper{c: c, links: map[placement.LinkID]*notes{}, workers: map[workerID]*worker{}}
-	k.tick()
+	k := &Keeper{c: c, links: map[placement.LinkID]*notes{}}
+	k.addJob(RebuildJob, "the rebuilding of shards", (*work).rebuildItem, (*work).tallyLink)
+	k.addJob(SealJob, "erasure coding", (*work).sealItem, (*work).sealLink)
+	k.addJob(ScrubJob, "the scrub", (*work).scrubItem, (*work).scrub)
 	return k
 }
 
-// Stats returns the counts.
+// Stats returns the counters.
 func (k *Keeper) Stats() Stats {
-	s := Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads(), 0}
-	now := k.c.Clock.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, n := range k.links {
-		if now < n.retry.until {
-			s.Retrying++
-		}
-	}
-	return s
+	return Stats{k.sealed.Load(), k.rebuilt.Load(), k.collected.Load(), k.scrubbed.Load(), k.c.Shards.DegradedReads()}
 }
 
-func (k *Keeper) tick() {
-	k.c.Clock.AfterFunc(k.c.Times.Lease/2, func() {
-		k.c.Run(func() {
-			if k.look() {
-				k.tick()
+// lane names one of the two lanes of a brick.
+type lane struct {
+	brick uint32
+	scrub bool
+}
+
+// addJob adds a job that has one item for each link of which this node is the head. describe decides whether the item
+// is idle, and sets its priority. run makes an attempt.
+func (k *Keeper) addJob(name, title string, describe func(*work) job.Item, run func(*work) error) {
+	items := func() (all []job.Item) {
+		k.forgetDeletedLinks()
+		for _, h := range k.c.Replica.Heads() {
+			w := k.newWork(h, nil)
+			if w == nil {
+				continue
 			}
-		})
-	})
-}
-
-// look starts the workers that may have something to do. It reports false after Close.
-func (k *Keeper) look() bool {
-	heads := k.c.Replica.Heads()
-	s := k.c.Replica.State()
-	for _, h := range heads {
-		if s.Shards(h.Link) != nil {
-			k.start(workerID{h.Brick, false}, (*worker).keepAll)
-		}
-		if k.scrubDue(h) {
-			k.start(workerID{h.Brick, true}, (*worker).scrubAll)
-		}
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	maps.DeleteFunc(k.links, func(id placement.LinkID, _ *notes) bool { return s.GMapGone(id.GMap) })
-	return !k.closed
-}
-
-// Close ends all work and gives its memory back. No call of Run may be under way or come later, and the
-// replica, the shards and the bricks are closed before.
-func (k *Keeper) Close() {
-	k.mu.Lock()
-	k.closed = true
-	all := slices.Collect(maps.Values(k.workers))
-	k.mu.Unlock()
-	for _, w := range all {
-		w.stop()
-	}
-}
-
-// heads returns the links that this server leads on the worker's brick.
-func (w *worker) heads() []replica.Head {
-	return slices.DeleteFunc(w.c.Replica.Heads(), func(h replica.Head) bool { return h.Brick != w.brick })
-}
-
-// families returns the families of the link that are not dropped, ascending.
-func (j *job) families() []*meta.Family {
-	k := j.Keeper
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.state != j.state {
-		k.state, k.families = j.state, map[uint32][]*meta.Family{}
-		for _, f := range j.state.Families() {
-			if !f.Dropped {
-				k.families[f.GMap] = append(k.families[f.GMap], f)
+			x := describe(w)
+			x.Subject, x.Key, x.Lane = fmt.Sprint(h.Brick), h.Link, lane{h.Brick, name == ScrubJob}
+			if !x.Idle {
+				x.Name = title + " on " + w.brickName()
 			}
+			x.Run = func(t *job.Task) error {
+				if w := k.newWork(h, t); w != nil {
+					return run(w)
+				}
+				return job.ErrInterrupted
+			}
+			all = append(all, x)
 		}
+		return all
 	}
-	return k.families[j.ID.GMap]
+	lease := k.c.Times.Lease
+	k.c.Jobs.Add(job.Job{Name: name, Local: true, Items: items, Every: lease / 2, Pause: lease / 4, MaxPause: 32 * lease, ReportAfter: 32 * lease})
 }
 
-// notes is what this process remembers of its work on a link, under Keeper.mu. But for the count of
-// seals, it only saves work.
+// notes is what this process remembers about a link. Keeper.mu guards it. Except for lastSeal, it only saves work.
 type notes struct {
 	lastSeal placement.Seal
-
-	tallied  situation // in which all families were tallied last
 	families map[placement.Family]pass
-	tried    situation // in which retry counts
-	retry    retry
-	lost     time.Duration // since when every tally has found stripes that nobody can rebuild; 0: the last did not
 
-	scrubWanted bool // to tell whose blocks those are
-	scrubRetry  retry
+	tallied   situation     // of the last complete tally
+	tried     situation     // of the last attempt at one
+	lostSince time.Duration // every tally since then has found stripes that cannot be rebuilt; 0 if the last one did not
+
+	scrubWanted bool // damage was seen, and a scrub must find out which blocks it affects
 }
 
 func (k *Keeper) notesOf(id placement.LinkID) *notes {
@@ -169,21 +136,25 @@ func (k *Keeper) notesOf(id placement.LinkID) *notes {
 	return k.links[id]
 }
 
-// retry is the pause after work that has failed. It grows with each failure in a row.
-type retry struct{ pause, until time.Duration }
+func (k *Keeper) forgetDeletedLinks() {
+	s := k.c.Replica.State()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	maps.DeleteFunc(k.links, func(id placement.LinkID, _ *notes) bool { return s.GMapGone(id.GMap) })
+}
 
-// ended notes how a job has ended.
-func (j *job) ended(r *retry, what string, err error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if err == nil || err == errChanged {
-		*r = retry{}
-		return
+// families returns the families of the link that are not dropped, in ascending order.
+func (w *work) families() []*meta.Family {
+	k := w.Keeper
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.state != w.state {
+		k.state, k.families = w.state, map[uint32][]*meta.Family{}
+		for _, f := range w.state.Families() {
+			if !f.Dropped {
+				k.families[f.GMap] = append(k.families[f.GMap], f)
+			}
+		}
 	}
-	longest := 32 * j.c.Times.Lease
-	if r.pause == longest/2 {
-		j.c.Log.Warn(what+" fails again and again", "link", j.ID, "error", err)
-	}
-	r.pause = min(max(2*r.pause, j.c.Times.Lease/4), longest)
-	r.until = j.now() + r.pause
+	return k.families[w.ID.GMap]
 }

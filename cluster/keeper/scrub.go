@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -18,19 +19,18 @@ const findingsMax = 16
 
 // scrub is that of one link.
 type scrub struct {
-	*job
+	*work
 	result *metapb.Scrubbed
 	paid   uint64 // bytes of the result that have been paused for
 }
 
-// scrubDue reports whether a link's scrub is to begin now.
-func (k *Keeper) scrubDue(h replica.Head) bool {
-	id := h.Link
-	s, now, notes := k.c.Replica.State(), k.c.Wall(), k.notesOf(id)
-	outdated := lossesOutdated(s, h)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.c.Clock.Now() >= notes.scrubRetry.until && (notes.scrubWanted || outdated || s.ScrubDue(id, now)) && !s.ScrubPaused(id, now)
+// scrubItem describes the link for ScrubJob.
+func (w *work) scrubItem() job.Item {
+	now, outdated := w.c.Wall(), lossesOutdated(w.state, w.head)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	due := w.notes.scrubWanted || outdated || w.state.ScrubDue(w.ID, now)
+	return job.Item{Idle: !due || w.state.ScrubPaused(w.ID, now)}
 }
 
 // lossesOutdated reports whether blocks that the link's last scrub found lost were overwritten or deleted, or
@@ -49,53 +49,49 @@ func lossesOutdated(s *meta.State, h replica.Head) bool {
 }
 
 // wantScrub has the link scrubbed out of turn, since damage was seen.
-func (j *job) wantScrub() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.notes.scrubWanted = true
-}
-
-// scrubAll scrubs the links of the brick that are due.
-func (w *worker) scrubAll() {
-	for _, h := range w.heads() {
-		if j := w.newJob(h); j != nil && w.scrubDue(h) {
-			j.ended(&j.notes.scrubRetry, "scrubbing", j.scrub())
-		}
-	}
+func (w *work) wantScrub() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notes.scrubWanted = true
 }
 
 // scrub scrubs the copies and places of the link that are there, and has the result agreed on.
-func (j *job) scrub() error {
-	x := scrub{job: j, result: &metapb.Scrubbed{Gmap: j.ID.GMap, Position: j.ID.Position, Asked: j.state.Scrub().Asked, BeganMs: j.c.Wall().UnixMilli()}}
-	if j.head.ResetLosses() {
-		j.wantScrub() // in case this one fails
+func (w *work) scrub() error {
+	if w.scrubItem().Idle {
+		return nil
 	}
-	l := j.state.LinkInfo(j.ID)
-	x.result.Partial = j.state.ScrubLeavesOut(j.ID)
+	x := scrub{work: w, result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
+	if w.head.ResetLosses() {
+		w.wantScrub() // in case this one fails
+	}
+	l := w.state.LinkInfo(w.ID)
+	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
 	var copies []placement.Brick
-	for m, at := range j.state.LinkBricks(j.ID) {
+	for m, at := range w.state.LinkBricks(w.ID) {
 		if l.InSync.Has(placement.Member(m)) {
 			copies = append(copies, at)
 		}
 	}
-	for _, f := range j.families() {
+	families := w.families()
+	for i, f := range families {
+		w.task.Progress(uint64(i), uint64(len(families)))
 		err := x.copies(f.ID, copies)
-		if err == nil && j.Shards != nil {
+		if err == nil && w.Shards != nil {
 			err = x.shards(f.ID)
 		}
-		if err != nil && !j.c.Replica.State().FamilyGone(f.ID) {
+		if err != nil && !w.c.Replica.State().FamilyGone(f.ID) {
 			return err
 		}
 	}
-	if err := j.propose(meta.Command(x.result)); err != nil {
+	if err := w.propose(meta.Command(x.result)); err != nil {
 		return err
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if !j.notes.scrubWanted {
-		j.notes.tallied = situation{} // a shard that was put back while its stripe was deleted is found by that
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.notes.scrubWanted {
+		w.notes.tallied = situation{} // a shard that was put back while its stripe was deleted is found by that
 	}
-	j.notes.scrubWanted = false
+	w.notes.scrubWanted = false
 	return nil
 }
 
@@ -107,16 +103,16 @@ func (x *scrub) pace() error {
 	err := x.rest(0, restUsual)
 	for ; err == nil; err = cmp.Or(err, x.current()) {
 		s := x.c.Replica.State()
-		wait := began + time.Duration(bytes)*time.Second/time.Duration(max(1, s.Scrub().Rate)) - x.now()
+		wait := began + time.Duration(bytes)*time.Second/time.Duration(max(1, s.Scrub().Rate)) - x.task.Now()
 		if s.ScrubPaused(x.ID, x.c.Wall()) {
 			wait = x.c.Times.Lease
 		}
 		if wait <= 0 {
 			break
 		}
-		err = x.sleep(min(wait, x.c.Times.Lease))
+		err = x.task.Sleep(min(wait, x.c.Times.Lease))
 	}
-	x.began = x.now()
+	x.began = x.task.Now()
 	return err
 }
 
@@ -159,7 +155,7 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
-		if err = x.sleep(x.c.Times.Lease); err == nil {
+		if err = x.task.Sleep(x.c.Times.Lease); err == nil {
 			found, err = x.watched(f, look)
 		}
 	}

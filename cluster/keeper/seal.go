@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/replica"
 	"petal/cluster/shard"
@@ -15,14 +16,14 @@ import (
 
 // seal seals what is worth it at the nodes of a family that take no more writes, and after a cut at all of
 // them. Nodes that are being folded wait for the end of that.
-func (j *job) seal(f *meta.Family, cut bool) error {
+func (w *work) seal(f *meta.Family, cut bool) error {
 	epochs := map[placement.Epoch]bool{}
 	for _, n := range f.Nodes {
 		if cut || n.Frozen {
 			epochs[n.ID] = true
 		}
 	}
-	for _, x := range j.state.Folds(f) {
+	for _, x := range w.state.Folds(f) {
 		if !x.Stays {
 			delete(epochs, x.From)
 			delete(epochs, x.Into)
@@ -31,23 +32,23 @@ func (j *job) seal(f *meta.Family, cut bool) error {
 	if len(epochs) == 0 {
 		return nil
 	}
-	seen := j.state
-	return j.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && j.selects(g) }, func(run []group) error {
-		if s := j.c.Replica.State(); s != seen {
-			if seen = s; j.urgent() != nil {
-				return errChanged
+	seen := w.state
+	return w.walk(f.ID, func(g group) bool { return epochs[g[0].Key.Node] && w.selects(g) }, func(run []group) error {
+		if s := w.c.Replica.State(); s != seen {
+			if seen = s; w.task.Outranked() {
+				return job.ErrInterrupted
 			}
 		}
-		stored, err := j.sealRun(f.ID, run)
-		return cmp.Or(err, j.rest(stored, restUsual))
+		stored, err := w.sealRun(f.ID, run)
+		return cmp.Or(err, w.rest(stored, restUsual))
 	})
 }
 
 // selects reports whether a group is sealed now. Whether a few blocks take slots or a whole extent is known
 // only when they are destaged.
-func (j *job) selects(g group) bool {
-	worth := g.worthSealing(j.K, j.M)
-	j.skipped = j.skipped || slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Pending && c.Valid != 0 && (!worth || isThin(c)) })
+func (w *work) selects(g group) bool {
+	worth := g.worthSealing(w.K, w.M)
+	w.skipped = w.skipped || slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Pending && c.Valid != 0 && (!worth || isThin(c)) })
 	return worth
 }
 
@@ -73,56 +74,56 @@ func (g group) worthSealing(k, m int) bool {
 // sealRun makes a stripe of each group, and returns how many shards it has stored. Hosts go on meanwhile.
 //
 //	watch -> read -> code -> every shard is durable in its place -> a record for each chunk
-func (j *job) sealRun(f placement.Family, run []group) (stored int, err error) {
-	watch := j.head.Watch(f)
+func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) {
+	watch := w.head.Watch(f)
 	defer watch.Stop()
 	stripes := make([]*shard.Stripe, len(run))
 	for n := range run {
 		run[n], stripes[n] = slices.DeleteFunc(run[n], isThin), &shard.Stripe{Rows: placement.Full}
 	}
-	if err := j.lookUp(run); err != nil {
+	if err := w.lookUp(run); err != nil {
 		return 0, err
 	}
 	defer release(stripes)
-	if err := cmp.Or(j.readCopies(run, stripes), j.readSealed(f, run, stripes)); err != nil {
+	if err := cmp.Or(w.readCopies(run, stripes), w.readSealed(f, run, stripes)); err != nil {
 		return 0, err
 	}
 	var chunks []brick.Listed
 	for n, x := range stripes {
-		sealed, err := j.code(watch, run[n], x)
+		sealed, err := w.code(watch, run[n], x)
 		if err != nil {
 			return 0, err
 		}
 		chunks = append(chunks, sealed...)
 	}
-	if stored, _, err = j.put(f, stripes, func(int) shard.Holders { return ^shard.Holders(0) }); err != nil {
+	if stored, _, err = w.put(f, stripes, func(int) shard.Holders { return ^shard.Holders(0) }); err != nil {
 		return 0, err
 	}
-	j.sealed.Add(uint64(len(chunks)) * placement.ChunkSize)
-	return stored, j.all(len(chunks), func(i int, done func(wire.Status)) { j.head.Seal(watch, chunks[i].Key, chunks[i].Seals, done) })
+	w.sealed.Add(uint64(len(chunks)) * placement.ChunkSize)
+	return stored, w.all(len(chunks), func(i int, done func(wire.Status)) { w.head.Seal(watch, chunks[i].Key, chunks[i].Seals, done) })
 }
 
 // shardOf returns which data shard a chunk is.
-func (j *job) shardOf(k placement.Key) int { return int(k.Chunk % placement.Chunk(j.K)) }
+func (w *work) shardOf(k placement.Key) int { return int(k.Chunk % placement.Chunk(w.K)) }
 
 // readCopies reads the blocks that this brick has of the groups into their stripes.
-func (j *job) readCopies(run []group, stripes []*shard.Stripe) error {
+func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 	var marks []wire.Mark
 	var into []*shard.Blocks
 	for n, g := range run {
 		for i := range g {
 			if c := &g[i]; c.Valid != 0 {
-				marks, into = append(marks, wire.Mark{Key: c.Key, Mask: c.Valid}), append(into, &stripes[n].Shard[j.shardOf(c.Key)])
+				marks, into = append(marks, wire.Mark{Key: c.Key, Mask: c.Valid}), append(into, &stripes[n].Shard[w.shardOf(c.Key)])
 			}
 		}
 	}
 	parts := slices.Collect(slices.Chunk(marks, brick.RunChunks))
-	return j.all(len(parts), func(n int, done func(wire.Status)) {
-		j.ReadRun(j.here(), parts[n], func(got []shard.Blocks, st wire.Status) {
+	return w.all(len(parts), func(n int, done func(wire.Status)) {
+		w.ReadRun(w.here(), parts[n], func(got []shard.Blocks, st wire.Status) {
 			for i := range got {
 				into[n*brick.RunChunks+i].Take(&got[i], parts[n][i].Mask)
 				if got[i].Bad != 0 {
-					j.wantScrub()
+					w.wantScrub()
 				}
 			}
 			done(st)
@@ -131,10 +132,10 @@ func (j *job) readCopies(run []group, stripes []*shard.Stripe) error {
 }
 
 // readSealed adds the blocks that are sealed already.
-func (j *job) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
-	old, of := j.stripesOf(run)
+func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
+	old, of := w.stripesOf(run)
 	defer release(old)
-	if err := j.gather(f, old); err != nil {
+	if err := w.gather(f, old); err != nil {
 		return err
 	}
 	for n, x := range old {
@@ -142,7 +143,7 @@ func (j *job) readSealed(f placement.Family, run []group, stripes []*shard.Strip
 			return errAway
 		}
 		for _, c := range run[of[n]] {
-			i := j.shardOf(c.Key)
+			i := w.shardOf(c.Key)
 			stripes[of[n]].Shard[i].Take(&x.Shard[i], c.Seals.Under(x.Seal)&x.Shard[i].Matching(&c.Seals.Sum))
 		}
 	}
@@ -150,13 +151,13 @@ func (j *job) readSealed(f placement.Family, run []group, stripes []*shard.Strip
 }
 
 // stripesOf returns the stripes that groups name, wanting the blocks that they name, and the group of each.
-func (j *job) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
+func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	for n, g := range run {
 		for _, seal := range g.seals() {
 			x := &shard.Stripe{Seal: seal}
 			for i := range g {
 				if m := g[i].Seals.Under(seal); m != 0 {
-					x.Rows, x.Want = x.Rows|m, x.Want|1<<j.shardOf(g[i].Key)
+					x.Rows, x.Want = x.Rows|m, x.Want|1<<w.shardOf(g[i].Key)
 				}
 			}
 			stripes, of = append(stripes, x), append(of, n)
@@ -167,13 +168,13 @@ func (j *job) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 
 // code gives a stripe its seal and its parity, and returns its chunks with their new seals. A group of which
 // something could not be read stays as it is, and its stripe is emptied.
-func (j *job) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []brick.Listed, err error) {
+func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []brick.Listed, err error) {
 	var data placement.ShardSet
 	for _, c := range g {
-		i := j.shardOf(c.Key)
+		i := w.shardOf(c.Key)
 		if lacking := (c.Valid | c.Seals.Mask&^c.Seals.Lost() | c.Missing) &^ x.Shard[i].Have; lacking != 0 && lacking&^watch.Written(c.Key) != 0 {
 			x.Release()
-			j.skipped = true
+			w.skipped = true
 			return nil, nil
 		}
 		if x.Shard[i].Have != 0 {
@@ -183,39 +184,39 @@ func (j *job) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []bri
 	if data == 0 {
 		return nil, nil
 	}
-	if x.Seal, err = j.nextSeal(data); err != nil {
+	if x.Seal, err = w.nextSeal(data); err != nil {
 		return nil, err
 	}
 	for n := range chunks {
-		b := &x.Shard[j.shardOf(chunks[n].Key)]
+		b := &x.Shard[w.shardOf(chunks[n].Key)]
 		for i := range b.Have.All() {
 			chunks[n].Seals.Set(i, x.Seal, b.Sum[i])
 		}
-		b.AddZeros(placement.Full, j.c.Pool)
+		b.AddZeros(placement.Full, w.c.Pool)
 	}
-	x.Want = x.Seal.Shards(j.K, j.M) &^ data
-	j.Compute(x)
+	x.Want = x.Seal.Shards(w.K, w.M) &^ data
+	w.Compute(x)
 	return chunks, nil
 }
 
 // nextSeal returns a seal that there never was. A version of a link has one head, in one process.
-func (j *job) nextSeal(data placement.ShardSet) (placement.Seal, error) {
-	j.mu.Lock()
-	last, count := j.notes.lastSeal, uint32(0)
-	if last.Ver() == j.head.Ver {
+func (w *work) nextSeal(data placement.ShardSet) (placement.Seal, error) {
+	w.mu.Lock()
+	last, count := w.notes.lastSeal, uint32(0)
+	if last.Ver() == w.head.Ver {
 		count = uint32(last.Number()&placement.MaxSealCount) + 1
 	}
-	seal := placement.NewSeal(j.head.Ver, count, data)
-	ok := last.Ver() <= j.head.Ver && j.head.Ver <= placement.MaxSealVer && count <= placement.MaxSealCount
+	seal := placement.NewSeal(w.head.Ver, count, data)
+	ok := last.Ver() <= w.head.Ver && w.head.Ver <= placement.MaxSealVer && count <= placement.MaxSealCount
 	if ok {
-		j.notes.lastSeal = seal
+		w.notes.lastSeal = seal
 	}
-	j.mu.Unlock()
+	w.mu.Unlock()
 	if count > placement.MaxSealCount {
-		j.head.Reopen()
+		w.head.Reopen()
 	}
 	if !ok {
-		return 0, fmt.Errorf("version %d of the link has no more seals", j.head.Ver)
+		return 0, fmt.Errorf("version %d of the link has no more seals", w.head.Ver)
 	}
 	return seal, nil
 }

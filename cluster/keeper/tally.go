@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/shard"
@@ -17,13 +18,13 @@ import (
 var (
 	errAway    = errors.New("too many nodes with shards do not answer")
 	errLost    = errors.New("stripes have too few shards left")
-	errFull    = errors.New("a brick that is to get shards is nearly full")
+	errFull    = job.NoSpace("a brick that should receive shards is nearly full")
 	errMissing = errors.New("this node still has to copy blocks of the link")
 )
 
 // tally holds the shards that the places of a link have against the seals that its head has.
 type tally struct {
-	*job
+	*work
 	mends   bool          // it rebuilds what is lacking
 	lacked  shard.Holders // were found to lack shards
 	failed  shard.Holders // may lack some still
@@ -43,9 +44,11 @@ type named struct {
 }
 
 // tallyAll tallies all families, rebuilds what is lacking, and has it agreed on which places are whole.
-func (j *job) tallyAll() error {
-	t := tally{job: j, mends: true}
-	for _, f := range j.families() {
+func (w *work) tallyAll() error {
+	t := tally{work: w, mends: true}
+	families := w.families()
+	for i, f := range families {
+		w.task.Progress(uint64(i), uint64(len(families)))
 		if err := t.family(f.ID); err != nil {
 			return err
 		}
@@ -56,10 +59,10 @@ func (j *job) tallyAll() error {
 	if !t.acceptsLoss() {
 		t.fail(t.lost, errLost)
 	}
-	_, up := j.Holders()
+	_, up := w.Holders()
 	var c metapb.ShardsChecked
-	for h := range j.All(up &^ t.failed) {
-		if p := j.Shards.Places[h.Place]; h.Brick == p.To {
+	for h := range w.All(up &^ t.failed) {
+		if p := w.Shards.Places[h.Place]; h.Brick == p.To {
 			c.Moved |= 1 << h.Place
 		} else if p.To.Server == 0 && (p.Lacks || t.lacked&h.Bit != 0) {
 			c.Whole |= 1 << h.Place
@@ -75,13 +78,13 @@ func (t *tally) acceptsLoss() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.lost == 0 {
-		t.notes.lost = 0
+		t.notes.lostSince = 0
 		return true
 	}
-	if t.notes.lost = cmp.Or(t.notes.lost, t.now()); t.now()-t.notes.lost < 8*t.c.Times.Lease {
+	if t.notes.lostSince = cmp.Or(t.notes.lostSince, t.task.Now()); t.task.Now()-t.notes.lostSince < 8*t.c.Times.Lease {
 		return false
 	}
-	t.notes.lost, t.notes.scrubWanted = 0, true
+	t.notes.lostSince, t.notes.scrubWanted = 0, true
 	return true
 }
 

@@ -23,6 +23,11 @@ const (
 	ErrSlow     Kind = "its own disk is slow" // errors.Is treats it as ErrNoQuorum too
 )
 
+// Temporary reports whether the same command may be accepted later without anybody's intervention.
+func (k Kind) Temporary() bool {
+	return k == ErrStale || k == ErrNotYet || k == ErrNoQuorum || k == ErrSlow
+}
+
 // Is makes ErrSlow an ErrNoQuorum for errors.Is.
 func (k Kind) Is(target error) bool { return k == ErrSlow && target == ErrNoQuorum }
 

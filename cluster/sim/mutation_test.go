@@ -76,7 +76,7 @@ var mutations = []mutation{
 	{"forgotten-with-the-journal", "R12", "cluster/brick/doneops.go", "	if len(d.list) == 0 {\n		if !d.saved", "	if true {\n		if !d.saved"},
 	{"seal-ignores-the-watch", "Parity", "cluster/replica/head.go", "seals.Mask &^= w.written[key]; ", ""},
 	{"watch-ignores-what-is-in-flight", "Parity", "cluster/replica/head.go", "			w.add(t.rec)\n", ""},
-	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {", "^shard.Holders(0) }); err == errClosed {"},
+	{"sealed-though-a-put-failed", "Parity", "cluster/keeper/seal.go", "^shard.Holders(0) }); err != nil {", "^shard.Holders(0) }); err == job.ErrInterrupted {"},
 	{"put-answered-before-durable", "Parity", "cluster/shard/store.go", "	if !began {\n		r.reply(", "	if began {\n		r.end(nil)\n	} else {\n		r.reply("},
 	{"seal-number-reused", "Parity", "cluster/keeper/seal.go", "placement.MaxSealCount) + 1", "placement.MaxSealCount+1) % 8"},
 	{"collected-while-named", "Parity", "cluster/keeper/tally.go", "range g.seals() {", "range g[:1].seals() {"},

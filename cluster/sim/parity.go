@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/keeper"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -116,6 +117,14 @@ func (u *upkeep) look(st *meta.State) {
 	}
 }
 
+// retries reports whether sealing or rebuilding has failed on a machine, and will be tried again.
+func (m *machine) retries() bool {
+	w, ok := m.proc.(*fullNode)
+	return ok && slices.ContainsFunc(w.node.Jobs().Status(), func(s job.Status) bool {
+		return (s.Name == keeper.SealJob || s.Name == keeper.RebuildJob) && (s.State == job.Failing || s.State == job.WaitingForSpace)
+	})
+}
+
 // stats returns what a machine's process has done.
 func (m *machine) stats() keeper.Stats {
 	if w, ok := m.proc.(*fullNode); ok {
@@ -182,7 +191,7 @@ func (u *upkeep) rest() {
 	}
 	u.lastCall = s.e.now
 	if !s.until(healWithin, func() bool {
-		if slices.ContainsFunc(s.machines, func(m *machine) bool { return m.stats().Retrying > 0 }) {
+		if slices.ContainsFunc(s.machines, (*machine).retries) {
 			u.lastCall = s.e.now
 		}
 		return s.e.now > u.lastCall+s.cfg.ColdAfter+s.times.Lease

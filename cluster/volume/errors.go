@@ -8,7 +8,12 @@ import (
 )
 
 // ErrClosed is the error of every command after Close.
-var ErrClosed = errors.New("cluster: the volume is closed")
+var ErrClosed error = closedError{}
+
+type closedError struct{}
+
+func (closedError) Error() string   { return "cluster: the volume is closed" }
+func (closedError) Temporary() bool { return false }
 
 // ErrBusy is the error of a command that has not been carried out and never will be. A command
 // that touches several chunks, or parts of blocks, may have been carried out in some of them.
@@ -34,6 +39,9 @@ type MediumError struct {
 func (e *MediumError) Error() string {
 	return fmt.Sprintf("cluster: %d bytes at offset %d cannot be read: they do not match their checksum", e.N, e.Off)
 }
+
+// Temporary returns false, because repeating the read does not help.
+func (e *MediumError) Temporary() bool { return false }
 
 // BadRange is the first unreadable range, in bytes of the disk.
 func (e *MediumError) BadRange() (off, n uint64) { return e.Off, e.N }

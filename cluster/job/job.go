@@ -1,0 +1,121 @@
+// Package job runs the background work of a node.
+//
+// A Job lists its items, and has a function that makes one attempt at an item. The Runner does the rest: it asks for
+// the list periodically, starts the items that are due, pauses an item after a failure, keeps the status that
+// administrators see, and reports failures that last.
+//
+//	Job.Items --> due --> queue of its lane --> running --+--> success: due again if it is still listed
+//	               ^                                      |
+//	               +------- pause, which doubles <--------+--> failure: reported after Job.ReportAfter
+//
+// The runner stores nothing durably. A job derives its items from the cluster state or from the bricks, so an attempt
+// may stop at any point, and this node or another one continues later.
+//
+// An attempt runs as a coroutine (see Task) that is resumed only by timers of the Clock. So it reads from top to
+// bottom, and a simulation with the same seed repeats exactly.
+package job
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"time"
+)
+
+// Job is one kind of background work.
+type Job struct {
+	// Name identifies the job in the API and in reports. It never changes.
+	Name string
+
+	// Items lists what the job works on, in a deterministic order. The runner calls it at the interval Every and after
+	// Wake, never concurrently with itself. An attempt at an item that is no longer listed is interrupted.
+	Items func() []Item
+	Every time.Duration
+
+	// Local means that every node runs the job for its own items. Otherwise one node runs it for the whole cluster:
+	// the one for which Active returns true, or Config.Leads if Active is nil.
+	Local  bool
+	Active func() bool
+
+	// Pause is the time from a failure of an item to its next attempt. It doubles with each further failure, up to
+	// MaxPause.
+	Pause, MaxPause time.Duration
+
+	// ReportAfter is how long an item must keep failing before the runner reports it. 0 reports the first failure.
+	ReportAfter time.Duration
+	// MaxReports limits the reports of this job in the cluster. 0 means 16: when many items fail, they usually have
+	// the same cause.
+	MaxReports int
+	// Gone completes the sentence that ends the report of an item that is no longer listed, such as "no longer exists".
+	Gone string
+}
+
+// Item is one thing that a job works on.
+type Item struct {
+	// Subject is the stable identifier under which failures are reported. Items may share a subject, and then share
+	// one report. Name describes the work for administrators, as the subject of a sentence: "schedule nightly".
+	Subject, Name string
+	// Key is a comparable value that distinguishes items with the same subject. It may be nil.
+	Key any
+
+	// Idle means that the item has no work now. Its failures are forgotten, but a running attempt continues.
+	Idle bool
+	// Version is a comparable value that describes the circumstances. When it changes, a failed item is tried again
+	// without a pause.
+	Version any
+
+	// Lane is a comparable value. Items with the same lane run one at a time, even if they belong to different jobs:
+	// the highest Priority first, and otherwise in the order in which they became due. With nil, the item runs
+	// concurrently with all others.
+	Lane     any
+	Priority int
+
+	// Space, if not nil, returns an error from NoSpace while the item must not use more space. The runner calls it
+	// before each attempt, and in Task.CheckSpace.
+	Space func() error
+	// Run makes one attempt. The list may be out of date by then, so Run must tolerate that the work is already done.
+	Run func(*Task) error
+	// Failed, if not nil, is called after Space or Run has failed.
+	Failed func(*Task, error)
+}
+
+// ErrInterrupted ends an attempt that has neither succeeded nor failed: the node is closing, the item is no longer
+// listed, or the job has found that circumstances have changed. An item that is still listed is due again.
+var ErrInterrupted = errors.New("the work was interrupted")
+
+// Temporary reports whether an operation that has failed with err may succeed later without anybody's intervention.
+// That is assumed unless the operation was canceled, or err has a method Temporary that returns false. System errors
+// such as ENOSPC, unreadable blocks and most refusals of the cluster have such a method.
+func Temporary(err error) bool {
+	if err == nil || errors.Is(err, ErrInterrupted) || errors.Is(err, context.Canceled) {
+		return false
+	}
+	var known interface{ Temporary() bool }
+	return !errors.As(err, &known) || known.Temporary()
+}
+
+// Explain returns an error that wraps cause, but has a message and a hint for the administrator. The hint says what
+// to do. The runner finds it through the method Hint, which other errors may have too.
+func Explain(cause error, message, hint string) error { return &explained{cause, message, hint} }
+
+type explained struct {
+	cause         error
+	message, hint string
+}
+
+func (e *explained) Error() string { return e.message }
+func (e *explained) Unwrap() error { return e.cause }
+func (e *explained) Hint() string  { return e.hint }
+
+// NoSpace returns an error that wraps ENOSPC. An item that fails with ENOSPC is in the state WaitingForSpace.
+func NoSpace(message string) error {
+	return Explain(syscall.ENOSPC, message, "delete or unmap data, or add space")
+}
+
+func hintOf(err error) string {
+	var h interface{ Hint() string }
+	if errors.As(err, &h) {
+		return h.Hint()
+	}
+	return ""
+}

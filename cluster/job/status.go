@@ -1,0 +1,87 @@
+package job
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// State says what a job or an item is doing.
+type State string
+
+// The states. A job is in the first of these states that any of its items is in.
+const (
+	Failing         State = "failing"           // the last attempt has failed; another one follows or is running
+	WaitingForSpace State = "waiting-for-space" // the same, and the cause is a lack of space
+	Running         State = "running"
+	Waiting         State = "waiting" // an item waits for its turn; a job waits for work
+)
+
+var precedence = []State{Failing, WaitingForSpace, Running, Waiting}
+
+// Status describes a job on this node.
+type Status struct {
+	Name   string
+	Local  bool // see Job.Local
+	Active bool // this node runs the job at present
+	State  State
+	// Done counts the items that have succeeded since the job last had no work. Total adds those in Items.
+	Done, Total uint64
+	Items       []ItemStatus // the items that have work
+
+	LastSuccess, LastFailure time.Time // zero if there has been none since the node started
+	LastError                error     // of LastFailure
+}
+
+// ItemStatus describes an item that has work.
+type ItemStatus struct {
+	Subject, Name string
+	State         State
+	Done, Total   uint64 // see Task.Progress; Total is 0 if the progress is unknown
+
+	// These are set in the states Failing and WaitingForSpace.
+	Err          error
+	Hint         string
+	FailingSince time.Time
+}
+
+// Status returns a description of all jobs, in the order in which they were added. The result belongs to the caller.
+func (r *Runner) Status() []Status {
+	now, wall := r.c.Clock.Now(), r.c.Wall()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []Status
+	for _, e := range r.jobs {
+		s := Status{Name: e.Name, Local: e.Local, Active: e.active, State: Waiting, Done: e.finished,
+			LastSuccess: e.lastSuccess, LastFailure: e.lastFailure, LastError: e.lastError}
+		for _, it := range e.items {
+			if !it.pending() {
+				continue
+			}
+			x := ItemStatus{Subject: it.Subject, Name: it.Name, State: it.state(), Done: it.done, Total: it.total}
+			if it.err != nil {
+				x.Err, x.Hint, x.FailingSince = it.err, hintOf(it.err), wall.Add(it.failingSince-now)
+			}
+			if slices.Index(precedence, x.State) < slices.Index(precedence, s.State) {
+				s.State = x.State
+			}
+			s.Items = append(s.Items, x)
+		}
+		s.Total = s.Done + uint64(len(s.Items))
+		all = append(all, s)
+	}
+	return all
+}
+
+func (it *item) state() State {
+	switch {
+	case errors.Is(it.err, syscall.ENOSPC):
+		return WaitingForSpace
+	case it.err != nil:
+		return Failing
+	case it.cancel != nil:
+		return Running
+	}
+	return Waiting
+}

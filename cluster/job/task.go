@@ -1,0 +1,192 @@
+package job
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// Task is one attempt at an item. Only the function that received the Task may call its methods.
+//
+// A job that runs in the simulator waits only through these methods. Any other job may also block, because
+// Config.Run gives it a goroutine; it must then return soon after Context is canceled.
+type Task struct {
+	r      *Runner
+	co     *coroutine
+	ctx    context.Context
+	lane   *lane
+	item   *item
+	listed Item // as it was when the attempt began
+
+	postponed time.Duration
+}
+
+// coroutine runs a function that waits for callbacks. To wait, the function yields the operation that it wants to
+// begin. The operation begins only after the coroutine is suspended, so its callback may come at any moment.
+type coroutine struct {
+	yield func(begin func(resume func())) bool
+	stop  func()
+}
+
+// spawn starts a coroutine, unless the runner is closed. The caller holds mu.
+func (r *Runner) spawn(f func(*coroutine)) {
+	if r.closed {
+		return
+	}
+	co := &coroutine{}
+	next, stop := iter.Pull(func(yield func(func(func())) bool) {
+		co.yield = yield
+		f(co)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.coroutines, co)
+	})
+	co.stop, r.coroutines[co] = stop, true
+	var resume func()
+	resume = func() {
+		r.after(0, func() {
+			if begin, ok := next(); ok {
+				begin(resume)
+			}
+		})
+	}
+	resume()
+}
+
+// Context is canceled when the attempt is interrupted.
+func (t *Task) Context() context.Context { return t.ctx }
+
+// Now returns the time of the runner's Clock.
+func (t *Task) Now() time.Duration { return t.r.c.Clock.Now() }
+
+// Await calls begin, waits until done is called, and returns the error that done received. done must be called exactly
+// once, from any goroutine. After an interruption, Await returns ErrInterrupted and does not call begin. It abandons
+// an operation that has begun only when the runner is closed.
+func (t *Task) Await(begin func(done func(error))) error {
+	_, err := Call(t, func(done func(struct{}, error)) {
+		begin(func(err error) { done(struct{}{}, err) })
+	})
+	return err
+}
+
+// Call is Task.Await for an operation that has a result.
+func Call[T any](t *Task, begin func(done func(T, error))) (T, error) {
+	var result, none T
+	var err error
+	suspend := func(resume func()) {
+		begin(func(v T, e error) {
+			result, err = v, e
+			resume()
+		})
+	}
+	if t.ctx.Err() != nil || !t.co.yield(suspend) {
+		return none, ErrInterrupted
+	}
+	return result, err
+}
+
+// All begins n operations concurrently, waits for all of them, and returns the first error. See Await.
+func (t *Task) All(n int, begin func(i int, done func(error))) error {
+	if n == 0 {
+		return nil
+	}
+	var ended atomic.Int64
+	var first atomic.Pointer[error]
+	return t.Await(func(done func(error)) {
+		for i := range n {
+			begin(i, func(err error) {
+				if err != nil {
+					first.CompareAndSwap(nil, &err)
+				}
+				if int(ended.Add(1)) == n {
+					first.CompareAndSwap(nil, new(error))
+					done(*first.Load())
+				}
+			})
+		}
+	})
+}
+
+// Each calls do for the numbers from 0 to n-1, at most limit of them concurrently. Each call receives its own Task.
+// After an error no further call begins. Each waits for all calls, and returns the first error.
+func (t *Task) Each(n, limit int, do func(t *Task, i int) error) error {
+	var next atomic.Int64
+	return t.All(min(n, limit), func(_ int, done func(error)) {
+		child := *t
+		t.r.mu.Lock()
+		defer t.r.mu.Unlock()
+		t.r.spawn(func(co *coroutine) {
+			child.co = co
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				if err := do(&child, i); err != nil {
+					next.Store(int64(n))
+					done(err)
+					return
+				}
+			}
+			done(nil)
+		})
+	})
+}
+
+// Sleep waits for d. With d = 0 it only lets other work run. It returns ErrInterrupted at most Job.Every after an
+// interruption.
+func (t *Task) Sleep(d time.Duration) error {
+	for {
+		step := min(d, t.item.job.Every)
+		err := t.Await(func(done func(error)) { t.r.c.Clock.AfterFunc(step, func() { done(nil) }) })
+		if d -= step; err != nil || d <= 0 {
+			return err
+		}
+	}
+}
+
+// retryPause is the time between two calls in Retry.
+const retryPause = 200 * time.Millisecond
+
+// Retry calls do until it succeeds, its error is not Temporary, or the timeout has passed. It returns the last error.
+func (t *Task) Retry(timeout time.Duration, do func() error) error {
+	for end := t.Now() + timeout; ; {
+		if err := do(); !Temporary(err) || t.Now() > end {
+			return err
+		}
+		if err := t.Sleep(retryPause); err != nil {
+			return err
+		}
+	}
+}
+
+// CheckSpace returns the result of Item.Space. A long attempt calls it between its steps.
+func (t *Task) CheckSpace() error {
+	if t.listed.Space == nil {
+		return nil
+	}
+	return t.listed.Space()
+}
+
+// Progress records how far the attempt is, in a unit of the job's choice.
+func (t *Task) Progress(done, total uint64) {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	t.item.done, t.item.total = done, total
+}
+
+// Recovered forgets the item's earlier failures. A long attempt calls it when it is clear that their cause is gone.
+func (t *Task) Recovered() {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	t.item.recover()
+}
+
+// Postpone sets the least time from the success of this attempt to the next attempt.
+func (t *Task) Postpone(d time.Duration) { t.postponed = d }
+
+// Outranked reports whether an item with a higher priority is waiting in the same lane. The attempt may then return
+// ErrInterrupted to give way.
+func (t *Task) Outranked() bool {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	return slices.ContainsFunc(t.lane.queue, func(it *item) bool { return it.queued && it.Priority > t.listed.Priority })
+}

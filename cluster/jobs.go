@@ -1,0 +1,77 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// Jobs returns the runner of this node's background work. Other packages may add their jobs to it.
+func (n *Node) Jobs() *job.Runner { return n.jobs }
+
+func newRunner(n *Node) *job.Runner {
+	return job.New(job.Config{
+		Context: n.ctx, Clock: n.env.Clock, Wall: n.env.Wall, Log: n.opt.Log, Run: n.run,
+		Node: fmt.Sprint(uint32(n.self)), Reports: jobReports{n},
+		Leads: func() bool { return n.isFirstUp(n.State()) },
+		Up: func(node string) bool {
+			return slices.ContainsFunc(n.State().Nodes(), func(v *meta.Node) bool {
+				return v.Down.IsZero() && fmt.Sprint(uint32(v.ID)) == node
+			})
+		},
+	})
+}
+
+// upNodes returns the nodes that hold data and are up, in the same order at every node.
+func upNodes(s *meta.State) []*meta.Node {
+	return slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return !v.Down.IsZero() })
+}
+
+// isFirstUp reports whether this node is the first one that holds data and is up. That node runs the jobs of the whole
+// cluster. Two nodes may both believe so for a moment, and every such job tolerates that.
+func (n *Node) isFirstUp(s *meta.State) bool {
+	up := upNodes(s)
+	return len(up) > 0 && up[0].ID == n.self && n.Leased()
+}
+
+// proposeIfAny proposes a command unless it is nil. The caller repeats the command if it has had no effect.
+func (n *Node) proposeIfAny(cmd *metapb.Command) {
+	if cmd != nil {
+		n.ProposeAsync(cmd, func(*meta.State, error) {})
+	}
+}
+
+// jobReports implements job.Reports. It records each lasting failure as a meta.Trouble whose kind is the job's name.
+type jobReports struct{ n *Node }
+
+// isFailing separates the name of the work from the cause in the text of a trouble.
+const isFailing = " is failing: "
+
+// Subjects implements job.Reports.
+func (r jobReports) Subjects(name string) (all []string) {
+	for _, t := range r.n.State().Troubles(name) {
+		all = append(all, t.Subject)
+	}
+	return all
+}
+
+// Begin implements job.Reports.
+func (r jobReports) Begin(f job.Failure) {
+	hint := cmp.Or(f.Hint, "`petal cluster status` shows the nodes and disks that have a problem")
+	text := f.Name + isFailing + strings.TrimPrefix(f.Err.Error(), "cluster: ") + "; " + hint
+	r.n.proposeIfAny(r.n.State().BeginTrouble(f.Job, f.Subject, text))
+}
+
+// End implements job.Reports. It repeats the name from the trouble's text, since the subject may have been deleted.
+func (r jobReports) End(name, subject, outcome string) {
+	s := r.n.State()
+	if t := s.Trouble(name, subject); t != nil {
+		work, _, _ := strings.Cut(t.Text, isFailing)
+		r.n.proposeIfAny(s.EndTrouble(name, subject, work+" "+outcome))
+	}
+}

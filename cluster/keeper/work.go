@@ -1,0 +1,246 @@
+package keeper
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"petal/cluster/brick"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/replica"
+	"petal/cluster/shard"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// work is an attempt at one link, under one version of the link and of its places.
+type work struct {
+	*Keeper
+	shard.Link
+	task  *job.Task // nil while the items are listed
+	head  replica.Head
+	state *meta.State
+	store *brick.Brick
+	notes *notes
+	began time.Duration // when the current step began
+
+	// skipped means that sealing has left out chunks, which the next cut must consider again.
+	skipped bool
+}
+
+// newWork returns nil if the link has already changed.
+func (k *Keeper) newWork(h replica.Head, t *job.Task) *work {
+	s, store := k.c.Replica.State(), k.c.Brick(h.Brick)
+	if store == nil || s.Link(h.Link).Ver != h.Ver {
+		return nil
+	}
+	w := &work{Keeper: k, Link: k.c.Shards.Link(s, h.Link), task: t, head: h, state: s, store: store, notes: k.notesOf(h.Link)}
+	if t != nil {
+		w.began = t.Now()
+	}
+	return w
+}
+
+// brickName names the head's brick for administrators.
+func (w *work) brickName() string {
+	node := w.state.Node(w.c.Self)
+	for _, b := range node.AllBricks() {
+		if b.Number == w.head.Brick && b.Path != "" {
+			return "brick " + b.Path + " of node " + node.Name
+		}
+	}
+	return "node " + node.Name
+}
+
+// all sends n requests to bricks concurrently, and waits for the answers. It fails unless all of them are OK.
+func (w *work) all(n int, begin func(i int, done func(wire.Status))) error {
+	return w.task.All(n, func(i int, done func(error)) {
+		begin(i, func(st wire.Status) {
+			if st != wire.OK {
+				done(fmt.Errorf("a brick has answered %q", st))
+				return
+			}
+			done(nil)
+		})
+	})
+}
+
+// one is all for a single request.
+func (w *work) one(begin func(done func(wire.Status))) error {
+	return w.all(1, func(_ int, done func(wire.Status)) { begin(done) })
+}
+
+// current returns job.ErrInterrupted unless the versions still hold.
+func (w *work) current() error {
+	if now := w.c.Replica.State().Shards(w.ID); !w.head.Leads() || w.Shards != nil && (now == nil || now.Ver != w.Shards.Ver) {
+		return job.ErrInterrupted
+	}
+	return nil
+}
+
+// While hosts are at work here, a job rests so many times as long as it has worked.
+const (
+	restUrgent = 1
+	restUsual  = 4
+)
+
+// rest ends a step in which so many chunks were written. Those count for the node's rate of copying.
+func (w *work) rest(chunks int, times time.Duration) (err error) {
+	if w.c.Replica.HostsAtWork() {
+		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Lease))
+	}
+	for chunks > 0 && err == nil && w.current() == nil {
+		if wait := w.c.Replica.Throttle(placement.ChunkSize); wait > 0 {
+			err = w.task.Sleep(min(wait, w.c.Times.Renewal)) // the rate may be changed
+		} else {
+			chunks--
+		}
+	}
+	w.began = w.task.Now()
+	return cmp.Or(err, w.current())
+}
+
+// propose has a command agreed on.
+func (w *work) propose(cmd *metapb.Command) error {
+	_, err := job.Call(w.task, func(done func(*meta.State, error)) { w.c.Propose(cmd, done) })
+	return err
+}
+
+func (w *work) here() placement.Brick { return placement.Brick{Server: w.c.Self, Number: w.head.Brick} }
+
+// isRead reports whether anybody may still read what is at a key's node. The state may be behind.
+func isRead(s *meta.State, k placement.Key) bool {
+	f := s.Family(k.Family)
+	return f != nil && !f.Dropped && (k.Node >= f.NextEpoch || slices.ContainsFunc(f.Nodes, func(n meta.Epoch) bool { return n.ID == k.Node && !n.Dropped }))
+}
+
+// group is what this brick has of k adjacent chunks at one node: the chunks of a stripe, or of one to be.
+type group []brick.Listed
+
+// seals returns each stripe that the chunks name, once.
+func (g group) seals() (all []placement.Seal) {
+	for i := range g {
+		for seal := range g[i].Seals.All() {
+			if seal != placement.LostSeal && !slices.Contains(all, seal) {
+				all = append(all, seal)
+			}
+		}
+	}
+	return all
+}
+
+// walk calls f with the groups of a family that which selects, a run at a time. It leaves out the nodes
+// that were dropped. If it returns nil, this server has led the link all the time.
+func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
+	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
+	var after placement.Key
+	var left []brick.Listed // the chunks whose groups may go on in the next page
+	var run []group
+	for more := true; more; {
+		page, err := w.store.List(family, next, after, shard.ListMax)
+		if err = cmp.Or(err, w.task.Sleep(0), w.rest(0, restUrgent)); err != nil {
+			return err
+		}
+		if more = len(page) == shard.ListMax; more {
+			after = page[len(page)-1].Key
+		}
+		left = append(left, page...)
+		slices.SortStableFunc(left, func(a, b brick.Listed) int {
+			return cmp.Or(cmp.Compare(a.Key.Chunk/k, b.Key.Chunk/k), cmp.Compare(a.Key.Node, b.Key.Node))
+		})
+		for len(left) > 0 && (!more || left[0].Key.Chunk/k < after.Chunk/k) {
+			first, n := left[0].Key, 1
+			for n < len(left) && left[n].Key.Chunk/k == first.Chunk/k && left[n].Key.Node == first.Node {
+				n++
+			}
+			if isRead(w.state, first) && which(left[:n]) {
+				run = append(run, slices.Clone(left[:n]))
+			}
+			left = left[n:]
+		}
+		for len(run) >= brick.RunChunks || !more && len(run) > 0 {
+			n := min(len(run), brick.RunChunks)
+			if err := f(run[:n]); err != nil {
+				return err
+			}
+			run = run[n:]
+		}
+	}
+	return w.current()
+}
+
+// lookUp brings groups up to date. What was listed before a watch began says nothing about what it watches.
+func (w *work) lookUp(run []group) error {
+	for _, g := range run {
+		for i := range g {
+			if err := w.store.Sums(g[i].Key, &g[i].Sums); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// gather reads or computes the wanted shards of stripes, as far as that is possible.
+func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
+	for run := range slices.Chunk(stripes, brick.RunChunks) {
+		if err := w.task.Await(func(done func(error)) { w.Gather(f, run, func() { done(nil) }) }); err != nil {
+			return err
+		}
+		for _, x := range run {
+			w.Compute(x)
+		}
+	}
+	return nil
+}
+
+// put has holders store their shards of a run of stripes; to says which for each stripe. It returns how
+// many shards were stored, and the holders that have failed.
+func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) shard.Holders) (stored int, failed shard.Holders, err error) {
+	holders := slices.Collect(w.All(^shard.Holders(0)))
+	var count, bad atomic.Uint32
+	err = w.all(len(holders), func(i int, done func(wire.Status)) {
+		var some []*shard.Stripe
+		for n, x := range stripes {
+			if to(n)&holders[i].Bit != 0 && x.Shard[holders[i].Place].Have != 0 {
+				some = append(some, x)
+			}
+		}
+		w.Put(holders[i], f, some, func(st wire.Status) {
+			if st == wire.OK {
+				count.Add(uint32(len(some)))
+			} else {
+				bad.Or(uint32(holders[i].Bit))
+			}
+			done(st)
+		})
+	})
+	return int(count.Load()), shard.Holders(bad.Load()), err
+}
+
+// list returns the next chunks that a brick has. One that is a moment behind the agreed state gets the
+// time to catch up.
+func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error) {
+	for began, wait := w.task.Now(), w.c.Times.Renewal/16; ; wait *= 2 {
+		var marks []wire.Mark
+		err := w.one(func(done func(wire.Status)) {
+			w.List(at, after, func(got []wire.Mark, st wire.Status) { marks = got; done(st) })
+		})
+		if err == nil {
+			return marks, nil
+		}
+		if w.task.Now()-began >= w.c.Times.Renewal || w.task.Sleep(wait) != nil || w.current() != nil {
+			return nil, err
+		}
+	}
+}
+
+func release(stripes []*shard.Stripe) {
+	for _, x := range stripes {
+		x.Release()
+	}
+}
