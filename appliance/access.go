@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/web"
 	"petal/cluster/meta"
 )
@@ -74,7 +75,7 @@ func (a *appliance) adminHandlers() adminHandlers {
 	ctx, stop := context.WithCancel(context.Background())
 	go trust.run(ctx)
 	a.onRelease(func() { stop(); refusals.summarize() })
-	gate := &api.Authenticator{
+	gate := &server.Authenticator{
 		Known:   func(hash [32]byte) (api.Caller, error) { return a.callerByHash(hash, time.Now()) },
 		Current: trust.check,
 		Refused: func(from netip.Addr, why string) {
@@ -83,9 +84,9 @@ func (a *appliance) adminHandlers() adminHandlers {
 		},
 	}
 	scrape := a.metrics.handler()
-	remote := web.New(web.Config{Source: a, API: api.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
+	remote := web.New(web.Config{Source: a, API: server.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
 		Log: a.log, Audit: service.audit})
-	return adminHandlers{api.Handler(service, Version, scrape), scrape, remote, a.node.AdminTLS()}
+	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.AdminTLS()}
 }
 
 // callerByHash returns the holder of the secret with this hash.

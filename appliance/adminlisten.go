@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/config"
 	"petal/target"
 )
@@ -56,7 +56,7 @@ func (d *adminListeners) openSocket(path string) error {
 	if dir := filepath.Dir(path); os.MkdirAll(dir, 0o700) != nil {
 		return problem{fmt.Errorf("directory %s: %w", dir, os.MkdirAll(dir, 0o700)), advice}
 	}
-	l, err := api.Listen(path)
+	l, err := server.Listen(path)
 	if errors.Is(err, fs.ErrPermission) {
 		return problem{err, advice}
 	}
@@ -75,7 +75,7 @@ type adminHandlers struct {
 func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 	d.log = log
 	warn := slog.NewLogLogger(log.Handler(), slog.LevelWarn)
-	d.admin = &http.Server{Handler: b.admin, ConnContext: api.ConnContext, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: scrapeLimit, ErrorLog: warn}
+	d.admin = &http.Server{Handler: b.admin, ConnContext: server.ConnContext, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: scrapeLimit, ErrorLog: warn}
 	go d.admin.Serve(d.socket)
 	// The metrics are open to anyone who can reach the address. But they must not hold connections
 	// that nodes and initiators need.

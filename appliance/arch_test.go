@@ -58,13 +58,15 @@ cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cach
 cluster/explore           > cluster/link, placement
 
 appliance/config
-appliance/api
+appliance/api/internal/protocol
+appliance/api             > appliance/api/internal/protocol
+appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
 appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/times, placement
 appliance/notify          > appliance/api, appliance/config
 appliance/web             > appliance/api, appliance/config
-appliance                 > target, target/lun, target/scsi, cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, cluster/volume, journal, journal/vfs, placement, appliance/api, appliance/config, appliance/health, appliance/notify, appliance/stream, appliance/web
+appliance                 > target, target/lun, target/scsi, cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, cluster/volume, journal, journal/vfs, placement, appliance/api, appliance/api/server, appliance/config, appliance/health, appliance/notify, appliance/stream, appliance/web
 appliance/cli             > cluster/meta, appliance, appliance/api, appliance/config, appliance/image, appliance/stream, target/initiator, target/initiator/load, target/iscsi
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
@@ -247,7 +249,7 @@ func checkWalls(t *testing.T, edges map[string]map[string]bool) {
 						continue
 					}
 					seen[to] = true
-					if w.to == "*" && to != w.from || to == w.to || strings.HasPrefix(to, w.to+"/") {
+					if w.to == "*" && !strings.HasPrefix(to+"/", w.from+"/") || to == w.to || strings.HasPrefix(to, w.to+"/") {
 						t.Errorf("%s reaches %s: %s", from, to, w.reason)
 					}
 					walk(to)

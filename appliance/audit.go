@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/cluster/meta"
 )
 
@@ -30,7 +30,7 @@ type auditedService struct {
 	audit *slog.Logger
 }
 
-var _ api.Attributor = auditedService{}
+var _ server.Attributor = auditedService{}
 
 // Attribute makes the events of a request name its sender.
 func (s auditedService) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
@@ -41,7 +41,7 @@ func (s auditedService) Attribute(ctx context.Context, who string, from netip.Ad
 }
 
 // Audited logs a record of the audit. docs/api.md describes the lines.
-func (s auditedService) Audited(c api.Change) {
+func (s auditedService) Audited(c server.Change) {
 	message, outcome := "asked for a change", "done"
 	if c.Read {
 		message = "asked to read"

@@ -77,13 +77,6 @@ type ActivityService interface {
 	AllSessions(ctx context.Context) ([]NodeSession, error)
 }
 
-func registerActivity(api *routes, s ActivityService) {
-	route(api, Viewer, "GET", "/v1/activity", "show activity", func(ctx context.Context, _ *none) (Activity, error) { return s.Activity(ctx) })
-	route(api, Viewer, "GET", "/v1/cluster/sessions", "list sessions of all nodes", func(ctx context.Context, _ *none) ([]NodeSession, error) {
-		return s.AllSessions(ctx)
-	})
-}
-
 // Activity returns the present load of the whole cluster, and the space of its bricks.
 func (c *Client) Activity(ctx context.Context) (Activity, error) {
 	return get[Activity](ctx, c, "GET", "/v1/activity", nil)

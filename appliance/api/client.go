@@ -10,8 +10,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strconv"
+	"strings"
 	"time"
+
+	"petal/appliance/api/internal/protocol"
 )
 
 const maxAnswer = 64 << 20 // bytes of one answer
@@ -26,16 +30,13 @@ type Client struct {
 	// OnWarning, if not nil, is called with each warning that an answer contains.
 	OnWarning func(string)
 
-	patience time.Duration // how long to wait for answers to requests that change nothing
+	timeout  time.Duration // how long to wait for answers to requests that change nothing
 	token    string        // sent with each request; empty on a socket, which needs none
 	unusable error         // if set, every call fails with it
 }
 
 // errSilent ends a request that is not answered.
 var errSilent = errors.New("no answer")
-
-// clientPatience is much longer than a node needs, even one that has lost the majority.
-const clientPatience = 10 * time.Second
 
 var _ Service = (*Client)(nil)
 
@@ -46,9 +47,9 @@ func NewClient(path string) *Client {
 }
 
 func newClient(connect func(context.Context) (net.Conn, error)) *Client {
-	return &Client{patience: clientPatience, http: http.Client{Transport: &http.Transport{
+	return &Client{timeout: protocol.Timeout, http: http.Client{Transport: &http.Transport{
 		DisableKeepAlives:     true,
-		ExpectContinueTimeout: clientPatience,
+		ExpectContinueTimeout: protocol.Timeout,
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx) },
 	}}}
 }
@@ -72,7 +73,7 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 	}
 	if method == http.MethodGet {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, c.patience, errSilent)
+		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout, errSilent)
 		defer cancel()
 	}
 	resp, err := c.send(ctx, method, path, r)
@@ -80,10 +81,10 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 		return err
 	}
 	defer resp.Body.Close()
-	if c.OnStale != nil && resp.StatusCode < 300 && resp.Header.Get(quorumHeader) == "no" {
+	if c.OnStale != nil && resp.StatusCode < 300 && resp.Header.Get(protocol.QuorumHeader) == "no" {
 		c.OnStale()
 	}
-	for _, w := range resp.Header.Values(warningHeader) {
+	for _, w := range resp.Header.Values(protocol.WarningHeader) {
 		if text, err := strconv.Unquote(w); err == nil && c.OnWarning != nil {
 			c.OnWarning(text)
 		}
@@ -113,7 +114,7 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("TE", "trailers")       // see routeStream
 	if body != nil && req.GetBody == nil { // what is long is not sent to who refuses it
-		req.Header.Set("Content-Type", streamType)
+		req.Header.Set("Content-Type", protocol.StreamType)
 		req.Header.Set("Expect", "100-continue")
 	}
 	if c.token != "" {
@@ -131,7 +132,7 @@ func (c *Client) brokeOff(ctx context.Context, err error) error {
 	var e *Error
 	switch {
 	case context.Cause(ctx) == errSilent: // whatever took so long, including the connection
-		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.patience), Advice: "its process is stopped, or hangs: look at it and its log, or ask another node"}
+		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.timeout), Advice: "its process is stopped, or hangs: look at it and its log, or ask another node"}
 	case errors.As(err, &e), errors.As(context.Cause(ctx), &e):
 		return e
 	}
@@ -158,6 +159,23 @@ func answeredError(resp *http.Response, text []byte) *Error {
 		e = &Error{Kind: Internal, Message: fmt.Sprintf("the node answered %s", resp.Status), Advice: "does it run another version? compare `petal version` and `petal status`"}
 	}
 	return e
+}
+
+// restore is the client's counterpart of withhold. It puts the values that the client has sent
+// back into a refusal, except for the secrets, so that the user sees which disk or user is meant.
+func restore(e *Error, body any) *Error {
+	if e == ErrOlder || body == nil || !protocol.TakesSecrets(reflect.TypeOf(body)) {
+		return e
+	}
+	var pairs []string
+	for _, f := range protocol.FieldsOf(protocol.TreeOf(body)) {
+		if !f.Secret {
+			value := Excerpt(f.Value, protocol.MaxText)
+			pairs = append(pairs, `"`+f.Place+`"`, strconv.Quote(value), f.Place, value)
+		}
+	}
+	r := strings.NewReplacer(pairs...)
+	return &Error{Kind: e.Kind, Message: r.Replace(e.Message), Advice: r.Replace(e.Advice)}
 }
 
 func get[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {
@@ -210,7 +228,7 @@ func (c *Client) Target(ctx context.Context, name string) (Target, error) {
 
 // CreateTarget makes a target without LUNs.
 func (c *Client) CreateTarget(ctx context.Context, name string) (Target, error) {
-	return get[Target](ctx, c, "POST", "/v1/targets", nameBody{name})
+	return get[Target](ctx, c, "POST", "/v1/targets", protocol.NameBody{Name: name})
 }
 
 // DeleteTarget removes a target; its disks stay.
@@ -225,7 +243,7 @@ func (c *Client) Logins(ctx context.Context, target string) ([]Login, error) {
 
 // MapLUN makes a disk a LUN of a target.
 func (c *Client) MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error) {
-	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", mapBody{disk, lun, initiators})
+	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", protocol.MapBody{Disk: disk, LUN: lun, Initiators: initiators})
 }
 
 // UnmapLUN takes a LUN out of a target; the disk stays.
@@ -238,7 +256,7 @@ func (c *Client) SetACL(ctx context.Context, target string, initiators []string)
 	if initiators == nil {
 		initiators = []string{}
 	}
-	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", aclBody{initiators})
+	return get[Target](ctx, c, "PUT", targetPath(target)+"/acl", protocol.AclBody{Initiators: initiators})
 }
 
 // SetCHAP sets or removes a target's account.
@@ -278,18 +296,18 @@ func (c *Client) RemoveNode(ctx context.Context, name string) error {
 
 // DrainNode has a node's data move to the others, or ends that.
 func (c *Client) DrainNode(ctx context.Context, name string, on bool) error {
-	return c.call(ctx, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/drain", onBody{on}, nil)
+	return c.call(ctx, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
 // MaintainNode says that a node will be off for a while and back with its data, or that
 // this is over.
 func (c *Client) MaintainNode(ctx context.Context, name string, on bool) (Maintenance, error) {
-	return get[Maintenance](ctx, c, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/maintenance", onBody{on})
+	return get[Maintenance](ctx, c, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/maintenance", protocol.OnBody{On: on})
 }
 
 // DrainBrick has the data of one disk of a node move to others, or ends that.
 func (c *Client) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
-	return c.call(ctx, "PUT", brickPath(node, brick)+"/drain", onBody{on}, nil)
+	return c.call(ctx, "PUT", brickPath(node, brick)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
 // RemoveBrick takes an empty disk out of a node.
@@ -308,7 +326,7 @@ func (c *Client) Reload(ctx context.Context) error {
 
 // Rebalance says whether data also moves for even shares.
 func (c *Client) Rebalance(ctx context.Context, on bool) error {
-	return c.call(ctx, "PUT", "/v1/rebalance", onBody{on}, nil)
+	return c.call(ctx, "PUT", "/v1/rebalance", protocol.OnBody{On: on}, nil)
 }
 
 // RebalanceNow has data move until all nodes have their share, once, and returns when that
@@ -324,7 +342,7 @@ func (c *Client) Moves(ctx context.Context) (Moves, error) {
 
 // ReportEnd says that the process of a node has ended.
 func (c *Client) ReportEnd(ctx context.Context, name string, incarnation uint64) error {
-	return c.call(ctx, "POST", "/v1/nodes/"+url.PathEscape(name)+"/ended", endBody{incarnation}, nil)
+	return c.call(ctx, "POST", "/v1/nodes/"+url.PathEscape(name)+"/ended", protocol.EndBody{Incarnation: incarnation}, nil)
 }
 
 // CreateToken makes a token with which nodes join.
@@ -364,10 +382,10 @@ func (c *Client) Events(ctx context.Context, after uint64) ([]Event, error) {
 
 // Throttle bounds how fast the node copies what it has missed.
 func (c *Client) Throttle(ctx context.Context, rate int64) error {
-	return c.call(ctx, "PUT", "/v1/throttle", throttleBody{rate}, nil)
+	return c.call(ctx, "PUT", "/v1/throttle", protocol.ThrottleBody{Rate: rate}, nil)
 }
 
 // Cut has the node hear and say nothing to other nodes, or ends that.
 func (c *Client) Cut(ctx context.Context, on bool) error {
-	return c.call(ctx, "PUT", "/v1/debug/cut", onBody{on}, nil)
+	return c.call(ctx, "PUT", "/v1/debug/cut", protocol.OnBody{On: on}, nil)
 }

@@ -8,11 +8,9 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/danielgtaylor/huma/v2"
-	"github.com/danielgtaylor/huma/v2/adapters/humago"
+	"petal/appliance/api/internal/protocol"
 )
 
 // Contents says what of a disk a request is about.
@@ -59,101 +57,6 @@ type Receive struct {
 	ReadOnly   bool     `query:"read_only" doc:"a new disk refuses writes"`
 }
 
-const (
-	// silence is how long a node and its client wait for each other's next bytes.
-	silence = 5 * time.Minute
-	// failedTrailer follows an answer that broke off: an Error as JSON, quoted as in Go.
-	failedTrailer = "Petal-Error"
-
-	contentsPath = "/contents"
-	streamType   = "application/vnd.petal.stream"
-)
-
-type byContents struct {
-	Name string `path:"name"`
-	Contents
-}
-
-type byReceive struct {
-	Name string `path:"name"`
-	Receive
-	upload
-}
-
-func registerContents(api *routes, s ContentsService) {
-	routeStream(api, Viewer, "/v1/disks/{name}/changes", "list changes", "application/x-ndjson", func(ctx context.Context, in *byContents, w io.Writer) error {
-		lines := json.NewEncoder(w)
-		return s.Changes(ctx, in.Name, in.Contents, func(r Range) error { return lines.Encode(r) })
-	})
-	routeStream(api, Operator, "/v1/disks/{name}"+contentsPath, "send contents", streamType, func(ctx context.Context, in *byContents, w io.Writer) error {
-		return s.Send(ctx, in.Name, in.Contents, w)
-	})
-	route(api, Operator, "POST", "/v1/disks/{name}"+contentsPath, "receive contents", func(ctx context.Context, in *byReceive) (Disk, error) {
-		return s.Receive(ctx, in.Name, in.Receive, in.body)
-	})
-}
-
-// routeStream is route for answers of any length, which f writes. A failure after the answer has begun is sent
-// in a trailer. For a client that would overlook the trailer, the answer is aborted instead.
-func routeStream[I any](api *routes, may Role, path, summary, contentType string, f func(context.Context, *I, io.Writer) error) {
-	operate(api, may, "GET", path, summary, func(ctx context.Context, in *I, warnings *[]string) (*huma.StreamResponse, error) {
-		return &huma.StreamResponse{Body: func(c huma.Context) {
-			r, w := humago.Unwrap(c)
-			out := &patientWriter{call: callOf(ctx), w: w, control: http.NewResponseController(w), contentType: contentType}
-			switch failed := out.call.end(f(ctx, in, out)); {
-			case failed == nil:
-				out.begin()
-			case !out.begun:
-				answerError(w, failed)
-			case !readsTrailers(r):
-				panic(http.ErrAbortHandler)
-			default:
-				text, _ := json.Marshal(failed)
-				w.Header().Set(failedTrailer, strconv.QuoteToASCII(string(text)))
-			}
-		}}, nil
-	})
-}
-
-// readsTrailers reports whether a client looks at trailers. The Client of releases up to 3 does so without a TE header.
-func readsTrailers(r *http.Request) bool {
-	return strings.Contains(r.Header.Get("TE"), "trailers") || strings.HasPrefix(r.UserAgent(), "Go-http-client/")
-}
-
-// patientWriter writes an answer for as long as the client keeps reading and its token is accepted.
-type patientWriter struct {
-	call        *call
-	checkAt     int64 // the token is checked again when so many bytes are written
-	w           http.ResponseWriter
-	control     *http.ResponseController
-	contentType string
-	begun       bool
-}
-
-func (p *patientWriter) begin() {
-	if !p.begun {
-		p.begun = true
-		p.w.Header().Set("Content-Type", p.contentType)
-		p.w.Header().Set("Trailer", failedTrailer)
-		p.w.WriteHeader(http.StatusOK)
-	}
-}
-
-func (p *patientWriter) Write(b []byte) (int, error) {
-	const checkEvery = 64 << 10
-	if written := p.call.bytes.Load(); written >= p.checkAt {
-		if err := p.call.checkToken(); err != nil {
-			return 0, err
-		}
-		p.checkAt = written + checkEvery
-	}
-	p.begin()
-	p.control.SetWriteDeadline(time.Now().Add(silence))
-	n, err := p.w.Write(b)
-	p.call.bytes.Add(int64(n))
-	return n, err
-}
-
 // Changes lists what holds data, or has changed.
 func (c *Client) Changes(ctx context.Context, disk string, of Contents, each func(Range) error) error {
 	return c.stream(ctx, diskPath(disk)+"/changes"+of.query(), func(body io.Reader) error {
@@ -173,7 +76,7 @@ func (c *Client) Changes(ctx context.Context, disk string, of Contents, each fun
 
 // Send writes a stream of a snapshot, or of what has changed.
 func (c *Client) Send(ctx context.Context, disk string, of Contents, to io.Writer) error {
-	return c.stream(ctx, diskPath(disk)+contentsPath+of.query(), func(body io.Reader) error {
+	return c.stream(ctx, diskPath(disk)+protocol.ContentsPath+of.query(), func(body io.Reader) error {
 		_, err := io.Copy(to, body)
 		return err
 	})
@@ -187,7 +90,7 @@ func (c *Client) Receive(ctx context.Context, disk string, r Receive, from io.Re
 	if r.Open {
 		query.Set("open", "true")
 	}
-	return get[Disk](ctx, c, "POST", diskPath(disk)+contentsPath+"?"+query.Encode(), from)
+	return get[Disk](ctx, c, "POST", diskPath(disk)+protocol.ContentsPath+"?"+query.Encode(), from)
 }
 
 func (x Contents) query() string {
@@ -199,9 +102,9 @@ func (c *Client) stream(ctx context.Context, path string, f func(io.Reader) erro
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silent := func() {
-		cancel(&Error{Kind: Unreachable, Message: fmt.Sprintf("the node has been silent for %v", silence), Advice: "look at it and its log, or ask another node"})
+		cancel(&Error{Kind: Unreachable, Message: fmt.Sprintf("the node has been silent for %v", protocol.IdleTimeout), Advice: "look at it and its log, or ask another node"})
 	}
-	wait := time.AfterFunc(silence, silent)
+	wait := time.AfterFunc(protocol.IdleTimeout, silent)
 	resp, err := c.send(ctx, http.MethodGet, path, nil)
 	wait.Stop()
 	if err != nil {
@@ -215,7 +118,7 @@ func (c *Client) stream(ctx context.Context, path string, f func(io.Reader) erro
 	body := &watchedReader{r: resp.Body, silent: silent}
 	err = f(body)
 	if err == nil || body.err == io.EOF { // the trailer is there
-		if text, bad := strconv.Unquote(resp.Trailer.Get(failedTrailer)); bad == nil {
+		if text, bad := strconv.Unquote(resp.Trailer.Get(protocol.ErrorTrailer)); bad == nil {
 			failed := &Error{}
 			if json.Unmarshal([]byte(text), failed) == nil {
 				return failed
@@ -236,7 +139,7 @@ type watchedReader struct {
 }
 
 func (w *watchedReader) Read(b []byte) (int, error) {
-	t := time.AfterFunc(silence, w.silent)
+	t := time.AfterFunc(protocol.IdleTimeout, w.silent)
 	n, err := w.r.Read(b)
 	t.Stop()
 	w.err = err

@@ -1,18 +1,13 @@
-// Package api is the administrator's side of a node: the types of requests and
-// answers, the HTTP handler that serves them, and the client that the command
-// line uses.
+// Package api provides the types of petal's administration API and a Go client for it.
 //
-//	petal disk create ...          curl --unix-socket admin.sock http://petal/v1/disks
-//	        |                                     |
-//	     Client ---- HTTP over a unix socket, mode 0600 ---- Handler ---- Service (package appliance)
+// NewClient connects to the admin socket of a node on the same machine. Any process that can open
+// the socket has full access. NewRemoteClient connects over TLS with an access token, whose Role
+// limits what the client may do. A refused request returns an *Error, whose Kind is meant for
+// programs and whose message and hint are meant for people.
 //
-// Whoever can open the socket is the administrator: there is no other
-// authentication. The handler also serves /openapi.json (the description of
-// everything here), /metrics (Prometheus) and /debug/pprof/.
+//	Client ---- HTTP over the admin socket, or over TLS ---- package server ---- Service
 //
-// Each request passes the same steps, in operation.serve: the role, the limits (bounds.go), the
-// validation, the Service, and the audit (audit.go). docs/api.md states the rules.
-//
-// It makes no other decisions; the implementation of Service does. It knows neither the cluster nor the
-// target.
+// The package is meant for other programs to import. It depends only on the standard library, builds
+// on Linux, macOS and Windows, and registers nothing globally. docs/api.md describes the HTTP
+// interface, and a node serves its OpenAPI description at /openapi.json.
 package api

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+
+	"petal/appliance/api/internal/protocol"
 )
 
 // Group is a name for some initiators. It may stand wherever the name of an initiator may.
@@ -68,46 +70,6 @@ type HostService interface {
 	ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error)
 }
 
-type (
-	maskRequest struct {
-		Name string `path:"name"`
-		LUN  uint16 `path:"lun" maximum:"255"`
-		Body hostsBody
-	}
-	hostsBody struct {
-		Initiators []string `json:"initiators" maxItems:"1024" nullable:"false" doc:"initiators and groups"`
-	}
-	userRequest struct {
-		Name string `path:"name"`
-		For  string `path:"for"`
-		Body CHAPAccount
-	}
-)
-
-func registerHosts(api *routes, s HostService) {
-	route(api, Viewer, "GET", "/v1/groups", "list groups", func(ctx context.Context, _ *none) ([]Group, error) { return s.Groups(ctx) })
-	route(api, Operator, "PATCH", "/v1/groups/{name}", "change group", func(ctx context.Context, in *withBody[GroupChange]) (Group, error) {
-		return s.ChangeGroup(ctx, in.Name, in.Body)
-	})
-	routeEmpty(api, Operator, "DELETE", "/v1/groups/{name}", "delete group", func(ctx context.Context, in *byName) error { return s.DeleteGroup(ctx, in.Name) })
-	route(api, Operator, "PUT", "/v1/targets/{name}/luns/{lun}/mask", "mask lun", func(ctx context.Context, in *maskRequest) (Target, error) {
-		return s.MaskLUN(ctx, in.Name, in.LUN, in.Body.Initiators)
-	})
-	route(api, Operator, "PUT", "/v1/targets/{name}/chap/{for}", "set chap user", func(ctx context.Context, in *userRequest) (Target, error) {
-		return s.SetCHAPUser(ctx, in.Name, in.For, in.Body)
-	})
-	route(api, Operator, "DELETE", "/v1/targets/{name}/chap", "clear chap", func(ctx context.Context, in *byName) (Target, error) { return s.ClearCHAP(ctx, in.Name) })
-	route(api, Operator, "PATCH", "/v1/targets/{name}/limits", "limit target", func(ctx context.Context, in *withBody[TargetLimits]) (Target, error) {
-		return s.LimitTarget(ctx, in.Name, in.Body)
-	})
-	route(api, Operator, "POST", "/v1/targets/{name}/rename", "rename target", func(ctx context.Context, in *withBody[Rename]) (Target, error) {
-		return s.RenameTarget(ctx, in.Name, in.Body)
-	})
-	route(api, Operator, "POST", "/v1/disks/{name}/share", "share disk", func(ctx context.Context, in *withBody[hostsBody]) (Share, error) {
-		return s.ShareDisk(ctx, in.Name, in.Body.Initiators)
-	})
-}
-
 // Groups lists the groups of initiators by name.
 func (c *Client) Groups(ctx context.Context) ([]Group, error) {
 	return get[[]Group](ctx, c, "GET", "/v1/groups", nil)
@@ -125,7 +87,7 @@ func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 
 // MaskLUN replaces the initiators and groups that see a LUN; none means all that may log in.
 func (c *Client) MaskLUN(ctx context.Context, target string, lun uint16, initiators []string) (Target, error) {
-	return get[Target](ctx, c, "PUT", fmt.Sprintf("%s/luns/%d/mask", targetPath(target), lun), hostsBody{append([]string{}, initiators...)})
+	return get[Target](ctx, c, "PUT", fmt.Sprintf("%s/luns/%d/mask", targetPath(target), lun), protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }
 
 // SetCHAPUser sets or removes the account of an initiator or a group.
@@ -150,5 +112,5 @@ func (c *Client) RenameTarget(ctx context.Context, target string, r Rename) (Tar
 
 // ShareDisk makes a disk fit for several hosts at once.
 func (c *Client) ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error) {
-	return get[Share](ctx, c, "POST", "/v1/disks/"+url.PathEscape(disk)+"/share", hostsBody{append([]string{}, initiators...)})
+	return get[Share](ctx, c, "POST", "/v1/disks/"+url.PathEscape(disk)+"/share", protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }

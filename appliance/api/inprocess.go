@@ -5,6 +5,8 @@ import (
 	"context"
 	"io"
 	"net/http"
+
+	"petal/appliance/api/internal/protocol"
 )
 
 // NewHandlerClient returns a client that calls a RemoteHandler in this process, as the holder of
@@ -12,7 +14,7 @@ import (
 // the same; the audit says that the requests came through the dashboard. Answers are held in memory:
 // it is not for the contents of disks.
 func NewHandlerClient(remote http.Handler, token, from string) *Client {
-	return &Client{patience: clientPatience, token: token, http: http.Client{Transport: handlerTransport{remote, from}}}
+	return &Client{timeout: protocol.Timeout, token: token, http: http.Client{Transport: handlerTransport{remote, from}}}
 }
 
 type handlerTransport struct {
@@ -21,7 +23,7 @@ type handlerTransport struct {
 }
 
 func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(context.WithValue(r.Context(), dashboardKey{}, true))
+	r = r.Clone(context.WithValue(r.Context(), protocol.DashboardKey{}, true))
 	r.RemoteAddr = t.from
 	if r.Body == nil {
 		r.Body = http.NoBody

@@ -5,10 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
 )
 
 // MonitorService is what a Service may offer besides, to those who look after it.
@@ -32,11 +29,6 @@ type Diagnostics struct {
 	Build  string          `json:"build" doc:"the versions of Go and of the modules in the program"`
 }
 
-func registerMonitor(api *routes, s MonitorService) {
-	route(api, Operator, "POST", "/v1/notify/test", "test notifications", func(ctx context.Context, _ *none) ([]Notified, error) { return s.TestNotify(ctx) })
-	route(api, Admin, "GET", "/v1/diagnostics", "show diagnostics", func(ctx context.Context, _ *none) (Diagnostics, error) { return s.Diagnostics(ctx) })
-}
-
 // TestNotify has the node send a test message to its receivers.
 func (c *Client) TestNotify(ctx context.Context) ([]Notified, error) {
 	return get[[]Notified](ctx, c, "POST", "/v1/notify/test", nil)
@@ -50,7 +42,7 @@ func (c *Client) Diagnostics(ctx context.Context) (Diagnostics, error) {
 // Fetch returns the answer to a GET as it is. takes is how long the node is expected to work on
 // it; the client's patience begins after that.
 func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([]byte, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.patience, errSilent)
+	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.timeout, errSilent)
 	defer cancel()
 	resp, err := c.send(ctx, http.MethodGet, path, nil)
 	if err != nil {
@@ -65,20 +57,6 @@ func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([
 		return nil, answeredError(resp, body)
 	}
 	return body, nil
-}
-
-// OneLine makes a text safe for a terminal or a header: line ends, escape sequences and all else
-// that can't be printed are spelled out as in Go, such as \n and \x1b.
-func OneLine(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return b.String()
 }
 
 // Cause returns " (by WHO)" for an event that somebody has caused, to stand after its text.

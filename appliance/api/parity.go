@@ -44,12 +44,6 @@ type ParityService interface {
 	Space(ctx context.Context) (Space, error)
 }
 
-func registerParity(api *routes, s ParityService) {
-	route(api, Operator, "POST", "/v1/disks/{name}/seal", "seal disk", func(ctx context.Context, in *byName) (Sealing, error) { return s.SealDisk(ctx, in.Name) })
-	route(api, Viewer, "GET", "/v1/disks/{name}/seal", "show sealing", func(ctx context.Context, in *byName) (Sealing, error) { return s.Sealing(ctx, in.Name) })
-	route(api, Viewer, "GET", "/v1/space", "show space", func(ctx context.Context, _ *none) (Space, error) { return s.Space(ctx) })
-}
-
 // SealDisk begins to seal all that a disk with parity holds now.
 func (c *Client) SealDisk(ctx context.Context, name string) (Sealing, error) {
 	return get[Sealing](ctx, c, "POST", "/v1/disks/"+url.PathEscape(name)+"/seal", nil)

@@ -10,6 +10,8 @@ import (
 	"net"
 	"strings"
 	"syscall"
+
+	"petal/appliance/api/internal/protocol"
 )
 
 // DefaultPort is the port for administration over the network, unless another one is given.
@@ -24,7 +26,7 @@ func NewRemoteClient(address, token string) (*Client, error) {
 		return nil, err
 	}
 	address = WithPort(address, DefaultPort)
-	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: clientPatience}, Config: onlyOf(t.Authority)}
+	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: protocol.Timeout}, Config: onlyOf(t.Authority)}
 	c := newClient(func(ctx context.Context) (net.Conn, error) {
 		conn, err := d.DialContext(ctx, "tcp", address)
 		if err != nil && ctx.Err() == nil {

@@ -90,31 +90,6 @@ type ReplicationService interface {
 	Reached(ctx context.Context, disk string, r Reached) (Offset, error)
 }
 
-type byReached struct {
-	Name string `path:"name"`
-	Reached
-}
-
-func registerReplications(api *routes, s ReplicationService) {
-	route(api, Viewer, "GET", "/v1/replications", "list replications", func(ctx context.Context, _ *none) ([]Replication, error) { return s.Replications(ctx) })
-	route(api, Operator, "PUT", "/v1/replications", "set replication", func(ctx context.Context, in *onlyBody[NewReplication]) (Replication, error) {
-		return s.SetReplication(ctx, in.Body)
-	})
-	routeEmpty(api, Operator, "DELETE", "/v1/replications/{name}", "delete replication", func(ctx context.Context, in *byName) error {
-		return s.DeleteReplication(ctx, in.Name)
-	})
-	route(api, Operator, "POST", "/v1/replications/{name}/now", "replicate now", func(ctx context.Context, in *byName) (Snapshot, error) {
-		return s.ReplicateNow(ctx, in.Name)
-	})
-	route(api, Operator, "POST", "/v1/takeover", "take over replicas", func(ctx context.Context, in *onlyBody[Takeover]) (Switched, error) {
-		return s.TakeOver(ctx, in.Body)
-	})
-	route(api, Operator, "POST", "/v1/yield", "yield disks", func(ctx context.Context, in *onlyBody[Yield]) (Switched, error) { return s.Yield(ctx, in.Body) })
-	route(api, Viewer, "GET", "/v1/disks/{name}/reached", "show reached", func(ctx context.Context, in *byReached) (Offset, error) {
-		return s.Reached(ctx, in.Name, in.Reached)
-	})
-}
-
 func replicationPath(disk string) string { return "/v1/replications/" + url.PathEscape(disk) }
 
 // Replications lists the replications.

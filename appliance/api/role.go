@@ -1,97 +1,27 @@
 package api
 
-import (
-	"context"
-	"fmt"
-	"net"
-	"net/http"
-	"net/netip"
-	"slices"
-	"syscall"
-)
+import "slices"
 
-// Role says which operations a caller may use. Each role includes those before it.
+// Role determines which operations a caller may use.
 type Role string
 
-// The roles. Operations for onSocket are not part of the API over the network.
+// The roles. Each role includes the ones before it.
 const (
-	Viewer   Role = "viewer"   // sees everything except secrets
-	Operator Role = "operator" // disks, targets, sessions, maintenance
-	Admin    Role = "admin"    // members, operations that may lose data of nodes, access tokens
-	onSocket Role = "socket"   // operations that only this machine needs or can know about
+	Viewer   Role = "viewer"   // reads everything except secrets and the contents of disks
+	Operator Role = "operator" // manages disks, targets, sessions and maintenance
+	Admin    Role = "admin"    // manages nodes and access tokens, and may accept the loss of data
 )
 
-var roles = []Role{Viewer, Operator, Admin, onSocket}
+var roles = []Role{Viewer, Operator, Admin}
 
-// May reports whether the role includes another one.
-func (r Role) May(what Role) bool {
-	have, need := slices.Index(roles, r), slices.Index(roles, what)
-	return need >= 0 && have >= need
+// May reports whether r includes the role need.
+func (r Role) May(need Role) bool {
+	needed := slices.Index(roles, need)
+	return needed >= 0 && slices.Index(roles, r) >= needed
 }
 
 // Caller is the sender of a request.
 type Caller struct {
 	Name string // for example "token ci" or "uid 0"
 	Role Role
-}
-
-// Attributor is a Service that wants to know who calls it.
-type Attributor interface {
-	// Attribute returns the context for one request. who is the Name of its Caller, and from is the
-	// zero Addr on the admin socket.
-	Attribute(ctx context.Context, who string, from netip.Addr) context.Context
-}
-
-// origin says who has sent a request, and from where.
-type origin struct {
-	Caller
-	from    string     // for the audit
-	address netip.Addr // zero on the socket
-	// recheck returns an error if the token is no longer accepted. It is nil on the socket.
-	recheck func(context.Context) error
-}
-
-type (
-	originKey      struct{}
-	credentialsKey struct{}
-	dashboardKey   struct{}
-)
-
-// originOf returns the origin of a request. Without one, the caller has no role.
-func originOf(ctx context.Context) origin {
-	o, _ := ctx.Value(originKey{}).(origin)
-	return o
-}
-
-func (o origin) serve(next http.Handler, w http.ResponseWriter, r *http.Request) {
-	next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), originKey{}, o)))
-}
-
-// ConnContext records who is connected. It is for the http.Server of an admin socket.
-func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	unix, ok := c.(*net.UnixConn)
-	if !ok {
-		return ctx
-	}
-	raw, err := unix.SyscallConn()
-	if err != nil {
-		return ctx
-	}
-	raw.Control(func(fd uintptr) {
-		if who, err := syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED); err == nil {
-			ctx = context.WithValue(ctx, credentialsKey{}, who)
-		}
-	})
-	return ctx
-}
-
-// fromSocket admits every request, because whoever can open the socket is the administrator.
-func fromSocket(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		o := origin{Caller: Caller{"admin socket", onSocket}, from: "admin socket"}
-		if peer, ok := r.Context().Value(credentialsKey{}).(*syscall.Ucred); ok {
-			o.Name, o.from = fmt.Sprintf("uid %d", peer.Uid), fmt.Sprintf("admin socket, pid %d", peer.Pid)
-		}
-		o.serve(next, w, r)
-	})
 }

@@ -37,14 +37,6 @@ type ScheduleService interface {
 	DeleteSchedule(ctx context.Context, name string) error
 }
 
-func registerSchedules(api *routes, s ScheduleService) {
-	route(api, Viewer, "GET", "/v1/schedules", "list schedules", func(ctx context.Context, _ *struct{}) ([]Schedule, error) { return s.Schedules(ctx) })
-	route(api, Operator, "PUT", "/v1/schedules", "set schedule", func(ctx context.Context, in *onlyBody[Schedule]) (Schedule, error) {
-		return s.SetSchedule(ctx, in.Body)
-	})
-	routeEmpty(api, Operator, "DELETE", "/v1/schedules/{name}", "delete schedule", func(ctx context.Context, in *byName) error { return s.DeleteSchedule(ctx, in.Name) })
-}
-
 // Schedules lists the schedules of snapshots.
 func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 	return get[[]Schedule](ctx, c, "GET", "/v1/schedules", nil)

@@ -55,14 +55,6 @@ type ScrubService interface {
 	ScrubNow(ctx context.Context) (Scrub, error)
 }
 
-func registerScrub(api *routes, s ScrubService) {
-	route(api, Viewer, "GET", "/v1/scrub", "show scrub", func(ctx context.Context, _ *none) (Scrub, error) { return s.Scrub(ctx) })
-	route(api, Operator, "POST", "/v1/scrub", "scrub now", func(ctx context.Context, _ *none) (Scrub, error) { return s.ScrubNow(ctx) })
-	route(api, Admin, "PATCH", "/v1/scrub", "change scrub", func(ctx context.Context, in *onlyBody[ScrubChange]) (Scrub, error) {
-		return s.ChangeScrub(ctx, in.Body)
-	})
-}
-
 // Scrub returns the settings and results of scrubs.
 func (c *Client) Scrub(ctx context.Context) (Scrub, error) {
 	return get[Scrub](ctx, c, "GET", "/v1/scrub", nil)

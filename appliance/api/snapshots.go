@@ -54,32 +54,6 @@ type SnapshotService interface {
 	RollBack(ctx context.Context, disk string, r Rollback) (Disk, error)
 }
 
-type (
-	byDisk struct {
-		Disk string `query:"disk" doc:"list only the snapshots of this disk"`
-	}
-	bySnapshot struct {
-		Name     string `path:"name"`
-		Snapshot string `path:"snapshot"`
-	}
-)
-
-func registerSnapshots(api *routes, s SnapshotService) {
-	route(api, Viewer, "GET", "/v1/snapshots", "list snapshots", func(ctx context.Context, in *byDisk) ([]Snapshot, error) { return s.Snapshots(ctx, in.Disk) })
-	route(api, Operator, "POST", "/v1/snapshots", "create snapshots", func(ctx context.Context, in *onlyBody[NewSnapshots]) ([]Snapshot, error) {
-		return s.CreateSnapshots(ctx, in.Body)
-	})
-	route(api, Viewer, "GET", "/v1/disks/{name}/snapshots/{snapshot}", "show snapshot", func(ctx context.Context, in *bySnapshot) (Snapshot, error) {
-		return s.Snapshot(ctx, in.Name, in.Snapshot)
-	})
-	routeEmpty(api, Operator, "DELETE", "/v1/disks/{name}/snapshots/{snapshot}", "delete snapshot", func(ctx context.Context, in *bySnapshot) error {
-		return s.DeleteSnapshot(ctx, in.Name, in.Snapshot)
-	})
-	route(api, Operator, "POST", "/v1/disks/{name}/rollback", "roll back disk", func(ctx context.Context, in *withBody[Rollback]) (Disk, error) {
-		return s.RollBack(ctx, in.Name, in.Body)
-	})
-}
-
 // ParseSnapshot takes DISK@NAME apart.
 func ParseSnapshot(text string) (disk, name string, err error) {
 	disk, name, _ = strings.Cut(text, "@")

@@ -10,12 +10,6 @@ type SyncService interface {
 	Sync(ctx context.Context) error
 }
 
-func registerSync(api *routes, s Service) {
-	if s, ok := s.(SyncService); ok {
-		routeEmpty(api, Viewer, "GET", "/v1/sync", "catch up", func(ctx context.Context, _ *none) error { return s.Sync(ctx) })
-	}
-}
-
 // Sync makes the node's later answers include every change that was done before, at any node.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.call(ctx, "GET", "/v1/sync", nil, nil)

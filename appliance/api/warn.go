@@ -3,24 +3,15 @@ package api
 import (
 	"context"
 	"strconv"
+
+	"petal/appliance/api/internal/protocol"
 )
 
-// warningHeader carries a warning beside the answer. Its value is quoted as in Go, so that it is
-// ASCII.
-const warningHeader = "Petal-Warning"
-
-type warningsKey struct{}
-
-// Warn adds a warning to the answer of the Service method that was called with ctx. The method
-// has done what was requested, but the caller should know something about it. Only one goroutine
-// at a time may call it.
+// Warn adds a warning to the response of the Service method that was called with ctx. A warning
+// means that the request succeeded, but that the caller should know something about the result.
+// Warn must not be called concurrently for one request.
 func Warn(ctx context.Context, text string) {
-	if list, ok := ctx.Value(warningsKey{}).(*[]string); ok {
-		*list = append(*list, strconv.QuoteToASCII(Excerpt(text, maxMessage)))
+	if list, ok := ctx.Value(protocol.WarningsKey{}).(*[]string); ok {
+		*list = append(*list, strconv.QuoteToASCII(Excerpt(text, protocol.MaxMessage)))
 	}
-}
-
-func withWarnings(ctx context.Context) (context.Context, *[]string) {
-	list := new([]string)
-	return context.WithValue(ctx, warningsKey{}, list), list
 }

@@ -35,13 +35,13 @@ type Source interface {
 // Config is what a dashboard is made of.
 type Config struct {
 	Source Source
-	// API is the node's api.RemoteHandler. It gets all changes, and all requests that are not for
+	// API is the node's server.RemoteHandler. It gets all changes, and all requests that are not for
 	// the dashboard.
 	API http.Handler
-	// Admit is api.Authenticator.Admit. It is asked for each request, so that a token that is
+	// Admit is server.Authenticator.Admit. It is asked for each request, so that a token that is
 	// removed ends its logins.
 	Admit func(r *http.Request, token string) (api.Caller, error)
-	// Current is api.Authenticator.Current, and may be nil too. While it returns an error, pages
+	// Current is server.Authenticator.Current, and may be nil too. While it returns an error, pages
 	// show only that error and the node's status.
 	Current func(context.Context) error
 	Log     *slog.Logger

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 )
 
 // cluster is a node's service with fixed lists. It notes the changes that reach it.
@@ -126,7 +127,7 @@ func newSite(t *testing.T) *site {
 	c.Lists.Nodes = []api.Node{{Name: "n1", State: "up"}}
 	c.Lists.Disks = []api.Disk{{Name: "data", Size: 1 << 30, BlockSize: 512, Exports: []api.Export{{Target: "t", LUN: 3}}}}
 	c.Lists.Snapshots = []api.Snapshot{{Disk: "data", Name: "old"}}
-	gate := &api.Authenticator{Refused: func(netip.Addr, string) {}, Known: func(hash [32]byte) (api.Caller, error) {
+	gate := &server.Authenticator{Refused: func(netip.Addr, string) {}, Known: func(hash [32]byte) (api.Caller, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if who, ok := c.callers[hash]; ok {
@@ -134,7 +135,7 @@ func newSite(t *testing.T) *site {
 		}
 		return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "unknown token"}
 	}}
-	return &site{cluster: c, t: t, handler: New(Config{Source: c, API: api.RemoteHandler(c, "test", http.NotFoundHandler(), gate), Admit: gate.Admit, Log: slog.New(slog.DiscardHandler)})}
+	return &site{cluster: c, t: t, handler: New(Config{Source: c, API: server.RemoteHandler(c, "test", http.NotFoundHandler(), gate), Admit: gate.Admit, Log: slog.New(slog.DiscardHandler)})}
 }
 
 func (s *site) token(role api.Role) string {

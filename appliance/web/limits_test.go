@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 )
 
 // auditedSite is a site whose audit is kept, and whose node can lose its quorum.
@@ -26,7 +27,7 @@ type auditedCluster struct {
 	audit *slog.Logger
 }
 
-func (c auditedCluster) Audited(x api.Change) {
+func (c auditedCluster) Audited(x server.Change) {
 	c.audit.Info("API", "who", x.Who, "what", x.What, "from", x.From, "via", x.Via)
 }
 
@@ -34,9 +35,9 @@ func newAuditedSite(t *testing.T) *auditedSite {
 	s := &auditedSite{site: newSite(t)}
 	s.Service = api.Unusable(&api.Error{Kind: api.Invalid, Message: "refused"}) // for the changes that the cluster does not note
 	audit := slog.New(slog.NewTextHandler(&s.log, nil))
-	gate := &api.Authenticator{Refused: func(netip.Addr, string) {}, Current: func(context.Context) error { return s.stale },
+	gate := &server.Authenticator{Refused: func(netip.Addr, string) {}, Current: func(context.Context) error { return s.stale },
 		Known: func(hash [32]byte) (api.Caller, error) { return s.callers[hash], nil }}
-	s.handler = New(Config{Source: s.cluster, API: api.RemoteHandler(auditedCluster{s.cluster, audit}, "test", http.NotFoundHandler(), gate),
+	s.handler = New(Config{Source: s.cluster, API: server.RemoteHandler(auditedCluster{s.cluster, audit}, "test", http.NotFoundHandler(), gate),
 		Admit: gate.Admit, Current: gate.Current, Log: slog.New(slog.DiscardHandler), Audit: audit})
 	return s
 }

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"bytes"
@@ -17,12 +17,14 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
 )
 
-// routes is the registry of operations.
-type routes struct {
+// router registers operations with huma, and holds the optional hooks of the Service.
+type router struct {
 	huma.API
-	most      Role // the highest role whose operations are registered
 	audited   func(Change)
 	settled   func(context.Context)                                     // is called before each change
 	attribute func(context.Context, string, netip.Addr) context.Context // tells the Service who calls it
@@ -34,27 +36,10 @@ const (
 	statusPath = "/v1/status"
 )
 
-// route registers one operation, and the role that it needs. summary is its name in
-// /openapi.json.
-func route[I, O any](api *routes, may Role, method, path, summary string, f func(context.Context, *I) (O, error)) {
-	operate(api, may, method, path, summary, func(ctx context.Context, in *I, warnings *[]string) (*out[O], error) {
-		body, err := f(ctx, in)
-		return &out[O]{*warnings, body}, err
-	})
-}
-
-// routeEmpty is like route, for operations whose answer has no body.
-func routeEmpty[I any](api *routes, may Role, method, path, summary string, f func(context.Context, *I) error) {
-	operate(api, may, method, path, summary, func(ctx context.Context, in *I, warnings *[]string) (*done, error) {
-		err := f(ctx, in)
-		return &done{*warnings}, err
-	})
-}
-
 // operation has the rules for the requests of one route. They follow from its role and its types.
 type operation struct {
-	api           *routes
-	may           Role
+	router        *router
+	may           api.Role
 	path, summary string
 
 	hasBody  bool // of JSON
@@ -63,35 +48,38 @@ type operation struct {
 	audited  bool // it is audited even if it reaches the Service; refusals always are
 }
 
-func operate[I, O any](api *routes, may Role, method, path, summary string, f func(context.Context, *I, *[]string) (*O, error)) {
-	if !api.most.May(may) {
-		return
-	}
-	_, hasBody := reflect.TypeFor[I]().FieldByName(bodyKey)
-	_, uploads := reflect.TypeFor[I]().FieldByName("upload")
-	_, downloads := any(new(O)).(*huma.StreamResponse)
-	rules := &operation{api: api, may: may, path: path, summary: summary, hasBody: hasBody, secret: takesSecrets(reflect.TypeFor[I]()),
-		transfer: uploads || downloads, audited: method != http.MethodGet || may != Viewer || downloads}
-	op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(summary, " ", "-"), Summary: summary,
-		MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve has read the body before huma does
-	if may == onSocket {
-		op.Description = "On the admin socket only."
-	} else {
-		op.Security = []map[string][]string{{tokenScheme: {string(may)}}}
-	}
-	huma.Register(api.API, op, func(ctx context.Context, in *I) (*O, error) {
-		c := callOf(ctx)
-		c.begin(in)
-		ctx, warnings := withWarnings(ctx)
-		if method != http.MethodGet {
-			api.settled(ctx)
+// register returns the handler that registers f as the operation of a route.
+func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) handler {
+	return func(r *router, route route) {
+		method, path, _ := strings.Cut(route.pattern, " ")
+		input := reflect.TypeFor[I]()
+		_, hasBody := input.FieldByName(bodyKey)
+		_, uploads := input.FieldByName("upload")
+		_, downloads := any(new(O)).(*huma.StreamResponse)
+		rules := &operation{router: r, may: route.role, path: path, summary: route.summary, hasBody: hasBody, secret: protocol.TakesSecrets(input),
+			transfer: uploads || downloads, audited: method != http.MethodGet || route.role != api.Viewer || downloads}
+		op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(route.summary, " ", "-"), Summary: route.summary,
+			MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve reads the body before huma does
+		if route.role == onSocket {
+			op.Description = "On the admin socket only."
+		} else {
+			op.Security = []map[string][]string{{tokenScheme: {string(route.role)}}}
 		}
-		answer, err := f(ctx, in, warnings)
-		if failed := c.end(err); failed != nil {
-			return nil, failed
-		}
-		return answer, nil
-	})
+		huma.Register(r.API, op, func(ctx context.Context, in *I) (*O, error) {
+			c := callOf(ctx)
+			c.begin(in)
+			warnings := new([]string)
+			ctx = context.WithValue(ctx, protocol.WarningsKey{}, warnings)
+			if method != http.MethodGet {
+				r.settled(ctx)
+			}
+			answer, err := f(ctx, in, warnings)
+			if failed := c.end(err); failed != nil {
+				return nil, failed
+			}
+			return answer, nil
+		})
+	}
 }
 
 // call is one request of an operation.
@@ -123,7 +111,7 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	r, w := humago.Unwrap(h)
 	c := &call{operation: o, origin: originOf(r.Context()), record: recordOf(r, o.summary, !o.secret)}
 	c.record.Err = errAborted // until end is called
-	c.ctx, c.cancel = context.WithCancelCause(o.api.attribute(context.WithValue(r.Context(), callKey{}, c), c.Name, c.address))
+	c.ctx, c.cancel = context.WithCancelCause(o.router.attribute(context.WithValue(r.Context(), callKey{}, c), c.Name, c.address))
 	defer c.cancel(nil)
 	defer c.audit()
 	if err := c.admit(w, r); err != nil {
@@ -139,8 +127,8 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 // admit makes the checks that come before a request is parsed. It reads nothing from a sender who
 // may not use the operation.
 func (c *call) admit(w http.ResponseWriter, r *http.Request) error {
-	if !c.Role.May(c.may) {
-		return &Error{Kind: Forbidden, Message: fmt.Sprintf("%s: this is for the role %s, and %s has the role %s", c.summary, c.may, c.Name, c.Role),
+	if !includes(c.Role, c.may) {
+		return &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("%s: this is for the role %s, and %s has the role %s", c.summary, c.may, c.Name, c.Role),
 			Advice: "`petal access create NAME --role " + string(c.may) + "` makes a token that may"}
 	}
 	if err := c.checkToken(); err != nil {
@@ -163,7 +151,7 @@ func (c *call) checkToken() error {
 	if c.recheck == nil || c.path == statusPath {
 		return nil
 	}
-	if e, ended := errors.AsType[*Error](context.Cause(c.ctx)); ended {
+	if e, ended := errors.AsType[*api.Error](context.Cause(c.ctx)); ended {
 		return e
 	}
 	if err := c.recheck(c.ctx); err != nil {
@@ -210,29 +198,29 @@ func (c *call) watch(control *http.ResponseController) (stop func()) {
 // begin notes that a valid request goes to the Service.
 func (c *call) begin(in any) {
 	if c.reached = true; c.audited || c.secret {
-		c.request = treeOf(in)
+		c.request = protocol.TreeOf(in)
 	}
 	if c.transfer { // this record remains if the node ends during the transfer
 		started := c.record
 		started.Request, started.Started, started.Err = c.described(nil), true, nil
-		c.api.audited(started)
+		c.router.audited(started)
 	}
 }
 
 // end notes the result of the call. It returns the error as it may be answered, or nil.
-func (c *call) end(err error) *Error {
+func (c *call) end(err error) *api.Error {
 	if err == nil {
 		c.record.Err = nil
 		return nil
 	}
 	e := asError(err)
-	if cause, ended := errors.AsType[*Error](context.Cause(c.ctx)); ended {
+	if cause, ended := errors.AsType[*api.Error](context.Cause(c.ctx)); ended {
 		e = cause
 	}
 	if c.secret {
-		e = &Error{Kind: e.Kind, Message: withhold(e.Message, c.request[bodyKey]), Advice: withhold(e.Advice, c.request[bodyKey])}
+		e = &api.Error{Kind: e.Kind, Message: withhold(e.Message, c.request[bodyKey]), Advice: withhold(e.Advice, c.request[bodyKey])}
 	}
-	e = e.bounded()
+	e = bounded(e)
 	c.record.Err = e
 	return e
 }
@@ -251,6 +239,6 @@ func (c *call) described(result error) []slog.Attr {
 func (c *call) audit() {
 	if c.audited || !c.reached {
 		c.record.Request, c.record.Bytes = c.described(c.record.Err), c.bytes.Load()
-		c.api.audited(c.record)
+		c.router.audited(c.record)
 	}
 }

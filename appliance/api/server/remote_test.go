@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -20,13 +20,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petal/appliance/api"
 )
 
 // remote is a node that serves the API over TLS to holders of one of its tokens.
 type remote struct {
 	recorder
 	address string
-	tokens  map[Role]AccessToken
+	tokens  map[api.Role]api.AccessToken
 	changes []Change
 	refused []string
 }
@@ -36,18 +38,18 @@ func (r *remote) Audited(c Change) { r.changes = append(r.changes, c) }
 func serveRemote(t *testing.T) *remote {
 	t.Helper()
 	cert, authority := certificate(t)
-	r := &remote{tokens: map[Role]AccessToken{}}
-	callers := map[[32]byte]Caller{}
-	for i, role := range []Role{Viewer, Operator, Admin} {
-		r.tokens[role] = AccessToken{authority, [32]byte{byte(i + 1)}}
+	r := &remote{tokens: map[api.Role]api.AccessToken{}}
+	callers := map[[32]byte]api.Caller{}
+	for i, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {
+		r.tokens[role] = api.AccessToken{Authority: authority, Secret: [32]byte{byte(i + 1)}}
 		secret := r.tokens[role].Secret
-		callers[sha256.Sum256(secret[:])] = Caller{"token " + string(role), role}
+		callers[sha256.Sum256(secret[:])] = api.Caller{Name: "token " + string(role), Role: role}
 	}
-	g := &Authenticator{Refused: func(_ netip.Addr, why string) { r.refused = append(r.refused, why) }, Known: func(hash [32]byte) (Caller, error) {
+	g := &Authenticator{Refused: func(_ netip.Addr, why string) { r.refused = append(r.refused, why) }, Known: func(hash [32]byte) (api.Caller, error) {
 		if who, ok := callers[hash]; ok {
 			return who, nil
 		}
-		return Caller{}, &Error{Kind: Unauthorized, Message: "unknown", Advice: "x"}
+		return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "unknown", Advice: "x"}
 	}}
 	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"http/1.1"}})
 	if err != nil {
@@ -88,9 +90,9 @@ func certificate(t *testing.T) (c tls.Certificate, authority [32]byte) {
 	return tls.Certificate{Certificate: [][]byte{der, root}, PrivateKey: key}, sha256.Sum256(root)
 }
 
-func (r *remote) client(t *testing.T, role Role) *Client {
+func (r *remote) client(t *testing.T, role api.Role) *api.Client {
 	t.Helper()
-	c, err := NewRemoteClient(r.address, " "+r.tokens[role].String()+"\n")
+	c, err := api.NewRemoteClient(r.address, " "+r.tokens[role].String()+"\n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,17 +103,17 @@ func (r *remote) client(t *testing.T, role Role) *Client {
 // new operation must be added here, unless every role may use it.
 func TestRoles(t *testing.T) {
 	r := serveRemote(t)
-	changes := map[Role][]string{
-		Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget", "MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
+	changes := map[api.Role][]string{
+		api.Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget", "MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
 			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
 			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode", "Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
-		Admin:    {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
-		onSocket: {"ReportEnd", "Cut"},
+		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
+		onSocket:  {"ReportEnd", "Cut"},
 	}
-	for _, role := range []Role{Viewer, Operator, Admin} {
+	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {
 		c := r.client(t, role)
 		for _, x := range requests() {
-			need := Viewer
+			need := api.Viewer
 			for of, methods := range changes {
 				if slices.Contains(methods, x.method) {
 					need = of
@@ -124,13 +126,13 @@ func TestRoles(t *testing.T) {
 			r.asked, r.changes = "", nil
 			out := reflect.ValueOf(c).MethodByName(x.method).Call(in)
 			err, _ := out[len(out)-1].Interface().(error)
-			e, _ := errors.AsType[*Error](err)
+			e, _ := errors.AsType[*api.Error](err)
 			switch {
 			case role.May(need) != (err == nil) || role.May(need) != (r.asked == x.method):
 				t.Errorf("%s asks for %s, which is for %s: %v, reached %q", role, x.method, need, err, r.asked)
-			case err != nil && need != onSocket && (e == nil || e.Kind != Forbidden || !strings.Contains(e.Advice, string(need))):
+			case err != nil && need != onSocket && (e == nil || e.Kind != api.Forbidden || !strings.Contains(e.Advice, string(need))):
 				t.Errorf("%s asks for %s: %#v", role, x.method, err)
-			case need != Viewer && need != onSocket && (len(r.changes) != 1 || r.changes[0].Who != "token "+string(role) || (r.changes[0].Err == nil) != (err == nil)):
+			case need != api.Viewer && need != onSocket && (len(r.changes) != 1 || r.changes[0].Who != "token "+string(role) || (r.changes[0].Err == nil) != (err == nil)):
 				t.Errorf("%s asks for %s: written down as %+v", role, x.method, r.changes)
 			}
 		}
@@ -143,11 +145,11 @@ func TestRoles(t *testing.T) {
 // TestRolesAreDocumented checks that /openapi.json names the role of each operation, and omits
 // the operations that only the socket has.
 func TestRolesAreDocumented(t *testing.T) {
-	for _, at := range []Role{Admin, onSocket} {
+	for _, at := range []api.Role{api.Admin, onSocket} {
 		w := httptest.NewRecorder()
 		newMux(&recorder{}, "test", http.NotFoundHandler(), at).ServeHTTP(w, httptest.NewRequest("GET", "/openapi.json", nil))
 		var doc struct {
-			Paths      map[string]map[string]struct{ Security []map[string][]Role }
+			Paths      map[string]map[string]struct{ Security []map[string][]api.Role }
 			Components struct{ SecuritySchemes map[string]any }
 		}
 		if err := json.Unmarshal(w.Body.Bytes(), &doc); err != nil || doc.Components.SecuritySchemes[tokenScheme] == nil {
@@ -158,23 +160,23 @@ func TestRolesAreDocumented(t *testing.T) {
 			for method, op := range operations {
 				if len(op.Security) == 0 {
 					local++
-				} else if role := op.Security[0][tokenScheme][0]; !Admin.May(role) || (role == Viewer) != (method == "get") {
+				} else if role := op.Security[0][tokenScheme][0]; !api.Admin.May(role) || (role == api.Viewer) != (method == "get") {
 					t.Errorf("%s %s is for %s", method, path, role)
 				}
 			}
 		}
-		if want := map[Role]int{Admin: 0, onSocket: 2}[at]; local != want {
+		if want := map[api.Role]int{api.Admin: 0, onSocket: 2}[at]; local != want {
 			t.Errorf("%d operations need no token, of %d", local, want)
 		}
 	}
 	r := serveRemote(t)
-	c := http.Client{Transport: &http.Transport{TLSClientConfig: onlyOf(r.tokens[Admin].Authority), DisableKeepAlives: true}}
+	c := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
 	for path, want := range map[string]int{"/openapi.json": 200, "/debug/pprof/cmdline": 404, "/v1/debug/cut": 404} {
 		req, err := http.NewRequest("GET", "https://"+r.address+path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, token := range []string{"", "Bearer " + r.tokens[Admin].String()} {
+		for _, token := range []string{"", "Bearer " + r.tokens[api.Admin].String()} {
 			req.Header.Set("Authorization", token)
 			resp, err := c.Do(req)
 			if err != nil {
@@ -198,24 +200,24 @@ func TestRemoteErrors(t *testing.T) {
 	closed.Close()
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
-	good := r.tokens[Viewer]
+	good := r.tokens[api.Viewer]
 	for _, x := range []struct {
 		address string
-		token   AccessToken
-		kind    Kind
+		token   api.AccessToken
+		kind    api.Kind
 		want    string
 	}{
-		{r.address, AccessToken{good.Authority, [32]byte{99}}, Unauthorized, "unknown"},
-		{r.address, AccessToken{[32]byte{1}, good.Secret}, Unreachable, "has no certificate of the cluster"},
-		{closed.Addr().String(), good, Unreachable, "nobody listens at"},
-		{plain.Listener.Addr().String(), good, Unreachable, "does not use TLS"},
+		{r.address, api.AccessToken{Authority: good.Authority, Secret: [32]byte{99}}, api.Unauthorized, "unknown"},
+		{r.address, api.AccessToken{Authority: [32]byte{1}, Secret: good.Secret}, api.Unreachable, "has no certificate of the cluster"},
+		{closed.Addr().String(), good, api.Unreachable, "nobody listens at"},
+		{plain.Listener.Addr().String(), good, api.Unreachable, "does not use TLS"},
 	} {
-		c, err := NewRemoteClient(x.address, x.token.String())
+		c, err := api.NewRemoteClient(x.address, x.token.String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = c.Status(t.Context())
-		if e, ok := errors.AsType[*Error](err); !ok || e.Kind != x.kind || !strings.Contains(e.Message, x.want) || e.Advice == "" {
+		if e, ok := errors.AsType[*api.Error](err); !ok || e.Kind != x.kind || !strings.Contains(e.Message, x.want) || e.Advice == "" {
 			t.Errorf("%s: %#v", x.want, err)
 		}
 	}
@@ -224,7 +226,7 @@ func TestRemoteErrors(t *testing.T) {
 	}
 	text := good.String()
 	for _, bad := range []string{"", "petal-AQ", text[:len(text)-1], text + "A", strings.Replace(text, "AA", "AB", 1)} {
-		if _, err := NewRemoteClient(r.address, bad); err == nil {
+		if _, err := api.NewRemoteClient(r.address, bad); err == nil {
 			t.Errorf("%q passes for a token", bad)
 		}
 	}
@@ -233,16 +235,16 @@ func TestRemoteErrors(t *testing.T) {
 // TestWrongTokens checks that an address that shows too many wrong tokens is refused for a while,
 // even with the right one. Other addresses are not affected.
 func TestWrongTokens(t *testing.T) {
-	token := AccessToken{Secret: [32]byte{1}}
-	g := &Authenticator{Known: func(hash [32]byte) (Caller, error) {
+	token := api.AccessToken{Secret: [32]byte{1}}
+	g := &Authenticator{Known: func(hash [32]byte) (api.Caller, error) {
 		if hash == sha256.Sum256(token.Secret[:]) {
-			return Caller{"x", Viewer}, nil
+			return api.Caller{Name: "x", Role: api.Viewer}, nil
 		}
-		return Caller{}, errors.New("unknown")
+		return api.Caller{}, errors.New("unknown")
 	}}
 	one, other := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	for range 10 * wrongAtOnce {
-		if _, err := g.authenticate(one, "Bearer "+AccessToken{}.String()); err == nil {
+		if _, err := g.authenticate(one, "Bearer "+api.AccessToken{}.String()); err == nil {
 			t.Fatal("a wrong token is let in")
 		}
 	}
@@ -258,8 +260,8 @@ func TestWrongTokens(t *testing.T) {
 // them and what, but without secrets.
 func TestChangesAreWrittenDown(t *testing.T) {
 	r := &remote{}
-	c := NewClient(serve(t, r))
-	if _, err := c.SetCHAP(context.Background(), "a\nb", CHAPAccount{User: "u", Secret: "open sesame"}); err != nil {
+	c := api.NewClient(serve(t, r))
+	if _, err := c.SetCHAP(context.Background(), "a\nb", api.CHAPAccount{User: "u", Secret: "open sesame"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Disks(context.Background()); err != nil {

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -6,11 +6,14 @@ import (
 	"net"
 	"net/http"
 	"testing"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
 )
 
 // TestFailedDownloadIsNoticed checks that a client that ignores trailers, such as curl, cannot take a part of an answer for all of it.
 func TestFailedDownloadIsNoticed(t *testing.T) {
-	socket := serve(t, &ranges{n: 5000, err: &Error{Kind: Unavailable, Message: "a node has failed"}})
+	socket := serve(t, &ranges{n: 5000, err: &api.Error{Kind: api.Unavailable, Message: "a node has failed"}})
 	client := http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("unix", socket)
 	}}}
@@ -29,7 +32,7 @@ func TestFailedDownloadIsNoticed(t *testing.T) {
 			}
 			_, err = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
-			if got := resp.Trailer.Get(failedTrailer); (err == nil) != x.trailer || (got != "") != x.trailer {
+			if got := resp.Trailer.Get(protocol.ErrorTrailer); (err == nil) != x.trailer || (got != "") != x.trailer {
 				t.Errorf("%s, %+v: error %v, trailer %q", path, x, err, got)
 			}
 		}

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"fmt"
@@ -7,6 +7,9 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
 )
 
 // Change is a record of the audit: who sent a request from where, and the result. If a Service has
@@ -34,7 +37,7 @@ const (
 )
 
 // auditorOf returns the method Audited of a Service, or a function that does nothing.
-func auditorOf(s Service) func(Change) {
+func auditorOf(s api.Service) func(Change) {
 	if a, ok := s.(interface{ Audited(Change) }); ok {
 		return a.Audited
 	}
@@ -46,11 +49,11 @@ func auditorOf(s Service) func(Change) {
 func recordOf(r *http.Request, what string, withQuery bool) Change {
 	o := originOf(r.Context())
 	c := Change{Who: o.Name, From: o.from, What: what, Read: r.Method == http.MethodGet || r.Method == http.MethodHead,
-		Request: []slog.Attr{slog.String("path", Excerpt(r.URL.Path, 2*maxRefusedValue))}}
+		Request: []slog.Attr{slog.String("path", api.Excerpt(r.URL.Path, 2*maxRefusedValue))}}
 	if withQuery && r.URL.RawQuery != "" {
-		c.Request = append(c.Request, slog.String("query", Excerpt(r.URL.RawQuery, maxRefusedValue)))
+		c.Request = append(c.Request, slog.String("query", api.Excerpt(r.URL.RawQuery, maxRefusedValue)))
 	}
-	if r.Context().Value(dashboardKey{}) != nil {
+	if r.Context().Value(protocol.DashboardKey{}) != nil {
 		c.Via = "dashboard"
 	}
 	return c
@@ -77,7 +80,7 @@ func requestOf(tree map[string]any, limit int) (out []slog.Attr) {
 	}
 	parts = withoutSecrets(parts).(map[string]any)
 	for _, key := range slices.Sorted(maps.Keys(parts)) {
-		out = append(out, slog.String(key, Excerpt(fmt.Sprint(parts[key]), limit)))
+		out = append(out, slog.String(key, api.Excerpt(fmt.Sprint(parts[key]), limit)))
 	}
 	return out
 }
@@ -94,7 +97,7 @@ func withoutSecrets(tree any) any {
 	case map[string]any:
 		out := map[string]any{}
 		for key, value := range tree {
-			if value != nil && !isSecret(key) {
+			if value != nil && !protocol.IsSecret(key) {
 				out[key] = withoutSecrets(value)
 			}
 		}
@@ -105,15 +108,15 @@ func withoutSecrets(tree any) any {
 
 const profilesPath = "/debug/pprof/"
 
-var errNoRoute = &Error{Kind: NotFound, Message: "there is no such operation"}
+var errNoRoute = &api.Error{Kind: api.NotFound, Message: "there is no such operation"}
 
 // auditOthers limits and audits the requests that reach no operation of the API: those for
 // profiles, and those that the mux refuses.
-func auditOthers(s Service, mux *http.ServeMux) http.Handler {
+func auditOthers(s api.Service, mux *http.ServeMux) http.Handler {
 	audited := auditorOf(s)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refused := func(err error) {
-			c := recordOf(r, Excerpt(r.Method, 64), false)
+			c := recordOf(r, api.Excerpt(r.Method, 64), false)
 			c.Err = err
 			audited(c)
 		}

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"bytes"
@@ -8,27 +8,29 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
 )
 
 // The limits of a request and of its refusal. docs/api.md states them.
 const (
-	maxBody     = 1 << 20         // bytes of a body, exclusive; an access list of 1024 names fits
-	bodyTimeout = 5 * time.Second // for the arrival of a body
-	maxPath     = 4096            // bytes of a path, as it is sent
-	maxText     = 1024            // bytes of a name or another value in the path, the query or the body
-	maxList     = 4096            // entries of a list in the body, and parameters of the query
-	maxValues   = 16384           // keys and values of a whole body
-	maxDepth    = 8               // lists and objects inside each other
-	maxMessage  = 2048            // bytes of a message, a hint or a warning
-	maxFaults   = 5               // faults that one refusal lists
+	maxBody     = 1 << 20             // bytes of a body, exclusive; an access list of 1024 names fits
+	bodyTimeout = 5 * time.Second     // for the arrival of a body
+	maxPath     = 4096                // bytes of a path, as it is sent
+	maxText     = protocol.MaxText    // bytes of a name or another value in the path, the query or the body
+	maxList     = 4096                // entries of a list in the body, and parameters of the query
+	maxValues   = 16384               // keys and values of a whole body
+	maxDepth    = 8                   // lists and objects inside each other
+	maxMessage  = protocol.MaxMessage // bytes of a message, a hint or a warning
+	maxFaults   = 5                   // faults that one refusal lists
 )
 
 // overLimit returns the refusal of a request that exceeds a limit.
-func overLimit(what string, limit int) *Error {
-	return &Error{Kind: Invalid, Message: fmt.Sprintf("the request has %s; the limit is %d", what, limit), Advice: "correct the request; docs/api.md lists the limits"}
+func overLimit(what string, limit int) *api.Error {
+	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the request has %s; the limit is %d", what, limit), Advice: "correct the request; docs/api.md lists the limits"}
 }
 
 func checkText(text, where string) error {
@@ -72,7 +74,7 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	case len(body) == maxBody:
 		return nil, tooLong
 	case err != nil:
-		return nil, &Error{Kind: Invalid, Message: fmt.Sprintf("the body of the request was incomplete, or took longer than %v", bodyTimeout), Advice: "send it again"}
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the body of the request was incomplete, or took longer than %v", bodyTimeout), Advice: "send it again"}
 	case len(body) == 0: // the validation refuses it if the operation needs one
 		return nil, nil
 	}
@@ -86,7 +88,7 @@ func checkJSON(body []byte) error {
 		if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, &struct{}{})); ok {
 			message += fmt.Sprintf(" (at byte %d)", syntax.Offset)
 		}
-		return &Error{Kind: Invalid, Message: message, Advice: seeDescription}
+		return &api.Error{Kind: api.Invalid, Message: message, Advice: seeDescription}
 	}
 	type level struct {
 		list    bool
@@ -125,23 +127,4 @@ func checkJSON(body []byte) error {
 			return err
 		}
 	}
-}
-
-// anyToken matches access tokens, also in lower case, and the tokens with which nodes join.
-var anyToken = regexp.MustCompile(`petal-(access-|A)[\w-]{60,}`)
-
-// Excerpt returns a text that is safe to put into an answer or a log. It replaces tokens, which
-// people sometimes paste in place of a name. If the text then has more than limit bytes, it replaces
-// the middle with a mark that says how many bytes are missing. limit must be at least 64.
-func Excerpt(text string, limit int) string {
-	if strings.Contains(text, "petal-") {
-		text = anyToken.ReplaceAllLiteralString(text, "[token]")
-	}
-	if len(text) <= limit {
-		return text
-	}
-	const room = 32 // for the mark
-	keep := (limit - room) / 2
-	head, tail := strings.ToValidUTF8(text[:keep], ""), strings.ToValidUTF8(text[len(text)-keep:], "")
-	return fmt.Sprintf("%s[%d bytes cut]%s", head, len(text)-len(head)-len(tail), tail)
 }

@@ -1,10 +1,10 @@
-package api
+package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"petal/appliance/api"
 )
 
 // transfers is a Service whose transfers never end by themselves.
@@ -27,55 +29,59 @@ func (s *transfers) Audited(c Change) {
 	}
 }
 
-func (s *transfers) Changes(ctx context.Context, _ string, _ Contents, _ func(Range) error) error {
+func (s *transfers) Changes(ctx context.Context, _ string, _ api.Contents, _ func(api.Range) error) error {
 	close(s.running)
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func (s *transfers) Send(_ context.Context, _ string, _ Contents, to io.Writer) error {
+func (s *transfers) Send(_ context.Context, _ string, _ api.Contents, to io.Writer) error {
 	close(s.running)
 	_, err := io.Copy(to, endless{})
 	return err
 }
 
-func (s *transfers) Receive(_ context.Context, _ string, _ Receive, from io.Reader) (Disk, error) {
+func (s *transfers) Receive(_ context.Context, _ string, _ api.Receive, from io.Reader) (api.Disk, error) {
 	close(s.running)
 	_, err := io.Copy(io.Discard, from)
-	return Disk{}, err
+	return api.Disk{}, err
 }
 
 // revocable serves a Service to one token, which a test can remove.
 type revocable struct {
 	*transfers
-	client         *Client
+	server         *httptest.Server
+	client         *api.Client
 	removed, stale atomic.Bool
 	asked          chan struct{} // gets an element when Current is called
 }
 
 func serveRevocable(t *testing.T) *revocable {
 	s := &revocable{transfers: &transfers{running: make(chan struct{}), ended: make(chan error, 10)}, asked: make(chan struct{}, 1)}
-	gate := &Authenticator{Refused: func(netip.Addr, string) {}, Known: func([32]byte) (Caller, error) {
+	gate := &Authenticator{Refused: func(netip.Addr, string) {}, Known: func([32]byte) (api.Caller, error) {
 		if s.removed.Load() {
-			return Caller{}, &Error{Kind: Unauthorized, Message: "removed"}
+			return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "removed"}
 		}
-		return Caller{"token x", Admin}, nil
+		return api.Caller{Name: "token x", Role: api.Admin}, nil
 	}, Current: func(context.Context) error {
 		select {
 		case s.asked <- struct{}{}:
 		default:
 		}
 		if s.stale.Load() {
-			return &Error{Kind: Unavailable, Message: "no quorum"}
+			return &api.Error{Kind: api.Unavailable, Message: "no quorum"}
 		}
 		return nil
 	}}
-	server := httptest.NewServer(RemoteHandler(s.transfers, "test", http.NotFoundHandler(), gate))
-	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
-	s.client = newClient(func(ctx context.Context) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", server.Listener.Addr().String())
-	})
-	s.client.token = tokenOf(Admin)
+	cert, authority := certificate(t)
+	s.server = httptest.NewUnstartedServer(RemoteHandler(s.transfers, "test", http.NotFoundHandler(), gate))
+	s.server.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
+	s.server.StartTLS()
+	t.Cleanup(func() { s.server.CloseClientConnections(); s.server.Close() })
+	var err error
+	if s.client, err = api.NewRemoteClient(s.server.URL, api.AccessToken{Authority: authority}.String()); err != nil {
+		t.Fatal(err)
+	}
 	return s
 }
 
@@ -94,23 +100,23 @@ func (s *revocable) wantEnd(t *testing.T, why string) {
 // TestRemovalEndsTransfers removes a token while data flows, and while a transfer waits for the
 // client or for the Service.
 func TestRemovalEndsTransfers(t *testing.T) {
-	for name, transfer := range map[string]func(context.Context, *Client, *io.PipeReader, *io.PipeWriter) error{
-		"download": func(ctx context.Context, c *Client, _ *io.PipeReader, _ *io.PipeWriter) error {
-			return c.Send(ctx, "d", Contents{}, io.Discard)
+	for name, transfer := range map[string]func(context.Context, *api.Client, *io.PipeReader, *io.PipeWriter) error{
+		"download": func(ctx context.Context, c *api.Client, _ *io.PipeReader, _ *io.PipeWriter) error {
+			return c.Send(ctx, "d", api.Contents{}, io.Discard)
 		},
-		"download that is not read": func(ctx context.Context, c *Client, _ *io.PipeReader, w *io.PipeWriter) error {
-			return c.Send(ctx, "d", Contents{}, w)
+		"download that is not read": func(ctx context.Context, c *api.Client, _ *io.PipeReader, w *io.PipeWriter) error {
+			return c.Send(ctx, "d", api.Contents{}, w)
 		},
-		"upload": func(ctx context.Context, c *Client, _ *io.PipeReader, _ *io.PipeWriter) error {
-			_, err := c.Receive(ctx, "d", Receive{}, endless{})
+		"upload": func(ctx context.Context, c *api.Client, _ *io.PipeReader, _ *io.PipeWriter) error {
+			_, err := c.Receive(ctx, "d", api.Receive{}, endless{})
 			return err
 		},
-		"upload without data": func(ctx context.Context, c *Client, r *io.PipeReader, _ *io.PipeWriter) error {
-			_, err := c.Receive(ctx, "d", Receive{}, r)
+		"upload without data": func(ctx context.Context, c *api.Client, r *io.PipeReader, _ *io.PipeWriter) error {
+			_, err := c.Receive(ctx, "d", api.Receive{}, r)
 			return err
 		},
-		"busy service": func(ctx context.Context, c *Client, _ *io.PipeReader, _ *io.PipeWriter) error {
-			return c.Changes(ctx, "d", Contents{}, nil)
+		"busy service": func(ctx context.Context, c *api.Client, _ *io.PipeReader, _ *io.PipeWriter) error {
+			return c.Changes(ctx, "d", api.Contents{}, nil)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,20 +146,22 @@ func TestRemovalWhileBodyArrives(t *testing.T) {
 		io.Copy(w, strings.NewReader(`{"name":"a"}`))
 		w.Close()
 	}()
-	s.client.call(t.Context(), "POST", "/v1/disks", r, nil)
+	req := httptest.NewRequest("POST", "/v1/disks", r)
+	req.Header.Set("Authorization", "Bearer "+tokenOf(api.Admin))
+	s.server.Config.Handler.ServeHTTP(httptest.NewRecorder(), req)
 	s.wantEnd(t, "removed")
 }
 
 // TestOnlyStatusWithoutQuorum checks what a token may do at a node that can't know of its removal.
 func TestOnlyStatusWithoutQuorum(t *testing.T) {
 	s, ctx := serveRevocable(t), t.Context()
-	go s.client.Send(ctx, "d", Contents{}, io.Discard)
+	go s.client.Send(ctx, "d", api.Contents{}, io.Discard)
 	<-s.running
 	s.stale.Store(true)
 	s.wantEnd(t, "no quorum")
 	for range 2 * wrongAtOnce { // these refusals do not count as wrong tokens
 		_, err := s.client.Disks(ctx)
-		if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Unavailable {
+		if e, ok := errors.AsType[*api.Error](err); !ok || e.Kind != api.Unavailable {
 			t.Fatal(err)
 		}
 		s.wantEnd(t, "no quorum")

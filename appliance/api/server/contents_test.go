@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"petal/appliance/api"
 )
 
 // ranges is a Service whose disks have changed in so many ranges, and then fail.
@@ -18,16 +20,16 @@ type ranges struct {
 	err error
 }
 
-func (r *ranges) Changes(_ context.Context, disk string, of Contents, each func(Range) error) error {
+func (r *ranges) Changes(_ context.Context, disk string, of api.Contents, each func(api.Range) error) error {
 	for i := range r.n {
-		if err := each(Range{Offset: uint64(i) << 20, Length: 4096, Zero: i%2 == 0}); err != nil {
+		if err := each(api.Range{Offset: uint64(i) << 20, Length: 4096, Zero: i%2 == 0}); err != nil {
 			return err
 		}
 	}
 	return errors.Join(r.note("Changes", disk, of), r.err)
 }
 
-func (r *ranges) Send(_ context.Context, disk string, of Contents, to io.Writer) error {
+func (r *ranges) Send(_ context.Context, disk string, of api.Contents, to io.Writer) error {
 	for range r.n {
 		if _, err := to.Write(make([]byte, 1000)); err != nil {
 			return err
@@ -36,24 +38,24 @@ func (r *ranges) Send(_ context.Context, disk string, of Contents, to io.Writer)
 	return errors.Join(r.note("Send", disk, of), r.err)
 }
 
-func (r *ranges) Receive(_ context.Context, disk string, x Receive, from io.Reader) (Disk, error) {
+func (r *ranges) Receive(_ context.Context, disk string, x api.Receive, from io.Reader) (api.Disk, error) {
 	if r.err != nil { // before it has read all
 		_, err := io.CopyN(io.Discard, from, int64(r.n))
-		return Disk{}, errors.Join(r.err, err)
+		return api.Disk{}, errors.Join(r.err, err)
 	}
 	n, err := io.Copy(io.Discard, from)
-	return Disk{Name: disk, Size: uint64(n)}, errors.Join(r.note("Receive", disk, x), err)
+	return api.Disk{Name: disk, Size: uint64(n)}, errors.Join(r.note("Receive", disk, x), err)
 }
 
 // TestStreams: bodies of any length go both ways, and who is refused hears why at once.
 func TestStreams(t *testing.T) {
 	r, ctx := &ranges{n: 5000}, t.Context()
-	c := NewClient(serve(t, r))
+	c := api.NewClient(serve(t, r))
 	var got bytes.Buffer
-	if err := c.Send(ctx, odd, Contents{Snapshot: "a"}, &got); err != nil || got.Len() != 5_000_000 {
+	if err := c.Send(ctx, odd, api.Contents{Snapshot: "a"}, &got); err != nil || got.Len() != 5_000_000 {
 		t.Errorf("%d bytes, %v", got.Len(), err)
 	}
-	ask := Receive{Scheme: "mirror", Export: true, Target: odd, Force: true, LUN: "7", Initiators: []string{odd, "a,b"}, WriteBack: true, ReadOnly: true}
+	ask := api.Receive{Scheme: "mirror", Export: true, Target: odd, Force: true, LUN: "7", Initiators: []string{odd, "a,b"}, WriteBack: true, ReadOnly: true}
 	d, err := c.Receive(ctx, odd, ask, io.LimitReader(&got, 1<<40))
 	if err != nil || d.Name != odd || d.Size != 5_000_000 {
 		t.Errorf("%+v, %v", d, err)
@@ -61,11 +63,11 @@ func TestStreams(t *testing.T) {
 	if diff := cmp.Diff([]any{odd, ask}, r.args); diff != "" {
 		t.Error(diff)
 	}
-	r.err = &Error{Kind: Exists, Message: "no"}
+	r.err = &api.Error{Kind: api.Exists, Message: "no"}
 	if _, err := c.Receive(ctx, "x", ask, endless{}); cmp.Diff(r.err, err) != "" {
 		t.Errorf("%v", err)
 	}
-	if err := c.Send(ctx, "x", Contents{}, io.Discard); cmp.Diff(r.err, err) != "" {
+	if err := c.Send(ctx, "x", api.Contents{}, io.Discard); cmp.Diff(r.err, err) != "" {
 		t.Errorf("%v", err)
 	}
 	r.n = 0
@@ -88,16 +90,16 @@ func (u unwanted) Read(b []byte) (int, error) {
 
 // TestChanges: an answer of any length arrives whole, or with the reason why it does not.
 func TestChanges(t *testing.T) {
-	fails := &Error{Kind: Unavailable, Message: "node \"é\" is down\n", Advice: "wait"}
+	fails := &api.Error{Kind: api.Unavailable, Message: "node \"é\" is down\n", Advice: "wait"}
 	for _, x := range []struct {
 		n   int
 		err error
 	}{{0, nil}, {3, nil}, {50_000, nil}, {0, fails}, {3, fails}, {50_000, fails}} {
 		r := &ranges{n: x.n, err: x.err}
-		c := NewClient(serve(t, r))
-		got, of := 0, Contents{Snapshot: odd, Since: "b"}
-		err := c.Changes(t.Context(), odd, of, func(r Range) error {
-			if want := (Range{uint64(got) << 20, 4096, got%2 == 0}); r != want {
+		c := api.NewClient(serve(t, r))
+		got, of := 0, api.Contents{Snapshot: odd, Since: "b"}
+		err := c.Changes(t.Context(), odd, of, func(r api.Range) error {
+			if want := (api.Range{Offset: uint64(got) << 20, Length: 4096, Zero: got%2 == 0}); r != want {
 				t.Errorf("%+v instead of %+v", r, want)
 			}
 			got++
@@ -111,11 +113,11 @@ func TestChanges(t *testing.T) {
 		}
 	}
 	enough := errors.New("enough")
-	c := NewClient(serve(t, &ranges{n: 50_000}))
-	if err := c.Changes(t.Context(), "x", Contents{}, func(Range) error { return enough }); err != enough {
+	c := api.NewClient(serve(t, &ranges{n: 50_000}))
+	if err := c.Changes(t.Context(), "x", api.Contents{}, func(api.Range) error { return enough }); err != enough {
 		t.Error(err)
 	}
-	if err := NewClient(serve(t, &recorder{})).Changes(t.Context(), "x", Contents{}, nil); err == nil || !strings.Contains(err.Error(), "older release") {
+	if err := api.NewClient(serve(t, &recorder{})).Changes(t.Context(), "x", api.Contents{}, nil); err == nil || !strings.Contains(err.Error(), "older release") {
 		t.Errorf("a node that knows nothing of it: %v", err)
 	}
 }

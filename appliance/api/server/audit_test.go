@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"petal/appliance/api"
 )
 
 // auditedRanges is a Service with contents that keeps its audit.
@@ -20,7 +22,7 @@ func (s *auditedRanges) Audited(c Change) { s.records <- c }
 func TestAuditIsComplete(t *testing.T) {
 	s, ctx := &auditedRanges{ranges: ranges{n: 3}, records: make(chan Change, 10)}, t.Context()
 	path := serve(t, s)
-	c := NewClient(path)
+	c := api.NewClient(path)
 	want := func(records ...string) {
 		t.Helper()
 		if len(s.records) != len(records) {
@@ -36,13 +38,13 @@ func TestAuditIsComplete(t *testing.T) {
 	}
 	c.Disks(ctx)
 	want()
-	c.Send(ctx, "data", Contents{Snapshot: "s"}, io.Discard)
+	c.Send(ctx, "data", api.Contents{Snapshot: "s"}, io.Discard)
 	want("send contents [name=data since= snapshot=s] read=true started=true", "started=false bytes=3000 err=<nil>")
-	c.Receive(ctx, "data", Receive{}, io.LimitReader(endless{}, 5000))
+	c.Receive(ctx, "data", api.Receive{}, io.LimitReader(endless{}, 5000))
 	want("read=false started=true", "started=false bytes=5000 err=<nil>")
 	c.Fetch(ctx, "/debug/pprof/cmdline", 0)
 	want("read profile [path=/debug/pprof/cmdline]")
-	c.RenameTarget(ctx, "old", Rename{Name: "new"})
+	c.RenameTarget(ctx, "old", api.Rename{Name: "new"})
 	want("[name=old new_name=new]")
 	iqn := strings.Repeat("i", 223)
 	c.SetACL(ctx, "t", []string{iqn, iqn})
@@ -53,7 +55,7 @@ func TestAuditIsComplete(t *testing.T) {
 	want("unexpected property (body.nmae)")
 	request(t, path, "DELETE", "/v1/nothing", "")
 	want("DELETE [path=/v1/nothing] read=false started=false bytes=0 err=there is no such operation")
-	s.err = &Error{Kind: Unavailable, Message: "node n2 is down"}
-	c.Changes(ctx, "data", Contents{}, func(Range) error { return nil })
+	s.err = &api.Error{Kind: api.Unavailable, Message: "node n2 is down"}
+	c.Changes(ctx, "data", api.Contents{}, func(api.Range) error { return nil })
 	want("list changes", "err=node n2 is down")
 }

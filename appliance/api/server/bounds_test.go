@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -18,12 +18,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
 )
 
 // everyService has all optional parts of a Service, so that all routes are registered. Those of
 // its methods that the tests reach fail with an error that quotes their arguments.
 type everyService struct {
-	*Client
+	*api.Client
 	records []Change
 }
 
@@ -37,25 +40,26 @@ func (s *everyService) audit() string {
 	return out.String()
 }
 
-type quotingTransport struct{}
-
-// RoundTrip fails with the worst message that a Service could make: one with all that it was given.
-func (quotingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+// refuseAndQuote responds with the worst error that a Service could return: one that quotes the whole request.
+func refuseAndQuote(w http.ResponseWriter, r *http.Request) {
 	var tree map[string]any
 	if r.GetBody != nil {
 		json.NewDecoder(r.Body).Decode(&tree)
 	}
 	message := []string{r.URL.String()}
-	for _, f := range fieldsOf(tree, "", false) {
-		message = append(message, fmt.Sprintf("%q or %q", f.value, strings.ToLower(f.value)))
+	for _, f := range protocol.FieldsOf(tree) {
+		message = append(message, fmt.Sprintf("%q or %q", f.Value, strings.ToLower(f.Value)))
 	}
-	return nil, &Error{Kind: Invalid, Message: strings.Join(message, " "), Advice: message[len(message)-1]}
+	answerError(w, &api.Error{Kind: api.Invalid, Message: strings.Join(message, " "), Advice: message[len(message)-1]})
 }
+
+// roles lists the roles that a token can have, from the lowest to the highest.
+var roles = []api.Role{api.Viewer, api.Operator, api.Admin}
 
 // testRoute is an operation as /openapi.json describes it.
 type testRoute struct {
 	method, path string
-	role         Role
+	role         api.Role
 	query        []string
 	fields       map[string]testField // of the body
 	required     []string
@@ -73,18 +77,20 @@ type testAPI struct {
 	routes  []testRoute
 }
 
-func tokenOf(role Role) string { return AccessToken{Secret: sha256.Sum256([]byte(role))}.String() }
+func tokenOf(role api.Role) string {
+	return api.AccessToken{Secret: sha256.Sum256([]byte(role))}.String()
+}
 
 func newTestAPI(t testing.TB) *testAPI {
-	a := &testAPI{everyService: &everyService{Client: &Client{patience: clientPatience, http: http.Client{Transport: quotingTransport{}}}}}
+	a := &testAPI{everyService: &everyService{Client: api.NewHandlerClient(http.HandlerFunc(refuseAndQuote), "", "")}}
 	a.handler = RemoteHandler(a.everyService, "test", http.NotFoundHandler(), &Authenticator{Refused: func(netip.Addr, string) {},
-		Known: func(hash [32]byte) (Caller, error) {
-			at := slices.IndexFunc(roles, func(r Role) bool { h, _ := hashOf("Bearer " + tokenOf(r)); return h == hash })
-			return Caller{"token " + string(roles[at]), roles[at]}, nil
+		Known: func(hash [32]byte) (api.Caller, error) {
+			at := slices.IndexFunc(roles, func(r api.Role) bool { h, _ := hashOf("Bearer " + tokenOf(r)); return h == hash })
+			return api.Caller{Name: "token " + string(roles[at]), Role: roles[at]}, nil
 		}})
 	var doc struct {
 		Paths map[string]map[string]struct {
-			Security    []map[string][]Role
+			Security    []map[string][]api.Role
 			Parameters  []struct{ Name, In string }
 			RequestBody struct {
 				Content map[string]struct{ Schema map[string]any }
@@ -97,7 +103,7 @@ func newTestAPI(t testing.TB) *testAPI {
 			}
 		}
 	}
-	if err := json.Unmarshal(a.send(Viewer, "GET", "/openapi.json", nil).Body.Bytes(), &doc); err != nil {
+	if err := json.Unmarshal(a.send(api.Viewer, "GET", "/openapi.json", nil).Body.Bytes(), &doc); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range slices.Sorted(maps.Keys(doc.Paths)) {
@@ -120,7 +126,7 @@ func newTestAPI(t testing.TB) *testAPI {
 	return a
 }
 
-func (a *testAPI) send(role Role, method, target string, body io.Reader) *httptest.ResponseRecorder {
+func (a *testAPI) send(role api.Role, method, target string, body io.Reader) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequestWithContext(context.Background(), method, target, body), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+tokenOf(role))
 	a.records = nil
@@ -178,7 +184,7 @@ func (a *testAPI) wantSmallRefusal(t *testing.T, r testRoute, name, value, body 
 	target, reader := r.target(name, value), strings.NewReader(body)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	w := a.send(Admin, r.method, target, reader)
+	w := a.send(api.Admin, r.method, target, reader)
 	runtime.ReadMemStats(&after)
 	used := after.TotalAlloc - before.TotalAlloc
 	if w.Code < 300 || w.Code >= 500 || w.Body.Len() > answerCap || len(a.audit()) > recordCap || used > memoryCap {
@@ -225,8 +231,8 @@ func FuzzRoutes(f *testing.F) {
 func TestLargestValidRequest(t *testing.T) {
 	r := &recorder{}
 	list := slices.Repeat([]string{strings.Repeat("i", 223)}, 1024)
-	c := NewClient(serve(t, r))
-	if _, err := c.ChangeGroup(t.Context(), "g", GroupChange{Add: list, Remove: list}); err != nil {
+	c := api.NewClient(serve(t, r))
+	if _, err := c.ChangeGroup(t.Context(), "g", api.GroupChange{Add: list, Remove: list}); err != nil {
 		t.Error(err)
 	}
 }
@@ -236,11 +242,11 @@ func TestLargestValidRequest(t *testing.T) {
 func TestRoleComesFirst(t *testing.T) {
 	a := newTestAPI(t)
 	for _, r := range a.routes {
-		if r.role == Viewer {
+		if r.role == api.Viewer {
 			continue
 		}
 		var body io.Reader = unwanted{t}
-		if strings.HasSuffix(r.path, contentsPath) {
+		if strings.HasSuffix(r.path, protocol.ContentsPath) {
 			body = nil // an upload is discarded after its refusal
 		}
 		w := a.send(roles[slices.Index(roles, r.role)-1], r.method, r.target("x", "x"), body)
@@ -256,7 +262,7 @@ func TestSecretsAreNeverQuoted(t *testing.T) {
 	const secret, digits = "Xq7-open-sesame", "98765432109876543210987"
 	a, found := newTestAPI(t), 0
 	for _, r := range a.routes {
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(r.fields)), isSecret) {
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(r.fields)), protocol.IsSecret) {
 			continue
 		}
 		found++
@@ -269,7 +275,7 @@ func TestSecretsAreNeverQuoted(t *testing.T) {
 			}
 		}
 		for _, body := range bodies {
-			for _, role := range []Role{Viewer, Admin} {
+			for _, role := range []api.Role{api.Viewer, api.Admin} {
 				w := a.send(role, r.method, r.target("t", "")+"secret="+secret, strings.NewReader(body))
 				said := strings.ToLower(w.Body.String() + a.audit())
 				if w.Code < 400 || len(a.records) != 1 || strings.Contains(said, "sesame") || strings.Contains(said, digits[:8]) {
@@ -285,8 +291,8 @@ func TestSecretsAreNeverQuoted(t *testing.T) {
 
 // TestClientRestoresValues checks that a user sees which value was refused, unless it is a secret.
 func TestClientRestoresValues(t *testing.T) {
-	r := &recorder{err: &Error{Kind: Invalid, Message: `user "al" has the secret "open sesame"`}}
-	_, err := NewClient(serve(t, r)).SetCHAP(t.Context(), "t", CHAPAccount{User: "al", Secret: "open sesame"})
+	r := &recorder{err: &api.Error{Kind: api.Invalid, Message: `user "al" has the secret "open sesame"`}}
+	_, err := api.NewClient(serve(t, r)).SetCHAP(t.Context(), "t", api.CHAPAccount{User: "al", Secret: "open sesame"})
 	if want := `user "al" has the secret "<secret>"`; err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
@@ -294,29 +300,17 @@ func TestClientRestoresValues(t *testing.T) {
 
 // TestErrOlderWithSecrets checks that a program can recognize ErrOlder if its request has a secret.
 func TestErrOlderWithSecrets(t *testing.T) {
-	c := NewHandlerClient(http.NotFoundHandler(), tokenOf(Admin), "192.0.2.1:1")
-	if _, err := c.SetCHAP(t.Context(), "t", CHAPAccount{User: "al", Secret: "open sesame"}); !errors.Is(err, ErrOlder) {
+	c := api.NewHandlerClient(http.NotFoundHandler(), tokenOf(api.Admin), "192.0.2.1:1")
+	if _, err := c.SetCHAP(t.Context(), "t", api.CHAPAccount{User: "al", Secret: "open sesame"}); !errors.Is(err, api.ErrOlder) {
 		t.Errorf("%#v is not ErrOlder", err)
 	}
 }
 
 // TestPastedTokenIsHidden gives a token where its name belongs.
 func TestPastedTokenIsHidden(t *testing.T) {
-	a, token := newTestAPI(t), tokenOf(Operator)
-	w := a.send(Admin, "DELETE", "/v1/access/"+token, nil)
+	a, token := newTestAPI(t), tokenOf(api.Operator)
+	w := a.send(api.Admin, "DELETE", "/v1/access/"+token, nil)
 	if said := w.Body.String() + a.audit(); strings.Contains(said, token[60:]) || strings.Count(said, "[token]") < 2 {
 		t.Error(said)
 	}
-}
-
-func FuzzExcerpt(f *testing.F) {
-	f.Add(strings.Repeat("é", 100), uint8(1))
-	f.Add("short", uint8(0))
-	f.Fuzz(func(t *testing.T, text string, more uint8) {
-		limit := 64 + int(more)
-		got := Excerpt(text, limit)
-		if len(got) > limit || got != text && !strings.Contains(got, " bytes cut]") && !strings.Contains(got, "[token]") {
-			t.Errorf("%q", got)
-		}
-	})
 }

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"golang.org/x/time/rate"
+
+	"petal/appliance/api"
 )
 
 // Authenticator admits requests over the network that show a valid token. Its fields are set
@@ -16,7 +18,7 @@ import (
 type Authenticator struct {
 	// Known returns the holder of the secret with that SHA-256, or an *Error that says why the
 	// request is refused.
-	Known func(hash [32]byte) (Caller, error)
+	Known func(hash [32]byte) (api.Caller, error)
 	// Refused is called for each request without a valid token. why begins with its method and path.
 	Refused func(from netip.Addr, why string)
 	// Current, if not nil, returns an *Error if the node can't know whether tokens were removed.
@@ -57,14 +59,14 @@ func (g *Authenticator) wrap(next http.Handler) http.Handler {
 
 // Admit returns the holder of a token that came with r in another way than in its header. Wrong
 // tokens count against the sender's address as they do there. The error is an *Error.
-func (g *Authenticator) Admit(r *http.Request, token string) (Caller, error) {
+func (g *Authenticator) Admit(r *http.Request, token string) (api.Caller, error) {
 	return g.admit(r, "Bearer "+token)
 }
 
-func (g *Authenticator) admit(r *http.Request, header string) (Caller, error) {
+func (g *Authenticator) admit(r *http.Request, header string) (api.Caller, error) {
 	who, err := g.authenticate(sender(r), header)
 	if err != nil {
-		g.Refused(addressOf(r), Excerpt(r.Method+" "+r.URL.Path, maxRefusedValue)+": "+err.Error())
+		g.Refused(addressOf(r), api.Excerpt(r.Method+" "+r.URL.Path, maxRefusedValue)+": "+err.Error())
 	}
 	return who, err
 }
@@ -85,13 +87,13 @@ func sender(r *http.Request) netip.Addr {
 	return ip
 }
 
-func (g *Authenticator) authenticate(from netip.Addr, header string) (Caller, error) {
+func (g *Authenticator) authenticate(from netip.Addr, header string) (api.Caller, error) {
 	tries := g.tries(from)
 	if tries != nil && tries.Tokens() < 1 {
-		return Caller{}, &Error{Kind: Unavailable, Message: "too many wrong tokens have come from this address", Advice: "wait a moment, and stop the program that sends them"}
+		return api.Caller{}, &api.Error{Kind: api.Unavailable, Message: "too many wrong tokens have come from this address", Advice: "wait a moment, and stop the program that sends them"}
 	}
 	hash, err := hashOf(header)
-	var who Caller
+	var who api.Caller
 	if err == nil {
 		who, err = g.Known(hash)
 	}
@@ -105,9 +107,9 @@ func (g *Authenticator) authenticate(from netip.Addr, header string) (Caller, er
 func hashOf(header string) ([32]byte, error) {
 	kind, text, _ := strings.Cut(header, " ")
 	if !strings.EqualFold(kind, "Bearer") {
-		return [32]byte{}, &Error{Kind: Unauthorized, Message: "a request without a token", Advice: "send the header Authorization: Bearer TOKEN; `petal access create` makes one"}
+		return [32]byte{}, &api.Error{Kind: api.Unauthorized, Message: "a request without a token", Advice: "send the header Authorization: Bearer TOKEN; `petal access create` makes one"}
 	}
-	token, err := ParseAccessToken(text)
+	token, err := api.ParseAccessToken(text)
 	return sha256.Sum256(token.Secret[:]), err
 }
 

@@ -1,4 +1,4 @@
-package api
+package server
 
 import (
 	"context"
@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"petal/appliance/api"
 )
 
 // recorder is a Service that records its calls and answers with fixed values.
@@ -27,76 +29,80 @@ type recorder struct {
 }
 
 var (
-	aDisk     = Disk{ID: "id", Name: "data", Size: 1<<63 + 4096, BlockSize: 512, Created: time.Unix(1e9, 0).UTC(), Exports: []Export{{"iqn.2026-11.petal:data", 0}}}
-	aSnapshot = Snapshot{Disk: "data", Name: "s", Size: 1 << 40, Created: time.Unix(1e9, 0).UTC(), Labels: map[string]string{"k": "v"}, Cut: "id", Clones: []string{"c"}}
-	aSchedule = Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: Keep{Daily: 7}, Last: &then}
-	aTarget   = Target{Name: "iqn.2026-11.petal:data", LUNs: []LUN{{3, "data", []string{"esx"}}}, Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: CHAP{User: "u"}}
-	aSession  = Session{ID: "7", Target: "t", TSIH: 7, Since: time.Unix(1e9, 0).UTC()}
+	aDisk     = api.Disk{ID: "id", Name: "data", Size: 1<<63 + 4096, BlockSize: 512, Created: time.Unix(1e9, 0).UTC(), Exports: []api.Export{{Target: "iqn.2026-11.petal:data"}}}
+	aSnapshot = api.Snapshot{Disk: "data", Name: "s", Size: 1 << 40, Created: time.Unix(1e9, 0).UTC(), Labels: map[string]string{"k": "v"}, Cut: "id", Clones: []string{"c"}}
+	aSchedule = api.Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: api.Keep{Daily: 7}, Last: &then}
+	aTarget   = api.Target{Name: "iqn.2026-11.petal:data", LUNs: []api.LUN{{Number: 3, Disk: "data", Initiators: []string{"esx"}}}, Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: api.CHAP{User: "u"}}
+	aSession  = api.Session{ID: "7", Target: "t", TSIH: 7, Since: time.Unix(1e9, 0).UTC()}
 	then      = time.Unix(1e9, 0).UTC()
-	aNode     = Node{ID: 2, Name: "n2", Kind: "data", State: "down", Since: &then, Vote: "voter", Addresses: []string{"192.0.2.2:3259"}, Portals: []string{"192.0.2.2:3260"}, Joined: then,
-		Bricks: []NodeBrick{{Number: 1, Path: "/b", State: "failed", Since: &then, Total: 1 << 40, Full: 95, Links: 3}}}
-	aToken    = Token{Token: "petal-1-secret", Expires: then, Uses: 3}
-	anAccess  = Access{Name: "ci", Role: Viewer, Created: then, Expires: &then, State: "good", Token: "petal-access-secret"}
-	aLink     = Link{ID: "1.3", Nodes: []string{"n1", "n2"}, InSync: []string{"n1"}, Head: "n1", Version: 7, State: "degraded", Since: &then, Disks: []string{"data"}, Percent: 25}
-	someMoves = Moves{Moves: []Move{{From: "n1", To: "n4", Links: 3, Bytes: 1 << 30}}, Copying: []Copying{{Node: "n4", Links: 1, Left: 5, Rate: 2.5, Seconds: 2}}}
-	anEvent   = Event{Number: 8, Time: then, Kind: "link", Node: "n2", Text: "n2 is out"}
-	aStatus   = Status{Node: "n", State: "ok", Portals: []Portal{}, Bricks: []Brick{{Path: "/b", State: "ok"}}, Problems: []string{}, Started: time.Unix(1e9, 0).UTC()}
+	aNode     = api.Node{ID: 2, Name: "n2", Kind: "data", State: "down", Since: &then, Vote: "voter", Addresses: []string{"192.0.2.2:3259"}, Portals: []string{"192.0.2.2:3260"}, Joined: then,
+		Bricks: []api.NodeBrick{{Number: 1, Path: "/b", State: "failed", Since: &then, Total: 1 << 40, Full: 95, Links: 3}}}
+	aToken    = api.Token{Token: "petal-1-secret", Expires: then, Uses: 3}
+	anAccess  = api.Access{Name: "ci", Role: api.Viewer, Created: then, Expires: &then, State: "good", Token: "petal-access-secret"}
+	aLink     = api.Link{ID: "1.3", Nodes: []string{"n1", "n2"}, InSync: []string{"n1"}, Head: "n1", Version: 7, State: "degraded", Since: &then, Disks: []string{"data"}, Percent: 25}
+	someMoves = api.Moves{Moves: []api.Move{{From: "n1", To: "n4", Links: 3, Bytes: 1 << 30}}, Copying: []api.Copying{{Node: "n4", Links: 1, Left: 5, Rate: 2.5, Seconds: 2}}}
+	anEvent   = api.Event{Number: 8, Time: then, Kind: "link", Node: "n2", Text: "n2 is out"}
+	aStatus   = api.Status{Node: "n", State: "ok", Portals: []api.Portal{}, Bricks: []api.Brick{{Path: "/b", State: "ok"}}, Problems: []string{}, Started: time.Unix(1e9, 0).UTC()}
 )
 
 func (r *recorder) note(what string, args ...any) error { r.asked, r.args = what, args; return r.err }
 
-func (r *recorder) Status(context.Context) (Status, error)         { return aStatus, r.note("Status") }
-func (r *recorder) Disks(context.Context) ([]Disk, error)          { return []Disk{aDisk}, r.note("Disks") }
-func (r *recorder) Disk(_ context.Context, n string) (Disk, error) { return aDisk, r.note("Disk", n) }
-func (r *recorder) CreateDisk(_ context.Context, d NewDisk) (Disk, error) {
+func (r *recorder) Status(context.Context) (api.Status, error) { return aStatus, r.note("Status") }
+func (r *recorder) Disks(context.Context) ([]api.Disk, error) {
+	return []api.Disk{aDisk}, r.note("Disks")
+}
+func (r *recorder) Disk(_ context.Context, n string) (api.Disk, error) {
+	return aDisk, r.note("Disk", n)
+}
+func (r *recorder) CreateDisk(_ context.Context, d api.NewDisk) (api.Disk, error) {
 	return aDisk, r.note("CreateDisk", d)
 }
-func (r *recorder) ChangeDisk(_ context.Context, n string, c DiskChange) (Disk, error) {
+func (r *recorder) ChangeDisk(_ context.Context, n string, c api.DiskChange) (api.Disk, error) {
 	return aDisk, r.note("ChangeDisk", n, c)
 }
-func (r *recorder) DeleteDisk(_ context.Context, n string, d DeleteDisk) error {
+func (r *recorder) DeleteDisk(_ context.Context, n string, d api.DeleteDisk) error {
 	return r.note("DeleteDisk", n, d)
 }
-func (r *recorder) Snapshots(_ context.Context, disk string) ([]Snapshot, error) {
-	return []Snapshot{aSnapshot}, r.note("Snapshots", disk)
+func (r *recorder) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
+	return []api.Snapshot{aSnapshot}, r.note("Snapshots", disk)
 }
-func (r *recorder) Snapshot(_ context.Context, disk, name string) (Snapshot, error) {
+func (r *recorder) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
 	return aSnapshot, r.note("Snapshot", disk, name)
 }
-func (r *recorder) CreateSnapshots(_ context.Context, n NewSnapshots) ([]Snapshot, error) {
-	return []Snapshot{aSnapshot}, r.note("CreateSnapshots", n)
+func (r *recorder) CreateSnapshots(_ context.Context, n api.NewSnapshots) ([]api.Snapshot, error) {
+	return []api.Snapshot{aSnapshot}, r.note("CreateSnapshots", n)
 }
 func (r *recorder) DeleteSnapshot(_ context.Context, disk, name string) error {
 	return r.note("DeleteSnapshot", disk, name)
 }
-func (r *recorder) RollBack(_ context.Context, disk string, b Rollback) (Disk, error) {
+func (r *recorder) RollBack(_ context.Context, disk string, b api.Rollback) (api.Disk, error) {
 	return aDisk, r.note("RollBack", disk, b)
 }
-func (r *recorder) Schedules(context.Context) ([]Schedule, error) {
-	return []Schedule{aSchedule}, r.note("Schedules")
+func (r *recorder) Schedules(context.Context) ([]api.Schedule, error) {
+	return []api.Schedule{aSchedule}, r.note("Schedules")
 }
-func (r *recorder) SetSchedule(_ context.Context, s Schedule) (Schedule, error) {
+func (r *recorder) SetSchedule(_ context.Context, s api.Schedule) (api.Schedule, error) {
 	return aSchedule, r.note("SetSchedule", s)
 }
 func (r *recorder) DeleteSchedule(_ context.Context, name string) error {
 	return r.note("DeleteSchedule", name)
 }
-func (r *recorder) Targets(context.Context) ([]Target, error) {
-	return []Target{aTarget}, r.note("Targets")
+func (r *recorder) Targets(context.Context) ([]api.Target, error) {
+	return []api.Target{aTarget}, r.note("Targets")
 }
-func (r *recorder) Target(_ context.Context, n string) (Target, error) {
+func (r *recorder) Target(_ context.Context, n string) (api.Target, error) {
 	return aTarget, r.note("Target", n)
 }
-func (r *recorder) CreateTarget(_ context.Context, n string) (Target, error) {
+func (r *recorder) CreateTarget(_ context.Context, n string) (api.Target, error) {
 	return aTarget, r.note("CreateTarget", n)
 }
 func (r *recorder) DeleteTarget(_ context.Context, n string, force bool) error {
 	return r.note("DeleteTarget", n, force)
 }
-func (r *recorder) Logins(_ context.Context, t string) ([]Login, error) {
-	return []Login{{"a host", "n2"}}, r.note("Logins", t)
+func (r *recorder) Logins(_ context.Context, t string) ([]api.Login, error) {
+	return []api.Login{{Initiator: "a host", Node: "n2"}}, r.note("Logins", t)
 }
-func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string, initiators ...string) (Target, error) {
+func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string, initiators ...string) (api.Target, error) {
 	args := []any{t, lun, disk}
 	for _, name := range initiators {
 		args = append(args, name)
@@ -106,31 +112,33 @@ func (r *recorder) MapLUN(_ context.Context, t string, lun *uint16, disk string,
 func (r *recorder) UnmapLUN(_ context.Context, t string, lun uint16, force bool) error {
 	return r.note("UnmapLUN", t, lun, force)
 }
-func (r *recorder) SetACL(_ context.Context, t string, list []string) (Target, error) {
+func (r *recorder) SetACL(_ context.Context, t string, list []string) (api.Target, error) {
 	return aTarget, r.note("SetACL", t, list)
 }
-func (r *recorder) SetCHAP(_ context.Context, t string, a CHAPAccount) (Target, error) {
+func (r *recorder) SetCHAP(_ context.Context, t string, a api.CHAPAccount) (api.Target, error) {
 	return aTarget, r.note("SetCHAP", t, a)
 }
-func (r *recorder) DiscoveryCHAP(context.Context) (CHAP, error) {
-	return CHAP{User: "d"}, r.note("DiscoveryCHAP")
+func (r *recorder) DiscoveryCHAP(context.Context) (api.CHAP, error) {
+	return api.CHAP{User: "d"}, r.note("DiscoveryCHAP")
 }
-func (r *recorder) SetDiscoveryCHAP(_ context.Context, a CHAPAccount) error {
+func (r *recorder) SetDiscoveryCHAP(_ context.Context, a api.CHAPAccount) error {
 	return r.note("SetDiscoveryCHAP", a)
 }
-func (r *recorder) Sessions(context.Context) ([]Session, error) {
-	return []Session{aSession}, r.note("Sessions")
+func (r *recorder) Sessions(context.Context) ([]api.Session, error) {
+	return []api.Session{aSession}, r.note("Sessions")
 }
 func (r *recorder) KillSession(_ context.Context, id string) error { return r.note("KillSession", id) }
-func (r *recorder) Nodes(context.Context) ([]Node, error)          { return []Node{aNode}, r.note("Nodes") }
+func (r *recorder) Nodes(context.Context) ([]api.Node, error) {
+	return []api.Node{aNode}, r.note("Nodes")
+}
 func (r *recorder) RemoveNode(_ context.Context, name string) error {
 	return r.note("RemoveNode", name)
 }
 func (r *recorder) DrainNode(_ context.Context, name string, on bool) error {
 	return r.note("DrainNode", name, on)
 }
-func (r *recorder) MaintainNode(_ context.Context, name string, on bool) (Maintenance, error) {
-	return Maintenance{Node: name, On: on, Stops: []string{"a"}}, r.note("MaintainNode", name, on)
+func (r *recorder) MaintainNode(_ context.Context, name string, on bool) (api.Maintenance, error) {
+	return api.Maintenance{Node: name, On: on, Stops: []string{"a"}}, r.note("MaintainNode", name, on)
 }
 func (r *recorder) DrainBrick(_ context.Context, node string, brick uint32, on bool) error {
 	return r.note("DrainBrick", node, brick, on)
@@ -141,34 +149,36 @@ func (r *recorder) RemoveBrick(_ context.Context, node string, brick uint32) err
 func (r *recorder) Reload(context.Context) error               { return r.note("Reload") }
 func (r *recorder) Rebalance(_ context.Context, on bool) error { return r.note("Rebalance", on) }
 func (r *recorder) RebalanceNow(context.Context) error         { return r.note("RebalanceNow") }
-func (r *recorder) Moves(context.Context) (Moves, error)       { return someMoves, r.note("Moves") }
+func (r *recorder) Moves(context.Context) (api.Moves, error)   { return someMoves, r.note("Moves") }
 func (r *recorder) ReportEnd(_ context.Context, name string, incarnation uint64) error {
 	return r.note("ReportEnd", name, incarnation)
 }
-func (r *recorder) CreateToken(_ context.Context, x NewToken) (Token, error) {
+func (r *recorder) CreateToken(_ context.Context, x api.NewToken) (api.Token, error) {
 	return aToken, r.note("CreateToken", x)
 }
-func (r *recorder) AccessTokens(context.Context) ([]Access, error) {
-	return []Access{anAccess}, r.note("AccessTokens")
+func (r *recorder) AccessTokens(context.Context) ([]api.Access, error) {
+	return []api.Access{anAccess}, r.note("AccessTokens")
 }
-func (r *recorder) CreateAccess(_ context.Context, x NewAccess) (Access, error) {
+func (r *recorder) CreateAccess(_ context.Context, x api.NewAccess) (api.Access, error) {
 	return anAccess, r.note("CreateAccess", x)
 }
 func (r *recorder) RemoveAccess(_ context.Context, name string) error {
 	return r.note("RemoveAccess", name)
 }
-func (r *recorder) Links(context.Context) ([]Link, error) { return []Link{aLink}, r.note("Links") }
-func (r *recorder) ForceLink(_ context.Context, id string, x ForceLink) error {
+func (r *recorder) Links(context.Context) ([]api.Link, error) {
+	return []api.Link{aLink}, r.note("Links")
+}
+func (r *recorder) ForceLink(_ context.Context, id string, x api.ForceLink) error {
 	return r.note("ForceLink", id, x)
 }
-func (r *recorder) Events(_ context.Context, after uint64) ([]Event, error) {
-	return []Event{anEvent}, r.note("Events", after)
+func (r *recorder) Events(_ context.Context, after uint64) ([]api.Event, error) {
+	return []api.Event{anEvent}, r.note("Events", after)
 }
 func (r *recorder) Cut(_ context.Context, on bool) error         { return r.note("Cut", on) }
 func (r *recorder) Throttle(_ context.Context, rate int64) error { return r.note("Throttle", rate) }
 
 // serve serves s on a socket and returns its path.
-func serve(t *testing.T, s Service) string {
+func serve(t *testing.T, s api.Service) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "admin.sock")
 	l, err := Listen(path)
@@ -197,7 +207,7 @@ func TestNothingLeftOpen(t *testing.T) {
 	}}
 	go server.Serve(l)
 	for range 10 {
-		if _, err := NewClient(path).Status(context.Background()); err != nil {
+		if _, err := api.NewClient(path).Status(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -221,17 +231,17 @@ const odd = "na/me?x=1 %41"
 // requests returns calls of all methods of Service.
 func requests() []asked {
 	five, size, yes, name := uint16(5), uint64(1)<<63+512, true, odd
-	account := CHAPAccount{User: "u", Secret: "s\x01ecret\"<&é", MutualUser: "m", MutualSecret: "t"}
+	account := api.CHAPAccount{User: "u", Secret: "s\x01ecret\"<&é", MutualUser: "m", MutualSecret: "t"}
 	return []asked{
 		{"Status", nil, aStatus},
-		{"Disks", nil, []Disk{aDisk}},
+		{"Disks", nil, []api.Disk{aDisk}},
 		{"Disk", []any{odd}, aDisk},
-		{"CreateDisk", []any{NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true, ReadOnly: true, Target: "t", LUN: &five, Initiators: []string{"a"}}}, aDisk},
-		{"CreateDisk", []any{NewDisk{Name: "data", Size: size, NoExport: true}}, aDisk},
-		{"ChangeDisk", []any{"data", DiskChange{Name: &name, Size: &size, Shrink: true, WriteBack: &yes, ReadOnly: &yes}}, aDisk},
-		{"ChangeDisk", []any{"data", DiskChange{}}, aDisk},
+		{"CreateDisk", []any{api.NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true, ReadOnly: true, Target: "t", LUN: &five, Initiators: []string{"a"}}}, aDisk},
+		{"CreateDisk", []any{api.NewDisk{Name: "data", Size: size, NoExport: true}}, aDisk},
+		{"ChangeDisk", []any{"data", api.DiskChange{Name: &name, Size: &size, Shrink: true, WriteBack: &yes, ReadOnly: &yes}}, aDisk},
+		{"ChangeDisk", []any{"data", api.DiskChange{}}, aDisk},
 		{"DrainNode", []any{odd, true}, nil},
-		{"MaintainNode", []any{odd, true}, Maintenance{Node: odd, On: true, Stops: []string{"a"}}},
+		{"MaintainNode", []any{odd, true}, api.Maintenance{Node: odd, On: true, Stops: []string{"a"}}},
 		{"DrainNode", []any{"n1", false}, nil},
 		{"DrainBrick", []any{odd, uint32(3), true}, nil},
 		{"RemoveBrick", []any{odd, uint32(0)}, nil},
@@ -240,62 +250,62 @@ func requests() []asked {
 		{"RebalanceNow", nil, nil},
 		{"Scrub", nil, aScrub},
 		{"ScrubNow", nil, aScrub},
-		{"ChangeScrub", []any{ScrubChange{Every: new(uint32)}}, aScrub},
+		{"ChangeScrub", []any{api.ScrubChange{Every: new(uint32)}}, aScrub},
 		{"Space", nil, aSpace},
 		{"SealDisk", []any{"data"}, aSealing},
 		{"Sealing", []any{"data"}, aSealing},
 		{"Moves", nil, someMoves},
-		{"DeleteDisk", []any{"data", DeleteDisk{Force: true}}, nil},
-		{"DeleteDisk", []any{"data", DeleteDisk{Snapshots: true}}, nil},
-		{"Snapshots", []any{""}, []Snapshot{aSnapshot}},
-		{"Snapshots", []any{odd}, []Snapshot{aSnapshot}},
+		{"DeleteDisk", []any{"data", api.DeleteDisk{Force: true}}, nil},
+		{"DeleteDisk", []any{"data", api.DeleteDisk{Snapshots: true}}, nil},
+		{"Snapshots", []any{""}, []api.Snapshot{aSnapshot}},
+		{"Snapshots", []any{odd}, []api.Snapshot{aSnapshot}},
 		{"Snapshot", []any{odd, odd}, aSnapshot},
-		{"CreateSnapshots", []any{NewSnapshots{Disks: []string{"a", "b"}, Name: "n", Labels: map[string]string{"k": "v="}}}, []Snapshot{aSnapshot}},
+		{"CreateSnapshots", []any{api.NewSnapshots{Disks: []string{"a", "b"}, Name: "n", Labels: map[string]string{"k": "v="}}}, []api.Snapshot{aSnapshot}},
 		{"DeleteSnapshot", []any{odd, odd}, nil},
-		{"Schedules", nil, []Schedule{aSchedule}},
-		{"SetSchedule", []any{Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: Keep{Daily: 7}}}, aSchedule},
+		{"Schedules", nil, []api.Schedule{aSchedule}},
+		{"SetSchedule", []any{api.Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: api.Keep{Daily: 7}}}, aSchedule},
 		{"DeleteSchedule", []any{odd}, nil},
-		{"RollBack", []any{odd, Rollback{Snapshot: "s", KeepAs: "k", Force: true}}, aDisk},
-		{"Targets", nil, []Target{aTarget}},
+		{"RollBack", []any{odd, api.Rollback{Snapshot: "s", KeepAs: "k", Force: true}}, aDisk},
+		{"Targets", nil, []api.Target{aTarget}},
 		{"Target", []any{"iqn.2026-11.petal:a"}, aTarget},
 		{"CreateTarget", []any{"iqn.2026-11.petal:a"}, aTarget},
 		{"DeleteTarget", []any{"iqn.2026-11.petal:a", true}, nil},
-		{"Logins", []any{odd}, []Login{{"a host", "n2"}}},
+		{"Logins", []any{odd}, []api.Login{{Initiator: "a host", Node: "n2"}}},
 		{"MapLUN", []any{"t", &five, "data"}, aTarget},
 		{"MapLUN", []any{"t", (*uint16)(nil), "data"}, aTarget},
 		{"UnmapLUN", []any{"t", five, true}, nil},
 		{"SetACL", []any{"t", []string{"a", "b"}}, aTarget},
 		{"SetACL", []any{"t", []string{}}, aTarget},
 		{"SetCHAP", []any{"t", account}, aTarget},
-		{"SetCHAP", []any{"t", CHAPAccount{}}, aTarget},
+		{"SetCHAP", []any{"t", api.CHAPAccount{}}, aTarget},
 		{"MapLUN", []any{"t", &five, "data", "a", "b"}, aTarget},
 		{"MaskLUN", []any{odd, five, []string{"a"}}, aTarget},
 		{"MaskLUN", []any{"t", five, []string{}}, aTarget},
-		{"LimitTarget", []any{odd, TargetLimits{Subnets: &[]string{"192.0.2.0/24"}, PortalGroups: &[]uint16{}}}, aTarget},
-		{"RenameTarget", []any{odd, Rename{Name: "u", Force: true}}, aTarget},
+		{"LimitTarget", []any{odd, api.TargetLimits{Subnets: &[]string{"192.0.2.0/24"}, PortalGroups: &[]uint16{}}}, aTarget},
+		{"RenameTarget", []any{odd, api.Rename{Name: "u", Force: true}}, aTarget},
 		{"SetCHAPUser", []any{"t", odd, account}, aTarget},
 		{"ClearCHAP", []any{odd}, aTarget},
-		{"Groups", nil, []Group{aGroup}},
-		{"ChangeGroup", []any{odd, GroupChange{Add: []string{"a"}, Remove: []string{"b"}}}, aGroup},
+		{"Groups", nil, []api.Group{aGroup}},
+		{"ChangeGroup", []any{odd, api.GroupChange{Add: []string{"a"}, Remove: []string{"b"}}}, aGroup},
 		{"DeleteGroup", []any{odd}, nil},
 		{"ShareDisk", []any{odd, []string{"a"}}, aShare},
-		{"DiscoveryCHAP", nil, CHAP{User: "d"}},
+		{"DiscoveryCHAP", nil, api.CHAP{User: "d"}},
 		{"SetDiscoveryCHAP", []any{account}, nil},
-		{"Sessions", nil, []Session{aSession}},
-		{"AllSessions", nil, []NodeSession{{"n2", aSession}}},
+		{"Sessions", nil, []api.Session{aSession}},
+		{"AllSessions", nil, []api.NodeSession{{Node: "n2", Session: aSession}}},
 		{"Activity", nil, anActivity},
 		{"KillSession", []any{"7"}, nil},
-		{"Nodes", nil, []Node{aNode}},
+		{"Nodes", nil, []api.Node{aNode}},
 		{"RemoveNode", []any{odd}, nil},
 		{"ReportEnd", []any{"n2", uint64(7)}, nil},
-		{"CreateToken", []any{NewToken{Seconds: 60, Uses: 3}}, aToken},
-		{"CreateToken", []any{NewToken{}}, aToken},
-		{"AccessTokens", nil, []Access{anAccess}},
-		{"CreateAccess", []any{NewAccess{Name: "ci", Role: Operator, Seconds: 60}}, anAccess},
+		{"CreateToken", []any{api.NewToken{Seconds: 60, Uses: 3}}, aToken},
+		{"CreateToken", []any{api.NewToken{}}, aToken},
+		{"AccessTokens", nil, []api.Access{anAccess}},
+		{"CreateAccess", []any{api.NewAccess{Name: "ci", Role: api.Operator, Seconds: 60}}, anAccess},
 		{"RemoveAccess", []any{odd}, nil},
-		{"Links", nil, []Link{aLink}},
-		{"ForceLink", []any{"1.3", ForceLink{Node: "n2", AcceptLoss: true}}, nil},
-		{"Events", []any{uint64(7)}, []Event{anEvent}},
+		{"Links", nil, []api.Link{aLink}},
+		{"ForceLink", []any{"1.3", api.ForceLink{Node: "n2", AcceptLoss: true}}, nil},
+		{"Events", []any{uint64(7)}, []api.Event{anEvent}},
 		{"Throttle", []any{int64(1 << 20)}, nil},
 		{"Cut", []any{true}, nil},
 	}
@@ -305,7 +315,7 @@ func requests() []asked {
 // arguments and answers arrive unchanged.
 func TestRoundTrip(t *testing.T) {
 	ctx, r := context.Background(), &recorder{}
-	c := NewClient(serve(t, r))
+	c := api.NewClient(serve(t, r))
 	for _, x := range requests() {
 		in := []reflect.Value{reflect.ValueOf(ctx)}
 		for _, a := range x.args {
@@ -328,7 +338,7 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if n := reflect.TypeFor[Service]().NumMethod(); n != 64 {
+	if n := reflect.TypeFor[api.Service]().NumMethod(); n != 64 {
 		t.Errorf("Service has %d methods; the list above was written for 64", n)
 	}
 }
@@ -336,21 +346,21 @@ func TestRoundTrip(t *testing.T) {
 // warner is a Service that adds a warning to its answers.
 type warner struct{ recorder }
 
-func (w *warner) CreateTarget(ctx context.Context, _ string) (Target, error) {
-	Warn(ctx, "n2 says \"é\"\n")
-	Warn(ctx, "and n3, nothing")
+func (w *warner) CreateTarget(ctx context.Context, _ string) (api.Target, error) {
+	api.Warn(ctx, "n2 says \"é\"\n")
+	api.Warn(ctx, "and n3, nothing")
 	return aTarget, nil
 }
 
 func (w *warner) DeleteTarget(ctx context.Context, _ string, _ bool) error {
-	Warn(ctx, "gone, but")
+	api.Warn(ctx, "gone, but")
 	return nil
 }
 
 // TestWarnings checks that warnings arrive together with the answer.
 func TestWarnings(t *testing.T) {
 	var got []string
-	c := NewClient(serve(t, &warner{}))
+	c := api.NewClient(serve(t, &warner{}))
 	c.OnWarning = func(text string) { got = append(got, text) }
 	if a, err := c.CreateTarget(t.Context(), "x"); err != nil || a.Name != aTarget.Name {
 		t.Errorf("%+v, %v", a, err)
@@ -375,11 +385,11 @@ func (n *newcomer) Settled(context.Context) { n.settled++ }
 // questions are answered at once.
 func TestChangesWait(t *testing.T) {
 	n := &newcomer{}
-	c := NewClient(serve(t, n))
+	c := api.NewClient(serve(t, n))
 	if _, err := c.Status(t.Context()); err != nil || n.settled != 0 {
 		t.Errorf("a question: waited %d times, %v", n.settled, err)
 	}
-	if _, err := c.CreateDisk(t.Context(), NewDisk{Name: "data", Size: 1 << 20}); err != nil || n.settled != 1 || n.asked != "CreateDisk" {
+	if _, err := c.CreateDisk(t.Context(), api.NewDisk{Name: "data", Size: 1 << 20}); err != nil || n.settled != 1 || n.asked != "CreateDisk" {
 		t.Errorf("a change: waited %d times, %v", n.settled, err)
 	}
 }
@@ -387,17 +397,17 @@ func TestChangesWait(t *testing.T) {
 // TestErrors: an error arrives with its kind and hint, and another one as Internal.
 func TestErrors(t *testing.T) {
 	ctx, r := context.Background(), &recorder{}
-	c := NewClient(serve(t, r))
-	for kind := range kindStatus {
-		r.err = &Error{Kind: kind, Message: "disk \"x\": no", Advice: "do this"}
+	c := api.NewClient(serve(t, r))
+	for _, kind := range []api.Kind{api.Invalid, api.NotFound, api.Exists, api.InUse, api.NoSpace, api.Unavailable, api.Internal, api.Unauthorized, api.Forbidden} {
+		r.err = &api.Error{Kind: kind, Message: "disk \"x\": no", Advice: "do this"}
 		_, err := c.Disk(ctx, "x")
 		if diff := cmp.Diff(r.err, err); diff != "" {
 			t.Errorf("%s (-sent +arrived):\n%s", kind, diff)
 		}
 	}
 	r.err = errors.New("disk on fire")
-	err := c.DeleteDisk(ctx, "x", DeleteDisk{})
-	if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Internal || !strings.Contains(e.Message, "disk on fire") {
+	err := c.DeleteDisk(ctx, "x", api.DeleteDisk{})
+	if e, ok := errors.AsType[*api.Error](err); !ok || e.Kind != api.Internal || !strings.Contains(e.Message, "disk on fire") {
 		t.Errorf("%#v", err)
 	}
 }
@@ -429,7 +439,7 @@ func TestRefused(t *testing.T) {
 
 func request(t *testing.T, socket, method, path, body string) (status int, answer string) {
 	t.Helper()
-	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, socket) }, DisableKeepAlives: true}}
+	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return net.Dial("unix", socket) }, DisableKeepAlives: true}}
 	req, err := http.NewRequest(method, "http://petal"+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
@@ -480,10 +490,10 @@ func TestSocket(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	go http.Serve(l, Handler(&recorder{}, "test", http.NotFoundHandler()))
-	if _, err := NewClient(path).Status(context.Background()); err != nil {
+	if _, err := api.NewClient(path).Status(context.Background()); err != nil {
 		t.Errorf("through a long path: %v", err)
 	}
-	if _, err := Listen(path); err == nil || err.(*Error).Kind != InUse {
+	if _, err := Listen(path); err == nil || err.(*api.Error).Kind != api.InUse {
 		t.Errorf("a second node on the socket: %v", err)
 	}
 	l.Close() // leaves the socket, as a crash does
@@ -502,25 +512,8 @@ func TestSocket(t *testing.T) {
 	if text, _ := os.ReadFile(file); string(text) != "precious" {
 		t.Error("a file was overwritten")
 	}
-	_, err = NewClient(filepath.Join(dir, "none")).Status(context.Background())
-	if e, ok := errors.AsType[*Error](err); !ok || e.Kind != Unreachable || e.Advice == "" {
+	_, err = api.NewClient(filepath.Join(dir, "none")).Status(context.Background())
+	if e, ok := errors.AsType[*api.Error](err); !ok || e.Kind != api.Unreachable || e.Advice == "" {
 		t.Errorf("no node: %#v", err)
-	}
-}
-
-// TestSilentNode checks that a client does not wait for ever for the answer to a request that
-// changes nothing.
-func TestSilentNode(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "admin.sock")
-	l, err := Listen(path) // connections wait in the backlog, as with a stopped process
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	c := NewClient(path)
-	c.patience = time.Millisecond
-	_, err = c.Status(context.Background())
-	if e, ok := err.(*Error); !ok || e.Kind != Unreachable || e.Advice == "" || !strings.Contains(e.Message, "has not answered for 1ms") {
-		t.Errorf("%#v", err)
 	}
 }

@@ -1,0 +1,87 @@
+// Package protocol holds the details that the API's client and its server must agree on, but that
+// users of the client do not need: header names, timeouts, small request bodies, and the rule that
+// marks a field as secret. It imports only the standard library.
+package protocol
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+)
+
+// Names used in requests and responses.
+const (
+	// QuorumHeader is "no" in the responses of a node that has no quorum.
+	QuorumHeader = "Petal-Quorum"
+	// WarningHeader carries one warning, quoted as in Go so that it is ASCII.
+	WarningHeader = "Petal-Warning"
+	// ErrorTrailer follows a download that failed midway. It carries an api.Error as JSON, quoted as in Go.
+	ErrorTrailer = "Petal-Error"
+	// StreamType is the content type of a snapshot stream.
+	StreamType = "application/vnd.petal.stream"
+	// ContentsPath ends the path for downloading and uploading a disk's contents.
+	ContentsPath = "/contents"
+)
+
+// Limits that both sides apply.
+const (
+	MaxText    = 1024 // bytes of one value in a request
+	MaxMessage = 2048 // bytes of a message, a hint or a warning
+
+	// Timeout is how long a client waits for the response to a read-only request. A node needs much
+	// less, even without a quorum.
+	Timeout = 10 * time.Second
+	// IdleTimeout is how long each side of a transfer waits for the other side's next bytes.
+	IdleTimeout = 5 * time.Minute
+)
+
+// Context keys.
+type (
+	// WarningsKey is the key of the *[]string that collects the warnings of a request.
+	WarningsKey struct{}
+	// DashboardKey marks a request that the dashboard has sent from within the node's process.
+	DashboardKey struct{}
+)
+
+// Request bodies that the client's methods take as separate arguments. The type names are the
+// schema names in /openapi.json, so they must not change.
+type (
+	MapBody struct {
+		Disk       string   `json:"disk"`
+		LUN        *uint16  `json:"lun,omitempty" maximum:"255"`
+		Initiators []string `json:"initiators,omitempty" doc:"initiators and groups that see the LUN; default: all that may log in"`
+	}
+	NameBody struct {
+		Name string `json:"name"`
+	}
+	EndBody struct {
+		Incarnation uint64 `json:"incarnation" minimum:"1"`
+	}
+	OnBody struct {
+		On bool `json:"on"`
+	}
+	ThrottleBody struct {
+		Rate int64 `json:"rate" minimum:"1048576" doc:"bytes per second"`
+	}
+	AclBody struct {
+		Initiators []string `json:"initiators"`
+	}
+	HostsBody struct {
+		Initiators []string `json:"initiators" maxItems:"1024" nullable:"false" doc:"initiators and groups"`
+	}
+)
+
+// ShortPath returns a path to the same socket that fits into a Unix socket address, which holds at
+// most 107 bytes. On Linux it reaches a long path through an open directory, which release closes.
+func ShortPath(path string) (short string, release func(), err error) {
+	if len(path) < 100 || runtime.GOOS != "linux" {
+		return path, func() {}, nil
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return "", nil, err
+	}
+	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)), func() { dir.Close() }, nil
+}

@@ -1,0 +1,72 @@
+package protocol
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// IsSecret reports whether a field of that name holds a secret. The name is all that marks a field
+// as secret, and with it every operation that takes the field.
+func IsSecret(field string) bool {
+	field = strings.ToLower(field)
+	return strings.Contains(field, "secret") || strings.Contains(field, "password") || strings.HasSuffix(field, "token")
+}
+
+// TakesSecrets reports whether a type of request has a secret field at any depth.
+func TakesSecrets(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map:
+		return TakesSecrets(t.Elem())
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if (f.IsExported() || f.Anonymous) && (IsSecret(f.Name) || TakesSecrets(f.Type)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// TreeOf returns a struct as the tree of its JSON encoding, or nil if it has none.
+func TreeOf(v any) (tree map[string]any) {
+	text, err := json.Marshal(v)
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	if err != nil || d.Decode(&tree) != nil {
+		return nil
+	}
+	return tree
+}
+
+// Field is a text in the body of a request.
+type Field struct {
+	Place  string // such as "<disks[2]>"
+	Value  string
+	Secret bool
+}
+
+// FieldsOf lists the non-empty strings in a body that TreeOf has returned.
+func FieldsOf(tree any) []Field { return fieldsOf(tree, "", false) }
+
+func fieldsOf(tree any, place string, secret bool) (out []Field) {
+	switch tree := tree.(type) {
+	case string:
+		if tree != "" {
+			out = append(out, Field{"<" + place + ">", tree, secret})
+		}
+	case []any:
+		for i, entry := range tree {
+			out = append(out, fieldsOf(entry, fmt.Sprintf("%s[%d]", place, i), secret)...)
+		}
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(tree)) {
+			out = append(out, fieldsOf(tree[key], strings.TrimPrefix(place+"."+key, "."), secret || IsSecret(key))...)
+		}
+	}
+	return out
+}

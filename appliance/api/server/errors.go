@@ -1,0 +1,121 @@
+package server
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/validation"
+
+	"petal/appliance/api"
+)
+
+// bounded returns a copy that is fit to be answered and logged. See Excerpt.
+func bounded(e *api.Error) *api.Error {
+	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
+}
+
+// asError converts any error that is not nil to an *Error.
+func asError(err error) *api.Error {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e
+	}
+	out := &api.Error{Kind: api.Internal, Message: err.Error()}
+	var h interface{ Hint() string }
+	if errors.As(err, &h) {
+		out.Advice = h.Hint()
+	}
+	return out
+}
+
+const seeDescription = "GET /openapi.json describes every request"
+
+// newHumaError replaces huma's own error document, which has no hint and quotes the request.
+func newHumaError(h huma.Context, status int, message string, errs ...error) huma.StatusError {
+	if h == nil || callOf(h.Context()) == nil {
+		return huma.NewError(status, message, errs...)
+	}
+	c := callOf(h.Context())
+	return c.end(describeFaults(status, message, errs, c.secret))
+}
+
+// describeFaults lists the first faults that huma has found in a request. It quotes no value. With
+// secret it does not quote unknown keys either, because a mistake can turn a secret into a key.
+func describeFaults(status int, message string, errs []error, secret bool) *api.Error {
+	kind := api.Internal
+	switch {
+	case status == http.StatusNotFound:
+		kind = api.NotFound
+	case status >= 400 && status < 500:
+		kind = api.Invalid
+	}
+	var faults []string
+	for _, err := range errs[:min(len(errs), maxFaults)] {
+		if err != nil {
+			faults = append(faults, describeFault(err, secret))
+		}
+	}
+	if len(errs) > maxFaults {
+		faults = append(faults, fmt.Sprintf("and %d more", len(errs)-maxFaults))
+	}
+	if len(faults) > 0 {
+		message += ": " + strings.Join(slices.Compact(faults), "; ")
+	}
+	return &api.Error{Kind: kind, Message: message, Advice: seeDescription}
+}
+
+func describeFault(err error, secret bool) string {
+	fault, ok := errors.AsType[*huma.ErrorDetail](err)
+	if !ok {
+		return api.Excerpt(err.Error(), maxRefusedValue)
+	}
+	what, where := fault.Message, fault.Location
+	switch {
+	case secret && what == validation.MsgUnexpectedProperty:
+		where = "in the body; its name is not shown because the request may hold a secret"
+	case strings.HasPrefix(what, "json:"): // the decoder's message quotes the number
+		what = "a number does not fit its field"
+	case strings.HasPrefix(what, huma.ErrUnknownContentType.Error()):
+		what = "the Content-Type must be application/json"
+	}
+	return fmt.Sprintf("%s (%s)", api.Excerpt(what, maxRefusedValue), api.Excerpt(where, maxRefusedValue/2))
+}
+
+// answerError answers a request that is refused before it reaches the Service. The connection is
+// closed afterwards, because the request's body may not have been read.
+func answerError(w http.ResponseWriter, err error) {
+	e := asError(err)
+	if e.Kind == api.Unauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	text, _ := json.Marshal(e) // strings only
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)+1))
+	w.Header().Set("Connection", "close")
+	w.WriteHeader(e.GetStatus())
+	w.Write(append(text, '\n'))
+}
+
+// lingerLimit is how long the rest of a refused request is discarded.
+const lingerLimit = time.Second
+
+// lingering sends the answer of answerError at once, and then discards what the client still sends.
+// If the connection were closed first, the client could see a broken pipe instead of the answer.
+func lingering(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(w, r)
+		if r.ContentLength == 0 || w.Header().Get("Connection") != "close" {
+			return
+		}
+		if control := http.NewResponseController(w); control.Flush() == nil && control.SetReadDeadline(time.Now().Add(lingerLimit)) == nil {
+			io.Copy(io.Discard, r.Body)
+		}
+	})
+}

@@ -1,0 +1,78 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"net/http/pprof"
+	"net/netip"
+	"sync"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"petal/appliance/api"
+	"petal/appliance/api/internal/protocol"
+)
+
+var replaceErrors = sync.OnceFunc(func() {
+	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
+		return describeFaults(status, message, errs, true)
+	}
+	huma.NewErrorWithContext = newHumaError
+})
+
+// Handler serves s on an admin socket. It serves metrics under /metrics.
+func Handler(s api.Service, version string, metrics http.Handler) http.Handler {
+	mux := newMux(s, version, metrics, onSocket)
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	return lingering(fromSocket(boundBodies(withQuorum(s, auditOthers(s, mux)))))
+}
+
+// RemoteHandler serves s over the network to requests that the gate admits.
+func RemoteHandler(s api.Service, version string, metrics http.Handler, g *Authenticator) http.Handler {
+	return lingering(g.wrap(boundBodies(withQuorum(s, auditOthers(s, newMux(s, version, metrics, api.Admin))))))
+}
+
+// newMux returns the operations that a role may use.
+func newMux(s api.Service, version string, metrics http.Handler, most api.Role) *http.ServeMux {
+	replaceErrors()
+	mux := http.NewServeMux()
+	cfg := huma.DefaultConfig("petal", version)
+	cfg.DocsPath = ""     // huma's page loads scripts from the internet
+	cfg.SchemasPath = ""  // everything is in /openapi.json
+	cfg.CreateHooks = nil // no $schema links in the answers
+	cfg.Components.SecuritySchemes = map[string]*huma.SecurityScheme{tokenScheme: {Type: "http", Scheme: "bearer",
+		Description: "A token of `petal access create`, whose role is at least the one that an operation names: viewer, operator or admin. The admin socket asks for none."}}
+	r := &router{API: humago.New(mux, cfg), audited: auditorOf(s), settled: func(context.Context) {},
+		attribute: func(ctx context.Context, _ string, _ netip.Addr) context.Context { return ctx }}
+	if a, ok := s.(Attributor); ok {
+		r.attribute = a.Attribute
+	}
+	if n, ok := s.(interface{ Settled(context.Context) }); ok {
+		r.settled = n.Settled
+	}
+	for _, route := range routes(s) {
+		if includes(most, route.role) {
+			route.handler(r, route)
+		}
+	}
+	mux.Handle("GET /metrics", metrics)
+	return mux
+}
+
+func withQuorum(s api.Service, next http.Handler) http.Handler {
+	q, ok := s.(interface{ Quorum() bool })
+	if !ok {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !q.Quorum() {
+			w.Header().Set(protocol.QuorumHeader, "no")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
