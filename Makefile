@@ -21,7 +21,7 @@ SIMTIME     ?= 3m
 # Packages whose unit tests take seconds together. make quick goes through the others by a
 # few cases of the explorer, crashes of a brick against its model, and three seeds.
 QUICK       := ./placement ./journal/record ./target/iscsi ./target/login ./target/lun ./target/scsi ./target/serial ./target/session \
-               ./cluster/blocklock ./cluster/cache ./cluster/link ./cluster/qos ./cluster/slab ./cluster/times ./cluster/volume ./cluster/wire \
+               ./cluster/blocklock ./cluster/cache ./cluster/link ./cluster/phrase ./cluster/qos ./cluster/slab ./cluster/times ./cluster/volume ./cluster/wire \
                ./appliance ./appliance/api/... ./appliance/config
 # The packages that take longest come first, so that none of them is left to run alone at the end.
 LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./cluster/replica ./appliance/cli ./cluster/meta

@@ -46,6 +46,7 @@ cluster/link              > placement
 cluster/peer/pki          > placement
 cluster/peer              > cluster/peer/pki, cluster/cache, cluster/wire, cluster/slab, cluster/times, placement
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, placement
+cluster/phrase
 cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, cluster/times, cluster/wire, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
@@ -226,7 +227,7 @@ func TestImportsPointDown(t *testing.T) {
 				edges[s.pkg()] = map[string]bool{}
 			}
 			edges[s.pkg()][to] = true
-			if rules[s.pkg()] != nil && !slices.Contains(rules[s.pkg()], to) {
+			if rules[s.pkg()] != nil && !slices.Contains(rules[s.pkg()], to) && to != "cluster/phrase" { // any package may import phrase, subject to the walls
 				t.Errorf("%s imports %s: allowed are %v", s.path, to, rules[s.pkg()])
 			}
 		}
