@@ -9,6 +9,7 @@ import (
 	"go/types"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,21 +20,28 @@ var library = []string{".", "internal/protocol"}
 
 // TestStandardLibraryOnly checks that the client brings no dependencies into a program.
 func TestStandardLibraryOnly(t *testing.T) {
+	system := buildContext(t, "linux")
 	for _, dir := range library {
 		pkg, err := build.ImportDir(dir, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range pkg.Imports {
-			if _, err := standardPackage(build.Default, path); err != nil && !strings.HasSuffix(path, "/appliance/api/internal/protocol") {
+			if _, err := system.ImportDir(filepath.Join(system.GOROOT, "src", path), 0); err != nil && !strings.HasSuffix(path, "/appliance/api/internal/protocol") {
 				t.Errorf("%s imports %s, which is not in the standard library", dir, path)
 			}
 		}
 	}
 }
 
-func standardPackage(system build.Context, path string) (*build.Package, error) {
-	return system.ImportDir(filepath.Join(system.GOROOT, "src", path), 0)
+func buildContext(t *testing.T, goos string) build.Context {
+	goroot, err := exec.Command("go", "env", "GOROOT").Output() // a test built with -trimpath does not know it
+	if err != nil {
+		t.Fatal(err)
+	}
+	system := build.Default
+	system.GOROOT, system.GOOS, system.GOARCH, system.CgoEnabled = strings.TrimSpace(string(goroot)), goos, "amd64", false
+	return system
 }
 
 // TestNothingRegistered checks that importing the package adds no HTTP handlers and no flags to a
@@ -94,8 +102,7 @@ func (s *sourceImporter) check(path, dir string, withBodies bool) (*types.Packag
 // TestOtherSystems checks that the whole package is available on macOS and Windows.
 func TestOtherSystems(t *testing.T) {
 	for _, goos := range []string{"darwin", "windows"} {
-		system := build.Default
-		system.GOOS, system.GOARCH, system.CgoEnabled = goos, "amd64", false
+		system := buildContext(t, goos)
 		for _, dir := range library {
 			if pkg, err := system.ImportDir(dir, 0); err != nil || len(pkg.IgnoredGoFiles) > 0 {
 				t.Errorf("%s on %s: error %v, excluded files %v", dir, goos, err, pkg.IgnoredGoFiles)
