@@ -2,27 +2,15 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/wire"
+	"petal/cluster/query"
 	"petal/placement"
 )
-
-// askClock is the Code of an Ask whose answer is the wall clock: unix ms, i64 little-endian.
-const askClock = 190
-
-// MaxClockOffset is the greatest difference between the clocks of nodes that is not reported.
-const MaxClockOffset = 5 * time.Second
-
-func (n *Node) answerClock(from placement.NodeID, m *wire.Message) {
-	body := binary.LittleEndian.AppendUint64(nil, uint64(n.env.Wall().UnixMilli()))
-	n.net.Send(from, &wire.Message{Kind: wire.Answer, Code: askClock, Index: m.Index, Body: body})
-}
 
 // WatchClocks compares the wall clocks of the nodes every five Times.Lease until ctx ends, and records
 // those that differ as troubles. The node that runs the schedules does this for all.
@@ -45,25 +33,13 @@ func (n *Node) WatchClocks(ctx context.Context) {
 // clockOffsets returns how far the clock of each node that answers is ahead of this node's. An answer
 // that takes longer than a quarter of Times.Lease is ignored, which bounds the error.
 func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
-	limit, began := min(n.opt.Times.Lease/4, MaxClockOffset/4), n.env.Clock.Now()
+	deadline := n.env.Clock.Now() + query.ClockTimeout(n.opt.Times)
 	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
-	n.fanOut(&fanout{request: wire.Message{Kind: wire.Ask, Code: askClock}, limit: limit,
-		missing: func() (out []placement.NodeID) {
-			for _, srv := range n.State().Nodes() {
-				if _, answered := offsets[srv.ID]; !answered && n.mayReport(srv) {
-					out = append(out, srv.ID)
-				}
-			}
-			return out
-		},
-		accept: func(from placement.NodeID, body []byte) bool {
-			ok := len(body) == 8 && n.env.Clock.Now()-began <= limit
-			if ok {
-				offsets[from] = time.UnixMilli(int64(binary.LittleEndian.Uint64(body))).Sub(n.env.Wall())
-			}
-			return ok
-		},
-		done: func([]placement.NodeID) { close(done) }})
+	query.Clock.AskEach(n.ctx, n.queries, query.None{}, func(from placement.NodeID, unixMilli int64) {
+		if n.env.Clock.Now() <= deadline {
+			offsets[from] = time.UnixMilli(unixMilli).Sub(n.env.Wall())
+		}
+	}, func([]placement.NodeID) { close(done) })
 	<-done
 	return offsets
 }
@@ -74,7 +50,7 @@ func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
 func reportClocks(n *Node, offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {
-		name, limit := s.NameOf(id), MaxClockOffset
+		name, limit := s.NameOf(id), query.MaxClockOffset
 		known := s.Trouble(meta.ClockTrouble, name) != nil
 		if known {
 			limit /= 2 // so that a clock near the limit does not cause an event in every round

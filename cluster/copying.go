@@ -2,23 +2,15 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
-// Copying says how much a server has still to copy of the links that it is a member of, and how
-// much space its bricks have. All fields but Links are bytes.
-type Copying struct {
-	Links                  uint64 // of which it misses something
-	Left, Copied           uint64 // Copied since it began
-	Rate                   uint64 // a second, lately
-	Unrecoverable          uint64 // of those left, what no server has any more
-	Full                   bool   // it waits for space
-	Used, Available, Total uint64 // of its bricks, for data
-}
+// Copying describes how much a node has yet to copy.
+type Copying = query.CopyProgress
 
 // copying is this server's own.
 func (n *Node) copying() (c Copying) {
@@ -41,36 +33,9 @@ func (n *Node) copying() (c Copying) {
 // Copying asks all servers what they are copying, until ctx ends. The answer lacks servers that
 // have not answered by then, that hold no data or that run an older release.
 func (n *Node) Copying(ctx context.Context) map[placement.NodeID]Copying {
-	own, all := n.copying(), map[placement.NodeID]Copying{}
-	for from, body := range n.gather(ctx, askCopying, nil, appendCopying(nil, &own)) {
-		if c, ok := parseCopying(body); ok {
-			all[from] = c
-		}
-	}
+	all := query.Copying.AskAll(ctx, n.queries, query.None{})
+	all[n.self] = n.copying()
 	return all
-}
-
-// copyingLen is the length of an answer: the fields of Copying in their order, u64
-// little-endian. Later releases may append some.
-const copyingLen = 9 * 8
-
-func appendCopying(b []byte, c *Copying) []byte {
-	full := uint64(0)
-	if c.Full {
-		full = 1
-	}
-	for _, x := range []uint64{c.Links, c.Left, c.Copied, c.Rate, c.Unrecoverable, full, c.Used, c.Available, c.Total} {
-		b = binary.LittleEndian.AppendUint64(b, x)
-	}
-	return b
-}
-
-func parseCopying(b []byte) (c Copying, ok bool) {
-	if len(b) < copyingLen {
-		return c, false
-	}
-	at := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
-	return Copying{Links: at(0), Left: at(1), Copied: at(2), Rate: at(3), Unrecoverable: at(4), Full: at(5) != 0, Used: at(6), Available: at(7), Total: at(8)}, true
 }
 
 // DrainNode starts to move a server's data to the other servers, or stops that.

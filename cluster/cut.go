@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"petal/cluster/barrier"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
@@ -102,7 +103,7 @@ type diskCut struct {
 	between func(*diskCut) // nil: with this cut it is done
 	done    func(*meta.State, error)
 
-	barriers []*barrier
+	barriers []*barrier.Barrier
 }
 
 // byGMap returns the disks in groups that have the same placement. Those that are gone are left out.
@@ -145,11 +146,11 @@ func (c *diskCut) settle(s *meta.State) {
 // awaitBarriers waits until nothing can newly take effect that was admitted to the disks under
 // an older vver than that of s. Each group has one barrier.
 func (c *diskCut) awaitBarriers(s *meta.State, groups [][]meta.ID, done func(error)) {
-	c.barriers = make([]*barrier, len(groups))
+	c.barriers = make([]*barrier.Barrier, len(groups))
 	through := whenAll(len(groups)+1, done)
 	defer through(nil) // there may be none
 	for i, disks := range groups {
-		c.n.raiseBarrier(s, disks, c.n.opt.Times.Admission, func(b *barrier, err error) {
+		c.n.barriers.Raise(s, disks, c.n.opt.Times.Admission, func(b *barrier.Barrier, err error) {
 			c.barriers[i] = b
 			through(err)
 		})
@@ -162,11 +163,11 @@ func (c *diskCut) finish() {
 	s := c.n.State()
 	c.cmd.Versions = nil
 	for _, b := range c.barriers {
-		d := s.DiskByID(b.disk)
+		d := s.DiskByID(b.Disk)
 		if d == nil {
 			continue
 		}
-		if len(b.missingIn(s)) > 0 {
+		if len(b.Missing(s)) > 0 {
 			c.settle(s)
 			return
 		}

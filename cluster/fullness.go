@@ -5,6 +5,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/cluster/replica"
 )
 
@@ -31,12 +32,12 @@ func fullness(used, total uint64, was int) int {
 }
 
 // space returns how full the brick is for writes.
-func (b openBrick) space(s *meta.State) brickSpace {
+func (b openBrick) space(s *meta.State) query.BrickSpace {
 	used, _, total := b.Space()
 	if len(s.DataNodes()) > 1 {
 		total = replica.Shared(total)
 	}
-	return brickSpace{b.number, used, total}
+	return query.BrickSpace{Number: b.number, Used: used, Total: total}
 }
 
 // Fullest returns for each placement the threshold, in percent, that the fullest of its bricks is

@@ -4,28 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"petal/cluster/replica"
 	"petal/journal/vfs"
-	"petal/placement"
 )
-
-// FuzzLinkVers: what another server answers to a barrier is bounded, and what is
-// taken is what was said.
-func FuzzLinkVers(f *testing.F) {
-	f.Add([]byte{})
-	f.Add(appendLinkVers(nil, []replica.LinkVer{{Link: placement.LinkID{GMap: 1, Position: 2}, Ver: 3}, {Ver: 1<<64 - 1}}))
-	f.Add(make([]byte, verBytes*(versMax+1)))
-	f.Add([]byte("not a multiple"))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		links, ok := parseLinkVers(b)
-		if !ok {
-			return
-		}
-		if len(links) > versMax || !bytes.Equal(appendLinkVers(nil, links), b) {
-			t.Errorf("%d links from %d bytes", len(links), len(b))
-		}
-	})
-}
 
 // FuzzIdentity: a damaged file is told from none and from a good one.
 func FuzzIdentity(f *testing.F) {

@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"encoding/binary"
+	"context"
 	"hash/crc32"
 	"maps"
 	"sync/atomic"
@@ -9,7 +9,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/qos"
-	"petal/cluster/wire"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -87,33 +87,12 @@ func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 		alone()
 		return
 	}
-	le, missing, wait := binary.LittleEndian, []placement.NodeID{keeper}, time.Duration(0)
-	question := le.AppendUint64(le.AppendUint64(b.disk[:], uint64(amount[0])), uint64(amount[1]))
-	n.fanOut(&fanout{request: wire.Message{Kind: wire.Ask, Code: askBudget, Body: question}, limit: n.opt.Times.Renewal / 2, // it is sent once
-		missing: func() []placement.NodeID { return missing },
-		accept: func(from placement.NodeID, body []byte) bool {
-			if from != keeper || len(body) != 8 || missing == nil {
-				return false
-			}
-			missing, wait = nil, time.Duration(le.Uint64(body))
-			return true
-		},
-		done: func(silent []placement.NodeID) {
-			if len(silent) == 0 {
-				done(wait)
-				return
-			}
-			b.silent.Store(&silentKeeper{keeper, n.env.Clock.Now() + 4*n.opt.Times.Renewal})
-			alone()
-		}})
-}
-
-// budgetQuestion is the length of what budget.take asks.
-const budgetQuestion = len(meta.ID{}) + 16
-
-// answerBudget answers the question of budget.take.
-func (n *Node) answerBudget(question []byte) []byte {
-	le, disk, rest := binary.LittleEndian, meta.ID(question), question[len(meta.ID{}):]
-	amount := qos.Cost{time.Duration(le.Uint64(rest)), time.Duration(le.Uint64(rest[8:]))}
-	return le.AppendUint64(nil, uint64(n.Pacer(disk).Take(amount)))
+	query.Budget.AskOne(context.Background(), n.queries, keeper, query.Charge{Disk: b.disk, Amount: amount}, func(wait time.Duration, err error) {
+		if err == nil {
+			done(wait)
+			return
+		}
+		b.silent.Store(&silentKeeper{keeper, n.env.Clock.Now() + 4*n.opt.Times.Renewal})
+		alone()
+	})
 }

@@ -10,12 +10,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petal/cluster/barrier"
 	"petal/cluster/brick"
 	"petal/cluster/cache"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/qos"
+	"petal/cluster/query"
 	"petal/cluster/slab"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -39,7 +41,10 @@ type Node struct {
 	cache *cache.Cache
 	net   Transport // nil: alone
 	coord *volume.Coordinator
-	jobs  *job.Runner
+
+	queries  *query.Service
+	barriers *barrier.Raiser
+	jobs     *job.Runner
 
 	shares *qos.Node
 	pacers map[meta.ID]*qos.Pacer // under mu
@@ -83,7 +88,6 @@ type Node struct {
 	reservations map[meta.ID]*Reservations
 	freeing      map[placement.Key]bool // families, and nodes of them, whose space is being freed here
 	members      []Peer                 // as the transport knows them
-	fanouts      fanouts
 	changes      linkChanges
 	syncs        sharedQuery
 	refused      refusals // what logRefusal has told
@@ -177,6 +181,7 @@ func (n *Node) open() (err error) {
 		}
 	}
 	n.coord = volume.New(n.self, n.pool, n.env.Clock, n.opt.Times, n.net)
+	n.openQueries()
 	if err := n.openGroup(); err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (n *Node) applyState(s *meta.State) {
 	}
 	n.applying.Unlock()
 	n.coord.Wake()
-	n.fanouts.wake()
+	n.queries.Wake()
 	n.freeDropped(s, old)
 	n.mu.Lock()
 	watchers := n.watchers
@@ -159,7 +159,7 @@ func (n *Node) notifyLeaseWatchers() {
 	n.recordLease(now)
 	if !now {
 		n.coord.AbortAll()
-		n.fanouts.wake()
+		n.queries.Wake()
 	}
 }
 
@@ -233,18 +233,8 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 		group.Receive(from, append([]byte(nil), m.Body...))
 	case wire.Reply, wire.CancelReply, wire.MappedReply:
 		n.coord.Receive(from, m)
-	case wire.Barrier:
-		n.answerBarrier(from, m)
-	case wire.BarrierDone:
-		n.fanouts.receive(from, wire.Barrier, m)
-	case wire.Sessions:
-		n.answerSessions(from, m.Index)
-	case wire.SessionsHere:
-		n.fanouts.receive(from, wire.Sessions, m)
-	case wire.Ask:
-		n.answerAsk(from, m)
-	case wire.Answer:
-		n.fanouts.receive(from, wire.Ask, m)
+	case wire.Ask, wire.Answer, wire.Sessions, wire.SessionsHere, wire.Barrier, wire.BarrierDone:
+		n.queries.Receive(from, m)
 	case wire.Call, wire.Put, wire.Got, wire.CallDone:
 		if s := n.storage.Load(); s != nil {
 			s.shards.Receive(from, m)

@@ -2,12 +2,11 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"time"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
-	"petal/cluster/wire"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -18,24 +17,16 @@ type ParitySpace struct {
 	Estimated   bool   // some copies or places were not counted, and are taken to be like the others
 }
 
-// familyUsage is what the bricks of a server hold of a family, in bytes. An answer to askParitySpace
-// is a list of these, little-endian.
-type familyUsage struct {
-	Family                placement.Family
-	Copies, Named, Shards uint64 // Named are the sealed blocks that the copies stand for
-}
-
 // ParitySpace asks all servers, until ctx ends, what they hold of a family with parity, or of all
 // such families if it is 0. Families without data are left out.
 func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[placement.Family]ParitySpace {
-	answers := n.gather(ctx, askParitySpace, binary.LittleEndian.AppendUint32(nil, uint32(only)), n.parityUsage(only))
-	sums := map[placement.Family]familyUsage{}
-	for _, body := range answers {
-		list := make([]familyUsage, len(body)/binary.Size(familyUsage{}))
-		binary.Decode(body, binary.LittleEndian, list) // it is long enough
+	answers := query.ParitySpace.AskAll(ctx, n.queries, only)
+	answers[n.self] = n.parityUsage(only)
+	sums := map[placement.Family]query.FamilyUsage{}
+	for _, list := range answers {
 		for _, u := range list {
 			sum := sums[u.Family]
-			sums[u.Family] = familyUsage{u.Family, sum.Copies + u.Copies, sum.Named + u.Named, sum.Shards + u.Shards}
+			sums[u.Family] = query.FamilyUsage{Copies: sum.Copies + u.Copies, Named: sum.Named + u.Named, Shards: sum.Shards + u.Shards}
 		}
 	}
 	s, out := n.State(), map[placement.Family]ParitySpace{}
@@ -86,7 +77,7 @@ func counted[T any](s *meta.State, g *placement.GMap, answers map[placement.Node
 
 // parityUsage is this server's answer to askParitySpace. One frame has room for 37,000 families;
 // those beyond are told only when they are asked for alone.
-func (n *Node) parityUsage(only placement.Family) []byte {
+func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 	if n.storage.Load() == nil {
 		return nil
 	}
@@ -96,17 +87,16 @@ func (n *Node) parityUsage(only placement.Family) []byte {
 		families = s.Families()
 	}
 	usage := func(f placement.Family) uint64 { return uint64(localBricks{n}.Usage(f, 0)) }
-	var list []familyUsage
 	for _, f := range families {
 		if f == nil || f.Dropped || !s.GMap(f.GMap).Scheme.Seals() {
 			continue
 		}
-		if u := (familyUsage{f.ID, usage(f.ID), usage(f.ID.Seals()), usage(f.ID.DataShards()) + usage(f.ID.ParityShards())}); u != (familyUsage{Family: f.ID}) {
+		u := query.FamilyUsage{Family: f.ID, Copies: usage(f.ID), Named: usage(f.ID.Seals()), Shards: usage(f.ID.DataShards()) + usage(f.ID.ParityShards())}
+		if u != (query.FamilyUsage{Family: f.ID}) {
 			list = append(list, u)
 		}
 	}
-	body, _ := binary.Append(nil, binary.LittleEndian, list[:min(len(list), wire.MaxBody/binary.Size(familyUsage{}))])
-	return body
+	return list
 }
 
 // Freeze has all that a family with parity holds now sealed in the background.
@@ -117,17 +107,8 @@ func (n *Node) Freeze(ctx context.Context, f placement.Family) error {
 
 // AllSealedLinks is the sum of SealedLinks over the servers that answer until ctx ends.
 func (n *Node) AllSealedLinks(ctx context.Context, f placement.Family, frozen time.Time) (links int) {
-	question := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(nil, uint32(f)), uint64(frozen.UnixMilli()))
-	for _, body := range n.gather(ctx, askSealed, question, n.sealedAnswer(question)) {
-		if len(body) >= 4 {
-			links += int(binary.LittleEndian.Uint32(body))
-		}
+	for _, count := range query.Sealed.AskAll(ctx, n.queries, query.Freeze{Family: f, UnixMilli: frozen.UnixMilli()}) {
+		links += int(count)
 	}
-	return links
-}
-
-// sealedAnswer is this server's answer to askSealed.
-func (n *Node) sealedAnswer(question []byte) []byte {
-	f, frozenMs := binary.LittleEndian.Uint32(question), binary.LittleEndian.Uint64(question[4:])
-	return binary.LittleEndian.AppendUint32(nil, uint32(n.SealedLinks(placement.Family(f), time.UnixMilli(int64(frozenMs)))))
+	return links + n.SealedLinks(f, time.UnixMilli(frozen.UnixMilli()))
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/barrier"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -183,7 +184,7 @@ func (x *referral) propose() {
 	x.n.ProposeAsync(meta.Command(add), func(s *meta.State, err error) {
 		switch {
 		case err == nil:
-			x.n.raiseBarrier(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier, err error) { x.confirm(err) })
+			x.n.barriers.Raise(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
 		case slices.ContainsFunc([]error{meta.ErrStale, meta.ErrInUse, meta.ErrNotFound, meta.ErrInvalid}, func(refusal error) bool { return errors.Is(err, refusal) }):
 			x.decline()
 		default:

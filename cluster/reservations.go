@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"petal/cluster/barrier"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
@@ -58,7 +59,7 @@ func (r *Reservations) isBarrierDone() bool {
 
 // awaitBarrier is Node.awaitBarrier, and remembers that the barrier is complete.
 func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
-	r.node.awaitBarrier(s, r.disk, func(err error) {
+	r.node.barriers.Raise(s, []meta.ID{r.disk}, r.node.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
 		if d := s.DiskByID(r.disk); err == nil && d != nil {
 			for was := r.barrierDone.Load(); was < d.Revoked && !r.barrierDone.CompareAndSwap(was, d.Revoked); was = r.barrierDone.Load() {
 			}

@@ -1,16 +1,13 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
-	"encoding/binary"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"petal/cluster/meta"
-	"petal/cluster/wire"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -31,9 +28,6 @@ type localSessions struct {
 	mu     sync.Mutex
 	count  func() map[string]int
 	logins func(target string) []string
-	target atomic.Pointer[func(from placement.NodeID, question []byte) []byte] // see ServeTarget
-
-	reporter atomic.Pointer[Reporter] // see ServeReports
 }
 
 func (h *localSessions) get() (count func() map[string]int, logins func(string) []string) {
@@ -46,6 +40,8 @@ func (h *localSessions) get() (count func() map[string]int, logins func(string) 
 // returns how many sessions each target has here, and logins which initiators are logged in to a
 // target, each once. Neither may block. Until ServeSessions is called, the node does not answer.
 func (n *Node) ServeSessions(count func() map[string]int, logins func(target string) []string) {
+	query.Sessions.Answer(n.queries, func(query.None) map[string]int { return count() })
+	query.Logins.Answer(n.queries, logins)
 	n.sessions.mu.Lock()
 	defer n.sessions.mu.Unlock()
 	n.sessions.count, n.sessions.logins = count, logins
@@ -67,12 +63,8 @@ func (n *Node) CountSessionsAsync(done func(SessionCount, error)) {
 			return
 		}
 		c := SessionCount{At: map[placement.NodeID]map[string]int{}}
-		n.askNodes(0, wire.Message{Kind: wire.Sessions}, func(from placement.NodeID, body []byte) bool {
-			count, ok := parseSessions(body)
-			if ok {
-				c.At[from] = count
-			}
-			return ok
+		query.Sessions.AskEach(context.Background(), n.queries, query.None{}, func(from placement.NodeID, count map[string]int) {
+			c.At[from] = count
 		}, func(silent []placement.NodeID) {
 			c.Silent = silent
 			if own, _ := n.sessions.get(); own != nil {
@@ -102,16 +94,14 @@ func (n *Node) Logins(ctx context.Context, target string) (Logins, error) {
 			}
 			l := Logins{At: map[placement.NodeID][]string{}}
 			for _, srv := range s.Nodes() {
-				if srv.Kind != meta.Witness && !meta.Questions.In(srv.Release) && srv.Down.IsZero() && srv.Incarnation > 0 {
+				if srv.Kind != meta.Witness && !query.Logins.Supported(srv) && srv.Down.IsZero() && srv.Incarnation > 0 {
 					l.Silent = append(l.Silent, srv.ID)
 				}
 			}
-			n.askNodes(meta.Questions, wire.Message{Kind: wire.Ask, Code: askLogins, Body: []byte(target)}, func(from placement.NodeID, body []byte) bool {
-				names, ok := parseNames(body)
-				if ok && len(names) > 0 {
+			query.Logins.AskEach(context.Background(), n.queries, target, func(from placement.NodeID, names []string) {
+				if len(names) > 0 {
 					l.At[from] = names
 				}
-				return ok
 			}, func(silent []placement.NodeID) {
 				l.Silent = append(l.Silent, silent...)
 				if _, own := n.sessions.get(); own == nil {
@@ -163,71 +153,6 @@ func whenAll(n int, done func(error)) func(error) {
 	}
 }
 
-// answerSessions tells another server how many sessions each target has here.
-func (n *Node) answerSessions(from placement.NodeID, question uint64) {
-	own, _ := n.sessions.get()
-	if own == nil {
-		return // it asks again
-	}
-	if body, ok := appendSessions(nil, own()); ok {
-		n.net.Send(from, &wire.Message{Kind: wire.SessionsHere, Index: question, Body: body})
-	}
-}
-
 // MaxSessionTargets bounds the targets of an answer: with the longest names they
 // fit a message. A node takes no more sessions than that.
-const MaxSessionTargets = wire.MaxBody / (1 + meta.MaxTargetName + 4)
-
-// appendSessions encodes, by name, for each target: length of its name u8, name,
-// sessions u32, little-endian. It reports false if there are too many.
-func appendSessions(b []byte, count map[string]int) ([]byte, bool) {
-	if len(count) > MaxSessionTargets {
-		return nil, false
-	}
-	for _, name := range slices.SortedFunc(maps.Keys(count), cmp.Compare) {
-		if len(name) == 0 || len(name) > meta.MaxTargetName || count[name] <= 0 {
-			continue // no target has such a name
-		}
-		b = append(append(b, byte(len(name))), name...)
-		b = binary.LittleEndian.AppendUint32(b, uint32(min(count[name], 1<<31)))
-	}
-	return b, true
-}
-
-func parseSessions(b []byte) (map[string]int, bool) {
-	out, last := map[string]int{}, ""
-	for len(b) > 0 {
-		n := int(b[0])
-		if n == 0 || n > meta.MaxTargetName || len(b) < 1+n+4 || len(out) == MaxSessionTargets {
-			return nil, false
-		}
-		name, count := string(b[1:1+n]), binary.LittleEndian.Uint32(b[1+n:])
-		if name <= last || count == 0 || count > 1<<31 {
-			return nil, false
-		}
-		out[name], last, b = int(count), name, b[1+n+4:]
-	}
-	return out, true
-}
-
-// appendNames encodes names that have 1 to 255 bytes: length u8, name. It reports
-// false if they are too many for an answer.
-func appendNames(b []byte, names []string) ([]byte, bool) {
-	for _, name := range names {
-		if len(name) > 0 && len(name) <= 255 {
-			b = append(append(b, byte(len(name))), name...)
-		}
-	}
-	return b, len(b) <= wire.MaxBody
-}
-
-func parseNames(b []byte) (names []string, ok bool) {
-	for len(b) > 0 {
-		n := int(b[0])
-		if n == 0 || len(b) < 1+n {
-			return nil, false
-		}
-		names, b = append(names, string(b[1:1+n])), b[1+n:]
-	}
-	return names, true
-}
+const MaxSessionTargets = query.MaxSessionTargets

@@ -1,17 +1,12 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -71,35 +66,6 @@ func logins(names ...string) func(string) []string {
 	}
 }
 
-// TestStaleAnswers: an answer to an earlier question, to one of another kind, or one
-// that makes no sense, is none.
-func TestStaleAnswers(t *testing.T) {
-	n := &Node{self: 1}
-	n.state.Store(&meta.State{})
-	var answered []placement.NodeID
-	ended := false
-	n.fanouts.list = []*fanout{{n: n, request: wire.Message{Kind: wire.Sessions, Index: 7}, done: func([]placement.NodeID) { ended = true },
-		missing: func() []placement.NodeID { return nil },
-		accept: func(from placement.NodeID, b []byte) bool {
-			_, ok := parseSessions(b)
-			if ok {
-				answered = append(answered, from)
-			}
-			return ok
-		}}}
-	body, _ := appendSessions(nil, map[string]int{"iqn.a": 1})
-	n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 6, Body: body})
-	n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 7, Body: body[:len(body)-1]})
-	n.fanouts.receive(2, wire.Ask, &wire.Message{Index: 7, Body: body})
-	n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 7, Code: askLogins, Body: body})
-	if len(answered) > 0 || ended {
-		t.Errorf("taken from %v", answered)
-	}
-	if n.fanouts.receive(2, wire.Sessions, &wire.Message{Index: 7, Body: body}); !slices.Equal(answered, []placement.NodeID{2}) || !ended {
-		t.Errorf("the answer was not taken: %v, %t", answered, ended)
-	}
-}
-
 // TestAwaitServed: a change is known to be served everywhere when all nodes that may
 // have initiators say so. One that lives and does not is named in the end; nobody
 // waits for one that is dead.
@@ -139,34 +105,4 @@ func awaitServed(t *testing.T) {
 	if silent, took := change("iqn.2026-11.petal:c"); len(silent) > 0 || took > 3*lease {
 		t.Errorf("n2 is dead: %v after %v", silent, took)
 	}
-}
-
-// FuzzSessions: what another server says is bounded, and has one way to be said.
-func FuzzSessions(f *testing.F) {
-	most := map[string]int{}
-	for i := range MaxSessionTargets {
-		most[fmt.Sprintf("%0*d", meta.MaxTargetName, i)] = 1 + i
-	}
-	for _, count := range []map[string]int{{}, {"iqn.a": 1}, {"iqn.a": 3, "iqn.b": 1 << 31}, {strings.Repeat("x", meta.MaxTargetName): 2}, most} {
-		b, ok := appendSessions(nil, count)
-		if got, sound := parseSessions(b); !ok || !sound || !maps.Equal(got, count) || len(b) > wire.MaxBody {
-			f.Fatalf("%d targets: %d bytes, %t, %t", len(count), len(b), ok, sound)
-		}
-		f.Add(b)
-	}
-	most["one more"] = 1
-	if _, ok := appendSessions(nil, most); ok {
-		f.Error("more targets than fit a message")
-	}
-	f.Add([]byte{1, 'a', 0, 0, 0, 0})
-	f.Add([]byte{1, 'b', 1, 0, 0, 0, 1, 'a', 1, 0, 0, 0})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		count, ok := parseSessions(b)
-		if !ok {
-			return
-		}
-		if again, sound := appendSessions(nil, count); !sound || len(count) > MaxSessionTargets || !bytes.Equal(again, b) {
-			t.Errorf("%v of %x", count, b)
-		}
-	})
 }

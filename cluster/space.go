@@ -1,11 +1,11 @@
 package cluster
 
 import (
-	"encoding/binary"
+	"context"
 	"math"
 
 	"petal/cluster/meta"
-	"petal/cluster/wire"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -17,35 +17,18 @@ type Space struct {
 	Percent   uint8  // how much of the fullest of these bricks is available
 }
 
-// nodeSpace is an answer to askSpace: Held, then the bricks, little-endian.
-type nodeSpace struct {
-	Held   uint64 // bytes of the family in the server's copies, hot or sealed
-	Bricks []brickSpace
-}
-
-// brickSpace is the space of a brick, in bytes. Total is what writes can use.
-type brickSpace struct {
-	Number      uint32
-	Used, Total uint64
-}
-
 // SpaceAsync asks all servers about the space of a family, so every node gets the same figures.
 // It calls done once, after 2 Times.Lease at the latest. The bricks of a server that does not answer
 // are left out, and its copies are taken to be like the others.
 func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
-	answers := map[placement.NodeID]nodeSpace{n.self: n.ownSpace(f)}
-	question := wire.Message{Kind: wire.Ask, Code: askSpace, Body: binary.LittleEndian.AppendUint32(nil, uint32(f))}
-	n.askNodes(meta.Questions, question, func(from placement.NodeID, body []byte) bool {
-		answer, ok := parseNodeSpace(body)
-		if ok {
-			answers[from] = answer
-		}
-		return ok
+	answers := map[placement.NodeID]query.NodeSpace{n.self: n.ownSpace(f)}
+	query.Space.AskEach(context.Background(), n.queries, f, func(from placement.NodeID, answer query.NodeSpace) {
+		answers[from] = answer
 	}, func([]placement.NodeID) { done(spaceOf(n.State(), f, answers)) })
 }
 
 // spaceOf puts the answers of the servers together.
-func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]nodeSpace) Space {
+func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]query.NodeSpace) Space {
 	family := s.Family(f)
 	if family == nil {
 		return Space{}
@@ -95,7 +78,7 @@ func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 }
 
 // ownSpace is this server's answer to askSpace.
-func (n *Node) ownSpace(f placement.Family) (answer nodeSpace) {
+func (n *Node) ownSpace(f placement.Family) (answer query.NodeSpace) {
 	st := n.storage.Load()
 	if st == nil {
 		return answer
@@ -107,19 +90,4 @@ func (n *Node) ownSpace(f placement.Family) (answer nodeSpace) {
 		}
 	}
 	return answer
-}
-
-func (x nodeSpace) encode() []byte {
-	body, _ := binary.Append(binary.LittleEndian.AppendUint64(nil, x.Held), binary.LittleEndian, x.Bricks) // the size is fixed
-	return body
-}
-
-func parseNodeSpace(body []byte) (x nodeSpace, ok bool) {
-	size := binary.Size(brickSpace{})
-	if len(body) < 8 || (len(body)-8)%size != 0 {
-		return x, false
-	}
-	x = nodeSpace{binary.LittleEndian.Uint64(body), make([]brickSpace, (len(body)-8)/size)}
-	_, err := binary.Decode(body[8:], binary.LittleEndian, x.Bricks)
-	return x, err == nil
 }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
 	"syscall"
 	"testing"
@@ -70,16 +69,6 @@ func TestSpace(t *testing.T) {
 		c.kill(1)
 		if got := spaceAt(t, n, f); got.Available != 0 || got.Used < written/10*9 || got.Used > written/10*11 {
 			t.Errorf("without a node: %+v", got)
-		}
-	})
-}
-
-func FuzzServerSpace(f *testing.F) {
-	f.Add(nodeSpace{7, []brickSpace{{0, 1, 2}, {3, 4, 5}}}.encode())
-	f.Add(nodeSpace{}.encode())
-	f.Fuzz(func(t *testing.T, body []byte) {
-		if x, ok := parseNodeSpace(body); ok && !bytes.Equal(x.encode(), body) {
-			t.Errorf("% x is read as %+v", body, x)
 		}
 	})
 }

@@ -1,0 +1,125 @@
+package query
+
+import (
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/qos"
+	"petal/cluster/times"
+	"petal/cluster/wire"
+	"petal/placement"
+)
+
+// MaxClockOffset is the largest difference between the clocks of nodes that is not reported.
+const MaxClockOffset = 5 * time.Second
+
+// twoLeases is long enough for the cluster to notice that a node has died.
+func twoLeases(t times.Times) time.Duration { return 2 * t.Lease }
+
+// ClockTimeout is the timeout of Clock. It bounds the error of a measurement.
+func ClockTimeout(t times.Times) time.Duration { return min(t.Lease/4, MaxClockOffset/4) }
+
+// The questions.
+var (
+	// Sessions asks how many sessions each target has. It is older than wire.Ask and has its own kind of message.
+	Sessions = Question[None, map[string]int]{kind: wire.Sessions, timeout: twoLeases,
+		argument: extensible[None](), answer: codec[map[string]int]{encodeSessions, decodeSessions}}
+
+	// Served is answered once the node serves hosts the cluster state with the given index.
+	Served = Question[uint64, None]{kind: wire.Ask, code: 1, feature: meta.Questions, timeout: twoLeases,
+		argument: fixed[uint64](), answer: extensible[None]()}
+
+	// Logins asks which initiators are logged in to the named target.
+	Logins = Question[string, []string]{kind: wire.Ask, code: 2, feature: meta.Questions, timeout: twoLeases,
+		argument: raw[string](), answer: codec[[]string]{encodeNames, decodeNames}}
+
+	// Copying asks how much a node has yet to copy.
+	Copying = Question[None, CopyProgress]{kind: wire.Ask, code: 3, feature: meta.Questions, timeout: twoLeases,
+		argument: extensible[None](), answer: extensible[CopyProgress]()}
+
+	// ParitySpace asks what a node holds of a family with parity, or of all such families if the argument is 0.
+	ParitySpace = Question[placement.Family, []FamilyUsage]{kind: wire.Ask, code: 4, feature: meta.Questions, timeout: twoLeases,
+		argument: fixed[placement.Family](), answer: list[FamilyUsage]()}
+
+	// Sealed asks in how many of the links that a node leads a family has been sealed since a freeze.
+	Sealed = Question[Freeze, uint32]{kind: wire.Ask, code: 5, feature: meta.Questions, timeout: twoLeases,
+		argument: fixed[Freeze](), answer: extensible[uint32]()}
+
+	// Space asks how much of a family a node holds, and how full its bricks are.
+	Space = Question[placement.Family, NodeSpace]{kind: wire.Ask, code: 9, feature: meta.Questions, timeout: twoLeases,
+		argument: fixed[placement.Family](), answer: codec[NodeSpace]{encodeSpace, decodeSpace}}
+
+	// Budget charges the budget of a disk at the node that keeps it, and asks how long to wait. It is not
+	// idempotent, so it times out before it would be repeated.
+	Budget = Question[Charge, time.Duration]{kind: wire.Ask, code: 16, feature: meta.Questions,
+		timeout:  func(t times.Times) time.Duration { return t.Renewal / 2 },
+		argument: fixed[Charge](), answer: fixed[time.Duration]()}
+
+	// Report asks for the load or the sessions of a node, for display. The caller defines both encodings.
+	// An answer has at most MaxReport bytes.
+	Report = Question[[]byte, []byte]{kind: wire.Ask, code: 180, feature: meta.Questions, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return t.Lease / 4 },
+		argument: raw[[]byte](), answer: raw[[]byte]()}
+
+	// Clock asks for the wall clock, in Unix milliseconds.
+	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
+		argument: extensible[None](), answer: fixed[int64]()}
+
+	// Target carries the messages with which the iSCSI targets move sessions away from a node that stops.
+	// The targets define both encodings.
+	Target = Question[[]byte, []byte]{kind: wire.Ask, code: 220, feature: meta.Questions,
+		timeout:  func(t times.Times) time.Duration { return t.Barrier },
+		argument: raw[[]byte](), answer: raw[[]byte]()}
+)
+
+// MaxReport is the maximum length of an answer to Report, in bytes.
+const MaxReport = wire.MaxBody
+
+// None is an empty argument or answer.
+type None struct{}
+
+// The fields of the following types are encoded in their order, so they must not be changed.
+
+// CopyProgress describes how much a node has yet to copy, and how much space its bricks have.
+// Sizes are in bytes.
+type CopyProgress struct {
+	Links                  uint64 // links of which the node misses blocks
+	Left, Copied           uint64
+	Rate                   uint64 // recent bytes per second
+	Unrecoverable          uint64 // the part of Left that no node has
+	Full                   bool   // copying waits for free space
+	_                      [7]byte
+	Used, Available, Total uint64 // space for data on the node's bricks
+}
+
+// FamilyUsage is the number of bytes that the bricks of a node hold of a family with parity.
+type FamilyUsage struct {
+	Family placement.Family
+	Copies uint64
+	Named  uint64 // sealed blocks that the copies refer to
+	Shards uint64
+}
+
+// Freeze identifies a request to seal a family.
+type Freeze struct {
+	Family    placement.Family
+	UnixMilli int64
+}
+
+// NodeSpace is the answer to Space.
+type NodeSpace struct {
+	Held   uint64 // bytes of the family in the node's copies, hot or sealed
+	Bricks []BrickSpace
+}
+
+// BrickSpace is the space of a brick, in bytes. Total is the part that writes can use.
+type BrickSpace struct {
+	Number      uint32
+	Used, Total uint64
+}
+
+// Charge is an amount to take from the budget of a disk.
+type Charge struct {
+	Disk   meta.ID
+	Amount qos.Cost
+}
