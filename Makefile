@@ -22,7 +22,8 @@ SIMTIME     ?= 3m
 # few cases of the explorer, crashes of a brick against its model, and three seeds.
 QUICK       := ./placement ./journal/record ./target/iscsi ./target/login ./target/lun ./target/scsi ./target/serial ./target/session \
                ./cluster/blocklock ./cluster/cache ./cluster/link ./cluster/phrase ./cluster/qos ./cluster/slab ./cluster/times ./cluster/volume ./cluster/wire \
-               ./appliance ./appliance/api/... ./appliance/config
+               ./appliance ./appliance/admin ./appliance/export ./appliance/keypair ./appliance/logging ./appliance/offline \
+               ./appliance/telemetry ./appliance/transfer ./appliance/api/... ./appliance/config
 # The packages that take longest come first, so that none of them is left to run alone at the end.
 LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./cluster/replica ./appliance/cli ./cluster/meta
 RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/...

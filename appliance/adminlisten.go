@@ -10,12 +10,14 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"petal/appliance/api/server"
 	"petal/appliance/config"
+	"petal/appliance/keypair"
 	"petal/target"
 )
 
@@ -29,7 +31,7 @@ type adminListeners struct {
 	remote   tcpListener
 	log      *slog.Logger
 
-	certificate atomic.Pointer[ownCertificate]
+	certificate atomic.Pointer[keypair.Certificate]
 }
 
 // tcpListener is a listener that other machines can reach.
@@ -44,7 +46,7 @@ type tcpListener struct {
 // open opens the listeners. Requests are answered only after serve.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
-	d.certificate.Store(loadCertificate(at)) // disks are served even if it is of no use
+	d.certificate.Store(keypair.Load(at)) // disks are served even if it is of no use
 	if err := d.openSocket(at.Socket); err != nil {
 		return err
 	}
@@ -54,11 +56,11 @@ func (d *adminListeners) open(at config.Admin) error {
 func (d *adminListeners) openSocket(path string) error {
 	const advice = "run the command as root: it then acts as the user whose node this is, and makes that directory for it; or change admin.socket"
 	if dir := filepath.Dir(path); os.MkdirAll(dir, 0o700) != nil {
-		return problem{fmt.Errorf("directory %s: %w", dir, os.MkdirAll(dir, 0o700)), advice}
+		return config.WithHint(fmt.Errorf("directory %s: %w", dir, os.MkdirAll(dir, 0o700)), advice)
 	}
 	l, err := server.Listen(path)
 	if errors.Is(err, fs.ErrPermission) {
-		return problem{err, advice}
+		return config.WithHint(err, advice)
 	}
 	if err == nil {
 		d.socket, d.socketAt = l, path
@@ -218,4 +220,18 @@ type countedConn struct {
 func (c *countedConn) Close() error {
 	defer c.done()
 	return c.Conn.Close()
+}
+
+// withCertificate returns a configuration that shows the operator's certificate, if there is one,
+// to browsers, and the cluster's to all others. Petal's own clients trust nothing but the cluster's
+// authority, whatever release they are of. They are told apart by not offering HTTP/2.
+func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
+	c := cluster.Clone()
+	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if own := d.certificate.Load(); own.Certificate != nil && slices.Contains(hello.SupportedProtos, "h2") {
+			return own.Certificate, nil
+		}
+		return cluster.GetCertificate(hello)
+	}
+	return c
 }

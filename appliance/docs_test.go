@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 const protocolPage = "docs/protocol.md"
@@ -171,7 +172,7 @@ func TestTidyConfiguration(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []*config.Config{said, plain} {
-		if err := CheckConfig(c, ""); err != nil {
+		if err := offline.CheckConfig(c, ""); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -10,15 +10,6 @@ import (
 	"petal/target"
 )
 
-// problem is an error with advice.
-type problem struct {
-	error
-	advice string
-}
-
-func (p problem) Hint() string  { return p.advice }
-func (p problem) Unwrap() error { return p.error }
-
 // listeners holds the sockets of the portals, in the order of the portals.
 type listeners []net.Listener
 
@@ -57,5 +48,5 @@ func listenProblem(key, address string, err error) error {
 		}
 		err = errno
 	}
-	return problem{fmt.Errorf("%s: cannot listen on %s: %w", key, address, err), advice}
+	return config.WithHint(fmt.Errorf("%s: cannot listen on %s: %w", key, address, err), advice)
 }

@@ -107,14 +107,3 @@ func TestTidyAlerts(t *testing.T) {
 		}
 	}
 }
-
-func TestLogTail(t *testing.T) {
-	var tail logTail
-	for i := range 3 * logTailBytes / 100 {
-		fmt.Fprintf(&tail, "%099d\n", i)
-	}
-	fmt.Fprintln(&tail, "last")
-	if text := tail.String(); len(text) < logTailBytes-100 || len(text) > 2*logTailBytes || strings.Index(text, "\n") != 99 || !strings.HasSuffix(text, "\nlast\n") {
-		t.Errorf("%d bytes: %.120q", len(text), text)
-	}
-}

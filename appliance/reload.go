@@ -13,9 +13,11 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/export"
+	"petal/appliance/keypair"
+	"petal/appliance/offline"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/target"
 )
 
 // Reload says how a running node is asked to read its configuration again.
@@ -65,7 +67,7 @@ func (a *appliance) reload(read func() (*config.Config, error)) error {
 	}
 	next, err := read()
 	if err == nil {
-		err = CheckConfig(next, "configuration")
+		err = offline.CheckConfig(next, "configuration")
 	}
 	if err == nil {
 		err = a.take(next)
@@ -98,7 +100,7 @@ func (a *appliance) Reload(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err := <-told; err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was not taken: %v", err), Advice: hintOf(err)}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was not taken: %v", err), Advice: meta.HintOf(err)}
 	}
 	return nil
 }
@@ -120,35 +122,27 @@ func (a *appliance) refuseReload(err error) {
 	a.refused.Store(new(fmt.Sprintf("the last reload was refused, and the node still uses its earlier configuration: %v; "+
 		"correct that, and run `systemctl reload petal`", all[0])))
 	for _, err := range all {
-		a.log.Error("the configuration was not taken; nothing has changed", "err", err, "hint", hintOf(err))
+		a.log.Error("the configuration was not taken; nothing has changed", "err", err, "hint", meta.HintOf(err))
 	}
-}
-
-func hintOf(err error) string {
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
-	}
-	return ""
 }
 
 // take applies the parts of next that can change while the node runs. The first steps may fail,
 // and then undo the steps before them.
 func (a *appliance) take(next *config.Config) error {
 	now := a.live.Load()
-	certificate := loadCertificate(next.Admin)
+	certificate := keypair.Load(next.Admin)
 	// A certificate that has expired while it was in use must not block other changes.
-	if err := certificate.problemAt(time.Now()); err != nil && !certificate.sameAs(a.admin.certificate.Load()) {
+	if err := certificate.Check(time.Now()); err != nil && !certificate.Equal(a.admin.certificate.Load()) {
 		return fmt.Errorf("admin.certificate %s: %w", next.Admin.Certificate, err)
 	}
 	if err := a.admin.move(next.Admin); err != nil {
 		return err
 	}
-	if err := a.takePortals(now.Portals, next.Portals); err != nil {
+	if err := a.exports.ReplacePortals(now.Portals, next.Portals); err != nil {
 		return errors.Join(err, a.admin.move(now.Admin))
 	}
 	a.admin.certificate.Store(certificate)
-	a.talk.set(next.Log)
+	a.logFormat.Set(next.Log)
 	a.server.SetTimers(next.ISCSI.NopInterval, next.ISCSI.NopTimeout, next.ISCSI.LoginTimeout)
 	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // otherwise the rate set by `petal node throttle` stays
 		a.node.SetResyncRate(next.Cluster.ResyncRate)
@@ -167,7 +161,7 @@ func (a *appliance) takeBricks(next []config.Brick) {
 	first := len(now) > 0 && len(next) > 0 && now[0].Path == next[0].Path
 	var list []cluster.BrickOptions
 	for _, b := range next {
-		list = append(list, brickOptions(b, a.log))
+		list = append(list, offline.BrickOptions(b, a.log))
 	}
 	if first {
 		a.node.AddBricks(list)
@@ -181,49 +175,19 @@ func (a *appliance) takeBricks(next []config.Brick) {
 	}
 }
 
-// takePortals opens and closes portals that differ. A portal whose group has changed is closed
-// and opened again.
-func (a *appliance) takePortals(now, next []config.Portal) error {
-	same := func(p config.Portal) func(config.Portal) bool {
-		return func(q config.Portal) bool { return p.Listen == q.Listen && p.Group == q.Group }
-	}
-	var gone []string
-	var new []target.Portal
-	for _, p := range now {
-		if !slices.ContainsFunc(next, same(p)) {
-			gone = append(gone, p.Listen)
-		}
-	}
-	for _, p := range next {
-		if !slices.ContainsFunc(now, same(p)) {
-			new = append(new, a.portal(p))
-		}
-	}
-	if len(gone)+len(new) > 0 {
-		if err := a.server.ReplacePortals(gone, new); err != nil {
-			return problem{fmt.Errorf("portal: %w", err), "`ss -ltnp` shows who listens where, `ip addr` which addresses this machine has"}
-		}
-	}
-	for _, p := range next {
-		a.server.Advertise(p.Listen, p.Advertise)
-	}
-	a.exports.setOwn(next)
-	return nil
-}
-
 // introduce tells the cluster what the configuration says about this node. It returns false if
 // the cluster could not be reached. If the cluster refuses something, the node's status says so.
 func (a *appliance) introduce(ctx context.Context) bool {
 	conf := a.live.Load()
 	news := map[string]cluster.Introduction{
-		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: announce(conf.Portals)},
+		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: export.Announce(conf.Portals)},
 		"list of hosts": {Hosts: &conf.Cluster.Hosts},
 	}
 	if conf.Node.Named {
 		news[fmt.Sprintf("name %q", conf.Node.Name)] = cluster.Introduction{Name: conf.Node.Name}
 	}
 	var refused *string
-	if why := addressProblem(conf.Portals); why != "" {
+	if why := export.AddressProblem(conf.Portals); why != "" {
 		a.log.Warn(why)
 		refused = &why
 	}
@@ -234,7 +198,7 @@ func (a *appliance) introduce(ctx context.Context) bool {
 		}
 		if err != nil {
 			why := fmt.Sprintf("the node's %s in petal.toml: no effect: %v", what, err)
-			a.log.Warn(why, "hint", hintOf(err))
+			a.log.Warn(why, "hint", meta.HintOf(err))
 			refused = &why
 		}
 	}

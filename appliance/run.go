@@ -5,24 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net"
 	"os"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"petal/appliance/admin"
 	"petal/appliance/config"
-	"petal/appliance/notify"
+	"petal/appliance/export"
+	"petal/appliance/logging"
+	"petal/appliance/offline"
+	"petal/appliance/telemetry"
+	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
-	"petal/journal/vfs"
 	"petal/target"
 )
 
@@ -31,10 +31,10 @@ import (
 // or could not stop cleanly.
 func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
-	a.log, a.talk = newLogFormat(conf.Log, io.MultiWriter(&a.recent, logTo))
+	a.log, a.logFormat = logging.NewAdjustable(conf.Log, io.MultiWriter(&a.recent, logTo))
 	defer a.release()
 	caller := os.Geteuid()
-	if err := actAsOwner(conf); err != nil {
+	if err := offline.ActAsOwner(conf); err != nil {
 		return err
 	}
 	if self := os.Geteuid(); self != caller {
@@ -48,16 +48,16 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 		return err
 	}
 	a.log.Info("ready", "version", Version, "node", conf.Node.Name, "pid", os.Getpid(), "admin", conf.Admin.Socket,
-		"after", a.recovery.Round(time.Millisecond).String())
+		"after", time.Since(a.started).Round(time.Millisecond).String())
 	tellSystemd(daemon.SdNotifyReady)
-	go feedWatchdog(ctx, func() { a.Status(ctx) })
+	go feedWatchdog(ctx, func() { a.service.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
 	var besides sync.WaitGroup
-	besides.Go(func() { a.watchGrowth(ctx) })
+	besides.Go(func() { a.monitor.WatchGrowth(ctx) })
 	besides.Go(func() { a.reloads(ctx, again) })
-	besides.Go(func() { a.replicate(ctx) })
+	besides.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
 	besides.Go(func() { a.node.WatchClocks(ctx) })
-	besides.Go(func() { a.notifier.Run(ctx) })
+	besides.Go(func() { a.service.Notifier.Run(ctx) })
 	defer func() { cancel(); besides.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err
@@ -76,46 +76,40 @@ func (a *appliance) wait(ctx context.Context) error {
 	case <-a.node.Ready():
 	}
 	if err := a.node.Failed(); err != nil {
-		return explainOpen(err)
+		return offline.ExplainOpen(err)
 	}
 	a.log.Info("serving", "after", time.Since(a.started).Round(time.Millisecond).String())
 	<-ctx.Done()
 	return nil
 }
 
-// appliance is a running node. It implements api.Service.
+// appliance is a running node.
 type appliance struct {
-	conf     *config.Config // at the start; live has the later changes
-	log      *slog.Logger
-	talk     *logFormat
-	recent   logTail
-	notifier *notify.Notifier
-	started  time.Time
-	recovery time.Duration // time from start to serving
+	conf      *config.Config // at the start; live has the later changes
+	log       *slog.Logger
+	logFormat *logging.Format
+	recent    logging.Tail
+	started   time.Time
 
-	live    atomic.Pointer[config.Config] // the configuration that applies at present: see reload
-	unheard atomic.Pointer[string]        // what the cluster refuses of this node's configuration, and why; nil if nothing
-	refused atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
-	portals listeners                     // opened at start, and kept until they are served
-	admin   adminListeners
-	peers   net.Listener // nil without cluster.listen
-	node    *cluster.Node
-	server  *target.Server
-	exports *exports
-	metrics *metrics
-	cut     *cut // nil if the node has no connections that could be cut
+	live      atomic.Pointer[config.Config] // the configuration that applies at present: see reload
+	unheard   atomic.Pointer[string]        // what the cluster refuses of this node's configuration, and why; nil if nothing
+	refused   atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
+	portals   listeners                     // opened at start, and kept until they are served
+	admin     adminListeners
+	peers     net.Listener // nil without cluster.listen
+	node      *cluster.Node
+	server    *target.Server
+	exports   *export.Exporter
+	metrics   *telemetry.Metrics
+	monitor   *telemetry.Monitor
+	service   *admin.Service
+	partition *partition // nil if the node has no TLS connections to other nodes
 
-	growth   growthLog
-	families familyIndex
-
-	suspended bool        // used by applyState: whether the portals are suspended
-	noted     *meta.State // used by applyState: the state whose disks are in disksFile; nil if none
-	notedAt   time.Time
-	again     chan chan error // requests to read the configuration again, besides signals
-	changes   chan struct{}   // signals changes of the agreed state or the lease; its capacity is one
-	draining  chan struct{}   // closed when stopping
-	followed  chan struct{}   // closed when followState has ended
-	undo      []func()        // the functions that release calls, last first
+	names    offline.DiskNames
+	again    chan chan error // requests to read the configuration again, besides signals
+	draining chan struct{}   // closed when stopping
+	followed chan struct{}   // closed when Exporter.Follow has returned
+	undo     []func()        // the functions that release calls, last first
 }
 
 // onRelease makes the node call f when it ends. Functions that are registered later are called
@@ -129,7 +123,7 @@ func (a *appliance) release() {
 }
 
 func (a *appliance) start(ctx context.Context) error {
-	a.changes, a.draining, a.suspended = make(chan struct{}, 1), make(chan struct{}), true
+	a.draining = make(chan struct{})
 	a.again = make(chan chan error)
 	a.followed = make(chan struct{})
 	a.live.Store(a.conf)
@@ -144,31 +138,38 @@ func (a *appliance) start(ctx context.Context) error {
 		return err
 	}
 	a.onRelease(remove)
-	a.notifier = newNotifier(a)
-	a.metrics = newMetrics(a)
-	a.server = target.New(target.Config{Log: a.log, NopInterval: a.conf.ISCSI.NopInterval, NopTimeout: a.conf.ISCSI.NopTimeout,
-		LoginTimeout: a.conf.ISCSI.LoginTimeout, Observe: a.metrics.session, Current: a.upToDate, Moving: a.moving(),
-		Refused: func(r target.Refusal) { a.node.LoginRefused(r.Host, r.Text) }})
-	a.onRelease(func() { a.server.Close() })
-	a.node.ServeSessions(a.sessionsOf, a.loginsTo)
-	a.exports = newExports(a.node, a.server, a.conf.Portals, a.log)
-	a.exports.copier = newCopier(a.node, Times(a.conf.Time))
-	a.exports.forget, a.exports.takeover = a.metrics.forget, takeoverLeases*Times(a.conf.Time).Lease
-	a.server.Suspend() // until the node has a lease
-	a.node.ServeTarget(a.answerTarget)
-	a.node.ServeReports(a.reporter())
-	for i, l := range a.portals {
-		p := a.conf.Portals[i]
-		a.server.Serve(l, a.portal(p))
-	}
-	a.node.Watch(func(*meta.State) { a.wakeFollower() })
-	a.node.OnLease(func(bool) { a.wakeFollower() })
-	a.node.OnReach(a.wakeFollower)
-	a.applyState()
-	go a.followState()
-	a.recovery = time.Since(a.started)
+	a.metrics = telemetry.NewMetrics(func() *meta.State { return a.exports.Names() })
+	iscsi := a.conf.ISCSI
+	a.exports = export.New(export.Config{Node: a.node, Portals: a.conf.Portals, Times: offline.Times(a.conf.Time), Log: a.log,
+		Forget: a.metrics.Forget,
+		Target: target.Config{NopInterval: iscsi.NopInterval, NopTimeout: iscsi.NopTimeout, LoginTimeout: iscsi.LoginTimeout,
+			Observe: a.metrics.Session}})
+	a.server = a.exports.Server()
+	a.onRelease(a.server.Close)
+	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server, Metrics: a.metrics, Config: a.live.Load, Log: a.log}
+	a.node.ServeReports(a.monitor.Reporter())
+	a.exports.Start(a.portals)
+	a.names = offline.DiskNames{Dir: a.conf.Node.Dir, Log: a.log}
+	a.names.Update(a.node.State())
+	go func() {
+		defer close(a.followed)
+		a.exports.Follow(a.draining, a.names.Update)
+	}()
+	a.service = admin.New(admin.Config{Node: a.node, Exports: a.exports, Monitor: a.monitor, Log: a.log, Process: a.process()})
 	a.admin.serve(a.adminHandlers(), a.log)
 	return nil
+}
+
+// process describes this process to package admin.
+func (a *appliance) process() admin.Process {
+	p := admin.Process{Version: Version, Started: a.started, Recovery: time.Since(a.started),
+		Times: offline.Times(a.conf.Time), Stopping: a.draining, Config: a.live.Load,
+		ConfigProblems: func() []*string { return []*string{a.refused.Load(), a.unheard.Load()} },
+		Certificate:    a.admin.certificate.Load, RecentLog: a.recent.String, Reload: a.Reload}
+	if a.partition != nil {
+		p.Partition = a.partition.set
+	}
+	return p
 }
 
 // bind opens all listening addresses before anything is written. It closes those of portals again
@@ -185,7 +186,7 @@ func (a *appliance) bind() (err error) {
 		a.onRelease(func() { a.peers.Close() })
 	}
 	if err := os.MkdirAll(a.conf.Node.Dir, 0o700); err != nil {
-		return explainOpen(err)
+		return offline.ExplainOpen(err)
 	}
 	a.onRelease(a.admin.close)
 	return a.admin.open(a.conf.Admin)
@@ -194,24 +195,25 @@ func (a *appliance) bind() (err error) {
 // open opens the bricks and the agreed state, which includes their recovery. That may take long.
 // If ctx ends first, open returns the error of ctx at once, and the process must end.
 func (a *appliance) open(ctx context.Context) (err error) {
-	if err := CheckConfig(a.conf, "configuration"); err != nil {
+	if err := offline.CheckConfig(a.conf, "configuration"); err != nil {
 		return err
 	}
-	opt := nodeOptions(a.conf, a.log)
-	if note := PatienceNote(a.conf.Time); note != "" {
+	opt := offline.NodeOptions(a.conf, a.log)
+	opt.Version = Version
+	if note := offline.TimeoutNote(a.conf.Time); note != "" {
 		a.log.Warn(note)
 	}
 	if a.conf.Cluster.Plain {
 		a.log.Warn("cluster.plain: nodes talk without TLS; whoever reaches cluster.listen reads all data and may claim to be a node", "listen", a.conf.Cluster.Listen)
 	}
 	if k := a.conf.Cluster; k.Listen != "" && !k.Plain {
-		a.cut = &cut{}
-		opt.Dial = a.cut.dial
+		a.partition = &partition{}
+		opt.Dial = a.partition.dial
 	}
 	if a.peers != nil {
 		opt.Listener = a.peers
-		if a.cut != nil {
-			opt.Listener = a.cut.listener(a.peers)
+		if a.partition != nil {
+			opt.Listener = a.partition.listener(a.peers)
 		}
 	}
 	opened := make(chan struct{})
@@ -224,125 +226,7 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		return late
 	}
 	a.node = node
-	return explainOpen(err)
-}
-
-// nodeOptions converts a configuration for package cluster.
-func nodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
-	k := conf.Cluster
-	opt := cluster.Options{Dir: conf.Node.Dir, Name: conf.Node.Name, CacheBytes: conf.Cache, AcceptLoss: conf.AcceptLoss, Log: log, Times: Times(conf.Time),
-		Site: k.Site, Peers: k.Peers, Listen: k.Listen, Advertise: k.Address(), Plain: k.Plain, Witness: k.Witness, Portals: announce(conf.Portals),
-		Version: Version, CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter}
-	for _, b := range conf.Bricks {
-		o := brickOptions(b, log)
-		o.AcceptLoss = slices.Contains(conf.AcceptLossOf, b.Path)
-		opt.Bricks = append(opt.Bricks, o)
-	}
-	return opt
-}
-
-func brickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
-	warnVolatile(b.Path, log)
-	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, Capacity: b.Capacity}
-}
-
-// explainOpen adds advice to the error for a directory that can't be opened, if the error has
-// none.
-func explainOpen(err error) error {
-	var path *fs.PathError
-	switch {
-	case errors.Is(err, cluster.ErrNoCluster):
-		return problem{err, "`petal cluster init` makes it the first node of a cluster, `petal node join --token TOKEN` a further one, `petal witness --token TOKEN` one that only votes; without [cluster] in petal.toml it runs alone"}
-	case errors.Is(err, vfs.ErrLocked):
-		return problem{err, "a petal runs there: stop it first (`systemctl stop petal`), or use directories that are free"}
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return problem{err, "make room on that file system, or give the brick a smaller journal (brick.journal)"}
-	case errors.Is(err, syscall.EROFS):
-		return problem{err, "if the service may not write there, `petal config check`, run as root, says what to change; otherwise see `dmesg` for errors of that disk"}
-	case errors.As(err, &path) && path.Op == "mkdir" && errors.Is(err, fs.ErrPermission):
-		return problem{err, fmt.Sprintf("as root, with the user that runs petal: `install -d -o petal -g petal -m 700 %s`", path.Path)}
-	case errors.Is(err, fs.ErrPermission):
-		return problem{err, "the user that runs petal needs to own the directory and all in it: as root, `chown -R petal: DIR` (under systemd, see `petal config check`, too)"}
-	}
-	return err
-}
-
-// wakeFollower makes followState look at the state. It never blocks.
-func (a *appliance) wakeFollower() {
-	select {
-	case a.changes <- struct{}{}:
-	default:
-	}
-}
-
-// followState applies changes of the lease, and changes of the state that come from other nodes.
-// Changes that were requested at this node's admin socket are applied before the request is
-// answered.
-func (a *appliance) followState() {
-	defer close(a.followed)
-	retry := time.NewTicker(retryPortals)
-	defer retry.Stop()
-	for {
-		select {
-		case <-a.changes:
-		case <-retry.C:
-			a.noteDisks(a.node.State(), false)
-			a.exports.watchSpace()
-			a.exports.watchRest()
-			if !a.portalsMissing() {
-				continue
-			}
-		case <-a.draining:
-			return
-		}
-		a.applyState()
-	}
-}
-
-// retryPortals is how often the node tries again to open a portal.
-const retryPortals = time.Second
-
-// applyState makes the node serve what the agreed state and the lease allow. It is called by one
-// goroutine at a time.
-//
-//	no lease   drop sessions and close portals at once; then the rest
-//	lease      first apply the state that the lease begins with; then open the portals
-func (a *appliance) applyState() {
-	leased := a.serves()
-	if !leased && !a.suspended {
-		why := "no lease: the portals are closed until the cluster gives one"
-		if lost := a.node.IsolatedFrom(); len(lost) > 0 {
-			why = "another node reaches " + strings.Join(lost, " and ") + ", and this one does not: the portals are closed until it does"
-		}
-		a.log.Warn(why)
-		a.server.Suspend()
-	}
-	a.exports.setLeased(leased)
-	a.exports.apply(a.node.State())
-	a.noteDisks(a.node.State(), false)
-	if leased && a.suspended {
-		a.log.Info("the portals are open")
-	}
-	if a.suspended = !leased; leased {
-		if err := a.server.Resume(); err != nil {
-			a.log.Error("a portal cannot be opened; trying again", "err", err)
-		}
-	}
-}
-
-func (a *appliance) serves() bool { return serves(a.node) }
-
-// serves reports whether a node may have sessions and can serve them as well as other nodes.
-func serves(n interface {
-	Leased() bool
-	IsolatedFrom() []string
-}) bool {
-	return n.Leased() && len(n.IsolatedFrom()) == 0
-}
-
-// portalsMissing reports whether a portal that should be open is not.
-func (a *appliance) portalsMissing() bool {
-	return a.serves() && slices.ContainsFunc(a.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
+	return offline.ExplainOpen(err)
 }
 
 // stop ends the commands in flight and closes the node. It ends or moves the sessions first, so that
@@ -362,11 +246,11 @@ func (a *appliance) stop() error {
 	defer cancel()
 	err = a.node.Close(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = problem{fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err), "nothing acknowledged is lost; the next start recovers from the journal"}
+		err = config.WithHint(fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err), "nothing acknowledged is lost; the next start recovers from the journal")
 	}
 	select {
 	case <-a.followed:
-		a.noteDisks(a.node.State(), true)
+		a.names.Flush(a.node.State())
 	case <-ctx.Done():
 	}
 	a.log.Info("stopped")

@@ -14,9 +14,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 	"petal/cluster/meta"
 )
 
@@ -92,12 +92,12 @@ func runBrickAdd(c *call) error {
 func prepareBrick(ctx context.Context, m *machine, conf *config.Config, b config.Brick, pid int, force bool) error {
 	s := m.sandbox(ctx)
 	if s["MainPID"] != strconv.Itoa(pid) {
-		return appliance.PrepareBrick(conf, b, force)
+		return offline.PrepareBrick(conf, b, force)
 	}
 	if err := checkServiceDir(b.Path); err != nil && s.obstacle(b.Path, true) != "" {
 		return err
 	}
-	if err := appliance.PrepareBrick(conf, b, force); err != nil {
+	if err := offline.PrepareBrick(conf, b, force); err != nil {
 		return err
 	}
 	if s.obstacle(b.Path, true) != "" {
@@ -230,5 +230,5 @@ func (f *configFile) write(text string) error {
 	if err != nil {
 		return err
 	}
-	return appliance.ReplaceFile(f.name, text, info)
+	return offline.ReplaceFile(f.name, text, info)
 }

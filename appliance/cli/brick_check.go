@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
+	"petal/appliance/offline"
 )
 
 func (s streams) brickCheck() *cli.Command {
@@ -27,7 +27,7 @@ func runBrickCheck(c *call) error {
 	if err != nil {
 		return err
 	}
-	r, err := appliance.CheckBrick(dir, or(c.String("node-dir"), filepath.Dir(dir)))
+	r, err := offline.CheckBrick(dir, or(c.String("node-dir"), filepath.Dir(dir)))
 	if err != nil {
 		var h interface{ Hint() string }
 		if !errors.As(err, &h) {

@@ -3,8 +3,8 @@ package cli
 import (
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 // setupFlags returns the flags that say which node a command prepares. That node must not be
@@ -37,7 +37,7 @@ Start the node after this. To let others join, run "petal cluster token" here an
 			if err != nil {
 				return err
 			}
-			if err := appliance.InitCluster(c.Context.Context, conf, c.Args().First(), c.err); err != nil {
+			if err := offline.InitCluster(c.Context.Context, conf, c.Args().First(), c.err); err != nil {
 				return err
 			}
 			c.say("next: %s; then make a token for the next node with `petal cluster token`", startIt(c))

@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 func (s streams) clusterRecover() *cli.Command {
@@ -49,7 +49,7 @@ func runClusterRecover(c *call) (err error) {
 		return err
 	}
 	keep := config.Words(c.String("keep"))
-	p, err := appliance.PlanRecovery(c.Context.Context, conf, keep, c.err)
+	p, err := offline.PlanRecovery(c.Context.Context, conf, keep, c.err)
 	if err != nil {
 		return err
 	}
@@ -78,11 +78,11 @@ func runClusterRecover(c *call) (err error) {
 	})
 }
 
-func absentBricks(p *appliance.RecoverPlan) string {
+func absentBricks(p *offline.RecoverPlan) string {
 	return "brick " + strings.Join(p.Absent, " and brick ")
 }
 
-func recoverQuestion(p *appliance.RecoverPlan) string {
+func recoverQuestion(p *offline.RecoverPlan) string {
 	from := p.Node
 	if len(p.Absent) > 0 {
 		from += " WITHOUT the data on " + absentBricks(p)
@@ -103,7 +103,7 @@ func (c *call) confirm(question string) bool {
 	return strings.EqualFold(strings.TrimSpace(line), "yes")
 }
 
-func showRecovery(w io.Writer, p *appliance.RecoverPlan) {
+func showRecovery(w io.Writer, p *offline.RecoverPlan) {
 	facts(w, "go on from", p.Node, "position", p.Position, "lost for good", orDash(strings.Join(p.Lost, " ")), "left beside it", orDash(strings.Join(p.Keep, " ")))
 	if len(p.Disks) > 0 {
 		fmt.Fprintln(w)

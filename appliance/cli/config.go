@@ -6,8 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 func (s streams) config() *cli.Command {
@@ -28,21 +28,21 @@ func (s streams) configCheck() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := appliance.CheckConfig(conf, file); err != nil {
+			if err := offline.CheckConfig(conf, file); err != nil {
 				return err
 			}
 			hidden, err := checkService(c.Context.Context, &machine{run: runProgram}, conf, file)
 			if err != nil {
 				return err
 			}
-			doubts, err := appliance.CheckMachine(conf)
+			doubts, err := offline.CheckMachine(conf)
 			for _, d := range append(hidden, doubts...) {
 				c.say("petal: %v\nhint: %s", d, d.Advice)
 			}
 			if err != nil {
 				return err
 			}
-			if note := appliance.PatienceNote(conf.Time); note != "" {
+			if note := offline.TimeoutNote(conf.Time); note != "" {
 				c.say("petal: %s: %s", file, note)
 			}
 			return c.result(conf, func(w io.Writer) { fmt.Fprintf(w, "%s: ok\n", file) })

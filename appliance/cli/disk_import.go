@@ -15,11 +15,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/image"
 	"petal/appliance/stream"
+	"petal/appliance/transfer"
 	"petal/target/initiator"
 )
 
@@ -67,7 +67,7 @@ func runDiskImport(c *call) error {
 	go func() { w.CloseWithError(from.WriteStream(ctx, w, h)) }()
 	err = c.sendTo(ctx, name, r, ask)
 	if _, bad := errors.AsType[*image.Refusal](err); bad || isKind(err, api.NoSpace) {
-		deletePart(c, appliance.PartName(name, h)) // another attempt would fail in the same way
+		deletePart(c, transfer.PartName(name, h)) // another attempt would fail in the same way
 	}
 	if isKind(err, api.Invalid) && from.Size == 0 && strings.Contains(err.Error(), "there is no disk of 0 bytes") {
 		return hinted{api.ErrOlder, "this node needs to know the size of a pipe in advance: add --size"}

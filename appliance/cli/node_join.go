@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 // joinLimit is how long a join may take. It needs a few round trips and an agreement.
@@ -73,7 +73,7 @@ func runJoin(c *call, witness bool) error {
 	}
 	ctx, cancel := c.within(joinLimit)
 	defer cancel()
-	if err := appliance.JoinCluster(ctx, conf, token, c.err); err != nil {
+	if err := offline.JoinCluster(ctx, conf, token, c.err); err != nil {
 		return err
 	}
 	c.say("joined; %s", startIt(c))

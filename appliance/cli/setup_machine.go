@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"petal/appliance"
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 // machine is where setup looks and acts: all that it does, it does by programs.
@@ -53,13 +53,13 @@ func runProgram(ctx context.Context, input string, words ...string) (string, err
 
 // look collects the facts that matter for a wish.
 func (m *machine) look(ctx context.Context, w *wish) (*findings, error) {
-	f := &findings{user: "petal", uuid: newUUID, member: appliance.Member(m.root + config.DefaultDir)}
+	f := &findings{user: "petal", uuid: newUUID, member: offline.Member(m.root + config.DefaultDir)}
 	if _, err := m.run(ctx, "", "id", "-u", f.user); err != nil {
 		return nil, hinted{errors.New("there is no user petal"), "install petal's package first, or see `Install` in docs/administration.md"}
 	}
 	var errs [3]error
 	if len(w.hosts) == 0 || w.nodes == "" && w.role != roleSingle { // one may have to be proposed
-		f.addresses, errs[2] = appliance.OwnAddresses(false)
+		f.addresses, errs[2] = config.OwnAddresses(false)
 	}
 	f.config, errs[0] = m.text(config.DefaultFile)
 	f.fstab, errs[1] = m.text(fstab)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance"
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/offline"
 )
 
 // A service that is started before setup makes a node with a brick on the system disk. A node cannot give
@@ -30,7 +30,7 @@ func runUnused(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	return appliance.CheckUnused(ctx, conf, c.String(unusedFlag.Name) == "discard", c.err)
+	return offline.CheckUnused(ctx, conf, c.String(unusedFlag.Name) == "discard", c.err)
 }
 
 // unused reports whether the node is one that the service has made by itself, and that holds nothing.
@@ -48,7 +48,7 @@ func (m *machine) unused(ctx context.Context, f *findings) bool {
 	return err == nil
 }
 
-// holdsNothing asks a running node what appliance.CheckUnused finds out about a stopped one.
+// holdsNothing asks a running node what offline.CheckUnused finds out about a stopped one.
 func holdsNothing(ctx context.Context, node *api.Client) bool {
 	st, errStatus := node.Status(ctx)
 	tokens, errTokens := node.AccessTokens(ctx)

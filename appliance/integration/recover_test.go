@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"petal/appliance"
+	"petal/appliance/offline"
 	"petal/target/initiator/load"
 )
 
@@ -51,7 +51,7 @@ func TestRecoverSurvivor(t *testing.T) {
 		t.Errorf("unasked: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	o := d.recover(2, "--accept-loss", "--json")
-	var p appliance.RecoverPlan
+	var p offline.RecoverPlan
 	if err := json.Unmarshal([]byte(o.stdout), &p); err != nil || o.status != 0 || !p.Done || len(p.Lost) != 1 || p.Disks[0].Left != "whole" || p.Leased == nil {
 		t.Fatalf("status %d, %v\n%s%s", o.status, err, o.stdout, o.stderr)
 	}

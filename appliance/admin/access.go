@@ -1,0 +1,98 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/cluster/meta"
+)
+
+// tokens manages access tokens and join tokens.
+type tokens struct{ *core }
+
+// longestAccess limits the lifetime of a token, so that adding it to the present time can't
+// overflow.
+const longestAccess = 100 * 365 * 24 * time.Hour
+
+// AccessTokens lists the tokens that allow administering the cluster over the network.
+func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
+	out := []api.Access{}
+	for _, t := range a.node.State().Access() {
+		out = append(out, a.describeAccess(t))
+	}
+	return out, nil
+}
+
+func (a tokens) describeAccess(t meta.Access) api.Access {
+	out := api.Access{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, State: "good"}
+	if !t.Expires.IsZero() {
+		out.Expires = &t.Expires
+	}
+	switch {
+	case t.Expired(time.Now()):
+		out.State = "expired"
+	case t.Authority != a.node.Authority():
+		out.State = "outdated"
+	}
+	return out
+}
+
+// CreateAccess creates such a token. On return all nodes accept it.
+func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, error) {
+	if n.Seconds < 0 || n.Seconds > int64(longestAccess/time.Second) {
+		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token can't be valid for %d seconds", n.Seconds), Advice: "leave out the time for a token that is valid until it is removed"}
+	}
+	secret, authority, err := a.node.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
+	if err := a.changed(ctx, err); err != nil {
+		return api.Access{}, err
+	}
+	if a.process.Config().Admin.Listen == "" {
+		api.Warn(ctx, "this node can't be administered over the network: set `listen` under [admin] in petal.toml, and `systemctl reload petal`")
+	}
+	for _, t := range a.node.State().Access() {
+		if t.Name == n.Name {
+			out := a.describeAccess(t)
+			out.Token = api.AccessToken{Authority: authority, Secret: secret}.String()
+			return out, nil
+		}
+	}
+	return api.Access{}, apierr.NotFound("access token", n.Name, "petal access list") // it was removed meanwhile
+}
+
+// RemoveAccess removes a token. On return no node that has a quorum accepts it any more, and its
+// running transfers end within a second. For other nodes, see tokenTrust.
+func (a tokens) RemoveAccess(ctx context.Context, name string) error {
+	return a.changed(ctx, a.node.RemoveAccess(ctx, name))
+}
+
+// The limits of a join token.
+const (
+	defaultTokenLife = time.Hour
+	longestTokenLife = 30 * 24 * time.Hour
+	maxTokenUses     = 1000
+)
+
+func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, error) {
+	life, uses := time.Duration(t.Seconds)*time.Second, t.Uses
+	if t.Seconds == 0 {
+		life = defaultTokenLife
+	}
+	if uses == 0 {
+		uses = 1
+	}
+	if t.Seconds < 0 || t.Seconds > int64(longestTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a token for %v and %d uses", life, uses), Advice: fmt.Sprintf("at most %v and %d uses", longestTokenLife, maxTokenUses)}
+	}
+	if a.conf.Cluster.Listen == "" {
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes", Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and start it again"}
+	}
+	token, expires, err := a.node.CreateToken(ctx, life, uses)
+	if err != nil {
+		return api.Token{}, apierr.From(err)
+	}
+	a.log.Info("join token made", "expires", expires, "uses", uses)
+	return api.Token{Token: token, Expires: expires, Uses: uses}, nil
+}

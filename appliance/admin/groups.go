@@ -1,0 +1,85 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/cluster/meta"
+	"petal/target"
+)
+
+// groups manages groups of initiators.
+type groups struct{ *core }
+
+func (a groups) Groups(context.Context) ([]api.Group, error) {
+	state, out := a.node.State(), []api.Group{}
+	for _, g := range state.InitiatorGroups() {
+		out = append(out, describeGroup(state, g.Name))
+	}
+	return out, nil
+}
+
+func describeGroup(s *meta.State, name string) api.Group {
+	out := api.Group{Name: name, Initiators: append([]string{}, s.Initiators(name)...), Targets: []string{}}
+	for _, t := range s.TargetsNaming(name) {
+		out.Targets = append(out.Targets, t.Name)
+	}
+	return out
+}
+
+func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange) (api.Group, error) {
+	name = targetName(name)
+	add, err := accessList(c.Add)
+	if err != nil {
+		return api.Group{}, err
+	}
+	remove, err := accessList(c.Remove)
+	if err != nil {
+		return api.Group{}, err
+	}
+	if err := a.changed(ctx, a.node.ChangeGroup(ctx, name, add, remove)); err != nil {
+		return api.Group{}, err
+	}
+	a.log.Info("group changed", "group", name)
+	return describeGroup(a.node.State(), name), nil
+}
+
+func (a groups) DeleteGroup(ctx context.Context, name string) error {
+	if err := a.changed(ctx, a.node.DeleteGroup(ctx, targetName(name))); err != nil {
+		return err
+	}
+	a.log.Info("group deleted", "group", name)
+	return nil
+}
+
+// hostList is accessList for names of which those of groups must exist.
+func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
+	list, err := accessList(names)
+	if err != nil || a.node.State().CheckGroups(list) == nil {
+		return list, err
+	}
+	if err := a.node.Sync(ctx); err != nil { // the group may just have been made through another node
+		return nil, apierr.From(err)
+	}
+	return list, apierr.From(a.node.State().CheckGroups(list))
+}
+
+// accessList normalizes the names of initiators and groups, and removes duplicates. So a name that
+// is typed in any case matches the one that the host sends.
+func accessList(names []string) (list []string, err error) {
+	for _, typed := range names {
+		name, err := target.InitiatorName(typed)
+		if group := targetName(typed); meta.IsGroupName(group) {
+			name = group
+		} else if err != nil {
+			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err), Advice: "open-iscsi has its name in /etc/iscsi/initiatorname.iscsi; `petal session list` shows the names of those that are logged in"}
+		}
+		if !slices.Contains(list, name) {
+			list = append(list, name)
+		}
+	}
+	return list, nil
+}

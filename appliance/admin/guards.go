@@ -1,0 +1,201 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// exportWish holds the target and the initiators that a request asks for. Without initiators and open, the disk
+// inherits the access rules of its source.
+type exportWish struct {
+	target     string  // empty: a target of its own
+	lun        *uint16 // nil: the lowest that is free
+	initiators []string
+	open       bool
+}
+
+func checkOpen(open, noExport bool, initiators []string) error {
+	if open && (noExport || len(initiators) > 0) {
+		return &api.Error{Kind: api.Invalid, Message: "a disk cannot be open to every initiator and also restricted or not exported",
+			Advice: "leave out open, or leave out initiators and no_export"}
+	}
+	return nil
+}
+
+// inherits returns the access rules of the source, g, unless the wish replaces them. It warns if that
+// leaves the disk without CHAP or subnets.
+func (w exportWish) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
+	if g == nil || !w.open && len(w.initiators) == 0 {
+		return g
+	}
+	if !w.open && len(g.Accounts)+len(g.Subnets) > 0 {
+		api.Warn(ctx, fmt.Sprintf("disk %s gets only the list of initiators that you gave, and not the CHAP accounts and subnets of its source; "+
+			"`petal target chap` and `petal target acl` set those", disk))
+	}
+	return nil
+}
+
+// inheritGuard gives a clone or a copy the access rules of its source. If these are Closed, it removes
+// the default target from spec.
+func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpec, d api.NewDisk) error {
+	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
+		return err
+	}
+	if err := node.Sync(ctx); err != nil { // the source may just have been restricted through another node
+		return apierr.From(err)
+	}
+	s := node.State()
+	source := s.Disk(spec.FromDisk)
+	if source == nil {
+		return apierr.From(meta.NoDisk(spec.FromDisk))
+	}
+	g, skipped, err := node.GuardOf(s, source)
+	if spec.Guard = g; err != nil || spec.Target == "" {
+		return apierr.From(err)
+	}
+	spec.Guard = exportWish{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
+	if spec.Guard != nil && len(skipped) > 0 {
+		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s", source.Name, d.Name, listed(skipped)))
+	}
+	if spec.Guard != nil && g.Closed && d.Target == "" {
+		spec.Target = ""
+	}
+	return nil
+}
+
+// exportDisk maps a disk that was received or taken over, unless it is in a target already. g holds the
+// access rules of its source, and may be nil. If they are Closed and apply, the disk stays unexported.
+func (a *core) exportDisk(ctx context.Context, name string, w exportWish, g *cluster.Guard) (err error) {
+	state := a.node.State()
+	d := state.Disk(name)
+	if d == nil || len(state.Exports(d.ID)) > 0 {
+		return nil
+	}
+	target := cmp.Or(targetName(w.target), a.defaultTarget(name))
+	switch g = w.inherits(ctx, name, g); {
+	case g == nil:
+		_, err = a.node.ExportDisk(ctx, target, name, w.lun, w.initiators)
+	case !g.Closed || w.target != "":
+		_, err = a.node.ExportGuarded(ctx, target, name, w.lun, g)
+	}
+	if err == nil {
+		warnInherited(ctx, name, g)
+		a.warnMistaken(ctx, target, name)
+	}
+	err = a.changed(ctx, err)
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message), Advice: e.Advice + "; `petal target map` exports it"}
+	}
+	return err
+}
+
+// warnInherited tells the administrator which access rules a disk was to be exported with. g may be nil.
+func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
+	switch {
+	case g == nil:
+	case g.Closed:
+		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because its source has no access rules that can be used here and neither --to nor --open "+
+			"was given: `petal target share %[1]s --to INITIATOR` exports it", disk))
+	default:
+		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of its source: %s", disk, guardWords(g)))
+	}
+}
+
+// guardWords describes access rules without their secrets.
+func guardWords(g *cluster.Guard) string {
+	if g.Closed {
+		return "no initiator"
+	}
+	words := []string{"any initiator"}
+	if len(g.Initiators) > 0 {
+		words[0] = "only " + listed(firstFew(g.Initiators))
+	}
+	if len(g.Accounts) > 0 {
+		words = append(words, "with CHAP")
+	}
+	if len(g.Subnets) > 0 {
+		words = append(words, "from "+plural(len(g.Subnets), "subnet"))
+	}
+	if len(g.Nodes)+len(g.PortalGroups) > 0 {
+		words = append(words, "at some portals")
+	}
+	return strings.Join(words, ", ")
+}
+
+// firstFew shortens a list of names for a message.
+func firstFew(names []string) []string {
+	const shown = 3
+	if len(names) <= shown+1 {
+		return names
+	}
+	return append(slices.Clone(names[:shown]), fmt.Sprintf("%d more", len(names)-shown))
+}
+
+// storedRules describes the access rules of a disk that is in no target. It is empty if there are none.
+func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
+	if len(s.Exports(d.ID)) > 0 {
+		return ""
+	}
+	g, _, err := node.GuardOf(s, d)
+	switch {
+	case err != nil:
+		return err.Error()
+	case g == nil:
+		return ""
+	}
+	return guardWords(g)
+}
+
+// warnNotApplied warns the administrator if a disk had stored access rules before it was mapped, and its
+// target lacks a kind of rule that they had.
+func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk string) {
+	d, t := before.Disk(disk), after.Target(target)
+	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {
+		return
+	}
+	masked := slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID && len(l.Mask) > 0 })
+	var lacks []string
+	for _, g := range before.Guards(d.ID) {
+		if (g.Closed || len(g.ACL) > 0) && len(t.ACL) == 0 && !masked {
+			lacks = append(lacks, "no list of initiators")
+		}
+		if len(g.Secrets()) > 0 && len(t.Secrets()) == 0 {
+			lacks = append(lacks, "no CHAP accounts")
+		}
+		if len(g.Subnets) > 0 && len(t.Subnets) == 0 {
+			lacks = append(lacks, "no subnets")
+		}
+	}
+	if len(lacks) > 0 {
+		api.Warn(ctx, fmt.Sprintf("the stored access rules of disk %s are not applied: target %s has %s; "+
+			"`petal target acl` and `petal target chap` set those", disk, target, listed(lacks)))
+	}
+}
+
+// warnOpen warns the administrator if every initiator can use a disk of a target. If disk is not empty,
+// the other disks are ignored.
+func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
+	t := s.Target(target)
+	if t == nil {
+		return
+	}
+	var open []string
+	for _, l := range t.LUNs {
+		if name := s.DiskByID(l.Disk).Name; t.OpenToAll(l) && (disk == "" || name == disk) && !slices.Contains(open, name) {
+			open = append(open, name)
+		}
+	}
+	if len(open) > 0 {
+		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", health.DisksAre(firstFew(open)), target))
+	}
+}

@@ -1,0 +1,226 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// moves drains nodes and bricks, and rebalances data.
+type moves struct{ *core }
+
+// copyingPatience is how long other nodes may take to report what they copy.
+const copyingPatience = time.Second
+
+// Moves says which copies are still to be made, and how far the nodes are.
+func (a moves) Moves(ctx context.Context) (api.Moves, error) {
+	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	defer cancel()
+	copying := a.node.Copying(ctx)
+	s := a.node.State()
+	out := api.Moves{Rebalance: s.Rebalances(), Rebalancing: s.Rebalancing(), Moves: sumMoves(s, s.Moves(time.Now()), copying), Copying: []api.Copying{}}
+	for _, id := range slices.Sorted(maps.Keys(copying)) {
+		if c := copying[id]; c.Links > 0 || c.Full {
+			out.Copying = append(out.Copying, describeCopying(s.NameOf(id), c))
+		}
+	}
+	return out, nil
+}
+
+func describeCopying(node string, c cluster.Copying) api.Copying {
+	out := api.Copying{Node: node, Links: int(c.Links), Left: c.Left, Copied: c.Copied, Rate: float64(c.Rate), Unrecoverable: c.Unrecoverable, Full: c.Full}
+	if c.Rate > 0 {
+		out.Seconds = float64(c.Left) / float64(c.Rate)
+	}
+	return out
+}
+
+// sumMoves adds up the copies that go from one server to another.
+func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]cluster.Copying) []api.Move {
+	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
+	perLink := map[placement.NodeID]uint64{}
+	for id, c := range copying {
+		if n := len(s.LinksOf(id)) + len(s.PlacesOf(id)); n > 0 {
+			perLink[id] = (c.Used + c.Left) / uint64(n)
+		}
+	}
+	sums := map[way]*api.Move{}
+	for _, m := range all {
+		w := way{m.From, m.To}
+		if m.From.Server != m.To.Server {
+			w.from.Number, w.to.Number = 0, 0
+		}
+		if sums[w] == nil {
+			sums[w] = describeWay(s, w.from, w.to)
+		}
+		if sums[w].Links++; m.Shards {
+			sums[w].Shards++
+		}
+		sums[w].Bytes += linkSize(s.LinkInfo(m.Link), perLink)
+	}
+	out := []api.Move{}
+	for _, w := range slices.SortedFunc(maps.Keys(sums), func(a, b way) int {
+		return cmp.Or(placement.CompareBricks(a.from, b.from), placement.CompareBricks(a.to, b.to))
+	}) {
+		out = append(out, *sums[w])
+	}
+	return out
+}
+
+// linkSize estimates the size of a link from the links of servers that hold all of it. It uses
+// the smallest average: a server that is nearly empty has few links for the space it uses,
+// because it still deletes old data.
+func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
+	for m, srv := range l.Members() {
+		if size := perLink[srv]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
+			least = size
+		}
+	}
+	return least
+}
+
+func describeWay(s *meta.State, from, to placement.Brick) *api.Move {
+	m := &api.Move{To: s.NameOf(to.Server)}
+	if from.Server != 0 {
+		m.From = s.NameOf(from.Server)
+	}
+	if srv := s.Node(to.Server); srv != nil && from.Server == to.Server {
+		m.FromBrick, m.ToBrick = srv.Brick(from.Number).Path, srv.Brick(to.Number).Path
+	}
+	return m
+}
+
+// DrainNode moves a node's data to the other nodes, or stops doing so.
+func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
+	s := a.node.State()
+	srv, err := nodeCalled(s, name)
+	if err != nil {
+		return err
+	}
+	if on && !srv.Draining {
+		if err := a.drainable(ctx, s, srv); err != nil {
+			return err
+		}
+	}
+	if err := a.changed(ctx, a.node.DrainNode(ctx, srv.Name, on)); err != nil {
+		return err
+	}
+	a.log.Info("drain", "node", srv.Name, "on", on)
+	return nil
+}
+
+// Rebalance says whether data should also move only to make shares even.
+func (a moves) Rebalance(ctx context.Context, on bool) error {
+	if err := a.changed(ctx, a.node.Rebalance(ctx, on)); err != nil {
+		return err
+	}
+	a.log.Info("rebalance", "on", on)
+	return nil
+}
+
+// RebalanceNow moves data at once until the shares are even.
+func (a moves) RebalanceNow(ctx context.Context) error {
+	if err := a.changed(ctx, a.node.RebalanceNow(ctx)); err != nil {
+		return err
+	}
+	a.log.Info("rebalance now")
+	return nil
+}
+
+// drainable returns an error if a drain could not end because the other nodes are too few or too
+// small.
+func (a moves) drainable(ctx context.Context, s *meta.State, srv *meta.Node) error {
+	homes := health.HomesWithout(s, srv, time.Now())
+	if why := health.DrainObstacle(s, srv, homes); why != "" {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
+			Advice: "let another node join first (`petal cluster token`), or start one that is down; or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
+	}
+	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	defer cancel()
+	if why := tooSmall(srv, homes, a.node.Copying(ctx)); why != "" {
+		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
+			Advice: "give their bricks more space, let another node join first (`petal cluster token`), or delete or unmap what is not needed"}
+	}
+	return nil
+}
+
+// tooSmall says that the other nodes lack the space for a node's data. It is empty if they have
+// enough space, or if not all of them have reported their space.
+func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]cluster.Copying) string {
+	own, known := space[srv.ID]
+	free := uint64(0)
+	for _, h := range homes {
+		c, ok := space[h.ID]
+		known = known && ok
+		free += roomFor(c)
+	}
+	if !known || own.Used <= free {
+		return ""
+	}
+	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), listed(nodeNames(homes)))
+}
+
+func nodeNames(list []*meta.Node) (out []string) {
+	for _, v := range list {
+		out = append(out, v.Name)
+	}
+	return out
+}
+
+// listed formats a list for people and shortens it if it is long.
+func listed(names []string) string {
+	const most = 8
+	switch n := len(names); {
+	case n > most:
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), n-most)
+	case n > 1:
+		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	default:
+		return strings.Join(names, "")
+	}
+}
+
+// roomFor returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
+func roomFor(c cluster.Copying) uint64 { return c.Available - min(c.Available, c.Total/20) }
+
+// DrainBrick moves the data of one of a node's disks to others, or stops doing so.
+func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
+	s := a.node.State()
+	srv, err := nodeCalled(s, node)
+	if err != nil {
+		return err
+	}
+	if why := health.BrickDrainObstacle(s, srv, brick, time.Now()); on && why != "" {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, srv.Name, why),
+			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
+	}
+	if err := a.changed(ctx, a.node.DrainBrick(ctx, srv.Name, brick, on)); err != nil {
+		return err
+	}
+	a.log.Info("drain", "node", srv.Name, "brick", brick, "on", on)
+	return nil
+}
+
+// RemoveBrick removes an empty disk from a node.
+func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error {
+	srv, err := nodeCalled(a.node.State(), node)
+	if err != nil {
+		return err
+	}
+	if err := a.changed(ctx, a.node.RemoveBrick(ctx, srv.Name, brick)); err != nil {
+		return err
+	}
+	a.log.Info("brick removed", "node", srv.Name, "brick", brick)
+	return nil
+}

@@ -1,0 +1,74 @@
+package admin
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// TestMoves: what is said of data that moves follows from what is agreed.
+func TestMoves(t *testing.T) { synctest.Test(t, checkMoves) }
+
+func checkMoves(t *testing.T) {
+	agree := agreeing(t)
+	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
+	copying := map[placement.NodeID]cluster.Copying{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 a link
+	says := func(s *meta.State, now time.Time, from string, links int) {
+		t.Helper()
+		got, bytes := 0, uint64(0)
+		for _, m := range sumMoves(s, s.Moves(now), copying) {
+			if m.From == from && m.To != from && m.To != "" {
+				got, bytes = got+m.Links, bytes+m.Bytes
+			}
+		}
+		if got != links || bytes != uint64(100*links) {
+			t.Errorf("%d links with %d bytes go from %s, want %d", got, bytes, from, links)
+		}
+	}
+	says(s, time.Now(), "n3", 0)
+
+	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}, join("n4"), start(4))
+	says(s, time.Now(), "n3", len(s.LinksOf(3)))
+
+	// A copy comes before another one goes: until then the link has one more.
+	m := s.Moves(time.Now())[0]
+	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
+	says(s, time.Now(), "n3", len(s.LinksOf(3)))
+
+	// The copies of a node that has just gone down do not move yet.
+	s = agree(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
+	says(s, time.Now(), "n2", 0)
+}
+
+// TestLinkSize: who has few links left, or none whole, does not say how large one is.
+func TestLinkSize(t *testing.T) {
+	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)}, Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
+	if got := linkSize(l, map[placement.NodeID]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
+		t.Errorf("it is taken to have %d bytes", got)
+	}
+	if got := linkSize(l, map[placement.NodeID]uint64{1: 5}); got != 5 {
+		t.Errorf("one has said, and the link is taken to have %d bytes", got)
+	}
+}
+
+// TestTooSmall: a drain needs space, as far as it is known.
+func TestTooSmall(t *testing.T) {
+	srv, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
+	space := map[placement.NodeID]cluster.Copying{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
+	if why := tooSmall(srv, others, space); why != "" {
+		t.Errorf("100 GiB into 2 x 50: %q", why)
+	}
+	space[1] = cluster.Copying{Used: 101 << 30}
+	if why := tooSmall(srv, others, space); why != "it holds 101GiB, and there is room for 100GiB at n2 and n3" {
+		t.Errorf("101 GiB into 2 x 50: %q", why)
+	}
+	delete(space, 3)
+	if why := tooSmall(srv, others, space); why != "" {
+		t.Errorf("one has not said: %q", why)
+	}
+}

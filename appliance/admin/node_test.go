@@ -1,0 +1,35 @@
+package admin
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"testing"
+
+	"petal/appliance/config"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/times"
+)
+
+// loneNode opens a node that runs alone, and closes it when the test ends.
+func loneNode(t *testing.T) *cluster.Node {
+	dir := t.TempDir()
+	brick := cluster.BrickOptions{Path: filepath.Join(dir, "brick"), Journal: 64 << 20, Segment: 4 << 20, Capacity: 256 << 20}
+	node, err := cluster.Open(cluster.Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 << 20,
+		Times: times.Default().Scale(15), Bricks: []cluster.BrickOptions{brick}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { node.Close(context.Background()) })
+	return node
+}
+
+// loneService returns the operations of a lone node.
+func loneService(t *testing.T) *core {
+	node, log := loneNode(t), slog.New(slog.DiscardHandler)
+	exports := export.New(export.Config{Node: node, Times: times.Default(), Log: log})
+	t.Cleanup(exports.Server().Close)
+	conf := config.Default(t.TempDir())
+	return New(Config{Node: node, Exports: exports, Log: log, Process: Process{Config: func() *config.Config { return conf }}}).disks.core
+}

@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// parity seals disks with parity, and reports usable space.
+type parity struct{ *core }
+
+// askingNodes limits how long other nodes may take to report their space. Without a majority nobody
+// learns that nodes are down, so each call would wait in vain; then they get no time at all.
+func (a *core) askingNodes(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !a.hasQuorum() {
+		return context.WithTimeout(ctx, 0)
+	}
+	return context.WithTimeout(ctx, 500*time.Millisecond)
+}
+
+// gmapOf returns the placement of a disk.
+func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
+
+// parities returns a function that adds to a disk's description what it holds, if it has parity. The
+// nodes are asked at most once: about one family, or about all if that is 0.
+func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
+	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
+		ctx, cancel := a.askingNodes(ctx)
+		defer cancel()
+		return a.node.ParitySpace(ctx, only)
+	})
+	waits := map[uint32]string{}
+	return func(d *meta.Disk, out api.Disk) api.Disk {
+		g := gmapOf(s, d)
+		if !g.Scheme.Seals() {
+			return out
+		}
+		if _, known := waits[g.ID]; !known {
+			waits[g.ID] = health.SealingWaits(s, g.ID)
+		}
+		out.Parity = &api.Parity{Waits: waits[g.ID]}
+		addSpace(out.Parity, spaces()[d.Family])
+		out.Used = out.Parity.Hot + out.Parity.Sealed // which is better than this node's estimate
+		out.Own = min(out.Own, out.Used)
+		return out
+	}
+}
+
+func addSpace(p *api.Parity, x cluster.ParitySpace) {
+	p.Hot, p.Sealed, p.Estimated = p.Hot+x.Hot, p.Sealed+x.Sealed, p.Estimated || x.Estimated
+	p.Overhead += x.Stored - min(x.Stored, x.Hot+x.Sealed)
+}
+
+// parityDisk returns the disk of that name, if it has parity.
+func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
+	switch d := s.Disk(name); {
+	case d == nil:
+		return nil, apierr.NoDisk(name)
+	case !gmapOf(s, d).Scheme.Seals():
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, diskScheme(s, d)),
+			Advice: fmt.Sprintf("`petal disk set %s --scheme parity` gives it parity, on three nodes or more", name)}
+	default:
+		return d, nil
+	}
+}
+
+func (a parity) SealDisk(ctx context.Context, name string) (api.Sealing, error) {
+	d, err := parityDisk(a.node.State(), name)
+	if err == nil {
+		err = a.node.Freeze(ctx, d.Family)
+	}
+	if err != nil {
+		return api.Sealing{}, apierr.From(err)
+	}
+	return a.Sealing(ctx, name)
+}
+
+func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
+	s := a.node.State()
+	d, err := parityDisk(s, name)
+	if err != nil {
+		return api.Sealing{}, err
+	}
+	ctx, cancel := a.askingNodes(ctx)
+	defer cancel()
+	g := gmapOf(s, d)
+	out := api.Sealing{Links: g.NumLinks, Waits: health.SealingWaits(s, g.ID)}
+	if frozen := s.Family(d.Family).Frozen; !frozen.IsZero() {
+		out.Left = max(0, g.NumLinks-a.node.AllSealedLinks(ctx, d.Family, frozen))
+	}
+	if full := s.FullHolder(d); full != nil && out.Left > 0 && out.Waits == "" {
+		out.Waits = fmt.Sprintf("a brick of %s is nearly full, and may have no room for shards", full.Name)
+	}
+	return out, nil
+}
+
+func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
+	ctx, cancel := a.askingNodes(ctx)
+	defer cancel()
+	s := a.node.State()
+	var wg sync.WaitGroup
+	wg.Go(func() { out.Capacity = capacities(s.Homes(time.Now()), a.node.Copying(ctx)) })
+	if slices.ContainsFunc(s.GMaps(), func(g *placement.GMap) bool { return g.Scheme.Seals() }) {
+		out.Parity = &api.Parity{}
+		for _, x := range a.node.ParitySpace(ctx, 0) {
+			addSpace(out.Parity, x)
+		}
+	}
+	wg.Wait()
+	return out, nil
+}
+
+// capacities returns how much data those of some nodes take that have reported their space.
+func capacities(homes []*meta.Node, space map[placement.NodeID]cluster.Copying) []api.Capacity {
+	var available, total []uint64
+	for _, v := range homes {
+		if c, ok := space[v.ID]; ok {
+			available, total = append(available, c.Available), append(total, c.Total)
+		}
+	}
+	out := []api.Capacity{}
+	for _, s := range placement.Schemes() {
+		if s.Width() <= len(total) {
+			out = append(out, api.Capacity{Scheme: s.String(), Available: s.Capacity(available), Total: s.Capacity(total)})
+		}
+	}
+	return out
+}

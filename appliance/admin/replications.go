@@ -1,0 +1,167 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/appliance/transfer"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// replications manages replication to other clusters, and fails disks over.
+type replications struct{ *core }
+
+func (a replications) Replications(context.Context) ([]api.Replication, error) {
+	return health.Replications(a.node.State(), time.Now()), nil
+}
+
+// disksNamed returns disks by their names, each once.
+func (a *core) disksNamed(names []string) (out []*meta.Disk, err error) {
+	for _, name := range names {
+		d := a.node.State().Disk(name)
+		if d == nil {
+			return nil, apierr.NoDisk(name)
+		}
+		if !slices.Contains(out, d) {
+			out = append(out, d)
+		}
+	}
+	return out, nil
+}
+
+func (a replications) SetReplication(ctx context.Context, n api.NewReplication) (api.Replication, error) {
+	disks, err := a.disksNamed(n.Disks)
+	if err != nil {
+		return api.Replication{}, err
+	}
+	if old := a.node.State().Replication(disks[0].ID); n.Token == "" && old != nil {
+		if n.Token, err = a.node.ReplicationToken(old); err != nil {
+			return api.Replication{}, apierr.From(err)
+		}
+	}
+	if n.Token == "" {
+		return api.Replication{}, &api.Error{Kind: api.Invalid, Message: "no access token of the other cluster", Advice: "`petal access create replication --role operator` makes one there; name its file with --to-token-file"}
+	}
+	if _, err := api.ParseAccessToken(n.Token); err != nil {
+		return api.Replication{}, err
+	}
+	x := meta.Replication{Names: n.Names, Every: time.Duration(n.Every) * time.Second, Keep: n.Keep, Scheme: n.Scheme}
+	for _, to := range n.To {
+		x.To = append(x.To, api.WithPort(to, api.DefaultPort))
+	}
+	for _, d := range disks {
+		x.Disks = append(x.Disks, d.ID)
+	}
+	if len(x.Names) == 0 {
+		x.Names = health.DiskNames(a.node.State(), x.Disks)
+	}
+	if err := a.changed(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
+		return api.Replication{}, err
+	}
+	a.log.Info("replication set", "disks", n.Disks, "to", x.To)
+	state := a.node.State()
+	if now := state.Replication(x.Disks[0]); now != nil {
+		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
+			api.Warn(ctx, fmt.Sprintf("set, but nothing can be sent at present: %v; %s", err, meta.HintOf(err)))
+		}
+		return health.Replication(state, now, time.Now()), nil
+	}
+	return api.Replication{}, noReplication(n.Disks[0]) // it was removed meanwhile
+}
+
+func noReplication(disk string) error {
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` shows those that are"}
+}
+
+// replicationOf returns the replication that has a disk of that name.
+func (a replications) replicationOf(disk string) (*meta.Replication, error) {
+	found, err := a.disksNamed([]string{disk})
+	if err != nil {
+		return nil, err
+	}
+	if x := a.node.State().Replication(found[0].ID); x != nil {
+		return x, nil
+	}
+	return nil, noReplication(disk)
+}
+
+func (a replications) DeleteReplication(ctx context.Context, disk string) error {
+	x, err := a.replicationOf(disk)
+	if err != nil {
+		return err
+	}
+	if err := a.changed(ctx, a.node.RemoveReplication(ctx, x.Disks[0])); err != nil {
+		return err
+	}
+	a.log.Info("replication deleted", "disk", disk)
+	return nil
+}
+
+// ReplicateNow makes a snapshot as a schedule does. The node that replicates finds it there.
+func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapshot, error) {
+	x, err := a.replicationOf(disk)
+	if err != nil {
+		return api.Snapshot{}, err
+	}
+	state := a.node.State()
+	names := health.DiskNames(state, x.Disks)
+	name := snapshotNow(state, meta.ReplicationSchedule+"-", names, time.Now())
+	var cut []cluster.CutDisk
+	for _, d := range names {
+		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
+	}
+	if _, err := a.cutDisks(ctx, cut, []string{meta.ScheduleLabel + meta.ReplicationSchedule}); err != nil {
+		return api.Snapshot{}, err
+	}
+	return a.api.Snapshot(ctx, disk, name)
+}
+
+// Yield makes replicas of disks, in one step.
+func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched, err error) {
+	disks, err := a.disksNamed(y.Disks)
+	if err != nil {
+		return out, err
+	}
+	name := snapshotNow(a.node.State(), "yielded-", y.Disks, time.Now())
+	var cut []cluster.CutDisk
+	for _, d := range disks {
+		if d.Replica {
+			return out, apierr.From(meta.RefuseReplica(d))
+		}
+		if !y.Force {
+			if _, err := a.checkDiskUnused(ctx, d); err != nil {
+				return out, err
+			}
+		}
+		cut = append(cut, cluster.CutDisk{Disk: d.Name, Snapshot: name, Replica: cluster.Yield})
+	}
+	if _, err := a.cutDisks(ctx, cut, nil); err != nil {
+		return out, err
+	}
+	a.log.Info("disks have yielded", "disks", y.Disks, "snapshot", name)
+	for _, d := range disks {
+		if err := a.dropDefaultTarget(ctx, d.Name); err != nil {
+			return out, err
+		}
+	}
+	return a.switched(ctx, disks, name)
+}
+
+func (a replications) switched(ctx context.Context, disks []*meta.Disk, snapshot string) (api.Switched, error) {
+	out := api.Switched{Snapshot: snapshot}
+	for _, d := range disks {
+		now, err := a.api.Disk(ctx, d.Name)
+		if err != nil {
+			return out, err
+		}
+		out.Disks = append(out.Disks, now)
+	}
+	return out, nil
+}

@@ -1,0 +1,167 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// scrubs starts, configures and reports scrubs.
+type scrubs struct{ *core }
+
+func (a scrubs) Scrub(context.Context) (api.Scrub, error) {
+	return describeScrub(a.node.State(), a.process.Started, time.Now()), nil
+}
+
+func (a scrubs) ScrubNow(ctx context.Context) (api.Scrub, error) {
+	return a.setScrub(ctx, cluster.ScrubChange{Now: true})
+}
+
+func (a scrubs) ChangeScrub(ctx context.Context, c api.ScrubChange) (_ api.Scrub, err error) {
+	set := cluster.ScrubChange{EverySeconds: c.Every, Rate: c.Rate}
+	if c.Between != nil {
+		if set.Window, err = parseWindow(*c.Between); err != nil {
+			return api.Scrub{}, err
+		}
+	}
+	return a.setScrub(ctx, set)
+}
+
+func (a scrubs) setScrub(ctx context.Context, c cluster.ScrubChange) (api.Scrub, error) {
+	if err := a.changed(ctx, a.node.SetScrub(ctx, c)); err != nil {
+		return api.Scrub{}, err
+	}
+	return a.Scrub(ctx)
+}
+
+// The daily window of scrubs is written as two times of day, or as the word for the whole day.
+const (
+	timeOfDay = "15:04"
+	wholeDay  = "always"
+)
+
+func parseWindow(text string) (*[2]uint32, error) {
+	if text == wholeDay {
+		return &[2]uint32{}, nil
+	}
+	first, second, _ := strings.Cut(strings.Replace(text, "-24:00", "-00:00", 1), "-")
+	from, err1 := time.Parse(timeOfDay, first)
+	until, err2 := time.Parse(timeOfDay, second)
+	if err1 != nil || err2 != nil || from.Equal(until) {
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a part of the day", text), Advice: "write two different times in UTC, such as 22:00-06:00, or " + wholeDay}
+	}
+	seconds := func(t time.Time) uint32 { return uint32(t.Hour()*3600 + t.Minute()*60) }
+	return &[2]uint32{seconds(from), seconds(until)}, nil
+}
+
+// describeScrub adds up the scrubs of all links. A link that was never scrubbed is overdue only
+// by the time since this node has started: an old cluster that was just upgraded is not late.
+func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
+	x := s.Scrub()
+	out := api.Scrub{Every: uint32(x.Every / time.Second), Rate: x.Rate, Between: wholeDay}
+	if x.From != x.Until {
+		out.Between = time.Time{}.Add(x.From).Format(timeOfDay) + "-" + time.Time{}.Add(x.Until).Format(timeOfDay)
+	}
+	count := func(n *int, such bool) {
+		if such {
+			*n++
+		}
+	}
+	var findings []meta.Finding
+	for _, id := range s.Links() {
+		last := s.Scrubbed(id)
+		ever := !last.Ended.IsZero()
+		out.Links++
+		count(&out.Scrubbed, ever)
+		count(&out.Partial, last.Partial)
+		if s.ScrubDue(id, now) {
+			out.Due++
+			count(&out.Asked, last.Asked < x.Asked)
+			count(&out.Paused, s.ScrubPaused(id, now))
+			count(&out.Unserved, !s.Serves(s.LinkBricks(id)[s.Link(id).Head]))
+			count(&out.Overdue, x.Every > 0 && now.Sub(last.Began) > 2*x.Every && (ever || now.Sub(started) > x.Every))
+		}
+		if ever && (out.Oldest == nil || last.Began.Before(*out.Oldest)) {
+			out.Oldest = &last.Began
+		}
+		out.Read += last.Bytes
+		out.Mended += last.Mended * placement.BlockSize
+		out.Lost += last.Lost * placement.BlockSize
+		out.Differing += last.Differing * placement.BlockSize
+		out.Unmended += last.Unmended * placement.BlockSize
+		findings = append(findings, last.Findings...)
+	}
+	if len(findings) > 0 {
+		addFindings(&out, s, findings)
+	}
+	return out
+}
+
+// addFindings tells findings by disk and LBA. Those in data that has been deleted since are taken
+// out of the totals.
+func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
+	readersOf := readers(s)
+	for _, f := range findings {
+		kind, total := "unmended", &out.Unmended
+		switch f.Kind {
+		case meta.FoundDiffering:
+			kind, total = "differing", &out.Differing
+		case meta.FoundLost:
+			kind, total = "lost", &out.Lost
+		}
+		who := readersOf(epoch{f.Family, f.Node})
+		if len(who) == 0 {
+			*total -= min(*total, uint64(bits.OnesCount16(uint16(f.Mask)))*placement.BlockSize)
+			continue
+		}
+		disk, _, _ := strings.Cut(who[0], "@")
+		sectors := placement.BlockSize / s.Disk(disk).BlockSize
+		x := api.Finding{Kind: kind, Disk: who[0], Also: who[1:], Nodes: []string{}}
+		for _, id := range f.Nodes {
+			x.Nodes = append(x.Nodes, s.NameOf(id))
+		}
+		for left := f.Mask; left != 0; {
+			first := bits.TrailingZeros16(uint16(left))
+			n := bits.TrailingZeros16(^uint16(left >> first))
+			x.LBA, x.Blocks = (uint64(f.Chunk)*placement.BlocksPerChunk+uint64(first))*uint64(sectors), n*sectors
+			out.Findings, left = append(out.Findings, x), left&^placement.Span(first, n)
+		}
+	}
+	slices.SortStableFunc(out.Findings, func(a, b api.Finding) int { return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.LBA, b.LBA)) })
+}
+
+// readers returns a function that names who reads the data of an epoch node: the nearest disk or
+// snapshot, and then all further disks.
+func readers(s *meta.State) func(epoch) []string {
+	snapshots, disks, children, known := treeOf(s).snapshots, map[epoch]string{}, map[epoch][]epoch{}, map[epoch][]string{}
+	for _, d := range s.Disks() {
+		disks[epoch{d.Family, d.Epoch}] = d.Name
+	}
+	for _, f := range s.Families() {
+		for _, n := range f.Nodes {
+			parent := epoch{f.ID, n.Parent}
+			children[parent] = append(children[parent], epoch{f.ID, n.ID})
+		}
+	}
+	return func(of epoch) []string {
+		who, seen := known[of]
+		for next := []epoch{of}; !seen && len(next) > 0; next = append(next[1:], children[next[0]]...) {
+			if name := disks[next[0]]; name != "" {
+				who = append(who, name)
+			} else if name := snapshots[next[0]]; name != "" && len(who) == 0 {
+				who = append(who, name)
+			}
+		}
+		known[of] = who
+		return who
+	}
+}

@@ -1,0 +1,44 @@
+package admin
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/health"
+	"petal/cluster/meta/metapb"
+)
+
+// TestScrubReport checks that findings are told by disk and LBA as long as somebody has the data,
+// and when a scrub counts as late.
+func TestScrubReport(t *testing.T) { synctest.Test(t, scrubReport) }
+
+func scrubReport(t *testing.T) {
+	agree, now := agreeing(t), time.Now()
+	s := agree(start(1), create("d", 1, "stripe"))
+	scrubProblems := func(x api.Scrub) []string {
+		return health.Problems(s, health.Facts{Scrub: x, Cluster: api.Cluster{Quorum: true, Lease: true}})
+	}
+	d, late := s.Disk("d"), now.Add(29*24*time.Hour)
+	if x := describeScrub(s, late, late); x.Due != 1 || scrubProblems(x) != nil {
+		t.Errorf("just after an upgrade: %+v", x)
+	}
+	wantWords(t, scrubProblems(describeScrub(s, now, late)), "overdue for 1 link")
+
+	s = agree(&metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}}})
+	s = agree(&metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: "s"}}, Versions: []*metapb.GMapVersions{{Gmap: 1, Sum: s.Versions(1)}}}}},
+		&metapb.Command{Kind: &metapb.Command_Scrubbed{Scrubbed: &metapb.Scrubbed{Gmap: 1, BeganMs: now.UnixMilli(), Lost: 3, Differing: 16, Unmended: 1, Findings: []*metapb.ScrubFinding{
+			{Kind: metapb.ScrubFindingKind_LOST, Family: uint32(d.Family), Node: 1, Chunk: 2, Mask: 0x8006, Servers: []uint32{1}},
+			{Kind: metapb.ScrubFindingKind_DIFFERS, Family: uint32(d.Family), Node: 2, Mask: 0xffff},
+			{Kind: metapb.ScrubFindingKind_UNMENDED, Family: uint32(d.Family), Node: 2, Chunk: 1, Mask: 1}}}}})
+	x := describeScrub(s, late, late)
+	wantWords(t, []string{fmt.Sprint(x.Findings)}, "[{differing d [] 0 128 []} {unmended d [] 128 8 []} {lost d@s [d] 264 16 [n1]} {lost d@s [d] 376 8 [n1]}]")
+	wantWords(t, scrubProblems(x), "good copy (12KiB, first in d@s at LBA 264", "differ (64KiB", "could not mend", "overdue")
+
+	s = agree(&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d", Snapshots: true}}})
+	if x := describeScrub(s, now, now); x.Findings != nil || scrubProblems(x) != nil {
+		t.Errorf("after the disk is deleted: %+v", x)
+	}
+}

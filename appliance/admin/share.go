@@ -1,0 +1,129 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// shares shares a disk between hosts.
+type shares struct{ *core }
+
+// ShareDisk takes steps of which each can be repeated, and none opens the disk to another host.
+func (a shares) ShareDisk(ctx context.Context, name string, initiators []string) (api.Share, error) {
+	hosts, err := a.hostList(ctx, initiators)
+	if err != nil {
+		return api.Share{}, err
+	}
+	if err := a.node.Sync(ctx); err != nil { // an export that this node did not know would stay open
+		return api.Share{}, apierr.From(err)
+	}
+	state := a.node.State()
+	d := state.Disk(name)
+	if d == nil {
+		return api.Share{}, apierr.NoDisk(name)
+	}
+	at := a.defaultTarget(name)
+	if exports := state.Exports(d.ID); len(exports) > 0 {
+		at = exports[0].Target
+	}
+	if err := checkShare(state, d, state.Target(at), hosts); err != nil {
+		return api.Share{}, err
+	}
+	if d.WriteBack {
+		_, err = a.node.UpdateDisk(ctx, name, cluster.DiskChange{WriteBack: new(false)})
+	}
+	if err == nil {
+		err = a.exportOnlyTo(ctx, state, d, at, hosts)
+	}
+	if err := a.changed(ctx, err); err != nil {
+		return api.Share{}, err
+	}
+	a.log.Info("disk shared", "disk", name, "target", at)
+	if len(state.Exports(d.ID)) == 0 {
+		warnNotApplied(ctx, state, a.node.State(), at, name)
+		a.warnMistaken(ctx, at, name)
+	}
+	return a.describeShare(ctx, name, hosts)
+}
+
+// hasOthers reports whether a target exports another disk than d.
+func hasOthers(t *meta.Target, d *meta.Disk) bool {
+	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk != d.ID })
+}
+
+// checkShare refuses what ShareDisk could do only by changing who sees other disks, or by taking
+// LUNs away. t is nil if the target has to be made.
+func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) error {
+	thing := fmt.Sprintf("disk %q: ", d.Name)
+	switch exports := s.Exports(d.ID); {
+	case len(hosts) == 0:
+		return &api.Error{Kind: api.Invalid, Message: thing + "it would be shared with nobody", Advice: "name initiators or groups"}
+	case d.Replica:
+		return apierr.From(meta.RefuseReplica(d))
+	case len(exports) > 1:
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported at %d LUNs", thing, len(exports)), Advice: "take all but one away with `petal target unmap`; `petal disk show` lists them"}
+	case t == nil || len(t.ACL) == 0 || !hasOthers(t, d):
+		return nil
+	}
+	admitted := s.Initiators(t.ACL...)
+	if out := slices.DeleteFunc(s.Initiators(hosts...), func(name string) bool { return slices.Contains(admitted, name) }); len(out) > 0 {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, strings.Join(out, " and ")),
+			Advice: "add them with `petal target acl`, which also shows them the LUNs without a mask; or give the disk a target of its own"}
+	}
+	return nil
+}
+
+// exportOnlyTo lets only some hosts see a disk: by the access list of a target that has no other
+// disk, and by a mask in one that has.
+func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string) error {
+	t := s.Target(name)
+	if t == nil {
+		_, err := a.node.ExportDisk(ctx, name, d.Name, nil, hosts)
+		return err
+	}
+	mask := hosts
+	if !hasOthers(t, d) {
+		if err := a.node.SetACL(ctx, name, hosts); err != nil {
+			return err
+		}
+		mask = nil
+	}
+	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID })
+	if at < 0 {
+		_, err := a.node.MapLUN(ctx, name, d.Name, nil, mask...)
+		return err
+	}
+	l := t.LUNs[at]
+	if slices.Equal(l.Mask, mask) {
+		return nil
+	}
+	l.Mask = mask
+	return a.node.MaskLUN(ctx, name, l)
+}
+
+func (a shares) describeShare(ctx context.Context, name string, hosts []string) (api.Share, error) {
+	d, err := a.api.Disk(ctx, name)
+	if err != nil {
+		return api.Share{}, err
+	}
+	if len(d.Exports) == 0 {
+		return api.Share{}, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: somebody has unmapped it meanwhile", name), Advice: "try again"}
+	}
+	state := a.node.State()
+	t, err := targetIn(state, d.Exports[0].Target)
+	if err != nil {
+		return api.Share{}, err
+	}
+	if d.ReadOnly {
+		api.Warn(ctx, fmt.Sprintf("disk %s refuses writes: `petal disk set %s --read-only no` changes that", name, name))
+	}
+	return api.Share{Disk: name, WWID: d.WWID, Export: d.Exports[0], Portals: export.PortalsOf(state, t), Initiators: hosts, CHAP: len(t.Secrets()) > 0}, nil
+}

@@ -1,0 +1,163 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/transfer"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// snapshots creates, deletes and describes snapshots, and rolls disks back.
+type snapshots struct{ *core }
+
+func (a snapshots) Snapshots(_ context.Context, disk string) ([]api.Snapshot, error) {
+	state := a.node.State()
+	if disk == "" {
+		all := make([]*meta.Snapshot, 0, state.SnapshotCount())
+		for _, d := range state.Disks() {
+			all = append(all, state.Snapshots(d.ID)...)
+		}
+		return a.describeSnapshots(state, all...), nil
+	}
+	d := state.Disk(disk)
+	if d == nil {
+		return nil, apierr.NoDisk(disk)
+	}
+	return a.describeSnapshots(state, state.Snapshots(d.ID)...), nil
+}
+
+func (a snapshots) Snapshot(_ context.Context, disk, name string) (api.Snapshot, error) {
+	state := a.node.State()
+	if d := state.Disk(disk); d != nil {
+		if s := state.Snapshot(d.ID, name); s != nil {
+			return a.describeSnapshots(state, s)[0], nil
+		}
+	}
+	return api.Snapshot{}, apierr.NotFound("snapshot", disk+"@"+name, "petal snapshot list")
+}
+
+func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
+	out, families := make([]api.Snapshot, len(list)), make([]placement.Family, len(list))
+	for i, s := range list {
+		families[i] = s.Family
+	}
+	tree := treeAmong(state, a.families.disksIn(state, families...))
+	for i, s := range list {
+		out[i] = a.describeSnapshot(tree, state.DiskByID(s.Disk), s)
+	}
+	return out
+}
+
+func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
+	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created, Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: transfer.ContentsID(s)}
+	on := a.baseOf(t, epoch{s.Family, s.Epoch})
+	out.Parent, out.Shared = on.snapshot, on.bytes
+	if out.Deleting = s.Ending; s.IsSource() { // nothing refers to others
+		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
+	}
+	if out.Clones == nil {
+		out.Clones = []string{}
+	}
+	for _, l := range s.Labels {
+		key, value, _ := strings.Cut(l, "=")
+		out.Labels[key] = value
+	}
+	return out
+}
+
+func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]api.Snapshot, error) {
+	state := a.node.State()
+	name := n.Name
+	if name == "" {
+		name = snapshotNow(state, "", n.Disks, time.Now())
+	}
+	var disks []cluster.CutDisk
+	for _, d := range slices.Compact(slices.Sorted(slices.Values(n.Disks))) {
+		disks = append(disks, cluster.CutDisk{Disk: d, Snapshot: name})
+	}
+	var labels []string
+	for key, value := range n.Labels {
+		if meta.IsAutomatic(key+"=") || key+"=" == transfer.ReceivedLabel { // they decide which snapshots are deleted, and what a stream builds on
+			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: petal sets that one itself", key), Advice: "choose another key"}
+		}
+		labels = append(labels, key+"="+value)
+	}
+	state, err := a.cutDisks(ctx, disks, labels)
+	if err != nil {
+		return nil, err
+	}
+	a.log.Info("snapshots made", "disks", n.Disks, "name", name)
+	var made []*meta.Snapshot
+	for _, x := range disks {
+		d := state.Disk(x.Disk)
+		made = append(made, state.Snapshot(d.ID, name))
+		if left := snapshotsLeft(state, d); left < fewSnapshots {
+			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, plural(left, "more snapshot")))
+		}
+	}
+	return a.describeSnapshots(state, made...), nil
+}
+
+// fewSnapshots is when people are told that a disk will have no more soon.
+const fewSnapshots = meta.MaxEpochs / 16
+
+// snapshotsLeft is how many snapshots and clones a disk and its clones can still have together.
+func snapshotsLeft(s *meta.State, d *meta.Disk) int {
+	return s.SnapshotsLeft(s.Family(d.Family))
+}
+
+// snapshotNow is the name of snapshots that are to have none: a prefix, the time, and a number if one of
+// the disks has a snapshot of that second.
+func snapshotNow(s *meta.State, prefix string, disks []string, now time.Time) string {
+	second := prefix + now.UTC().Format(time.RFC3339)
+	name := second
+	for i := 2; slices.ContainsFunc(disks, func(disk string) bool {
+		d := s.Disk(disk)
+		return d != nil && s.Snapshot(d.ID, name) != nil
+	}); i++ {
+		name = fmt.Sprintf("%s-%d", second, i)
+	}
+	return name
+}
+
+func (a snapshots) DeleteSnapshot(ctx context.Context, disk, name string) error {
+	if err := a.changed(ctx, a.node.DeleteSnapshot(ctx, disk, name)); err != nil {
+		return err
+	}
+	a.log.Info("snapshot deleted", "disk", disk, "name", name)
+	return nil
+}
+
+func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (api.Disk, error) {
+	state := a.node.State()
+	d := state.Disk(disk)
+	if d == nil {
+		return api.Disk{}, apierr.NoDisk(disk)
+	}
+	if err := state.CheckCut(d, r.KeepAs, r.Snapshot); err != nil {
+		return api.Disk{}, apierr.From(err)
+	}
+	if !r.Force {
+		if _, err := a.checkDiskUnused(ctx, d); err != nil {
+			var used *api.Error
+			if errors.As(err, &used) {
+				used.Advice = strings.Replace(used.Advice, forceHarms, "a host that has it mounted then damages its file system", 1)
+			}
+			return api.Disk{}, err
+		}
+	}
+	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: r.KeepAs, BackTo: r.Snapshot}}, nil); err != nil {
+		return api.Disk{}, err
+	}
+	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)
+	return a.api.Disk(ctx, disk)
+}

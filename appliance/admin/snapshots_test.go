@@ -1,0 +1,72 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// TestDescribeAmongMany: what it takes to describe one disk or snapshot, as each one that is made
+// is, does not grow with the others. Allocations stand for the work. The lists say the same of it.
+func TestDescribeAmongMany(t *testing.T) {
+	const disks, snapshots = 50, 20
+	a, ctx := loneService(t), t.Context()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cut := make([]cluster.CutDisk, disks)
+	for i := range cut {
+		cut[i].Disk = fmt.Sprint("d", i)
+		must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: cut[i].Disk, Size: 1 << 20, BlockSize: 512}))
+	}
+	for n := range snapshots {
+		for i := range cut {
+			cut[i].Snapshot = fmt.Sprint("s", n)
+		}
+		must(a.node.Snapshot(ctx, cut, nil))
+	}
+	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "clone", FromDisk: "d7", FromSnapshot: "s3"}))
+
+	var snapshot api.Snapshot
+	var clone api.Disk
+	for what, f := range map[string]func(){
+		"a disk":     func() { must(a.api.Disk(ctx, "d7")) },
+		"a clone":    func() { clone, _ = a.api.Disk(ctx, "clone") },
+		"a snapshot": func() { snapshot, _ = a.api.Snapshot(ctx, "d7", "s3") },
+	} {
+		if n := testing.AllocsPerRun(20, f); n > disks*snapshots/2 {
+			t.Errorf("%s among %d snapshots takes %v allocations", what, disks*snapshots, n)
+		}
+	}
+	if clone.From != "d7@s3" || snapshot.Parent != "d7@s2" || !slices.Equal(snapshot.Clones, []string{"clone"}) {
+		t.Errorf("%+v\n%+v", clone, snapshot)
+	}
+	var all []api.Snapshot
+	if n := testing.AllocsPerRun(3, func() { all, _ = a.api.Snapshots(ctx, "") }); n > 10*disks*snapshots {
+		t.Errorf("a list of %d snapshots takes %v allocations", len(all), n)
+	}
+	if !slices.ContainsFunc(all, func(s api.Snapshot) bool { return fmt.Sprintf("%#v", s) == fmt.Sprintf("%#v", snapshot) }) || len(all) != disks*snapshots {
+		t.Errorf("%d snapshots, and none is %+v", len(all), snapshot)
+	}
+
+	with, family := a.node.State(), a.node.State().Disk("d7").Family
+	must(nil, a.node.DeleteDisk(ctx, "clone", false, false))
+	for i, c := range []struct {
+		state *meta.State
+		disks int
+	}{{a.node.State(), 1}, {with, 2}, {&meta.State{}, 0}} {
+		if got := a.families.disksIn(c.state, family); len(got) != c.disks {
+			t.Errorf("state %d: the family has %d disks, want %d", i, len(got), c.disks)
+		}
+	}
+	if len(a.families.parts) > 0 {
+		t.Errorf("the index of no disks has %d families", len(a.families.parts))
+	}
+}

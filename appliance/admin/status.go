@@ -1,0 +1,160 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/export"
+	"petal/appliance/health"
+	"petal/appliance/keypair"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+	"petal/target"
+)
+
+// status reports the status and the events of a node.
+type status struct{ *core }
+
+// Status returns the state of the node.
+func (a status) Status(context.Context) (api.Status, error) {
+	state, n := a.node.State(), a.node.Status()
+	agreed := a.clusterStatus(state)
+	out := api.Status{
+		Node: a.monitor.NodeName(state), Version: a.process.Version, State: "ok", ClusterID: meta.UUID(state.ClusterID()), Incarnation: n.Incarnation,
+		PID: os.Getpid(), Started: a.process.Started, RecoveryMS: float64(a.process.Recovery.Microseconds()) / 1000,
+		Portals: []api.Portal{}, Bricks: []api.Brick{}, Cluster: agreed, Unhealthy: health.Unwell(state, agreed.Quorum),
+		Cache:  api.Cache{Used: n.Cache.Used, Budget: n.Cache.Budget, Hits: n.Cache.Hits, Misses: n.Cache.Misses},
+		Config: a.conf.Source.File, Disks: len(state.Disks()), Snapshots: state.SnapshotCount(), Targets: len(state.Targets()), Sessions: len(a.server.Sessions()),
+	}
+	for _, p := range a.server.Portals() {
+		out.Portals = append(out.Portals, describePortal(p, export.GroupOf(p.TPGT)))
+	}
+	for _, b := range n.Bricks {
+		out.Bricks = append(out.Bricks, describeBrick(b))
+	}
+	facts := a.facts(state, agreed, n.Bricks)
+	out.Resync, out.Problems = facts.Resync, health.Problems(state, facts)
+	out.Scrub, facts.Scrub.Findings = &facts.Scrub, nil
+	if len(out.Problems) > 0 {
+		out.State = "degraded"
+		if !agreed.Lease {
+			out.State = "suspended"
+		}
+	} else {
+		out.Problems = []string{}
+	}
+	select {
+	case <-a.process.Stopping:
+		out.State = "draining"
+	default:
+	}
+	return out, nil
+}
+
+// facts gathers what package health needs to know about this node.
+func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
+	now := time.Now()
+	f := health.Facts{
+		Now: now, Started: a.process.Started, Replace: a.process.Times.Replace, Cluster: c,
+		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), NotServed: a.exports.Problems(),
+		Other:      slices.Concat(offerProblems(s), certificateProblems(a.process.Certificate()), a.notifyProblems()),
+		Superseded: a.node.Superseded(), Removed: a.node.Removed(),
+	}
+	for _, p := range a.process.ConfigProblems() {
+		if p != nil {
+			f.Other = append(f.Other, *p)
+		}
+	}
+	for _, b := range bricks {
+		x := health.Brick{Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept}
+		if !errors.Is(b.Failed, cluster.ErrOpening) {
+			x.Failed = b.Failed
+		}
+		if !b.DamageOver {
+			x.ChecksumErrors = b.ChecksumErrors
+		}
+		f.Bricks = append(f.Bricks, x)
+	}
+	return f
+}
+
+func describePortal(p target.PortalInfo, group uint16) api.Portal {
+	out := api.Portal{Listen: p.Address, Group: group, State: "closed"}
+	if p.Listening {
+		out.State = "listening"
+	}
+	if p.Err != nil {
+		out.Error = p.Err.Error()
+	}
+	return out
+}
+
+func describeBrick(b cluster.BrickStatus) api.Brick {
+	out := api.Brick{Path: b.Path, State: "ok", Direct: b.Direct, Used: b.Used, Available: b.Available, Total: b.Total,
+		JournalUsed: b.JournalUsed, JournalCapacity: b.JournalCapacity, ChecksumErrors: b.ChecksumErrors}
+	if b.Failed != nil {
+		out.State, out.Error, out.Opening = "failed", b.Failed.Error(), errors.Is(b.Failed, cluster.ErrOpening)
+	}
+	return out
+}
+
+// offerProblems names the targets whose nodes or portal groups are all gone.
+func offerProblems(s *meta.State) (out []string) {
+	for _, t := range s.Targets() {
+		if len(t.Nodes)+len(t.PortalGroups) > 0 && len(export.PortalsOf(s, t)) == 0 {
+			out = append(out, fmt.Sprintf("no portal offers target %q any more: `petal target offer` chooses others", t.Name))
+		}
+	}
+	return out
+}
+
+// clusterStatus returns the state of the cluster as this node knows it.
+func (a status) clusterStatus(s *meta.State) api.Cluster {
+	agreed := a.node.RaftStatus()
+	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{}, Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.IsolatedFrom(),
+		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release()}
+	if agreed.Leader != 0 {
+		out.Leader = s.NameOf(agreed.Leader)
+	}
+	for _, id := range s.Conf().Voters {
+		out.Voters = append(out.Voters, s.NameOf(id))
+	}
+	for _, srv := range s.Nodes() {
+		if out.Nodes++; srv.Down.IsZero() && srv.Incarnation > 0 && a.isUp(srv, agreed.Quorum) {
+			out.Up++
+		}
+	}
+	return out
+}
+
+// resync lists the copies that this node is resyncing.
+func (a status) resync() []api.Resync {
+	out := []api.Resync{}
+	for _, l := range a.node.Links() {
+		if l.Missing == 0 && !l.Full {
+			continue
+		}
+		r := api.Resync{Link: l.Link.String(), Left: l.Missing * placement.BlockSize, Copied: l.Copied * placement.BlockSize, Rate: float64(l.Rate), Unrecoverable: l.Unrecoverable * placement.BlockSize, Full: l.Full}
+		if r.Rate > 0 {
+			r.Seconds = float64(r.Left) / r.Rate
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// certificateProblems reports a certificate that the node could not read at its start, or that
+// has expired since.
+func certificateProblems(c *keypair.Certificate) []string {
+	err := c.Check(time.Now())
+	if err == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("browsers do not get a valid admin.certificate: %v; %s; then run `systemctl reload petal`", err, meta.HintOf(err))}
+}

@@ -1,0 +1,173 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/cluster/meta"
+)
+
+// targets manages targets: their LUNs, and which initiators may use them.
+type targets struct{ *core }
+
+func (a targets) Targets(context.Context) ([]api.Target, error) {
+	state, sessions := a.node.State(), a.exports.SessionCounts()
+	out := []api.Target{}
+	for _, t := range state.Targets() {
+		out = append(out, describeTarget(state, t, sessions))
+	}
+	return out, nil
+}
+
+// targetName returns the stored form of a target's name. People may type capitals (RFC 3722).
+func targetName(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
+
+func (a targets) Target(_ context.Context, name string) (api.Target, error) {
+	state := a.node.State()
+	t, err := targetIn(state, name)
+	if err != nil {
+		return api.Target{}, err
+	}
+	return describeTarget(state, t, a.exports.SessionCounts()), nil
+}
+
+func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) api.Target {
+	out := api.Target{Name: t.Name, LUNs: []api.LUN{}, Initiators: append([]string{}, t.ACL...), Sessions: sessions[t.Name], CHAP: describeCHAP(t.CHAP),
+		PortalGroups: t.PortalGroups}
+	for _, u := range t.Users {
+		out.Users = append(out.Users, api.CHAPUser{For: u.Who, CHAP: describeCHAP(u.CHAP)})
+	}
+	for _, p := range t.Subnets {
+		out.Subnets = append(out.Subnets, p.String())
+	}
+	for _, id := range t.Nodes {
+		out.Nodes = append(out.Nodes, state.NameOf(id))
+	}
+	for _, l := range t.LUNs {
+		name := meta.UUID(l.Disk)
+		if d := state.DiskByID(l.Disk); d != nil {
+			name = d.Name
+		}
+		out.LUNs = append(out.LUNs, api.LUN{Number: l.Number, Disk: name, Initiators: l.Mask})
+	}
+	return out
+}
+
+func describeCHAP(c meta.CHAP) api.CHAP { return api.CHAP{User: c.User, MutualUser: c.MutualUser} }
+
+// afterChange returns the target after a change.
+func (a targets) afterChange(ctx context.Context, name, what string, err error) (api.Target, error) {
+	if err := a.changed(ctx, err); err != nil {
+		return api.Target{}, err
+	}
+	a.log.Info("target changed", "target", name, "what", what)
+	return a.Target(ctx, name)
+}
+
+// afterAccessChange is afterChange for a change that may open disks to every initiator.
+func (a targets) afterAccessChange(ctx context.Context, name, what string, err error) (api.Target, error) {
+	if err == nil {
+		warnOpen(ctx, a.node.State(), name, "")
+	}
+	return a.afterChange(ctx, name, what, err)
+}
+
+func (a targets) CreateTarget(ctx context.Context, name string) (api.Target, error) {
+	name = targetName(name)
+	return a.afterChange(ctx, name, "created", a.node.CreateTarget(ctx, name))
+}
+
+func (a targets) DeleteTarget(ctx context.Context, name string, force bool) error {
+	name = targetName(name)
+	t, inUse, err := a.checkTargetUnused(ctx, name, force)
+	if err != nil {
+		return err
+	}
+	for _, l := range t.LUNs {
+		if err := a.node.UnmapLUN(ctx, name, l.Number, inUse); err != nil {
+			return a.changed(ctx, err)
+		}
+	}
+	if err := a.changed(ctx, a.node.DeleteTarget(ctx, name)); err != nil {
+		return err
+	}
+	a.log.Info("target deleted", "target", name, "force", force)
+	return nil
+}
+
+// checkTargetUnused returns a target if no initiator uses it, or in any case with force. inUse
+// says that hosts may go on using it.
+func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
+	t, err = a.Target(ctx, name)
+	if inUse = force; err == nil && !force {
+		inUse, err = a.checkUnused(ctx, fmt.Sprintf("target %q", name), func(*meta.State) []string { return []string{name} })
+	}
+	return t, inUse, err
+}
+
+func (a targets) MapLUN(ctx context.Context, name string, lun *uint16, disk string, initiators ...string) (api.Target, error) {
+	name = targetName(name)
+	mask, err := a.hostList(ctx, initiators)
+	if err != nil {
+		return api.Target{}, err
+	}
+	before := a.node.State()
+	if _, err = a.node.MapLUN(ctx, name, disk, lun, mask...); err == nil {
+		warnNotApplied(ctx, before, a.node.State(), name, disk)
+		a.warnMistaken(ctx, name, disk)
+	}
+	return a.afterChange(ctx, name, "mapped "+disk, err)
+}
+
+func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bool) error {
+	name = targetName(name)
+	_, inUse, err := a.checkTargetUnused(ctx, name, force)
+	if err != nil {
+		return err
+	}
+	_, err = a.afterChange(ctx, name, fmt.Sprintf("unmapped %d", lun), a.node.UnmapLUN(ctx, name, lun, inUse))
+	return err
+}
+
+func (a targets) SetACL(ctx context.Context, name string, initiators []string) (api.Target, error) {
+	name = targetName(name)
+	list, err := a.hostList(ctx, initiators)
+	if err != nil {
+		return api.Target{}, err
+	}
+	return a.afterAccessChange(ctx, name, "access list", a.node.SetACL(ctx, name, list))
+}
+
+// targetIn returns the target with a name as people type it.
+func targetIn(s *meta.State, name string) (*meta.Target, error) {
+	if t := s.Target(targetName(name)); t != nil {
+		return t, nil
+	}
+	return nil, apierr.NotFound("target", name, "petal target list")
+}
+
+func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (api.Target, error) {
+	name, to := targetName(name), targetName(r.Name)
+	if err := meta.CheckISCSIName(to); err != nil {
+		return api.Target{}, apierr.From(err)
+	}
+	_, inUse, err := a.checkTargetUnused(ctx, name, r.Force)
+	if err != nil {
+		return api.Target{}, err
+	}
+	t, err := targetIn(a.node.State(), name)
+	if err != nil {
+		return api.Target{}, err
+	}
+	now, err := a.afterChange(ctx, to, "renamed from "+name, a.node.RenameTarget(ctx, t, to, inUse, r.Force))
+	state := a.node.State()
+	for _, l := range t.LUNs {
+		if err == nil && state.Mistaken(l.Disk, meta.Export{Target: to, LUN: l.Number}) {
+			api.Warn(ctx, fmt.Sprintf("LUN %d of %s was taken away from another disk while hosts may have used it: log such hosts out", l.Number, to))
+		}
+	}
+	return now, err
+}

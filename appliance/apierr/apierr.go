@@ -1,0 +1,59 @@
+// Package apierr converts errors of the cluster into errors of the API, which have a kind and a hint.
+package apierr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+
+	"petal/appliance/api"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/volume"
+)
+
+// From converts an error of the node into an error of the API.
+func From(err error) error {
+	var known *api.Error
+	if err == nil || errors.As(err, &known) {
+		return err
+	}
+	out := &api.Error{Kind: api.Internal, Message: err.Error(), Advice: meta.HintOf(err)}
+	var kind meta.Kind
+	switch {
+	case errors.As(err, &kind):
+		out.Kind = kindOf[kind]
+	case errors.Is(err, syscall.ENOSPC):
+		out.Kind, out.Advice = api.NoSpace, "delete or unmap something, or give the brick more capacity"
+	case errors.Is(err, meta.ErrSeal):
+		out.Advice = "set the secret again: with `petal target chap` for a target, or with `petal replicate set --to-token-file` for a replication"
+	case errors.Is(err, cluster.ErrBarrier):
+		out.Kind, out.Advice = api.Unavailable, "nothing has changed: try again; `petal cluster status` shows which nodes are slow or down"
+	case volume.Unavailable(err), errors.Is(err, volume.ErrClosed):
+		out.Kind, out.Advice = api.Unavailable, "try again, or ask another node; `petal cluster status` shows which nodes are down"
+		out.Message, _, _ = strings.Cut(out.Message, "\n") // requests that fail together give the same reason
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		out.Kind, out.Advice = api.Unavailable, "try again"
+	}
+	if out.Kind == "" {
+		out.Kind = api.Internal
+	}
+	if out.Advice == "" {
+		out.Advice = "the node's log says more"
+	}
+	return out
+}
+
+var kindOf = map[meta.Kind]api.Kind{
+	meta.ErrExists: api.Exists, meta.ErrNotFound: api.NotFound, meta.ErrInvalid: api.Invalid, meta.ErrInUse: api.InUse, meta.ErrStale: api.Unavailable,
+	meta.ErrNoQuorum: api.Unavailable, meta.ErrSlow: api.Unavailable, meta.ErrNotYet: api.Unavailable, meta.ErrOld: api.Invalid,
+}
+
+func NotFound(what, name, list string) error {
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s %q: not found", what, name), Advice: fmt.Sprintf("`%s` shows those there are", list)}
+}
+
+// NoDisk returns the error for a disk that does not exist.
+func NoDisk(name string) error { return NotFound("disk", name, "petal disk list") }

@@ -1,0 +1,12 @@
+package config
+
+// WithHint returns err together with advice for the administrator, which its Hint method returns.
+func WithHint(err error, hint string) error { return hintedError{err, hint} }
+
+type hintedError struct {
+	error
+	hint string
+}
+
+func (e hintedError) Hint() string  { return e.hint }
+func (e hintedError) Unwrap() error { return e.error }

@@ -1,0 +1,397 @@
+package export
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petal/appliance/config"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/times"
+	"petal/cluster/volume"
+	"petal/target"
+	"petal/target/lun"
+)
+
+// This is where package cluster implements the interfaces of package lun.
+var (
+	_ lun.Disk         = (*volume.Volume)(nil)
+	_ lun.Reservations = reservations{}
+	_ lun.Shared       = reservations{}
+)
+
+// reservations adapts cluster.Reservations to lun.Reservations.
+type reservations struct{ *cluster.Reservations }
+
+func (r reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
+	err := r.Reservations.Store(ctx, value, version, revokes)
+	if errors.Is(err, meta.ErrStale) {
+		return lun.ErrStale
+	}
+	return err
+}
+
+// Exporter makes the target serve what the agreed state says. It is safe for concurrent use.
+//
+// Invariant between calls of apply: each disk of the state has one unit, and each target has one
+// device with the units of its LUNs. problems lists the exceptions with their reasons.
+type Exporter struct {
+	node   *cluster.Node
+	server *target.Server
+	log    *slog.Logger
+	own    []config.Portal    // the portals of this node
+	forget func([]*meta.Disk) // called with the disks whose names are gone; may be nil
+	copier *lun.Copier
+
+	takeover time.Duration // the longest that other nodes need to serve in place of one that has died
+
+	changes   chan struct{} // signals a change of the cluster state or the lease; its capacity is one
+	suspended bool          // the portals are closed; only applyState uses it
+
+	mu       sync.Mutex
+	leased   bool
+	groups   *lun.Ports  // the target port groups of all nodes
+	state    *meta.State // the state that was applied last
+	units    map[meta.ID]*unit
+	targets  map[string]*exportedTarget
+	problems map[string]exportError // keyed by the thing that is not served
+
+	// names is for metrics. It is the last state in which disks or targets changed.
+	names atomic.Pointer[meta.State]
+}
+
+// exportError says why a thing is not served. apply tries again with every new state.
+type exportError struct {
+	why    string
+	disk   meta.ID // if the thing is a disk
+	target string  // if the thing is a target
+}
+
+type unit struct {
+	*lun.Unit
+	volume *volume.Volume
+	disk   *meta.Disk
+	resets atomic.Int64 // resets of this node that are in progress
+}
+
+type exportedTarget struct {
+	device *lun.Device
+	luns   map[uint16]meta.ID
+	target *meta.Target
+	served bool // the server serves it
+}
+
+// Config holds what an Exporter needs.
+type Config struct {
+	Node    *cluster.Node
+	Portals []config.Portal
+	Times   times.Times
+	Log     *slog.Logger
+
+	// Target configures the iSCSI server. New sets its Log, Current, Moving and Refused.
+	Target target.Config
+	// Forget is called with the disks that were deleted or renamed. It may be nil.
+	Forget func([]*meta.Disk)
+}
+
+// New creates a node's iSCSI server and its Exporter. The server is empty until Start or Apply.
+func New(c Config) *Exporter {
+	e := &Exporter{node: c.Node, own: c.Portals, log: c.Log, forget: c.Forget,
+		copier: newCopier(c.Node, c.Times), takeover: takeoverLeases * c.Times.Lease,
+		changes: make(chan struct{}, 1), state: &meta.State{},
+		units: map[meta.ID]*unit{}, targets: map[string]*exportedTarget{}, problems: map[string]exportError{}}
+	e.names.Store(e.state)
+	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving(c.Times)
+	c.Target.Refused = func(r target.Refusal) { c.Node.LoginRefused(r.Host, r.Text) }
+	e.server = target.New(c.Target)
+	return e
+}
+
+// Server returns the node's iSCSI server. The caller of New must close it.
+func (e *Exporter) Server() *target.Server { return e.server }
+
+// Names returns the last applied state in which disks or targets changed.
+func (e *Exporter) Names() *meta.State { return e.names.Load() }
+
+// Apply makes the target serve state, unless a newer state has already been applied. When it
+// returns, logins and commands use that state. Its cost depends on what has changed, not on the
+// number of disks and targets.
+func (e *Exporter) Apply(state *meta.State) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.state.Index() >= state.Index() {
+		return
+	}
+	defer func() { e.node.Served(state.Index()) }()
+	if srv := state.Node(e.node.Self()); srv == nil || srv.Kind == meta.Witness {
+		return // this node serves no disks
+	}
+	old, again := e.state, e.problems
+	e.state, e.problems = state, map[string]exportError{}
+	groups, peers := nodePorts(state, e.node.Self(), e.own, e.leased)
+	e.server.SetPeers(peers)
+	e.stepBack()
+	e.setGroups(groups)
+	e.applyChanges(state, old)
+	e.applyAgain(state, again)
+	e.applyDiscovery(state)
+}
+
+// applyChanges applies the differences between two states. New disks come before the targets that
+// export them. Removed targets come before their disks.
+func (e *Exporter) applyChanges(state, old *meta.State) {
+	var disks, gone, renamed []*meta.Disk
+	var whole []meta.ID // those that were being copied
+	state.DisksSince(old, func(then, now *meta.Disk) {
+		if now == nil {
+			gone = append(gone, then)
+			return
+		}
+		if then != nil && then.Name != now.Name {
+			renamed = append(renamed, then)
+		}
+		if now.Copy != nil { // nobody uses it yet
+			return
+		}
+		disks = append(disks, now)
+		e.applyDisk(now)
+		if then != nil && then.Copy != nil {
+			whole = append(whole, now.ID)
+		}
+	})
+	targets := false
+	state.TargetsSince(old, func(then, now *meta.Target) {
+		if targets = true; now == nil {
+			e.removeTarget(then.Name)
+			return
+		}
+		e.applyTarget(now)
+	})
+	for _, id := range whole {
+		for _, x := range state.Exports(id) {
+			e.applyTarget(state.Target(x.Target))
+		}
+	}
+	for _, d := range gone {
+		if u := e.units[d.ID]; u != nil {
+			u.Close()
+			delete(e.units, d.ID)
+		}
+	}
+	if targets || len(gone)+len(disks) > 0 {
+		e.names.Store(state)
+	}
+	if gone = append(gone, renamed...); e.forget != nil && len(gone) > 0 {
+		e.forget(gone)
+	}
+}
+
+// applyAgain tries again to serve what could not be served before.
+func (e *Exporter) applyAgain(state *meta.State, list map[string]exportError) {
+	for _, p := range list {
+		if d := state.DiskByID(p.disk); d != nil {
+			e.applyDisk(d)
+			for _, x := range state.Exports(d.ID) {
+				e.applyTarget(state.Target(x.Target))
+			}
+		}
+		if t := state.Target(p.target); t != nil {
+			e.applyTarget(t)
+		}
+	}
+}
+
+// setGroups gives all devices the ports of all nodes, if these have changed.
+func (e *Exporter) setGroups(groups []lun.Group) {
+	ports := &lun.Ports{Local: uint16(e.node.Self()), Groups: groups, Transition: e.takeover}
+	if ports.Equal(e.groups) {
+		return
+	}
+	e.groups = ports
+	for _, x := range e.targets {
+		x.device.SetPorts(x.offered(e.groups))
+	}
+	for _, u := range e.units { // the nexuses of a node that is down are lost
+		u.PortsChanged()
+	}
+}
+
+// setOwn sets the portals that this node has from this moment.
+func (e *Exporter) setOwn(own []config.Portal) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.own = own
+	groups, _ := nodePorts(e.node.State(), e.node.Self(), own, e.leased)
+	e.setGroups(groups)
+}
+
+// setLeased says whether this node may serve. After an interruption, initiators must be told that
+// access states may have changed.
+func (e *Exporter) setLeased(leased bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.leased == leased {
+		return
+	}
+	e.leased = leased
+	groups, _ := nodePorts(e.node.State(), e.node.Self(), e.own, leased)
+	e.setGroups(groups)
+}
+
+// applyDisk creates the unit of a new disk. For an existing disk, it tells initiators what has
+// changed.
+func (e *Exporter) applyDisk(d *meta.Disk) {
+	u := e.units[d.ID]
+	if u == nil {
+		var err error
+		if u, err = e.newUnit(d); err != nil {
+			e.problem(fmt.Sprintf("disk %q", d.Name), exportError{why: err.Error(), disk: d.ID})
+			return
+		}
+		e.units[d.ID] = u
+	}
+	if u.disk.Resets != d.Resets && u.resets.Load() == 0 {
+		u.ResetElsewhere(u.disk.HardResets != d.HardResets)
+	}
+	if u.disk.Size != d.Size {
+		u.CapacityChanged()
+	}
+	if u.disk.WriteBack != d.WriteBack || u.disk.ReadOnly != d.ReadOnly {
+		u.ModeChanged()
+	}
+	u.disk = d
+	if err := u.Trouble(); err != nil {
+		e.problem(fmt.Sprintf("disk %q", d.Name), exportError{why: err.Error(), disk: d.ID})
+	}
+}
+
+func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
+	volume, err := e.node.Volume(d.ID)
+	if err != nil {
+		return nil, err
+	}
+	u := &unit{disk: d, volume: volume}
+	u.Unit, err = lun.NewUnit(lun.UnitConfig{Disk: volume, Reservations: reservations{e.node.Reservations(d.ID)}, UUID: d.ID, Name: d.Name,
+		Pacer: e.node.Pacer(d.ID),
+		Space: func(done func(lun.Space)) { e.space(d.ID, done) },
+		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
+		Reset: func(hard bool, done func(error)) { e.reset(u, d.ID, hard, done) }, Copier: e.copier})
+	return u, err
+}
+
+// resetLimit is how long the other nodes may take to abort the commands that came before a reset.
+const resetLimit = 15 * time.Second
+
+// reset ensures that no command that any node received before it has an effect any more.
+func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
+	u.resets.Add(1)
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), resetLimit)
+		defer cancel()
+		err := e.node.Reset(ctx, id, hard)
+		// The state that contains the reset has been applied already, or is applied here.
+		e.Apply(e.node.State())
+		u.resets.Add(-1)
+		if err == nil { // the other nodes know of the reset before it is answered
+			e.node.Reservations(id).Announce(ctx)
+		}
+		done(err)
+	}()
+}
+
+func (e *Exporter) applyTarget(t *meta.Target) {
+	x := e.targets[t.Name]
+	if x == nil {
+		x = &exportedTarget{device: lun.NewDevice(t.Name), luns: map[uint16]meta.ID{}}
+		e.targets[t.Name] = x
+	}
+	x.target = t
+	x.device.SetPorts(x.offered(e.groups)) // before any session is attached
+	rights, err := e.rights(x)
+	if err == nil {
+		err = e.server.ChangeTarget(t.Name, rights, func() { e.applyLUNs(x, t) })
+	}
+	x.served = err == nil
+	if err != nil {
+		// The secret can't be read, for example. It is safer to let nobody log in than everybody.
+		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
+		e.server.RemoveTarget(t.Name)
+		e.applyLUNs(x, t)
+	}
+}
+
+func (e *Exporter) applyLUNs(x *exportedTarget, t *meta.Target) {
+	want := map[uint16]meta.ID{}
+	for _, l := range t.LUNs {
+		want[l.Number] = l.Disk
+	}
+	for n, id := range x.luns {
+		if want[n] != id {
+			x.device.RemoveUnit(n)
+			delete(x.luns, n)
+		}
+	}
+	x.device.SetMasks(masks(e.state, t))
+	for _, n := range slices.Sorted(maps.Keys(want)) {
+		u := e.units[want[n]]
+		if _, there := x.luns[n]; there || u == nil {
+			continue
+		}
+		x.device.SetUnit(n, u.Unit)
+		x.luns[n] = want[n]
+	}
+}
+
+func (e *Exporter) removeTarget(name string) {
+	x := e.targets[name]
+	if x == nil {
+		return
+	}
+	if x.served {
+		e.server.RemoveTarget(name)
+	}
+	for n := range x.luns {
+		x.device.RemoveUnit(n)
+	}
+	delete(e.targets, name)
+}
+
+func (e *Exporter) applyDiscovery(state *meta.State) {
+	chap, err := e.node.OpenCHAP("", state.Discovery())
+	if err == nil {
+		err = e.server.SetDiscovery(chapOf(chap))
+	}
+	if err != nil {
+		e.problem("discovery", exportError{why: err.Error()})
+		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // a valid account that nobody has is safer than none
+	}
+}
+
+func chapOf(a cluster.Account) target.CHAP {
+	return target.CHAP{User: a.User, Secret: a.Secret, MutualUser: a.MutualUser, MutualSecret: a.MutualSecret}
+}
+
+func (e *Exporter) problem(thing string, p exportError) {
+	e.problems[thing] = p
+	e.log.Error("not served", "thing", thing, "err", p.why)
+}
+
+// Problems lists what is not served, and why.
+func (e *Exporter) Problems() []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	var out []string
+	for _, thing := range slices.SortedFunc(maps.Keys(e.problems), cmp.Compare) {
+		out = append(out, fmt.Sprintf("%s is not served: %s", thing, e.problems[thing].why))
+	}
+	return out
+}

@@ -1,0 +1,77 @@
+package export
+
+import (
+	"slices"
+
+	"petal/cluster/meta"
+	"petal/placement"
+	"petal/target"
+	"petal/target/lun"
+)
+
+// Groups of initiators and names of nodes exist only in the agreed state. The functions here turn
+// them into the initiators and the portal groups that package target goes by.
+
+// rights says who may log in to a target, how and where. It fails if a secret can't be opened.
+func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
+	t := x.target
+	chap, err := e.node.OpenCHAP(t.Name, t.CHAP)
+	if err != nil {
+		return target.Target{}, err
+	}
+	out := target.Target{Device: x.device, ACL: e.state.Initiators(t.ACL...), Closed: len(t.ACL) > 0, Subnets: t.Subnets, CHAP: chapOf(chap),
+		Offered: func(tag uint16) bool { return offeredAt(t, tag) }}
+	for _, u := range t.Users {
+		if chap, err = e.node.OpenCHAPUser(t.Name, u); err != nil {
+			return target.Target{}, err
+		}
+		out.Users = append(out.Users, target.User{Name: u.Who, Initiators: e.state.Initiators(u.Who), CHAP: chapOf(chap)})
+	}
+	return out, nil
+}
+
+// masks says which initiators see the LUNs of a target that not all see.
+func masks(s *meta.State, t *meta.Target) lun.Masks {
+	out := lun.Masks{}
+	for _, l := range t.LUNs {
+		if len(l.Mask) > 0 {
+			out[l.Number] = s.Initiators(l.Mask...)
+		}
+	}
+	return out
+}
+
+// offeredAt reports whether the portal group with a tag offers a target.
+func offeredAt(t *meta.Target, tag uint16) bool {
+	return t.Offered(placement.NodeID(tag&maxServer), GroupOf(tag))
+}
+
+// offered returns the target port groups of all nodes without the ports that do not offer the
+// target, and without groups that have no other. It does not modify them.
+func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
+	if len(x.target.Nodes)+len(x.target.PortalGroups) == 0 {
+		return all // most targets share them
+	}
+	out := *all
+	out.Groups = nil
+	for _, g := range all.Groups {
+		g.Ports = slices.DeleteFunc(slices.Clone(g.Ports), func(tag uint16) bool { return !offeredAt(x.target, tag) })
+		if len(g.Ports) > 0 {
+			out.Groups = append(out.Groups, g)
+		}
+	}
+	return &out
+}
+
+// PortalsOf returns the addresses, at all nodes, at which a target is offered.
+func PortalsOf(s *meta.State, t *meta.Target) []string {
+	out := []string{}
+	for _, srv := range s.Nodes() {
+		for _, p := range srv.Portals {
+			if address, group, ok := ParseAnnounced(p); ok && srv.Kind == meta.Data && t.Offered(srv.ID, group) {
+				out = append(out, address)
+			}
+		}
+	}
+	return out
+}

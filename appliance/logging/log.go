@@ -1,0 +1,88 @@
+package logging
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"sync/atomic"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+)
+
+// New returns the node's log. It writes one line per event to w.
+func New(conf config.Log, w io.Writer) *slog.Logger {
+	log, _ := NewAdjustable(conf, w)
+	return log
+}
+
+// Format holds the format and level of a log. They may change at any time.
+type Format struct {
+	level slog.LevelVar
+	json  atomic.Bool
+}
+
+func NewAdjustable(conf config.Log, w io.Writer) (*slog.Logger, *Format) {
+	t := &Format{}
+	t.Set(conf)
+	options := &slog.HandlerOptions{Level: &t.level, ReplaceAttr: boundValue}
+	return slog.New(formatHandler{t, slog.NewTextHandler(w, options), slog.NewJSONHandler(w, options)}), t
+}
+
+// maxLogValue is the greatest length of the message or another value in a line of the log, in bytes.
+const maxLogValue = 8 << 10
+
+// boundValue cuts values that are too long, and hides tokens. See api.Excerpt.
+func boundValue(_ []string, a slog.Attr) slog.Attr {
+	if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny {
+		text := a.Value.String()
+		if excerpt := api.Excerpt(text, maxLogValue); excerpt != text {
+			a.Value = slog.StringValue(excerpt)
+		}
+	}
+	return a
+}
+
+func (t *Format) Set(conf config.Log) {
+	t.level.Set(conf.Level)
+	t.json.Store(conf.Format == "json")
+}
+
+// formatHandler writes text or JSON, according to the present Format.
+type formatHandler struct {
+	*Format
+	text, asJSON slog.Handler
+}
+
+func (e formatHandler) now() slog.Handler {
+	if e.json.Load() {
+		return e.asJSON
+	}
+	return e.text
+}
+
+// Enabled and the other methods implement slog.Handler.
+func (e formatHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= e.level.Level() }
+
+func (e formatHandler) Handle(ctx context.Context, r slog.Record) error {
+	return e.now().Handle(ctx, r)
+}
+
+func (e formatHandler) WithAttrs(as []slog.Attr) slog.Handler {
+	return formatHandler{e.Format, e.text.WithAttrs(as), e.asJSON.WithAttrs(as)}
+}
+
+func (e formatHandler) WithGroup(name string) slog.Handler {
+	return formatHandler{e.Format, e.text.WithGroup(name), e.asJSON.WithGroup(name)}
+}
+
+// Audit returns a logger that writes to the same place as log, whatever log.level is. Its lines
+// have the attribute audit=true.
+func Audit(log *slog.Logger) *slog.Logger {
+	return slog.New(anyLevel{log.Handler().WithAttrs([]slog.Attr{slog.Bool("audit", true)})})
+}
+
+type anyLevel struct{ slog.Handler }
+
+// Enabled implements slog.Handler.
+func (anyLevel) Enabled(context.Context, slog.Level) bool { return true }

@@ -1,0 +1,175 @@
+package offline
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"petal/appliance/config"
+	"petal/appliance/keypair"
+	"petal/cluster/meta"
+)
+
+// CheckMachine checks the directories and files of a configuration on this machine: whether they
+// are what the node expects, and whether the user that runs it (the owner of node.dir) may use them.
+// It changes nothing. The error is a config.Errors. doubts are problems that exist only if the
+// node does not run as root, while root asks.
+func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
+	owner, known := ownerOf(conf.Node.Dir)
+	given := lackingOf(conf)
+	doubts, errs := checkFiles(conf)
+	check := func(key, dir string) bool {
+		problem, advice := checkDir(dir)
+		if problem != "" {
+			errs = append(errs, conf.Source.Blame(key, dir, problem, advice))
+			return false
+		}
+		if problem, advice = checkAccess(dir, owner, known); problem != "" && os.Geteuid() == 0 && owner.Uid != 0 {
+			if slices.Contains(given, dir) {
+				advice = "`petal cluster init`, `node join` and `serve` do that if root runs them; if the service comes first, " + advice
+			}
+			doubts = append(doubts, conf.Source.Blame(key, dir, problem, advice))
+		} else if problem != "" {
+			errs = append(errs, conf.Source.Blame(key, dir, problem, advice))
+		}
+		return problem == ""
+	}
+	check("node.dir", conf.Node.Dir)
+	for i, b := range conf.Bricks {
+		key := fmt.Sprintf("brick[%d].path", i)
+		if !check(key, b.Path) {
+			continue
+		}
+		if free, ok := freeForBrick(b.Path); ok && free < uint64(b.Journal) {
+			errs = append(errs, conf.Source.Blame(key, b.Path, fmt.Sprintf("%s are free there, and the journal takes %s", config.FormatSize(free), config.FormatSize(uint64(b.Journal))),
+				"make room on that file system, or give the brick a smaller journal (brick.journal)"))
+		}
+	}
+	if info, err := os.Stat(conf.Admin.Socket); err == nil && info.Mode()&fs.ModeSocket == 0 {
+		errs = append(errs, conf.Source.Blame("admin.socket", conf.Admin.Socket, "there is something of that name which is no socket", "choose another name"))
+	}
+	if len(errs) > 0 {
+		return doubts, errs
+	}
+	return doubts, nil
+}
+
+// ownerOf returns the user that a node runs as. known is false if the node has never run.
+func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return nil, false
+	}
+	owner, known = info.Sys().(*syscall.Stat_t)
+	return owner, known
+}
+
+// existing returns the nearest parent of dir that exists, or dir itself. It may also be a file.
+func existing(dir string) (path string, info fs.FileInfo, err error) {
+	info, err = os.Stat(dir)
+	for errors.Is(err, fs.ErrNotExist) && dir != "/" {
+		dir = filepath.Dir(dir)
+		info, err = os.Stat(dir)
+	}
+	return dir, info, err
+}
+
+// checkDir says why a path can't be a directory.
+func checkDir(dir string) (problem, advice string) {
+	_, info, err := existing(dir)
+	switch {
+	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // one that does not exist would be made, in memory
+		return "this is the name of a device, and no directory", "make a file system on the device, mount it, and name the directory where it is mounted"
+	case errors.Is(err, syscall.ENOTDIR):
+		return "a part of this path is a file, and no directory", "correct the path"
+	case err == nil && !info.IsDir():
+		return "this is a file, and no directory", "name a directory, which petal makes if it is missing"
+	}
+	return "", "" // it may be fine, but this user can't see it
+}
+
+// checkAccess says why the node can't use or create a directory.
+func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice string) {
+	there, _, err := existing(dir)
+	if err != nil || !known || mayWrite(there, owner) {
+		return "", ""
+	}
+	who := fmt.Sprintf("user %d, who runs the node (node.dir is theirs), ", owner.Uid)
+	for above := filepath.Dir(there); above != "/"; above = filepath.Dir(above) {
+		if !mayAccess(above, owner, unix.X_OK) && mayAccess(filepath.Dir(above), owner, unix.X_OK) {
+			return who + "may not enter " + above, "name a directory elsewhere, or change the permissions of " + above
+		}
+	}
+	if there == dir {
+		return who + "may not write there", fmt.Sprintf("as root: `chown %d:%d %s`; under systemd, root's `petal config check` says what else is needed", owner.Uid, owner.Gid, dir)
+	}
+	return who + "can't make it in " + there, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; is a disk to be mounted there?", owner.Uid, owner.Gid, dir)
+}
+
+// mayWrite reports whether a user may create files in a directory.
+func mayWrite(dir string, user *syscall.Stat_t) bool {
+	return mayAccess(dir, user, unix.W_OK|unix.X_OK)
+}
+
+// mayAccess reports whether a user has the access(2) mode to a path. Only root and the user itself
+// can find that out. For others the answer is yes.
+func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
+	if self := os.Geteuid(); self != 0 && self != int(user.Uid) {
+		return true
+	}
+	answer := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread() // for good: the thread ends with the goroutine, and so does its change of user
+		if os.Geteuid() == 0 {
+			syscall.Setfsgid(int(user.Gid))
+			syscall.Setfsuid(int(user.Uid))
+		}
+		answer <- unix.Faccessat(unix.AT_FDCWD, path, mode, unix.AT_EACCESS)
+	}()
+	err := <-answer
+	return !errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EROFS)
+}
+
+// freeForBrick returns the free space for a brick that does not exist yet.
+func freeForBrick(dir string) (uint64, bool) {
+	names, err := os.ReadDir(dir)
+	begun := slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	there, _, _ := existing(dir)
+	var s unix.Statfs_t
+	if begun || err != nil && !errors.Is(err, fs.ErrNotExist) || unix.Statfs(there, &s) != nil {
+		return 0, false
+	}
+	return s.Bavail * uint64(s.Bsize), true
+}
+
+// checkFiles checks the files that a configuration names in the way in which the node reads them.
+// doubts are files that the caller can read, but perhaps not the owner of node.dir.
+func checkFiles(conf *config.Config) (doubts, errs config.Errors) {
+	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
+		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))
+	}
+	if _, err := conf.Notify.MailPassword(); err != nil {
+		errs = append(errs, conf.Source.Blame("notify.mail_password_file", conf.Notify.MailPasswordFile, err.Error(),
+			"write the password into the first line of that file"))
+	}
+	owner, known := ownerOf(conf.Node.Dir)
+	for _, f := range []struct{ key, path string }{
+		{"admin.certificate", conf.Admin.Certificate}, {"admin.key", conf.Admin.Key}, {"notify.mail_password_file", conf.Notify.MailPasswordFile},
+	} {
+		if known && f.path != "" && !mayAccess(f.path, owner, unix.R_OK) {
+			doubts = append(doubts, conf.Source.Blame(f.key, f.path,
+				fmt.Sprintf("user %d, who runs the node, may not read this file, unless another of its groups allows that", owner.Uid),
+				fmt.Sprintf("as root: `chown %d %s`", owner.Uid, f.path)))
+		}
+	}
+	return doubts, errs
+}

@@ -1,0 +1,68 @@
+package offline
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petal/appliance/config"
+)
+
+// TestCheckMachine: a brick where the user that runs the node may not write is told of
+// with its line; root, who might run it, only hears a doubt.
+func TestCheckMachine(t *testing.T) {
+	dir := t.TempDir()
+	node, brick := filepath.Join(dir, "node"), filepath.Join(dir, "brick")
+	conf, err := config.Parse("petal.toml", "[node]\ndir = \""+node+"\"\n[[brick]]\npath = \""+brick+"/b\"\njournal = \"256MiB\"\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.Mkdir(node, 0o700), os.Mkdir(brick, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if doubts, err := CheckMachine(conf); err != nil || len(doubts) > 0 {
+		t.Fatalf("where all is well: %v, %v", err, doubts)
+	}
+	root := os.Geteuid() == 0
+	if root {
+		err = errors.Join(os.Chown(node, 65534, 65534), os.Chmod(filepath.Dir(dir), 0o755)) // so that it gets there
+	} else {
+		err = os.Chmod(brick, 0o500)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	doubts, err := CheckMachine(conf)
+	said := doubts
+	if !root && !errors.As(err, &said) || root && err != nil || len(said) != 1 {
+		t.Fatalf("error %v, doubts %v", err, doubts)
+	}
+	if e := said[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "can't make it in "+brick) {
+		t.Errorf("%+v", e)
+	}
+}
+
+func TestMailPasswordIsChecked(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "password")
+	conf := &config.Config{Notify: config.Notify{MailPasswordFile: file}}
+	if _, errs := checkFiles(conf); len(errs) != 1 || errs[0].Key != "notify.mail_password_file" {
+		t.Errorf("without the file: %v", errs)
+	}
+	if err := os.WriteFile(file, []byte("\xff\xfeh\x00u\x00s\x00h\x00\r\x00\n\x00"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, errs := checkFiles(conf); len(errs) > 0 {
+		t.Error(errs)
+	}
+}
+
+func TestCertificateIsChecked(t *testing.T) {
+	conf := config.Default(t.TempDir())
+	conf.Admin.Certificate = filepath.Join(conf.Node.Dir, "missing.pem")
+	_, err := CheckMachine(conf)
+	if errs, _ := errors.AsType[config.Errors](err); len(errs) != 1 || errs[0].Key != "admin.certificate" || errs[0].Advice == "" {
+		t.Errorf("a missing certificate: %v", err)
+	}
+}

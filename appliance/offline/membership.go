@@ -1,0 +1,73 @@
+package offline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+
+	"petal/appliance/config"
+	"petal/appliance/logging"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// InitCluster makes the node of conf the first node of a cluster. The node must not be running.
+// If it has run alone, it keeps its disks.
+func InitCluster(ctx context.Context, conf *config.Config, name string, logTo io.Writer) error {
+	opt, err := setUp(conf, logTo)
+	if err != nil {
+		return err
+	}
+	return ExplainOpen(cluster.Init(ctx, opt, name))
+}
+
+// JoinCluster makes the node of conf a member of the cluster that created the token. The node
+// must not be running, and must never have been in a cluster.
+func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo io.Writer) error {
+	opt, err := setUp(conf, logTo)
+	if err != nil {
+		return err
+	}
+	err = cluster.Join(ctx, opt, token)
+	var unreachable *net.OpError
+	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &unreachable) {
+		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err), "are the nodes that the token names up, and can this machine reach their cluster.listen addresses?")
+	}
+	if err = ExplainOpen(err); err != nil && meta.HintOf(err) == "" {
+		err = config.WithHint(err, "`petal cluster token` on a node of the cluster makes another token")
+	}
+	return err
+}
+
+// Member reports whether the node with that directory is in a cluster with other nodes.
+func Member(dir string) bool { return cluster.Member(dir) }
+
+// setUp returns the parts of a configuration that init and join need.
+func setUp(conf *config.Config, logTo io.Writer) (cluster.Options, error) {
+	if err := CheckConfig(conf, "configuration"); err != nil {
+		return cluster.Options{}, err
+	}
+	if conf.Cluster.Listen == "" {
+		return cluster.Options{}, config.WithHint(errors.New("the node has no address for other nodes"), "set listen in the [cluster] table of petal.toml, or give --listen ADDRESS:PORT with --dir")
+	}
+	if err := ActAsOwner(conf); err != nil {
+		return cluster.Options{}, err
+	}
+	return NodeOptions(conf, logging.New(conf.Log, logTo)), nil
+}
+
+// CheckUnused returns nil if the node of conf is alone, and holds nothing that an administrator has made.
+// With discard it then removes the node's state and empties its bricks. The node must not be running. If
+// root calls it, the process acts as the node's user from then on.
+func CheckUnused(ctx context.Context, conf *config.Config, discard bool, logTo io.Writer) error {
+	if err := ActAsOwner(conf); err != nil {
+		return err
+	}
+	opt := NodeOptions(conf, logging.New(conf.Log, logTo))
+	if discard {
+		return ExplainOpen(cluster.DiscardUnused(ctx, opt))
+	}
+	return ExplainOpen(cluster.CheckUnused(ctx, opt))
+}

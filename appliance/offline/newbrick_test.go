@@ -1,0 +1,76 @@
+package offline
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+)
+
+// TestUnmounted: a directory where a disk should be mounted, or below one, is told by fstab.
+func TestUnmounted(t *testing.T) {
+	const fstab = "# <file system> <mount point>\nUUID=1 / ext4\nUUID=2 /srv/a xfs defaults 0 2\nUUID=3 /srv/b\\040c ext4\nUUID=4 none swap\n#UUID=5 /srv/d ext4\n"
+	const mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n30 22 8:2 / /srv/a rw - xfs /dev/sdb rw\n"
+	for path, want := range map[string]string{"/srv/a": "", "/srv/a/x": "", "/srv/b c/petal": "/srv/b c", "/srv/b": "", "/srv/d": "", "/srv": ""} {
+		if got := unmounted(path, fstab, mounts); got != want {
+			t.Errorf("%s: %q should be mounted, want %q", path, got, want)
+		}
+	}
+	if got := unmounted("/srv/a/x", fstab, "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n"); got != "/srv/a" {
+		t.Errorf("%q should be mounted", got)
+	}
+}
+
+// TestPrepareBrick: what nobody would mean by one more disk is refused, and left as it is.
+func TestPrepareBrick(t *testing.T) {
+	dir := t.TempDir()
+	conf := config.Default(filepath.Join(dir, "n"))
+	file, used := filepath.Join(dir, "file"), filepath.Join(dir, "used")
+	if err := errors.Join(os.MkdirAll(used, 0o700), os.WriteFile(file, nil, 0o600), os.WriteFile(filepath.Join(used, "mine"), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range []struct {
+		path  string
+		force bool
+		want  string
+	}{
+		{filepath.Join(dir, "new"), false, "on the same file system as brick"},
+		{filepath.Join(dir, "new"), true, ""},
+		{used, true, "something else is in it: mine"},
+		{file, true, "this is a file"},
+		{"/dev/no-such-disk", true, "this is the name of a device"},
+		{"/dev/null", true, "this is the name of a device"},
+	} {
+		err := PrepareBrick(conf, config.Brick{Path: x.path}, x.force)
+		refused := new(api.Error)
+		if (err == nil) != (x.want == "") || err != nil && (!errors.As(err, &refused) || !strings.Contains(err.Error(), x.want)) {
+			t.Errorf("%s, forced %t: %v, want %q", x.path, x.force, err, x.want)
+		}
+	}
+}
+
+// TestReplaceFile: what is written is there as a whole, with the mode that the file had.
+func TestReplaceFile(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "petal.toml")
+	if err := os.WriteFile(name, []byte("old"), 0o640); err != nil {
+		t.Fatal(err)
+	}
+	like, err := os.Stat(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := ReplaceFile(name, "new", like); err != nil {
+		t.Fatal(err)
+	}
+	text, _ := os.ReadFile(name)
+	if info, err := os.Stat(name); err != nil || info.Mode() != like.Mode() || string(text) != "new" {
+		t.Errorf("%q, %v, %v", text, info, err)
+	}
+	if left, _ := os.ReadDir(filepath.Dir(name)); len(left) != 1 {
+		t.Errorf("%v are left", left)
+	}
+}

@@ -1,0 +1,72 @@
+package offline
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"petal/appliance/config"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/journal/vfs"
+)
+
+// NodeOptions converts a configuration for package cluster.
+func NodeOptions(conf *config.Config, log *slog.Logger) cluster.Options {
+	k := conf.Cluster
+	opt := cluster.Options{Dir: conf.Node.Dir, Name: conf.Node.Name, CacheBytes: conf.Cache, AcceptLoss: conf.AcceptLoss, Log: log, Times: Times(conf.Time),
+		Site: k.Site, Peers: k.Peers, Listen: k.Listen, Advertise: k.Address(), Plain: k.Plain, Witness: k.Witness, Portals: export.Announce(conf.Portals),
+		CertificateLife: k.CertificateLife, ResyncRate: k.ResyncRate, ColdAfter: k.ColdAfter}
+	for _, b := range conf.Bricks {
+		o := BrickOptions(b, log)
+		o.AcceptLoss = slices.Contains(conf.AcceptLossOf, b.Path)
+		opt.Bricks = append(opt.Bricks, o)
+	}
+	return opt
+}
+
+func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
+	warnVolatile(b.Path, log)
+	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, Capacity: b.Capacity}
+}
+
+// ExplainOpen adds advice to the error for a directory that can't be opened, if the error has
+// none.
+func ExplainOpen(err error) error {
+	var path *fs.PathError
+	switch {
+	case errors.Is(err, cluster.ErrNoCluster):
+		return config.WithHint(err, "`petal cluster init` makes it the first node of a cluster, `petal node join --token TOKEN` a further one, `petal witness --token TOKEN` one that only votes; without [cluster] in petal.toml it runs alone")
+	case errors.Is(err, vfs.ErrLocked):
+		return config.WithHint(err, "a petal runs there: stop it first (`systemctl stop petal`), or use directories that are free")
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return config.WithHint(err, "make room on that file system, or give the brick a smaller journal (brick.journal)")
+	case errors.Is(err, syscall.EROFS):
+		return config.WithHint(err, "if the service may not write there, `petal config check`, run as root, says what to change; otherwise see `dmesg` for errors of that disk")
+	case errors.As(err, &path) && path.Op == "mkdir" && errors.Is(err, fs.ErrPermission):
+		return config.WithHint(err, fmt.Sprintf("as root, with the user that runs petal: `install -d -o petal -g petal -m 700 %s`", path.Path))
+	case errors.Is(err, fs.ErrPermission):
+		return config.WithHint(err, "the user that runs petal needs to own the directory and all in it: as root, `chown -R petal: DIR` (under systemd, see `petal config check`, too)")
+	}
+	return err
+}
+
+// warnVolatile logs a warning if a brick's directory is on a file system that does not survive a
+// restart of the machine. The directory need not exist yet.
+func warnVolatile(dir string, log *slog.Logger) {
+	var st unix.Statfs_t
+	for at := dir; unix.Statfs(at, &st) != nil; at = filepath.Dir(at) {
+		if at == filepath.Dir(at) {
+			return
+		}
+	}
+	if st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC {
+		log.Warn("the brick is in memory: a restart of the machine loses all its data", "brick", dir)
+	}
+}

@@ -1,0 +1,239 @@
+package offline
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"petal/appliance/config"
+	"petal/appliance/health"
+	"petal/appliance/logging"
+	"petal/cluster"
+)
+
+// RecoverPlan says what a cluster would keep if it were recovered from a node.
+type RecoverPlan struct {
+	Node     string        `json:"node"`
+	Lost     []string      `json:"lost"`
+	Keep     []string      `json:"keep"`
+	Answer   []string      `json:"answer"`           // nodes declared lost that answer, so they are not lost
+	Leased   *time.Time    `json:"leased,omitempty"` // until when the node certainly took part in the cluster
+	Position string        `json:"position"`         // term.entry; of several nodes, the one with the highest position knows most
+	Restored bool          `json:"restored"`         // the state in the node's directory is missing or older than the bricks
+	Source   string        `json:"source,omitempty"` // the brick whose copy of the state is used; empty: the node's directory
+	Absent   []string      `json:"absent,omitempty"` // the paths of the node's bricks that are empty, not mounted or not configured
+	Disks    []RecoverDisk `json:"disks"`
+	Warnings []string      `json:"warnings"`
+	Next     []string      `json:"next"` // commands to run when the node runs again
+	Done     bool          `json:"recovered"`
+	recovery *cluster.Recovery
+}
+
+// RecoverDisk says what is left of a disk.
+type RecoverDisk struct {
+	Name string `json:"name"`
+	Left string `json:"left"` // whole, absent (needs an absent brick), partial (blocks are missing), older (writes are lost), gone, found (made of data that the state lacked); the worst part of the disk counts
+	Text string `json:"text"`
+}
+
+// PlanRecovery determines what would be left if all nodes except that of conf and those in keep
+// were lost for good. The node of conf must not be running. PlanRecovery changes nothing. The
+// caller must close the plan.
+func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo io.Writer) (*RecoverPlan, error) {
+	if err := CheckConfig(conf, "configuration"); err != nil {
+		return nil, err
+	}
+	if err := ActAsOwner(conf); err != nil {
+		return nil, err
+	}
+	if err := ownedByUs(stateOwner(conf)); err != nil {
+		return nil, err
+	}
+	r, err := cluster.OpenRecovery(ctx, NodeOptions(conf, logging.New(conf.Log, logTo)), keep)
+	if err != nil {
+		return nil, ExplainOpen(err)
+	}
+	p := &RecoverPlan{Node: r.Server, Lost: append([]string{}, r.Lost...), Keep: append([]string{}, r.Keep...), Answer: append([]string{}, r.Answer...),
+		Position: fmt.Sprintf("%d.%d", r.Term, r.Entry), Restored: r.Restored, Source: r.Source, Absent: r.Absent,
+		Disks: []RecoverDisk{}, Next: []string{}, recovery: r}
+	if !r.Leased.IsZero() {
+		p.Leased = &r.Leased
+	}
+	for _, d := range r.Disks {
+		left, next := describeOutlook(d)
+		if r.Stale && left.Left == "absent" { // the share is not known
+			left.Text = "may have data on an absent brick"
+		}
+		if slices.Contains(r.Salvage.Outdated, d.Disk) && left.Left != "gone" {
+			left.Left, left.Text = "older", "may lack writes that the bricks hold under later snapshots or copies; it will be marked DATA LOST"
+		}
+		p.Disks, p.Next = append(p.Disks, left), append(p.Next, next...)
+	}
+	for _, name := range r.Salvage.Found {
+		p.Disks = append(p.Disks, RecoverDisk{name, "found", "new and read-only: data on the bricks that the state does not describe"})
+	}
+	slices.Sort(p.Next)
+	p.Next, p.Warnings = slices.Compact(p.Next), recoverWarnings(r)
+	return p, nil
+}
+
+// stateOwner returns a path that belongs to the user who runs the node: its state, or else the
+// journal of its first brick, which has a copy of the state.
+func stateOwner(conf *config.Config) string {
+	state := filepath.Join(conf.Node.Dir, "meta")
+	if _, err := os.Stat(state); err != nil && len(conf.Bricks) > 0 {
+		return filepath.Join(conf.Bricks[0].Path, "journal")
+	}
+	return state
+}
+
+// ownedByUs returns an error if the node's directory belongs to another user. In that case the
+// node could not read the files that this process would write.
+func ownedByUs(dir string) error {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return config.WithHint(fmt.Errorf("there is no state of a node here: %w", err), "name the node's configuration (--config) or directory (--dir)")
+	}
+	if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
+		return config.WithHint(fmt.Errorf("%s belongs to the user with number %d, and this one has number %d", dir, st.Uid, os.Geteuid()),
+			"run it as root: it then acts as the owner of the node's directory, which has to exist and belong to that user")
+	}
+	return nil
+}
+
+// recoverWarnings lists what the plan can't know.
+func recoverWarnings(r *cluster.Recovery) []string {
+	local := func(t time.Time) string { return t.Local().Format(time.DateTime) }
+	out := []string{}
+	switch {
+	case len(r.Lost)+len(r.Keep) == 0: // no other node can have acknowledged anything
+	case r.Leased.IsZero():
+		out = append(out, fmt.Sprintf("it is not known until when %s took part in the cluster, only that it did at %s: writes that other nodes acknowledged later, without it, are lost", r.Server, local(r.Latest)))
+	default:
+		out = append(out, fmt.Sprintf("%s certainly took part in the cluster until %s: if other nodes went on without it after that, the writes that they acknowledged are lost", r.Server, local(r.Leased)))
+	}
+	if len(r.Keep) > 0 {
+		out = append(out, fmt.Sprintf("of the nodes that are left, recover from the one that knows most: this one knows what was agreed on until %d.%d; the same command shows it on the others", r.Term, r.Entry))
+	}
+	out = append(append(out, stateWarnings(r)...), secretWarnings(r.Secrets)...)
+	if r.Expelled != "" {
+		out = append(out, fmt.Sprintf("%s has said that the cluster goes on without this node: this gives up what was written there since", r.Expelled))
+	}
+	return out
+}
+
+// stateWarnings says where the state comes from, and what it lacks.
+func stateWarnings(r *cluster.Recovery) (out []string) {
+	if r.Source != "" {
+		out = append(out, "the state in this node's directory is missing or older than its bricks; the copy on brick "+r.Source+" is used instead")
+	}
+	for _, err := range r.Unread {
+		out = append(out, err.Error()+"; if you can correct that, do so before you go on")
+	}
+	for _, path := range r.Absent {
+		text := "brick " + path + " is absent: data that only it has is not served until it is back"
+		if r.Restored {
+			text += "; if it has disks, snapshots or writes that the recovered state does not describe, going on without it " +
+				"loses them for good, even if it is mounted later"
+		}
+		out = append(out, text)
+	}
+	if r.Stale {
+		out = append(out, "the state is older than the data on the bricks, and no brick has a current copy of it: disks, snapshots and access rules "+
+			"are as they were then, and those that were deleted or rolled back since may read as zeros or as other data")
+	}
+	if names := r.Salvage.Found; len(names) > 0 {
+		out = append(out, "later data is kept in "+strings.Join(names, ", ")+"; it is complete if only snapshots, flattens or new disks were made since, "+
+			"and may mix several disks after a clone or a rollback: check it before you use it")
+	}
+	if names := r.Salvage.Grown; len(names) > 0 {
+		out = append(out, "there is data beyond the recorded end of "+strings.Join(names, ", ")+": the size is raised to keep it, "+
+			"and `petal disk resize` can set the exact size again")
+	}
+	return out
+}
+
+// secretWarnings says what has to be set up again because the node's key is lost.
+func secretWarnings(lost cluster.LostSecrets) (out []string) {
+	if len(lost.Targets) > 0 {
+		out = append(out, "these targets refuse all logins until `petal target chap` sets their secrets again: "+strings.Join(lost.Targets, ", "))
+	}
+	if lost.Discovery {
+		out = append(out, "discovery refuses all logins until its CHAP secret is set again")
+	}
+	if len(lost.Replications) > 0 {
+		out = append(out, "the replication of these disks fails until `petal replicate set` gets a token again: "+strings.Join(lost.Replications, ", "))
+	}
+	if lost.Authority {
+		out = append(out, "the cluster gets a new certificate authority, and all access tokens and join tokens have to be created again")
+	}
+	if len(out) > 0 {
+		out = append([]string{"the key to the cluster's secrets is lost; to keep them, put seal.key and tls back into the node's directory before you go on"}, out...)
+	}
+	return out
+}
+
+// describeOutlook says what is left of a disk, and which commands are needed to serve the parts
+// that are not served automatically.
+func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
+	word := map[cluster.SurvivingCopy]string{cluster.WholeCopy: "whole", cluster.AbsentCopy: "absent", cluster.PartialCopy: "partial",
+		cluster.StaleCopy: "older", cluster.NoCopy: "gone"}
+	out = RecoverDisk{Name: d.Disk, Left: word[d.Parts[0].Copy]}
+	share := map[cluster.SurvivingCopy]int{}
+	since := map[cluster.SurvivingCopy]time.Time{}
+	var servers []string
+	links := map[string][]string{} // links to be forced, by server
+	for _, p := range d.Parts {
+		share[p.Copy] += p.Buckets
+		since[p.Copy] = health.Earlier(since[p.Copy], p.Since)
+		if p.Copy == cluster.StaleCopy || p.Copy == cluster.PartialCopy {
+			if links[p.Server] == nil {
+				servers = append(servers, p.Server)
+			}
+			links[p.Server] = append(links[p.Server], p.Link.String())
+		}
+	}
+	for _, server := range servers {
+		next = append(next, fmt.Sprintf("petal link force %s --node %s --accept-loss", strings.Join(links[server], " "), server))
+	}
+	var text []string
+	for _, left := range []cluster.SurvivingCopy{cluster.WholeCopy, cluster.AbsentCopy, cluster.PartialCopy, cluster.StaleCopy, cluster.NoCopy} {
+		n := share[left]
+		if n == 0 {
+			continue
+		}
+		at := since[left].Local().Format(time.DateTime)
+		text = append(text, map[cluster.SurvivingCopy]string{
+			cluster.WholeCopy:   fmt.Sprintf("%d %% whole", health.Percent(n)),
+			cluster.AbsentCopy:  fmt.Sprintf("%d %% on an absent brick", health.Percent(n)),
+			cluster.PartialCopy: fmt.Sprintf("%d %% without the blocks that had not been copied since %s", health.Percent(n), at),
+			cluster.StaleCopy:   fmt.Sprintf("%d %% without the writes since %s", health.Percent(n), at),
+			cluster.NoCopy:      fmt.Sprintf("%d %% gone", health.Percent(n)),
+		}[left])
+	}
+	if out.Text = strings.Join(text, ", "); out.Left == "whole" {
+		out.Text = "whole"
+	}
+	if d.SealedLost > 0 {
+		out.Left, out.Text = "gone", fmt.Sprintf("sealed data: %d %% gone; data that is not sealed yet: %s", health.Percent(d.SealedLost), out.Text)
+	}
+	return out, next
+}
+
+// Recover carries out the plan. The result is durable on return.
+func (p *RecoverPlan) Recover() error {
+	if err := p.recovery.Do("petal cluster recover on " + p.Node); err != nil {
+		return err
+	}
+	p.Done = true
+	return nil
+}
+
+// Close stops using the node's directory.
+func (p *RecoverPlan) Close() error { return p.recovery.Close() }

@@ -1,0 +1,202 @@
+package telemetry
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/placement"
+	"petal/target"
+)
+
+// Monitor reports the load, the sessions and the growth of all nodes. It is safe for concurrent use.
+// The exported fields must be set before the first call, and not changed afterwards.
+type Monitor struct {
+	Node    *cluster.Node
+	Server  *target.Server
+	Metrics *Metrics
+	Config  func() *config.Config // returns the configuration that is in effect
+	Log     *slog.Logger
+
+	growth growthLog
+}
+
+// reportsAtOnce bounds the questions of other nodes that this one works on. Others are asked again.
+const reportsAtOnce = 32
+
+// Reporter returns what answers the questions of other nodes.
+func (m *Monitor) Reporter() cluster.Reporter {
+	slots := make(chan struct{}, reportsAtOnce)
+	reports := map[byte]func() []byte{
+		askActivity: func() []byte { return m.ownActivity().encode() },
+		askSessions: func() []byte { return m.ownSessions().encode() },
+	}
+	return func(question []byte, reply func([]byte)) {
+		if len(question) == 0 || reports[question[0]] == nil {
+			return
+		}
+		report := reports[question[0]]
+		select {
+		case slots <- struct{}{}:
+			go func() { reply(report()); <-slots }()
+		default:
+		}
+	}
+}
+
+func (m *Monitor) ownActivity() activityReport {
+	r := activityReport{period: m.Metrics.load.present(), sessions: len(m.Server.Sessions()), bricks: m.growth.describe(m.Node.Status().Bricks, time.Now())}
+	r.listen = reachableAt(m.Config().Admin.Listen, m.Node.State().Node(m.Node.Self()))
+	return r
+}
+
+func (m *Monitor) ownSessions() sessionsReport {
+	list, _ := m.Sessions(context.Background())
+	return sessionsReport{len(list), list}
+}
+
+// reachableAt turns an address to listen on into one to connect to. A host that stands for all of
+// the machine's is replaced by the one at which other nodes or initiators find the node, or else by
+// the machine's name. srv may be nil.
+func reachableAt(listen string, srv *meta.Node) string {
+	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil || specific(host) {
+		return listen
+	}
+	var known []string
+	if srv != nil {
+		known = slices.Clone(srv.Addresses)
+		for _, p := range srv.Portals {
+			if address, _, ok := export.ParseAnnounced(p); ok {
+				known = append(known, address)
+			}
+		}
+	}
+	for _, address := range known {
+		if host, _, err := net.SplitHostPort(address); err == nil && specific(host) {
+			return net.JoinHostPort(host, port)
+		}
+	}
+	host, _ = os.Hostname()
+	return net.JoinHostPort(cmp.Or(host, "localhost"), port)
+}
+
+// askAll returns the reports of all nodes by their names, and the sorted names of those that have
+// sent none that makes sense.
+func askAll[R any](ctx context.Context, m *Monitor, question byte, own func() R, parse func([]byte) (R, bool)) (reports map[string]R, silent []string) {
+	others := make(chan map[placement.NodeID][]byte, 1)
+	go func() { others <- m.Node.Reports(ctx, []byte{question}) }()
+	state := m.Node.State()
+	reports = map[string]R{m.NodeName(state): own()}
+	bodies := <-others
+	for _, srv := range state.Nodes() {
+		if srv.ID == m.Node.Self() {
+			continue
+		}
+		if r, ok := parse(bodies[srv.ID]); ok {
+			reports[srv.Name] = r
+		} else {
+			silent = append(silent, srv.Name)
+		}
+	}
+	slices.Sort(silent)
+	return reports, silent
+}
+
+func (m *Monitor) Activity(ctx context.Context) (api.Activity, error) {
+	reports, silent := askAll(ctx, m, askActivity, m.ownActivity, parseActivity)
+	out := mergeActivity(reports, time.Now())
+	out.Silent = silent
+	if m.Node.State().Disk(noDisk) == nil { // commands to LUNs that do not exist count for their hosts and nodes only
+		out.Disks = slices.DeleteFunc(out.Disks, func(d api.NamedLoad) bool { return d.Name == noDisk })
+	}
+	return out, nil
+}
+
+// mergeActivity adds up the reports of nodes. Percentiles are taken from the sum of their buckets.
+func mergeActivity(reports map[string]activityReport, now time.Time) api.Activity {
+	out, all := api.Activity{Time: now, Nodes: []api.NodeActivity{}}, newPeriod(rateUnit)
+	for name, r := range reports {
+		var own tally
+		own.addRate(&r.total, r.span)
+		all.total.add(&own)
+		for disk, t := range r.disks {
+			all.disks.of(disk).addRate(t, r.span)
+		}
+		for host, t := range r.hosts {
+			all.hosts.of(host).addRate(t, r.span)
+		}
+		n := api.NodeActivity{Name: name, Load: own.load(), Sessions: r.sessions, Listen: r.listen, Bricks: []api.BrickSpace{}}
+		for _, b := range r.bricks {
+			b.FullAt = fullAt(b, now)
+			n.Bricks = append(n.Bricks, b)
+		}
+		out.Nodes = append(out.Nodes, n)
+	}
+	slices.SortFunc(out.Nodes, func(x, y api.NodeActivity) int { return cmp.Compare(x.Name, y.Name) })
+	out.Total, out.Disks, out.Hosts = all.total.load(), busiestFirst(all.disks), busiestFirst(all.hosts)
+	return out
+}
+
+func busiestFirst(m tallies) []api.NamedLoad {
+	out := make([]api.NamedLoad, 0, len(m))
+	for name, t := range m {
+		out = append(out, api.NamedLoad{Name: name, Load: t.load()})
+	}
+	slices.SortFunc(out, func(x, y api.NamedLoad) int {
+		return cmp.Or(cmp.Compare(y.Read.IOPS+y.Write.IOPS, x.Read.IOPS+x.Write.IOPS), cmp.Compare(x.Name, y.Name))
+	})
+	return out
+}
+
+func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
+	reports, silent := askAll(ctx, m, askSessions, m.ownSessions, parseSessions)
+	out := []api.NodeSession{}
+	for node, r := range reports {
+		for _, s := range r.list {
+			out = append(out, api.NodeSession{Node: node, Session: s})
+		}
+		if r.count > len(r.list) {
+			api.Warn(ctx, fmt.Sprintf("%s has %d sessions more than it could tell: `petal session list` there shows all", node, r.count-len(r.list)))
+		}
+	}
+	slices.SortFunc(out, func(x, y api.NodeSession) int {
+		return cmp.Or(cmp.Compare(x.Target, y.Target), cmp.Compare(x.Initiator, y.Initiator), cmp.Compare(x.Node, y.Node), cmp.Compare(x.TSIH, y.TSIH))
+	})
+	for _, node := range silent {
+		api.Warn(ctx, node+" did not answer: sessions there are unknown")
+	}
+	return out, nil
+}
+
+func (m *Monitor) Sessions(context.Context) ([]api.Session, error) {
+	out := []api.Session{}
+	for _, s := range m.Server.Sessions() {
+		out = append(out, api.Session{ID: strconv.Itoa(int(s.TSIH)), Target: s.Target, Initiator: s.Initiator, ISID: fmt.Sprintf("%x", s.ISID[:]), TSIH: s.TSIH,
+			Remote: s.Remote, Portal: s.Portal, HeaderDigest: s.HeaderDigest, DataDigest: s.DataDigest, Since: s.Since, Outstanding: s.Outstanding})
+	}
+	slices.SortFunc(out, func(x, y api.Session) int {
+		return cmp.Or(cmp.Compare(x.Target, y.Target), cmp.Compare(x.Initiator, y.Initiator), cmp.Compare(x.TSIH, y.TSIH))
+	})
+	return out, nil
+}
+
+// NodeName returns the name of this node in the cluster, or its configured name if it is not a member.
+func (m *Monitor) NodeName(s *meta.State) string {
+	if node := s.Node(m.Node.Self()); node != nil {
+		return node.Name
+	}
+	return m.Config().Node.Name
+}

@@ -1,0 +1,237 @@
+package telemetry
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"petal/appliance/api"
+	"petal/appliance/export"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// Source supplies the figures of a node that are read at each scrape.
+type Source struct {
+	Node     *cluster.Node
+	Status   func(context.Context) (api.Status, error)
+	Disks    func(context.Context) ([]api.Disk, error)
+	Sessions func() map[string]int // export.Exporter.SessionCounts
+	Notified func() []api.Notified // the last outcome for each receiver of notifications
+}
+
+// nodeCollector converts the figures of a Source into metrics.
+type nodeCollector struct{ Source }
+
+var (
+	brickLabels      = []string{"brick"}
+	descBrickUp      = prometheus.NewDesc("petal_brick_up", "1 while the brick serves, 0 when it has failed.", brickLabels, nil)
+	descBrickUsed    = prometheus.NewDesc("petal_brick_used_bytes", "Space that holds data.", brickLabels, nil)
+	descBrickTotal   = prometheus.NewDesc("petal_brick_total_bytes", "Space of the brick.", brickLabels, nil)
+	descBrickRotten  = prometheus.NewDesc("petal_brick_checksum_errors_total", "Blocks read that failed their checksum.", brickLabels, nil)
+	descJournalUsed  = prometheus.NewDesc("petal_journal_used_bytes", "Journal space not yet trimmed.", brickLabels, nil)
+	descJournalTotal = prometheus.NewDesc("petal_journal_total_bytes", "Space of the journal.", brickLabels, nil)
+	descCacheUsed    = prometheus.NewDesc("petal_cache_used_bytes", "Memory that holds cached blocks.", nil, nil)
+	descCacheBudget  = prometheus.NewDesc("petal_cache_budget_bytes", "Memory that the cache may use.", nil, nil)
+	descCacheHits    = prometheus.NewDesc("petal_cache_hits_total", "Blocks found in the cache.", nil, nil)
+	descCacheMisses  = prometheus.NewDesc("petal_cache_misses_total", "Blocks not found in the cache.", nil, nil)
+	descSessions     = prometheus.NewDesc("petal_sessions", "Sessions logged in.", []string{"target"}, nil)
+	descDiskSize     = prometheus.NewDesc("petal_disk_size_bytes", "Size of a disk.", []string{"disk"}, nil)
+	descDiskUsed     = prometheus.NewDesc("petal_disk_used_bytes", "Space that a disk occupies.", []string{"disk"}, nil)
+	descDiskSnaps    = prometheus.NewDesc("petal_disk_snapshots", "Snapshots that a disk has.", []string{"disk"}, nil)
+	descDiskServed   = prometheus.NewDesc("petal_disk_served_percent", "Part of a disk that the cluster serves now.", []string{"disk"}, nil)
+	descDiskRatio    = prometheus.NewDesc("petal_disk_served_ratio", "Part of a disk that the cluster serves now, from 0 to 1.", []string{"disk"}, nil)
+	descDiskHealthy  = prometheus.NewDesc("petal_disk_healthy", "1 while a disk has all its copies and shards.", []string{"disk"}, nil)
+	descDiskLost     = prometheus.NewDesc("petal_disk_lost_links", "Links of a disk that have lost data for good, until `petal disk set --clear-loss`.", []string{"disk"}, nil)
+	descLease        = prometheus.NewDesc("petal_lease", "1 while the cluster lets this node serve disks.", nil, nil)
+	descQuorum       = prometheus.NewDesc("petal_quorum", "1 while this node hears from a majority of the voters.", nil, nil)
+	descNodes        = prometheus.NewDesc("petal_nodes", "Members of the cluster.", []string{"state"}, nil)
+	descNodeFull     = prometheus.NewDesc("petal_node_full_percent", "The threshold that a node's brick is beyond, 80 or 95; 0: none. Every node tells of all.", []string{"node"}, nil)
+	descNodeLinks    = prometheus.NewDesc("petal_node_links", "Links of which a node has a copy or shards; 0 once it is drained. Every node tells of all.", []string{"node"}, nil)
+	descMoves        = prometheus.NewDesc("petal_moves", "Copies and shard places of links that are still to be made at other nodes: missing ones, those of nodes that are drained, and for even shares. Every node tells of all.", nil, nil)
+	descResyncLeft   = prometheus.NewDesc("petal_resync_left_bytes", "What this node still has to copy of what it missed.", []string{"link"}, nil)
+	descResyncCopied = prometheus.NewDesc("petal_resync_copied_bytes", "What this node has copied since it began to catch up.", []string{"link"}, nil)
+	descResyncRate   = prometheus.NewDesc("petal_resync_bytes_per_second", "How fast this node catches up.", []string{"link"}, nil)
+	descResyncETA    = prometheus.NewDesc("petal_resync_seconds_left", "How long this node still catches up at its present rate; absent while it copies nothing.", []string{"link"}, nil)
+	descUnrecovered  = prometheus.NewDesc("petal_unrecoverable_bytes", "What this node misses and no node has any more: reading it is an error.", []string{"link"}, nil)
+	descPath         = prometheus.NewDesc("petal_path_total", "Parts of commands by what became of them on the way: remote (sent to another node), redirect (by a view that was old), retry, cancel, expired, hedge (a late read asked of another copy too), hedge_won.", []string{"what"}, nil)
+	descReplicaLag   = prometheus.NewDesc("petal_replication_lag_seconds", "How old the latest snapshot is that the other cluster has; absent: it has none. Every node tells of all.", []string{"disk"}, nil)
+	descReplicaFails = prometheus.NewDesc("petal_replication_failures", "Attempts to send snapshots to the other cluster that have failed since the last success. Every node tells of all.", []string{"disk"}, nil)
+	descReplicaLate  = prometheus.NewDesc("petal_replication_late", "1 while the latest snapshot at the other cluster is older than promised. Every node reports all disks.", []string{"disk"}, nil)
+	descSchedule     = prometheus.NewDesc("petal_schedule_failing", "1 while a schedule cannot create or delete snapshots, or is late. Every node reports all schedules.", []string{"schedule"}, nil)
+	descNodeClock    = prometheus.NewDesc("petal_node_clock_wrong", "1 while the clock of a node differs from those of the others. Every node reports all nodes.", []string{"node"}, nil)
+	descScrubLinks   = prometheus.NewDesc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was away. Every node tells of all.", []string{"state"}, nil)
+	descScrubDamage  = prometheus.NewDesc("petal_scrub_damage_bytes", "What the last scrub of each link has found: mended, lost, differing, unmended. Every node tells of all.", []string{"kind"}, nil)
+	descDiskParity   = prometheus.NewDesc("petal_disk_parity_bytes", "What a disk with parity takes on all bricks: hot, sealed, overhead.", []string{"disk", "kind"}, nil)
+	descUpkeep       = prometheus.NewDesc("petal_upkeep_bytes_total", "What this node has done for the links that it leads: sealed, rebuilt, collected (shards that nobody needs), scrubbed.", []string{"what"}, nil)
+	descDegraded     = prometheus.NewDesc("petal_degraded_reads_total", "Reads of sealed data that this node has computed from other shards.", nil, nil)
+	descNodeInfo     = prometheus.NewDesc("petal_node_info", "Always 1: the name and the version of this node.", []string{"node", "version"}, nil)
+	descNodeUp       = prometheus.NewDesc("petal_node_up", "1 unless the cluster misses a node, or it was never started. Every node tells of all.", []string{"node"}, nil)
+	descNodeRests    = prometheus.NewDesc("petal_node_maintenance", "1 while a node is in maintenance. Every node tells of all.", []string{"node"}, nil)
+	descUnreached    = prometheus.NewDesc("petal_unreached_nodes", "Nodes that another node reaches and this one does not; its portals are closed unless it is 0.", nil, nil)
+	descNotifyFails  = prometheus.NewDesc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", []string{"receiver"}, nil)
+	descProblems     = prometheus.NewDesc("petal_problems", "Number of problems that `petal status` lists.", nil, nil)
+)
+
+// Describe describes nothing. So the collector is unchecked, which allows disks to appear and
+// disappear.
+func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect sends the present figures.
+func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	}
+	counter := func(d *prometheus.Desc, v uint64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
+	}
+	st, _ := c.Status(context.Background())
+	c.collectWork(counter)
+	for _, b := range st.Bricks {
+		up := 1.0
+		if b.State != "ok" {
+			up = 0
+		}
+		gauge(descBrickUp, up, b.Path)
+		gauge(descBrickUsed, float64(b.Used), b.Path)
+		gauge(descBrickTotal, float64(b.Total), b.Path)
+		counter(descBrickRotten, b.ChecksumErrors, b.Path)
+		gauge(descJournalUsed, float64(b.JournalUsed), b.Path)
+		gauge(descJournalTotal, float64(b.JournalCapacity), b.Path)
+	}
+	gauge(descCacheUsed, float64(st.Cache.Used))
+	gauge(descCacheBudget, float64(st.Cache.Budget))
+	counter(descCacheHits, st.Cache.Hits)
+	counter(descCacheMisses, st.Cache.Misses)
+	gauge(descProblems, float64(len(st.Problems)))
+	gauge(descLease, one(st.Cluster.Lease))
+	gauge(descQuorum, one(st.Cluster.Quorum))
+	gauge(descNodes, float64(st.Cluster.Up), "up")
+	gauge(descNodes, float64(st.Cluster.Nodes-st.Cluster.Up), "down")
+	state := c.Node.State()
+	c.collectNodes(gauge, st, state)
+	gauge(descMoves, float64(len(state.Moves(time.Now()))))
+	for _, r := range health.Replications(state, time.Now()) {
+		for _, disk := range r.Disks {
+			gauge(descReplicaFails, float64(r.Failures), disk)
+			gauge(descReplicaLate, one(r.Late), disk)
+			if r.Made != nil {
+				gauge(descReplicaLag, r.Lag, disk)
+			}
+		}
+	}
+	for _, x := range state.AllSchedules() {
+		gauge(descSchedule, one(health.ScheduleProblem(state, x, st.Started, time.Now()) != ""), state.ScheduleSubject(x))
+	}
+	for _, r := range st.Resync {
+		gauge(descResyncLeft, float64(r.Left), r.Link)
+		gauge(descResyncCopied, float64(r.Copied), r.Link)
+		gauge(descResyncRate, r.Rate, r.Link)
+		gauge(descUnrecovered, float64(r.Unrecoverable), r.Link)
+		if r.Seconds > 0 {
+			gauge(descResyncETA, r.Seconds, r.Link)
+		}
+	}
+	for target, n := range c.Sessions() {
+		if !strings.HasPrefix(target, export.LostHostsPrefix) {
+			gauge(descSessions, float64(n), target)
+		}
+	}
+	collectScrub(gauge, st.Scrub)
+	c.collectDisks(gauge)
+	c.collectLimits(ch)
+}
+
+func (c nodeCollector) collectNodes(gauge func(*prometheus.Desc, float64, ...string), st api.Status, state *meta.State) {
+	gauge(descNodeInfo, 1, st.Node, st.Version)
+	gauge(descUnreached, float64(len(st.Cluster.CutOff)))
+	for _, srv := range state.Nodes() {
+		gauge(descNodeUp, one(srv.Down.IsZero() && srv.Incarnation > 0), srv.Name)
+		gauge(descNodeClock, one(state.Trouble(meta.ClockTrouble, srv.Name) != nil), srv.Name)
+		gauge(descNodeRests, one(srv.Maintenance), srv.Name)
+		gauge(descNodeFull, float64(srv.Fullest()), srv.Name)
+		gauge(descNodeLinks, float64(len(state.PartsOf(srv.ID))), srv.Name)
+	}
+	for _, o := range c.Notified() {
+		gauge(descNotifyFails, one(o.Error != ""), o.Receiver)
+	}
+}
+
+func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...string)) {
+	path := c.Node.Status().Path
+	for what, n := range map[string]uint64{"remote": path.Remote, "redirect": path.Redirects, "retry": path.Retries, "cancel": path.Cancels, "expired": path.Expired,
+		"hedge": path.Hedges, "hedge_won": path.HedgeWins} {
+		counter(descPath, n, what)
+	}
+	upkeep := c.Node.Upkeep()
+	for what, n := range map[string]uint64{"sealed": upkeep.Sealed, "rebuilt": upkeep.Rebuilt, "collected": upkeep.Collected, "scrubbed": upkeep.Scrubbed} {
+		counter(descUpkeep, n, what)
+	}
+	counter(descDegraded, upkeep.DegradedReads)
+}
+
+func collectScrub(gauge func(*prometheus.Desc, float64, ...string), x *api.Scrub) {
+	for state, n := range map[string]int{"due": x.Due, "overdue": x.Overdue, "partial": x.Partial} {
+		gauge(descScrubLinks, float64(n), state)
+	}
+	for kind, n := range map[string]uint64{"mended": x.Mended, "lost": x.Lost, "differing": x.Differing, "unmended": x.Unmended} {
+		gauge(descScrubDamage, float64(n), kind)
+	}
+}
+
+func (c nodeCollector) collectDisks(gauge func(*prometheus.Desc, float64, ...string)) {
+	disks, _ := c.Disks(context.Background())
+	for _, d := range disks {
+		gauge(descDiskSize, float64(d.Size), d.Name)
+		gauge(descDiskUsed, float64(d.Used), d.Name)
+		gauge(descDiskSnaps, float64(d.Snapshots), d.Name)
+		gauge(descDiskServed, float64(d.Health.Served), d.Name)
+		gauge(descDiskRatio, float64(d.Health.Served)/100, d.Name)
+		gauge(descDiskHealthy, one(d.Health.State == "healthy"), d.Name)
+		gauge(descDiskLost, float64(d.Health.LostLinks), d.Name)
+		if p := d.Parity; p != nil {
+			gauge(descDiskParity, float64(p.Hot), d.Name, "hot")
+			gauge(descDiskParity, float64(p.Sealed), d.Name, "sealed")
+			gauge(descDiskParity, float64(p.Overhead), d.Name, "overhead")
+		}
+	}
+}
+
+func one(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+var (
+	descDiskLimit = prometheus.NewDesc("petal_disk_limit", "A limit that a disk has over all nodes: iops, bytes_per_second, burst_seconds.", []string{"disk", "kind"}, nil)
+	descHeld      = prometheus.NewDesc("petal_disk_held_answers", "Answers that this node holds back, for a disk's limits or for other disks' shares.", []string{"disk"}, nil)
+	descHeldFor   = prometheus.NewDesc("petal_disk_held_seconds_total", "How long this node has held answers back, all added up.", []string{"disk"}, nil)
+)
+
+// collectLimits tells of the disks that have limits, or have waited for others.
+func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
+	pacers := c.Node.Pacers()
+	for _, d := range c.Node.State().Disks() {
+		limit := func(kind string, n float64) {
+			if n > 0 {
+				ch <- prometheus.MustNewConstMetric(descDiskLimit, prometheus.GaugeValue, n, d.Name, kind)
+			}
+		}
+		limit("iops", float64(d.Limits.IOPS))
+		limit("bytes_per_second", float64(d.Limits.Bandwidth))
+		limit("burst_seconds", d.Limits.Burst.Seconds())
+		p := pacers[d.ID]
+		if p == nil { // this node does not serve the disk
+			continue
+		}
+		if held, waited := p.Stats(); held > 0 || waited > 0 || d.Limits != (meta.Limits{}) {
+			ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, float64(held), d.Name)
+			ch <- prometheus.MustNewConstMetric(descHeldFor, prometheus.CounterValue, waited.Seconds(), d.Name)
+		}
+	}
+}

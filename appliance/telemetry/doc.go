@@ -1,0 +1,8 @@
+// Package telemetry measures what a node is doing.
+//
+// Metrics counts SCSI commands by disk, initiator and latency, and serves them to Prometheus together
+// with the node's status. Monitor derives the current load from the same counters, forecasts when bricks
+// will be full, and gathers these reports from all nodes for `petal top` and the dashboard.
+//
+// The package only observes. Package health decides whether something is a problem.
+package telemetry

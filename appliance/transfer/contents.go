@@ -1,0 +1,228 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+// queriesAhead is how many questions about single ranges are under way at a time.
+const queriesAhead = 64
+
+// contents is a disk as it is, or as it was, or what has changed there since.
+type contents struct {
+	node     *cluster.Node
+	disk     *meta.Disk
+	snapshot *meta.Snapshot // nil: the disk as it is
+	since    *meta.Snapshot // nil: all that holds data counts
+	volume   *volume.Volume
+}
+
+func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, error) {
+	state := node.State()
+	d := state.Disk(disk)
+	if d == nil {
+		return nil, apierr.NoDisk(disk)
+	}
+	c := &contents{node: node, disk: d}
+	for _, x := range []struct {
+		name string
+		at   **meta.Snapshot
+	}{{of.Snapshot, &c.snapshot}, {of.Since, &c.since}} {
+		if x.name == "" {
+			continue
+		}
+		if *x.at = state.Snapshot(d.ID, x.name); *x.at == nil {
+			return nil, apierr.NotFound("snapshot", disk+"@"+x.name, "petal snapshot list")
+		}
+	}
+	var err error
+	if c.snapshot == nil {
+		c.volume, err = node.Volume(d.ID)
+	} else {
+		c.volume, err = node.SnapshotVolume(c.snapshot)
+	}
+	if err == nil {
+		_, err = c.after()
+	}
+	return c, apierr.From(err)
+}
+
+// after returns the epoch node behind which changes count, or 0. A snapshot may get another node
+// when others are deleted.
+func (c *contents) after() (placement.Epoch, error) {
+	if c.since == nil {
+		return 0, nil
+	}
+	state := c.node.State()
+	d, since := state.DiskByID(c.disk.ID), state.Snapshot(c.since.Disk, c.since.Name)
+	if d == nil || since == nil || since.Cut != c.since.Cut {
+		return 0, apierr.NotFound("snapshot", c.disk.Name+"@"+c.since.Name, "petal snapshot list")
+	}
+	family, at := d.Family, d.Epoch
+	if c.snapshot != nil {
+		if now := state.Snapshot(d.ID, c.snapshot.Name); now != nil {
+			family, at = now.Family, now.Epoch
+		}
+	}
+	if since.Family != family {
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the disk has been copied to another scheme or placement after it", d.Name, since.Name),
+			Advice: "send all, or name a snapshot that was made since then: `petal snapshot list`"}
+	}
+	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the second state is not a later one of that snapshot", d.Name, since.Name),
+			Advice: "name the earlier snapshot first; after a rollback, one that is no later than what it went back to"}
+	}
+	return since.Epoch, nil
+}
+
+// changed lists in order what holds data, or has changed, from an offset on, in whole blocks of
+// 4 KiB but for the disk's end. Neighbours may come as several ranges.
+func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range, error] {
+	return func(yield func(api.Range, error) bool) {
+		size := c.volume.Size()
+		for at := placement.Chunk(from / placement.ChunkSize); uint64(at)*placement.ChunkSize < size; {
+			var blocks iter.Seq[api.Range]
+			var next placement.Chunk
+			err := patiently(ctx, listTimeout, func() (err error) {
+				blocks, next, err = c.changedBlocks(ctx, at, size)
+				return err
+			})
+			if err != nil {
+				yield(api.Range{}, err)
+				return
+			}
+			at = next
+			for r := range joined(blocks) {
+				if !yield(r, nil) {
+					return
+				}
+			}
+		}
+		if err := c.confirmSince(ctx); err != nil {
+			yield(api.Range{}, err)
+		}
+	}
+}
+
+// confirmSince returns an error if the earlier snapshot has been deleted during a listing. A merge then moves later
+// blocks into its epoch node, so the listing may lack them.
+func (c *contents) confirmSince(ctx context.Context) error {
+	if c.since == nil {
+		return nil
+	}
+	if err := patiently(ctx, listTimeout, func() error { return c.node.Sync(ctx) }); err != nil {
+		return err
+	}
+	_, err := c.after()
+	return err
+}
+
+// changedBlocks asks once for the changed blocks from a chunk on, and returns the chunk at which to continue.
+func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size uint64) (iter.Seq[api.Range], placement.Chunk, error) {
+	after, err := c.after()
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return nil, 0, err
+	}
+	found, next, err := c.volume.Changed(after, from)
+	return func(yield func(api.Range) bool) {
+		for _, x := range found {
+			for i := range placement.BlocksPerChunk {
+				offset := uint64(x.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
+				if x.Mask>>i&1 != 0 && offset < size && !yield(api.Range{Offset: offset, Length: min(placement.BlockSize, size-offset)}) {
+					return
+				}
+			}
+		}
+	}, next, err
+}
+
+// joined makes one of neighbours that are alike.
+func joined(in iter.Seq[api.Range]) iter.Seq[api.Range] {
+	return func(yield func(api.Range) bool) {
+		var last api.Range
+		for r := range in {
+			if r.Offset == last.Offset+last.Length && r.Zero == last.Zero && last.Length > 0 {
+				last.Length += r.Length
+				continue
+			}
+			if last.Length > 0 && !yield(last) {
+				return
+			}
+			last = r
+		}
+		if last.Length > 0 {
+			yield(last)
+		}
+	}
+}
+
+// Changes lists what holds data, or has changed.
+func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Contents, each func(api.Range) error) error {
+	c, err := openContents(node, disk, of)
+	if err != nil {
+		return err
+	}
+	zeros := func(r api.Range) (list []api.Range, err error) {
+		err = patiently(ctx, listTimeout, func() (err error) {
+			list, err = c.zeros(r)
+			return err
+		})
+		return list, err
+	}
+	for r := range joined(func(yield func(api.Range) bool) {
+		err = inOrder(ctx, queriesAhead, c.changed(ctx, 0), zeros, func(list []api.Range) error {
+			for _, r := range list {
+				if !yield(r) {
+					return errEnough
+				}
+			}
+			return nil
+		})
+	}) {
+		if err := each(r); err != nil {
+			return err
+		}
+	}
+	return apierr.From(err)
+}
+
+// zeros finds out which parts of a range hold nothing.
+func (c *contents) zeros(r api.Range) (out []api.Range, err error) {
+	if c.since == nil {
+		return []api.Range{r}, nil
+	}
+	for end := r.Offset + r.Length; r.Offset < end; r.Offset += r.Length {
+		mapped, run, err := c.volume.Provisioned(r.Offset, end-r.Offset)
+		if err != nil {
+			return nil, err
+		}
+		r.Length, r.Zero = run, !mapped
+		out = append(out, r)
+	}
+	return out, nil
+}
+
+// Exceeds reports whether a disk or snapshot holds more than limit bytes of data. It stops counting at the limit.
+func Exceeds(ctx context.Context, node *cluster.Node, disk, snapshot string, limit uint64) (bool, error) {
+	c, err := openContents(node, disk, api.Contents{Snapshot: snapshot})
+	if err != nil {
+		return false, err
+	}
+	total := uint64(0)
+	for r, err := range c.changed(ctx, 0) {
+		if total += r.Length; err != nil || total > limit {
+			return err == nil, apierr.From(err)
+		}
+	}
+	return false, nil
+}

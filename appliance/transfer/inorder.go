@@ -1,0 +1,57 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"iter"
+)
+
+// errEnough ends inOrder before its end.
+var errEnough = errors.New("enough")
+
+// inOrder has do work on elements, up to ahead of them at a time, and gives the results to then in
+// the order of the elements. It returns the first error, after all that it has begun has ended.
+func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
+	type result struct {
+		r   R
+		err error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	queue := make(chan chan result, ahead-1)
+	go func() {
+		defer close(queue)
+		for x, err := range in {
+			done := make(chan result, 1)
+			select {
+			case queue <- done:
+			case <-ctx.Done():
+				return
+			}
+			if err != nil {
+				done <- result{err: err}
+				return
+			}
+			go func() {
+				r, err := do(x)
+				done <- result{r, err}
+			}()
+		}
+	}()
+	var first error
+	for done := range queue {
+		x := <-done
+		if first == nil {
+			if first = x.err; first == nil {
+				first = then(x.r)
+			}
+			if first != nil {
+				cancel()
+			}
+		}
+	}
+	if first == nil {
+		first = ctx.Err()
+	}
+	return first
+}

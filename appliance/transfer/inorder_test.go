@@ -1,0 +1,52 @@
+package transfer
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestInOrder: results come in order whatever takes longest, no more is under way than may be, and
+// after an error nothing goes on.
+func TestInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		numbers := func(yield func(int, error) bool) {
+			for i := range 100 {
+				if !yield(i, nil) {
+					return
+				}
+			}
+		}
+		var now, most atomic.Int64
+		slow := func(i int) (int, error) {
+			most.Store(max(most.Load(), now.Add(1)))
+			time.Sleep(time.Duration(100-i) * time.Millisecond)
+			now.Add(-1)
+			return i, nil
+		}
+		next := 0
+		err := inOrder(t.Context(), 4, numbers, slow, func(i int) error {
+			if i != next {
+				t.Errorf("%d came instead of %d", i, next)
+			}
+			next++
+			return nil
+		})
+		if err != nil || next != 100 || most.Load() < 2 || most.Load() > 5 {
+			t.Errorf("%v after %d; %d at a time", err, next, most.Load())
+		}
+		failed := errors.New("failed")
+		next = 0
+		err = inOrder(t.Context(), 4, numbers, slow, func(i int) error {
+			if next = i; i == 10 {
+				return failed
+			}
+			return nil
+		})
+		if err != failed || next != 10 || now.Load() != 0 {
+			t.Errorf("%v at %d, %d under way", err, next, now.Load())
+		}
+	})
+}

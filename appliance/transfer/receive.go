@@ -1,0 +1,295 @@
+package transfer
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"regexp"
+	"strings"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/stream"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// Receiver creates and updates disks from streams. It is safe for concurrent use. The functions are
+// operations of package admin, and return errors of the API.
+type Receiver struct {
+	Node *cluster.Node
+	Log  *slog.Logger
+
+	// Publish takes the result of a change, and waits until all nodes serve the new state.
+	Publish func(ctx context.Context, result error) error
+	// Cut takes snapshots or rolls disks back in one atomic step, and publishes the change.
+	Cut func(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error)
+	// WithSnapshot calls use with a temporary snapshot of a disk.
+	WithSnapshot func(ctx context.Context, disk, purpose string, use func(snapshot string) error) error
+	// CheckUnused fails if a host is logged in to the disk.
+	CheckUnused func(context.Context, *meta.Disk) (lostHosts bool, err error)
+	// Scheme returns the scheme of a new disk, given the requested one.
+	Scheme     func(ctx context.Context, requested string) string
+	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
+}
+
+// receiving is a stream on its way in. It goes to a disk of its own, the part. That is made from the
+// snapshot on which the stream builds, if there is one. So the disk that is asked for is there, or
+// has changed, only when all has come. Each step finds out itself whether it is done already: after
+// a crash, the next Receive of the same contents goes on (see resume.go).
+type receiving struct {
+	*Receiver
+	name string // of the disk that is asked for
+	part string // the name of the part
+	h    stream.Header
+	base *meta.Snapshot // nil: the stream has it all
+	ask  api.Receive
+
+	guard *cluster.Guard // the access rules of the source; nil: it has none
+}
+
+// wholeName is the part's snapshot if the stream does not name one.
+const wholeName = "whole"
+
+var goodID = regexp.MustCompile(`^[0-9A-Za-z-]{1,64}$`)
+
+// OpenStream reads and checks the header of a stream.
+func OpenStream(from io.Reader) (*stream.Reader, error) {
+	s, err := stream.NewReader(from)
+	if err != nil {
+		return nil, badStream(err)
+	}
+	return s, checkHeader(s.Header)
+}
+
+// Receive creates the named disk from a stream, or applies a stream of changes to it. A new disk gets the
+// access rules in guard, which may be nil, and is not exported. The result is durable on return.
+func (r *Receiver) Receive(ctx context.Context, name string, ask api.Receive, guard *cluster.Guard, s *stream.Reader) error {
+	in := &receiving{Receiver: r, name: name, part: PartName(name, s.Header), h: s.Header, ask: ask, guard: guard}
+	if err := in.checkReplica(); err != nil {
+		return err
+	}
+	if in.taken() && r.Node.State().Disk(in.part) == nil {
+		return in.goBack(ctx)
+	}
+	if err := in.checkDisk(ctx); err != nil {
+		return err
+	}
+	if err := in.takePart(ctx, s); err != nil {
+		return err
+	}
+	if err := in.finish(ctx); err != nil {
+		return err
+	}
+	r.Log.Info("disk received", "disk", name, "contents", in.h.String())
+	return nil
+}
+
+// PartName returns the name of the disk that holds what has arrived of a stream, until the stream is complete.
+func PartName(disk string, h stream.Header) string {
+	id := sha256.Sum256(fmt.Append(nil, h.ID, "\n", h.SinceID))
+	return fmt.Sprintf("%s%x", partsOf(disk), id[:6])
+}
+
+// partsOf is how the names of a disk's parts begin.
+func partsOf(disk string) string {
+	id := sha256.Sum256([]byte(disk))
+	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
+}
+
+// DropParts deletes the parts of a disk but one: nobody goes on with them.
+func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
+	for _, d := range r.Node.State().Disks() {
+		if d.Name != but && meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk)) {
+			if err := r.Publish(ctx, r.Node.DeleteDisk(ctx, d.Name, false, true)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// badStream says what is wrong with a stream.
+func badStream(err error) error {
+	var damage *stream.Damage
+	switch {
+	case errors.As(err, &damage):
+		return &api.Error{Kind: api.Invalid, Message: damage.Error(), Advice: damage.Hint()}
+	case errors.Is(err, stream.ErrNewer), errors.Is(err, stream.ErrNoStream):
+		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` takes images of other programs"}
+	}
+	return apierr.From(err)
+}
+
+func checkHeader(h stream.Header) error {
+	if h.Snapshot != "" {
+		if err := meta.CheckSnapshotName(h.Snapshot); err != nil {
+			return apierr.From(err)
+		}
+	}
+	if !goodID.MatchString(h.ID) || h.Since != "" && (h.Snapshot == "" || h.Unsized || !goodID.MatchString(h.SinceID)) {
+		return &api.Error{Kind: api.Invalid, Message: "the stream does not say which contents it has", Advice: "make it with `petal snapshot send`"}
+	}
+	return nil
+}
+
+// snapshotName is that of the part when it is whole.
+func (in *receiving) snapshotName() string {
+	if in.h.Snapshot == "" {
+		return wholeName
+	}
+	return in.h.Snapshot
+}
+
+// taken reports whether the disk has these contents as a snapshot.
+func (in *receiving) taken() bool {
+	state := in.Node.State()
+	d := state.Disk(in.name)
+	if d == nil || in.h.Snapshot == "" {
+		return false
+	}
+	x := state.Snapshot(d.ID, in.h.Snapshot)
+	return x != nil && ContentsID(x) == in.h.ID
+}
+
+// checkReplica refuses what is for a replica if the disk is none, and the other way round.
+func (in *receiving) checkReplica() error {
+	switch d := in.Node.State().Disk(in.name); {
+	case d == nil || d.Replica == in.ask.Replica:
+		return nil
+	case d.Replica:
+		return apierr.From(meta.RefuseReplica(d))
+	}
+	return apierr.From(meta.RefuseTaken(in.name))
+}
+
+// checkDisk finds out whether the stream is for the disk as it is.
+func (in *receiving) checkDisk(ctx context.Context) error {
+	state := in.Node.State()
+	d := state.Disk(in.name)
+	switch {
+	case in.taken() || in.h.Since == "" && (d == nil || in.made(state, d) && !in.isImport()):
+		return nil
+	case in.isImport():
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or delete that disk first"}
+	case in.h.Since == "":
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or send only what has changed since a snapshot that it has: `petal snapshot send --since`"}
+	case d == nil:
+		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q: not found, and the stream only has what has changed since %s", in.name, in.h.Since), Advice: "receive that snapshot first"}
+	}
+	if err := state.CheckCut(d, in.h.Snapshot, ""); err != nil && !(errors.Is(err, meta.ErrExists) && mayRename(state, d)) {
+		return apierr.From(err)
+	}
+	if in.base = in.findBase(state, d); in.base == nil {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream builds", in.name, in.h.Since), Advice: "receive that snapshot first, or send all: `petal snapshot send` without --since"}
+	}
+	if d.Replica { // nobody can change it, and what it held before is a snapshot
+		return in.checkReplica()
+	}
+	return in.checkUnchanged(ctx, d)
+}
+
+// findBase returns the snapshot of the disk on which the stream builds, or nil.
+func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
+	for _, x := range state.Snapshots(d.ID) {
+		if ContentsID(x) == in.h.SinceID {
+			return x
+		}
+	}
+	return nil
+}
+
+// made reports whether a disk was made of the part.
+func (in *receiving) made(state *meta.State, d *meta.Disk) bool {
+	part := state.Disk(in.part)
+	return part != nil && part.Family == d.Family
+}
+
+// checkUnchanged refuses a disk that is not as it was at the snapshot on which the stream builds,
+// or that hosts may be about to change.
+func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
+	c, err := openContents(in.Node, in.name, api.Contents{Since: in.base.Name})
+	if err != nil {
+		return err
+	}
+	changed := d.Size != in.base.Size
+	for _, err := range c.changed(ctx, 0) {
+		if err != nil {
+			return apierr.From(err)
+		}
+		changed = true
+		break
+	}
+	if changed {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q has changed since %s, on which the stream builds", in.name, in.base.Name), Advice: fmt.Sprintf("`petal snapshot rollback %s@%s` takes it back", in.name, in.base.Name)}
+	}
+	if in.ask.Force {
+		return nil
+	}
+	_, err = in.CheckUnused(ctx, d)
+	return err
+}
+
+// finish has the disk that is asked for become what the part is.
+func (in *receiving) finish(ctx context.Context) error {
+	snapshot := in.snapshotName()
+	part := in.Node.State().Disk(in.part)
+	if part == nil {
+		return in.partGone()
+	}
+	if in.base == nil && in.Node.State().Disk(in.name) == nil {
+		_, err := in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack, ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica,
+			Guard: in.guard})
+		if err := in.Publish(ctx, err); err != nil {
+			return err
+		}
+	}
+	d := in.Node.State().Disk(in.name)
+	if d == nil {
+		return apierr.NoDisk(in.name)
+	}
+	if in.base == nil && d.Family != part.Family && !in.taken() {
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by something else while the data was arriving", in.name),
+			Advice: fmt.Sprintf("rename that disk and run the command again, or give up with `petal disk delete %s --snapshots`", in.part)}
+	}
+	if err := freeSnapshotName(ctx, in.Node, in.name, snapshot, in.h.ID); err != nil {
+		return err
+	}
+	if in.h.Snapshot != "" && in.Node.State().Snapshot(d.ID, snapshot) == nil {
+		if in.base != nil { // it has taken a while since that was looked at
+			if err := in.checkDisk(ctx); err != nil {
+				return err
+			}
+		}
+		next := cluster.CutDisk{Disk: in.name, BackTo: snapshot, TakenFrom: in.part}
+		if in.ask.Replica {
+			next.Replica = cluster.NextOfReplica
+		}
+		if _, err := in.Cut(ctx, []cluster.CutDisk{next}, nil); err != nil {
+			return err
+		}
+	}
+	if in.base == nil { // other streams cannot create the disk any more
+		if err := in.DropParts(ctx, in.name, in.part); err != nil {
+			return err
+		}
+	}
+	return in.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
+}
+
+// goBack has a replica that has the contents as a snapshot, but holds something else, go back to that.
+func (in *receiving) goBack(ctx context.Context) error {
+	state := in.Node.State()
+	d := state.Disk(in.name)
+	if d == nil || !d.Replica {
+		return nil
+	}
+	if past := pastOf(state, d.ID); len(past) > 0 && ContentsID(past[0]) == in.h.ID {
+		return nil
+	}
+	_, err := in.Cut(ctx, []cluster.CutDisk{{Disk: in.name, BackTo: in.h.Snapshot, Replica: cluster.NextOfReplica}}, nil)
+	return err
+}

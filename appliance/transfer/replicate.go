@@ -1,0 +1,360 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/health"
+	"petal/cluster"
+	"petal/cluster/meta"
+)
+
+// replicator has other clusters kept up to date, while this node is the one that does that for
+// all. What is to be sent follows from the agreed state, and what is there already from asking, so
+// another node goes on where this one was.
+type replicator struct {
+	node *cluster.Node
+	log  *slog.Logger
+	jobs map[meta.ID]*replicateJob // by the first disk
+	late lateReplications
+}
+
+// replicateJob sends snapshots to one cluster, one moment after the other.
+type replicateJob struct {
+	*meta.Replication // as it was when the job began
+	stop              context.CancelFunc
+	ended             chan struct{}
+
+	// Of the attempt that has ended:
+	err    error
+	next   time.Time // when another one is due
+	latest meta.ID   // the latest cut that there was: a later one is reason for another attempt
+}
+
+// How often the replicator looks, how long it pauses after a failure at first and at most, and how
+// long the other cluster may take nothing.
+const (
+	replicateLook    = time.Second
+	replicatePause   = 5 * time.Second
+	replicateLongest = 10 * time.Minute
+	replicateSilence = 5 * time.Minute
+)
+
+// Replicate runs until ctx ends.
+func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
+	r := &replicator{node: node, log: log, jobs: map[meta.ID]*replicateJob{}}
+	look := time.NewTicker(replicateLook)
+	defer look.Stop()
+	for {
+		select {
+		case <-look.C:
+			r.look(ctx)
+		case <-ctx.Done():
+			for _, j := range r.jobs {
+				<-j.ended
+			}
+			return
+		}
+	}
+}
+
+// look begins what is due, and ends what nobody wants any more.
+func (r *replicator) look(ctx context.Context) {
+	state, mine := r.node.State(), r.node.Replicates()
+	for id, j := range r.jobs {
+		if x := state.Replication(id); !mine || x == nil || !j.isFor(x) {
+			j.stop()
+			<-j.ended
+			delete(r.jobs, id)
+		}
+	}
+	if !mine {
+		r.late = lateReplications{}
+		return
+	}
+	if err := r.late.report(ctx, r.node, time.Now()); err != nil && ctx.Err() == nil {
+		r.log.Warn("could not record whether replications are late", "error", err)
+	}
+	for _, x := range state.Replications() {
+		cut := LatestCut(state, x.Disks)
+		if cut == nil || cut[0].Cut == x.Sent {
+			continue
+		}
+		last := r.jobs[x.Disks[0]]
+		if last != nil && !last.isOver(cut[0].Cut) {
+			continue
+		}
+		j := &replicateJob{Replication: x, ended: make(chan struct{}), latest: cut[0].Cut}
+		if before := cutsOf(state, x.Disks, x.Sending); before != nil && (last == nil || last.mayGoOn()) {
+			cut = before
+		}
+		r.jobs[x.Disks[0]] = j
+		var job context.Context
+		job, j.stop = context.WithCancel(ctx)
+		go func() {
+			defer close(j.ended)
+			defer j.stop()
+			j.run(job, r.node, r.log, cut)
+		}()
+	}
+}
+
+// isFor reports whether the job does what a replication asks for.
+func (j *replicateJob) isFor(x *meta.Replication) bool {
+	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) && slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
+}
+
+// isOver reports whether the job has ended and another attempt is due, as it is at once when
+// there is a later cut.
+func (j *replicateJob) isOver(latest meta.ID) bool {
+	select {
+	case <-j.ended:
+		return j.err == nil || latest != j.latest || !time.Now().Before(j.next)
+	default:
+		return false
+	}
+}
+
+// mayGoOn reports whether the next attempt is to send the same cut: the way there was broken, and
+// nobody has refused it.
+func (j *replicateJob) mayGoOn() bool {
+	var refused *api.Error
+	return !errors.As(j.err, &refused) || refused.Kind == api.Unreachable || refused.Kind == api.Unavailable
+}
+
+// cutsOf returns the snapshots of disks that were made in a cut, or nil if one has none.
+func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
+	for _, id := range disks {
+		x := health.SnapshotOfCut(s, id, cut)
+		if x == nil {
+			return nil
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// run sends one cut, and notes how that went.
+func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Logger, cut []*meta.Snapshot) {
+	now := j.Replicated
+	if now.Sending != cut[0].Cut { // before anything is sent, so that the snapshots stay
+		now.Sending = cut[0].Cut
+		if j.err = node.NoteReplicated(ctx, j.Replication, now); j.err != nil {
+			return
+		}
+	}
+	if j.err = j.send(ctx, node, cut); ctx.Err() != nil {
+		return // another node goes on with it
+	}
+	if j.err == nil {
+		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
+		log.Info("replicated", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To)
+	} else {
+		now.Failed, now.Advice, now.Failures = j.err.Error(), meta.HintOf(j.err), now.Failures+1
+		if now.Since.IsZero() {
+			now.Since = time.Now()
+		}
+		pause := min(replicatePause<<min(now.Failures-1, 16), replicateLongest)
+		j.next = time.Now().Add(pause)
+		log.Warn("not replicated; trying again", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To, "pause", pause, "error", j.err)
+	}
+	if err := node.NoteReplicated(ctx, j.Replication, now); err != nil {
+		j.err = cmp.Or(j.err, err)
+	}
+}
+
+// send has the other cluster receive all snapshots of a cut, and then delete those that it need
+// not keep.
+func (j *replicateJob) send(ctx context.Context, node *cluster.Node, cut []*meta.Snapshot) error {
+	there, err := otherCluster(ctx, node, j.Replication)
+	if err != nil {
+		return err
+	}
+	for i, x := range cut {
+		if err := sendSnapshot(ctx, node, there, x, j.Names[i], j.Scheme); err != nil {
+			return err
+		}
+	}
+	for i, name := range j.Names {
+		if err := thinOut(ctx, there, name, j.Keep, ContentsID(cut[i])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// otherCluster returns a client of the first node there that answers.
+func otherCluster(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, error) {
+	token, err := node.ReplicationToken(x)
+	if err != nil {
+		return nil, apierr.From(err)
+	}
+	var first error
+	for _, to := range x.To {
+		there, err := api.NewRemoteClient(to, token)
+		if err != nil {
+			return nil, err
+		}
+		if _, err = there.Status(ctx); err == nil {
+			return there, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return nil, first
+}
+
+// sendSnapshot brings a replica up to a snapshot: with what has changed since the latest one that
+// it has of those before, or with all if there is no replica.
+func sendSnapshot(ctx context.Context, node *cluster.Node, there *api.Client, x *meta.Snapshot, name, scheme string) error {
+	state := node.State()
+	d := state.DiskByID(x.Disk)
+	if d == nil {
+		return apierr.NoDisk(name)
+	}
+	of, since := api.Contents{Snapshot: x.Name}, ""
+	found, err := replicaThere(ctx, there, name)
+	if err != nil {
+		return err
+	}
+	var has []api.Snapshot
+	if found {
+		if has, err = there.Snapshots(ctx, name); err != nil {
+			return err
+		}
+		base := baseOf(state, x, has)
+		if base == nil && cannotFollow(has, x) {
+			return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the replica %q has no snapshot that disk %q still has", name, d.Name),
+				Advice: fmt.Sprintf("have all sent to a new replica: give the `petal replicate set` of %s again, with --as NEW-NAME; then delete the old one", d.Name)}
+		}
+		if base != nil {
+			of.Since, since = base.Name, ContentsID(base)
+		}
+	}
+	from, err := there.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since})
+	if err != nil {
+		return err
+	}
+	return explainUsedName(pipe(ctx, node, there, d.Name, name, scheme, of, from.Offset), has, x)
+}
+
+// replicaThere reports whether the other cluster has a replica. It refuses a disk that is none.
+func replicaThere(ctx context.Context, there *api.Client, name string) (bool, error) {
+	d, err := there.Disk(ctx, name)
+	var refused *api.Error
+	switch {
+	case errors.As(err, &refused) && refused.Kind == api.NotFound:
+		return false, nil
+	case err != nil:
+		return false, err
+	case !d.Replica:
+		err := meta.RefuseTaken(name)
+		return false, &api.Error{Kind: api.InUse, Message: "the other cluster: " + err.Error(), Advice: meta.HintOf(err)}
+	}
+	return true, nil
+}
+
+func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
+	id := ContentsID(x)
+	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
+}
+
+// cannotFollow reports whether a replica without a snapshot to build on can't get another one. It can
+// if it has that already, or none yet: then the first one was cut short in its last step.
+func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
+	return len(has) > 0 && !hasContents(has, x)
+}
+
+// baseOf returns the latest snapshot from which another one was made and that is in a list, or nil.
+func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot {
+	for _, base := range before(s, x.Disk, x.Family, x.Epoch) {
+		if base != x && hasContents(list, base) {
+			return base
+		}
+	}
+	return nil
+}
+
+// errTaken ends a stream of which the other side has all that it needs.
+var errTaken error = &api.Error{Kind: api.Exists, Message: "the other cluster has it"}
+
+// pipe sends a stream, from an offset on.
+func pipe(ctx context.Context, node *cluster.Node, there *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r, w := io.Pipe()
+	var all sync.WaitGroup
+	var failed error
+	all.Go(func() {
+		failed = Send(ctx, node, disk, of, from, true, w)
+		w.CloseWithError(failed)
+	})
+	silent := time.AfterFunc(replicateSilence, func() {
+		cancel(&api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("the other cluster has taken nothing for %v", replicateSilence), Advice: "look at its nodes and at the network"})
+	})
+	defer silent.Stop()
+	_, err := there.Receive(ctx, name, api.Receive{Replica: true, Scheme: scheme}, &movingReader{r, silent})
+	ended := cmp.Or(err, errTaken)
+	r.CloseWithError(ended)
+	all.Wait()
+	if failed != nil && failed != ended {
+		return failed // the other side only knows that no more has come
+	}
+	return err
+}
+
+// movingReader puts off a timer with each read.
+type movingReader struct {
+	r      io.Reader
+	silent *time.Timer
+}
+
+func (m *movingReader) Read(b []byte) (int, error) {
+	m.silent.Reset(replicateSilence)
+	return m.r.Read(b)
+}
+
+// thinOut deletes the oldest snapshots that a replica has received, until keep are left. The snapshot
+// with the current contents always stays, because after a rollback it is not the newest.
+func thinOut(ctx context.Context, there *api.Client, name string, keep int, current string) error {
+	ctx, cancel := context.WithTimeout(ctx, replicateSilence) // a client waits without end for a change
+	defer cancel()
+	all, err := there.Snapshots(ctx, name)
+	if err != nil {
+		return err
+	}
+	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" || x.Contents == current })
+	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
+		var used *api.Error
+		if err := there.DeleteSnapshot(ctx, name, x.Name); err != nil && !(errors.As(err, &used) && (used.Kind == api.InUse || used.Kind == api.NotFound)) {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckReplication finds out whether the other cluster would take anything.
+func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
+	there, err := otherCluster(ctx, node, x)
+	if err != nil {
+		return err
+	}
+	if status, err := there.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
+		api.Warn(ctx, "the other cluster has nodes of an older release, so its replicas do not get the access rules of these disks: "+
+			"upgrade it, or give --to and set CHAP when you take over there")
+	}
+	for _, name := range x.Names {
+		if _, err := replicaThere(ctx, there, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

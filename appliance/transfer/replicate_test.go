@@ -1,0 +1,18 @@
+package transfer
+
+import (
+	"testing"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+)
+
+// TestCannotFollow: a replica whose first snapshot was cut short in its last step has none, and gets
+// it again. One that has only others is not overwritten.
+func TestCannotFollow(t *testing.T) {
+	x := &meta.Snapshot{Name: "one"}
+	same, other := api.Snapshot{Contents: ContentsID(x)}, api.Snapshot{Contents: "another"}
+	if cannotFollow(nil, x) || cannotFollow([]api.Snapshot{other, same}, x) || !cannotFollow([]api.Snapshot{other}, x) {
+		t.Error("a replica is refused that could follow, or the other way round")
+	}
+}

@@ -1,0 +1,214 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/apierr"
+	"petal/appliance/stream"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/volume"
+)
+
+// framesAhead is how many frames of a stream are read or written at a time. Each takes some MiB.
+const framesAhead = 4
+
+// ReceivedLabel is of a snapshot that came from elsewhere: which contents it has.
+const ReceivedLabel = "received="
+
+// ContentsID returns a name that only these contents have, in whatever cluster.
+func ContentsID(x *meta.Snapshot) string {
+	for _, l := range x.Labels {
+		if id, ok := strings.CutPrefix(l, ReceivedLabel); ok {
+			return id
+		}
+	}
+	return meta.UUID(x.AsDisk().ID)
+}
+
+// Send writes a stream of a snapshot, or of its changes since another one, beginning at offset from.
+// With secrets, the stream has the disk's CHAP accounts.
+func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer) error {
+	c, err := openContents(node, disk, of)
+	if err != nil {
+		return err
+	}
+	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: ContentsID(c.snapshot), Size: c.snapshot.Size, BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
+	h.Access = accessOf(node, c.disk, secrets)
+	if c.since != nil {
+		h.Since, h.SinceID = of.Since, ContentsID(c.since)
+	}
+	w, err := stream.NewWriter(to, h)
+	if err != nil {
+		return err
+	}
+	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }, func(p *stream.Packed) error {
+		if p == nil {
+			return nil
+		}
+		return w.Add(*p)
+	})
+	if errors.Is(err, volume.ErrClosed) && node.State().Snapshot(c.disk.ID, of.Snapshot) == nil {
+		if _, temporary := c.snapshot.Owner(); temporary && node.State().DiskByID(c.disk.ID) != nil {
+			return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("the temporary snapshot of disk %q was deleted during the export", disk),
+				Advice: "that happens when this node loses contact with the others: try again"}
+		}
+		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was sent", disk, of.Snapshot), Advice: "send a later one"}
+	}
+	if bad, ok := errors.AsType[*volume.MediumError](err); ok {
+		return unreadable(c, bad)
+	}
+	if err != nil {
+		return apierr.From(err)
+	}
+	return w.End()
+}
+
+// unreadable explains a block that keeps a disk from being exported, sent or replicated.
+func unreadable(c *contents, bad *volume.MediumError) error {
+	what := fmt.Sprintf("%d bytes at offset %d of disk %q cannot be read", bad.N, bad.Off, c.disk.Name)
+	if bad.Offline {
+		return &api.Error{Kind: api.Unavailable, Message: what + ": their only copy is on a drive that is out of service",
+			Advice: "`petal cluster status` names the drive; try again when it is back"}
+	}
+	return &api.Error{Kind: api.Internal, Message: what + ": they are damaged, and no node that is up has a good copy",
+		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, then use the disk or a new snapshot of it"}
+}
+
+// batches puts as much together as one frame takes.
+func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
+	return func(yield func([]api.Range, error) bool) {
+		var batch []api.Range
+		free := uint64(stream.MaxData)
+		for r, err := range in {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for r.Length > 0 {
+				part := api.Range{Offset: r.Offset, Length: min(r.Length, free)}
+				r.Offset, r.Length, free = r.Offset+part.Length, r.Length-part.Length, free-part.Length
+				batch = append(batch, part)
+				if free == 0 {
+					if !yield(batch, nil) {
+						return
+					}
+					batch, free = nil, stream.MaxData
+				}
+			}
+		}
+		if batch != nil {
+			yield(batch, nil)
+		}
+	}
+}
+
+// pack reads ranges and packs them. It returns nil if there is nothing to say of them: a stream
+// without a snapshot before it has no zeros.
+func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
+	var data []byte
+	err := patiently(ctx, streamPatience, func() (err error) {
+		data, err = c.read(batch)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var list []stream.Extent
+	for _, r := range batch {
+		for x := range stream.Split(r.Offset, data[:r.Length]) {
+			if x.Data != nil || c.since != nil {
+				list = append(list, x)
+			}
+		}
+		data = data[r.Length:]
+	}
+	if len(list) == 0 {
+		return nil, nil
+	}
+	p := stream.Pack(list)
+	return &p, nil
+}
+
+// read reads ranges, one after the other, into new memory.
+func (c *contents) read(batch []api.Range) ([]byte, error) {
+	total := uint64(0)
+	for _, r := range batch {
+		total += r.Length
+	}
+	data := make([]byte, total)
+	errs := make([]error, len(batch))
+	var all sync.WaitGroup
+	all.Add(len(batch))
+	rest := data
+	for i, r := range batch {
+		into := rest[:r.Length]
+		rest = rest[r.Length:]
+		c.volume.Read(r.Offset, int(r.Length), func(vec [][]byte, loan any, err error) {
+			defer all.Done()
+			if errs[i] = err; err != nil {
+				return
+			}
+			for _, part := range vec {
+				into = into[copy(into, part):]
+			}
+			c.volume.Release(loan)
+		})
+	}
+	all.Wait()
+	return data, errors.Join(errs...)
+}
+
+const (
+	streamPatience = time.Minute            // how long a stream waits for data that cannot be reached
+	listTimeout    = 10 * time.Second       // how long a listing of ranges does, which is enough for a failover
+	streamPause    = 200 * time.Millisecond // between two attempts
+)
+
+// patiently repeats do until the timeout while it fails for a reason that may be temporary.
+func patiently(ctx context.Context, timeout time.Duration, do func() error) error {
+	for end := time.Now().Add(timeout); ; {
+		err := do()
+		var lost *volume.MediumError
+		var errno syscall.Errno
+		var refused *api.Error
+		final := errors.As(err, &lost) || errors.As(err, &errno) || errors.As(err, &refused) || errors.Is(err, volume.ErrClosed)
+		if err == nil || final || time.Now().After(end) {
+			return err
+		}
+		select {
+		case <-time.After(streamPause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// accessOf returns the access rules of a disk for the header of a stream, or nil if it has none. Without
+// secrets, the rules of a disk that requires CHAP are Closed.
+func accessOf(node *cluster.Node, d *meta.Disk, secrets bool) *stream.Access {
+	s := node.State()
+	g, _, err := node.GuardOf(s, d)
+	switch g = g.Portable(s); {
+	case err != nil: // the data can be sent even if the secrets cannot be read
+		return &stream.Access{Closed: true}
+	case g == nil:
+		return nil
+	case len(g.Accounts) > 0 && !secrets:
+		return &stream.Access{Closed: true}
+	}
+	out := &stream.Access{Initiators: g.Initiators, Subnets: g.Subnets, Accounts: map[string]stream.Account{}, Closed: g.Closed}
+	for who, account := range g.Accounts {
+		out.Accounts[who] = stream.Account(account)
+	}
+	return out
+}
