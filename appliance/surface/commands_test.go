@@ -93,7 +93,7 @@ func TestExitStatus(t *testing.T) {
 	try("missing argument", "disk", "show")
 	try("missing configuration", "config", "check", filepath.Join(dir, "none.toml"))
 	try("no node", "disk", "list", "--admin", filepath.Join(dir, "none.sock"))
-	try("scrub found damage", "scrub", "status", "--admin", fakeNode(t, http.StatusOK, `{"lost_bytes": 1, "lost": 1}`))
+	try("scrub found damage", "scrub", "status", "--admin", fakeNode(t, http.StatusOK, `{"lost": 1}`))
 	for kind, status := range map[string]int{
 		"invalid": 422, "not_found": 404, "exists": 409, "in_use": 409, "no_space": 507,
 		"unavailable": 503, "internal": 500, "unauthorized": 401, "forbidden": 403,
@@ -127,41 +127,24 @@ func TestConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf.Node.Name, conf.Cache = "(depends on the machine)", 0
+	conf.Node.Name, conf.Cache = "", 0 // these defaults depend on the machine
 	text, err := json.Marshal(conf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	f := facts{}
-	walkJSON("", decode(t, string(text)), func(path string, value any) { f.add("%s = %#v", path[1:], value) })
+	var tables map[string]any
+	if err := json.Unmarshal(text, &tables); err != nil {
+		t.Fatal(err)
+	}
+	for name, table := range tables {
+		if list, ok := table.([]any); ok {
+			name, table = name+"[]", list[0]
+		}
+		for key, value := range table.(map[string]any) {
+			text, _ := json.Marshal(value) // it was decoded from JSON
+			f.add("%s.%s = %s", name, key, text)
+		}
+	}
 	f.check(t, "config")
-}
-
-func decode(t *testing.T, text string) (tree any) {
-	t.Helper()
-	d := json.NewDecoder(strings.NewReader(text))
-	d.UseNumber()
-	if err := d.Decode(&tree); err != nil {
-		t.Fatalf("%v in %q", err, text)
-	}
-	return tree
-}
-
-// walkJSON calls visit for each scalar and each empty list in a JSON value.
-func walkJSON(path string, value any, visit func(path string, value any)) {
-	switch v := value.(type) {
-	case map[string]any:
-		for key, member := range v {
-			walkJSON(path+"."+key, member, visit)
-		}
-	case []any:
-		if len(v) == 0 {
-			visit(path+"[]", nil)
-		}
-		for _, element := range v {
-			walkJSON(path+"[]", element, visit)
-		}
-	default:
-		visit(path, v)
-	}
 }

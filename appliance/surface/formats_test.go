@@ -31,6 +31,7 @@ var jsonDocuments = map[string]string{
 	"file growth":         "t used",
 	"file identity":       "cluster server expelled",
 	"file redirections":   "Nexus Source Sent",
+	"peer moved-session":  "Kind Nexus Arrived",
 	"peer join":           "secret request answer",
 	"peer join-extra":     "release times",
 	"stream header":       "since_id unsized",
@@ -48,18 +49,19 @@ func TestJSON(t *testing.T) {
 		}
 	}
 	for name, keys := range jsonDocuments {
-		var found []*types.Struct
+		var found *types.Struct // the smallest match; a larger one may embed it
 		for _, s := range structs {
 			fields := jsonFields(s)
-			if !slices.ContainsFunc(strings.Fields(keys), func(key string) bool { return fields[key].typ == nil }) {
-				found = append(found, s)
+			lacks := func(key string) bool { return fields[key].typ == nil }
+			if !slices.ContainsFunc(strings.Fields(keys), lacks) && (found == nil || len(fields) < len(jsonFields(found))) {
+				found = s
 			}
 		}
-		if len(found) != 1 {
-			t.Errorf("%s: %d types have the keys %q, want 1: %v", name, len(found), keys, found)
+		if found == nil {
+			t.Errorf("%s: broken promise, no type has the keys %q", name, keys)
 			continue
 		}
-		f.addFields(name+" ", found[0])
+		f.addFields(name+" ", found)
 	}
 	resultKey := regexp.MustCompile(`(?:\.done\(|\.result\(map\[string\][\w\[\]]+\{)"(\w+)"`)
 	for _, match := range resultKey.FindAllStringSubmatch(shippedText(t, "petal/appliance/cli"), -1) {
