@@ -25,7 +25,7 @@ QUICK       := ./placement ./journal/record ./target/iscsi ./target/login ./targ
                ./appliance ./appliance/admin ./appliance/export ./appliance/keypair ./appliance/logging ./appliance/offline \
                ./appliance/telemetry ./appliance/transfer ./appliance/api/... ./appliance/config
 # The packages that take longest come first, so that none of them is left to run alone at the end.
-LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./cluster/replica ./appliance/cli ./cluster/meta
+LONGEST     := ./cluster ./cluster/explore ./cluster/sim ./cluster/brick ./cluster/replica ./appliance/cli ./cluster/consensus
 RACE        ?= $(LONGEST) ./journal/... ./cluster/... ./target/... ./appliance/...
 # Whole clusters in virtual time that take a minute each under the race detector; others
 # like them stay, and the unit tests run all.

@@ -48,7 +48,8 @@ cluster/peer              > cluster/peer/pki, cluster/cache, cluster/wire, clust
 cluster/brick             > journal, journal/vfs, journal/record, cluster/slab, cluster/cache, placement
 cluster/phrase
 cluster/meta/metapb
-cluster/meta              > cluster/meta/metapb, cluster/times, cluster/wire, journal, journal/vfs, placement
+cluster/meta              > cluster/meta/metapb, placement
+cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
 cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
 cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
@@ -56,8 +57,8 @@ cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cl
 cluster/volume/volumetest
 cluster/query             > cluster/meta, cluster/qos, cluster/times, cluster/wire, placement
 cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cluster/replica, cluster/wire, placement
-cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
-cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
+cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
+cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
 cluster/explore           > cluster/link, placement
 
 appliance/config
@@ -105,6 +106,7 @@ var walls = []struct{ from, to, reason string }{
 	{"cluster", "target", "the cluster stores chunks for whoever asks; they meet in appliance through lun.Disk"},
 	{"journal", "placement", "the journal stores opaque bytes at positions; it has not heard of chunks"},
 	{"journal", "cluster", "the journal serves bricks and raft alike"},
+	{"cluster/meta", "journal", "the state machine does no I/O; cluster/consensus stores and replicates it"},
 	{"placement", "*", "who holds what is a pure function that every node computes alike"},
 	{"target/scsi", "*", "formats of the standard, nothing of ours"},
 	{"appliance/config", "*", "config check runs anywhere"},
@@ -117,6 +119,7 @@ var walls = []struct{ from, to, reason string }{
 var purity = map[string][]string{
 	"placement":    {"net", "os", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
 	"cluster/link": {"net", "os", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
+	"cluster/meta": {"net", "os", "io/fs", "math/rand", "math/rand/v2", "sync", "go.etcd.io/raft/v3", "go.etcd.io/raft/v3/raftpb"},
 	"target/login": {"net", "os", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
 	"target/scsi":  {"net", "os", "math/rand", "math/rand/v2", "sync"},
 }

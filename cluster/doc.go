@@ -8,7 +8,7 @@
 //	   |        |
 //	replica.Server       this server's part of the links
 //	   |
-//	brick.Brick          meta.Group     which servers, links, disks, targets and rights
+//	brick.Brick          consensus.Group     which servers, links, disks, targets and rights
 //	cache.Cache                         there are; the lease under which all this counts
 //
 // A Node joins the parts. What the group agrees on goes to the reservations, the volumes and the

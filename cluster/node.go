@@ -13,6 +13,7 @@ import (
 	"petal/cluster/barrier"
 	"petal/cluster/brick"
 	"petal/cluster/cache"
+	"petal/cluster/consensus"
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -35,7 +36,7 @@ type Node struct {
 	opt   Options
 	env   Env
 	self  placement.NodeID
-	group *meta.Group
+	group *consensus.Group
 	seal  *keyring
 	pool  *slab.Pool
 	cache *cache.Cache
@@ -60,7 +61,7 @@ type Node struct {
 	foldNotes  foldNotes               // likewise
 	diskCopies diskCopies
 	sourceCuts sourceCuts
-	readyGroup atomic.Pointer[meta.Group] // group, once messages may be taken: the transport is there before
+	readyGroup atomic.Pointer[consensus.Group] // group, once messages may be taken: the transport is there before
 
 	resizing sync.Mutex // one UpdateDisk at a time; never taken under mu
 	renewal
@@ -200,7 +201,7 @@ func (n *Node) open() (err error) {
 }
 
 func (n *Node) openGroup() (err error) {
-	n.group, err = meta.OpenGroup(meta.Config{
+	n.group, err = consensus.Open(consensus.Config{
 		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Transport: raftTransport{n}, Rand: n.random(), Wall: n.env.Wall,
 		Manual: n.env.Manual, Healthy: n.healthy, OnLease: n.leaseChanged, Unreached: n.isolatedNodes, Held: n.dataBytes.Load, OnLive: n.leasesChanged, OnFail: n.fail, Log: n.opt.Log,
 		OnReservation: n.reservationChanged, Witnessed: func(c meta.ID) uint64 { return witnessedIndex(n.env.Bricks, c, n.self) },

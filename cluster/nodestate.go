@@ -192,7 +192,7 @@ func (t *peerTable) list() []peerUp {
 // raftTransport sends the messages of raft.
 type raftTransport struct{ n *Node }
 
-// Send implements meta.Transport.
+// Send implements consensus.Transport.
 func (a raftTransport) Send(to placement.NodeID, body []byte) bool {
 	return a.n.net != nil && a.n.net.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/cluster/peer"
 	"petal/cluster/peer/pki"
@@ -52,7 +53,7 @@ type Recovery struct {
 	env      Env
 	id       *identity
 	keys     *recoveredKeys // nil: the directory has all that it needs
-	survivor *meta.Survivor
+	survivor *consensus.Survivor
 	change   meta.Recovery
 }
 
@@ -135,7 +136,7 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 	if r.Leased, err = readLastLease(env.FS); err != nil {
 		return nil, err
 	}
-	r.survivor, err = meta.OpenSurvivor(meta.Config{FS: env.FS, Dir: "meta", Self: self, Clock: env.Clock, Times: opt.Times, Rand: (&Node{env: env}).random(), Log: opt.Log})
+	r.survivor, err = consensus.OpenSurvivor(consensus.Config{FS: env.FS, Dir: "meta", Self: self, Clock: env.Clock, Times: opt.Times, Rand: (&Node{env: env}).random(), Log: opt.Log})
 	if err != nil {
 		return nil, fmt.Errorf("agreed state: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"petal/cluster/brick"
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -20,7 +21,7 @@ import (
 type standalone struct {
 	opt   *Options
 	env   Env
-	group *meta.Group // open, so that nobody starts the server meanwhile; nil: it has never been started
+	group *consensus.Group // open, so that nobody starts the server meanwhile; nil: it has never been started
 }
 
 // openStandalone looks at a server that wants to join. It returns an error if that would
@@ -32,7 +33,7 @@ func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*
 	if id != nil && id.Node != 1 {
 		return nil, memberError(opt, id)
 	}
-	g, err := meta.OpenGroup(meta.Config{FS: env.FS, Dir: "meta", Self: 1, Clock: env.Clock, Times: opt.Times, Transport: noTransport{}, Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), Wall: env.Wall, Log: opt.Log})
+	g, err := consensus.Open(consensus.Config{FS: env.FS, Dir: "meta", Self: 1, Clock: env.Clock, Times: opt.Times, Transport: noTransport{}, Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), Wall: env.Wall, Log: opt.Log})
 	if err != nil {
 		return nil, fmt.Errorf("agreed state: %w", err)
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -50,7 +51,7 @@ func (n *Node) SetResyncRate(bytesPerSecond int64) {
 }
 
 // RaftStatus reports the state of this server's raft group.
-func (n *Node) RaftStatus() meta.Status { return n.group.Status() }
+func (n *Node) RaftStatus() consensus.Status { return n.group.Status() }
 
 // ReportDeath says that a server's process has died. A supervisor that knows this calls it, so
 // that nobody has to wait until the server's lease ends.

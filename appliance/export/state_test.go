@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
@@ -27,7 +28,7 @@ func (nobody) Send(placement.NodeID, []byte) bool { return false }
 
 // agreeing is a lone node that agrees on whatever it is told.
 func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
-	g, err := meta.OpenGroup(meta.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
+	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
 		Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
 	if err != nil {
 		t.Fatal(err)

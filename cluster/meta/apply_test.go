@@ -74,11 +74,11 @@ func must(t *rapid.T, s *State, c *metapb.Command) *State {
 
 // reread takes a state through its snapshot.
 func reread(t *rapid.T, s *State) *State {
-	b, err := s.marshal()
+	b, err := s.Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := unmarshal(b)
+	n, err := Unmarshal(b)
 	if err != nil {
 		t.Fatal(err)
 	}

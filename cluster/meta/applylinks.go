@@ -164,7 +164,7 @@ func (n *State) member(gmap, position uint32, ver uint64, member uint32) (*Link,
 	if err != nil {
 		return nil, 0, err
 	}
-	if !l.has(member) {
+	if !l.Has(member) {
 		return nil, 0, refuse(ErrNotFound, fmt.Sprintf("member %d of %s", member, linkThing(l.ID)), "", "")
 	}
 	return l, placement.Member(member), nil
@@ -288,7 +288,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	if err != nil {
 		return err
 	}
-	if !l.has(c.Member) || !l.Filling.Has(placement.Member(c.Member)) {
+	if !l.Has(c.Member) || !l.Filling.Has(placement.Member(c.Member)) {
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("member %d was not filling", c.Member), "")
 	}
 	if c.Ver != l.Ver && (c.Ver != 0 || l.Coming != 0) { // it may have come to miss something since
@@ -329,7 +329,7 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	if err != nil {
 		return err
 	}
-	if !l.has(c.Member) {
+	if !l.Has(c.Member) {
 		return refuse(ErrNotFound, fmt.Sprintf("member %d of %s", c.Member, linkThing(l.ID)), "", "see `petal link list`")
 	}
 	m, who := placement.Member(c.Member), strings.ToValidUTF8(c.Who[:min(len(c.Who), maxWho)], "")

@@ -41,14 +41,14 @@ func (n *State) copyNodes(now int64) []*Node {
 
 // leaderOf returns the member that should lead a link: the one that the plan wants, unless
 // its server is in maintenance and another member is there for it.
-func (v *situation) leaderOf(w *want, l *Link) (placement.Member, bool) {
-	maintained := func(id placement.NodeID) bool { return v.state.nodes[id] != nil && v.state.nodes[id].Maintenance }
+func (v *Situation) leaderOf(w *want, l *Link) (placement.Member, bool) {
+	maintained := func(id placement.NodeID) bool { return v.State.nodes[id] != nil && v.State.nodes[id].Maintenance }
 	if maintained(w.head.Server) {
 		for m, id := range l.Members() {
-			if l.whole().Has(m) && v.live(id) && !maintained(id) {
+			if l.whole().Has(m) && v.Live(id) && !maintained(id) {
 				return m, true
 			}
 		}
 	}
-	return v.state.MemberOn(w.link, w.head)
+	return v.State.MemberOn(w.link, w.head)
 }

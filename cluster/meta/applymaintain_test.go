@@ -17,9 +17,9 @@ func TestMaintenance(t *testing.T) {
 	}
 	s := clusterOf(t, 4).with(t, c, maintain(false))
 	ms := 2 * goneAfter.Milliseconds()
-	at := func(s *State, live ...placement.NodeID) *situation {
+	at := func(s *State, live ...placement.NodeID) *Situation {
 		v := situationOf(t, s, live, nil)
-		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
+		v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		return v
 	}
 
@@ -49,7 +49,7 @@ func TestMaintenance(t *testing.T) {
 	lost := s.with(t, &metapb.Command{UnixMs: 1, Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{3}}}})
 	for cmd := (*metapb.Command)(nil); ; lost = lost.with(t, cmd).served(t) {
 		v := situationOf(t, lost, []placement.NodeID{1, 4}, []placement.NodeID{2, 3})
-		v.unixMs, v.wants = ms, func() []want { return lost.plan(lost.rooms(ms)) }
+		v.UnixMs, v.wants = ms, func() []want { return lost.plan(lost.rooms(ms)) }
 		if cmd = v.next(); cmd == nil {
 			break
 		}

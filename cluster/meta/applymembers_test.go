@@ -175,10 +175,10 @@ func TestNewcomerGoesFirst(t *testing.T) {
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
 	s = s.with(t, reconfigure(s, moving, 0b110, 1))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 1))
-	for _, c := range []complaint{{from: 2, about: 1, by: 3, on: 2}, {from: 1, about: 2, by: 2, on: 3}} {
-		c.link, c.ver = moving, s.Link(moving).Ver
+	for _, c := range []Complaint{{From: 2, About: 1, By: 3, On: 2}, {From: 1, About: 2, By: 2, On: 3}} {
+		c.Link, c.Ver = moving, s.Link(moving).Ver
 		if f := situationOf(t, s, []placement.NodeID{1, 2, 3, 4}, nil, c).fence(); f.GetMember() != 2 {
-			t.Errorf("%d complains of %d: %v", c.by, c.on, f)
+			t.Errorf("%d complains of %d: %v", c.By, c.On, f)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestRefusalsAreTold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		next, _, err := applyEntryTo(s, s.term, s.index, data)
+		next, _, err := s.ApplyEntry(s.term, s.index, data)
 		if err == nil {
 			t.Fatalf("%v was accepted", cmd)
 		}
@@ -202,11 +202,11 @@ func TestBrickFailed(t *testing.T) {
 	if last := s.Events()[len(s.Events())-1]; last.Kind != "brick" || !strings.Contains(last.Text, "n2 has failed") || !strings.Contains(last.Text, "input/output error") {
 		t.Errorf("%+v", last)
 	}
-	b, err := s.marshal()
+	b, err := s.Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if read, err := unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Node(2).Failed.UnixMilli() != 77 {
+	if read, err := Unmarshal(b); err != nil || encoded(read) != encoded(s) || read.Node(2).Failed.UnixMilli() != 77 {
 		t.Errorf("a snapshot forgets it: %v", err)
 	}
 	if again := s.with(t, failed(1)); len(again.Events()) != len(s.Events()) {

@@ -39,7 +39,7 @@ func TestHalfOfACommandIsNotTold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, _, err := applyEntryTo(s, s.term, s.index, data)
+	next, _, err := s.ApplyEntry(s.term, s.index, data)
 	if err == nil || !strings.Contains(err.Error(), "LUN 0") {
 		t.Fatalf("a LUN that another disk has: %v", err)
 	}

@@ -31,13 +31,13 @@ func TestBetterConnected(t *testing.T) {
 				v.Portals = []string{c.portals[id]}
 			}
 		}
-		g := &Group{view: &State{nodes: nodes}, leader: leadership{unreached: c.unreached}}
+		s := &State{nodes: nodes}
 		for id := placement.NodeID(1); id <= 5; id++ {
 			want := false
 			for _, b := range c.better {
 				want = want || b == id
 			}
-			if got := g.betterConnected(id, c.live); got != want {
+			if got := s.BetterConnected(id, c.live, c.unreached); got != want {
 				t.Errorf("%s: server %d: %t", c.name, id, got)
 			}
 		}

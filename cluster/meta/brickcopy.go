@@ -3,15 +3,11 @@ package meta
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta/metapb"
-	"petal/placement"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Every brick keeps a copy of the state (docs/storage.md). The copy has parts of two kinds:
@@ -24,31 +20,13 @@ import (
 
 // EncodeCopy returns the whole state for a brick's copy.
 func (s *State) EncodeCopy() ([]byte, error) {
-	msg, err := s.marshal()
+	msg, err := s.Marshal()
 	return append(binary.LittleEndian.AppendUint32(nil, s.Release()), msg...), err
 }
 
-// EncodeChanges returns the entries that lead from the state with the index after to s, for a
-// brick's copy. s must be a state that the group has applied. The result is nil if the log no
-// longer has these entries, or if one of them changes raft's members, which only raft can apply.
-func (g *Group) EncodeChanges(after uint64, s *State) []byte {
-	if after >= s.index {
-		return nil
-	}
-	g.mu.Lock()
-	entries, err := g.storage.Entries(after+1, s.index+1, math.MaxUint64)
-	g.mu.Unlock()
-	if err != nil {
-		return nil
-	}
-	var changes metapb.Record
-	for _, e := range entries {
-		if e.GetType() != raftpb.EntryNormal {
-			return nil
-		}
-		changes.Entries = append(changes.Entries, &metapb.LogEntry{Term: e.GetTerm(), Index: e.GetIndex(), Data: e.GetData()})
-	}
-	data, err := proto.MarshalOptions{}.MarshalAppend(binary.LittleEndian.AppendUint32(nil, s.Release()), &changes)
+// EncodeChanges returns consecutive entries of the log, which end with s, for a brick's copy; nil if that fails.
+func (s *State) EncodeChanges(entries []*metapb.LogEntry) []byte {
+	data, err := proto.MarshalOptions{}.MarshalAppend(binary.LittleEndian.AppendUint32(nil, s.Release()), &metapb.Record{Entries: entries})
 	if err != nil {
 		return nil
 	}
@@ -56,13 +34,13 @@ func (g *Group) EncodeChanges(after uint64, s *State) []byte {
 }
 
 // DecodeCopy returns the state that results from the parts of a brick's copy. The error is
-// ErrRotten or ErrNewer.
+// ErrCorrupt or ErrNewer.
 func DecodeCopy(whole []byte, changes [][]byte) (*State, error) {
 	msg, err := messageOfPart(whole)
 	if err != nil {
 		return nil, err
 	}
-	s, err := unmarshal(msg)
+	s, err := Unmarshal(msg)
 	if err != nil {
 		return nil, err
 	}
@@ -72,13 +50,13 @@ func DecodeCopy(whole []byte, changes [][]byte) (*State, error) {
 		}
 		var r metapb.Record
 		if err := proto.Unmarshal(msg, &r); err != nil {
-			return nil, fmt.Errorf("%w: %v", ErrRotten, err)
+			return nil, fmt.Errorf("%w: %v", ErrCorrupt, err)
 		}
 		for _, e := range r.Entries {
 			if e.Index != s.index+1 {
-				return nil, fmt.Errorf("%w: entry %d follows entry %d", ErrRotten, e.Index, s.index)
+				return nil, fmt.Errorf("%w: entry %d follows entry %d", ErrCorrupt, e.Index, s.index)
 			}
-			s, _, _ = applyEntryTo(s, e.Term, e.Index, e.Data) // a refused command is part of the log, too
+			s, _, _ = s.ApplyEntry(e.Term, e.Index, e.Data) // a refused command is part of the log, too
 		}
 	}
 	return s, nil
@@ -86,7 +64,7 @@ func DecodeCopy(whole []byte, changes [][]byte) (*State, error) {
 
 func messageOfPart(part []byte) ([]byte, error) {
 	if len(part) < 4 {
-		return nil, fmt.Errorf("%w: a part of %d bytes", ErrRotten, len(part))
+		return nil, fmt.Errorf("%w: a part of %d bytes", ErrCorrupt, len(part))
 	}
 	if release := binary.LittleEndian.Uint32(part); release > Release {
 		return nil, fmt.Errorf("%w: petal %s, and this is petal %s", ErrNewer, Version(release), Version(Release))
@@ -102,24 +80,6 @@ func OlderThanBricks(evidence string) error {
 
 const adviceOlder = "put back the newer state if you have it; otherwise run `petal cluster recover` on this node while it is stopped, " +
 	"which takes the state from the bricks; if other nodes still serve the disks, remove this node and let it join again instead"
-
-// refuseIfSetBack returns an error if this server is the only voter and its log ends before
-// Config.Witnessed. This has to be found out before the server elects itself: each election
-// lengthens the log, so that a few refused starts would hide the evidence.
-func (g *Group) refuseIfSetBack() error {
-	if g.cfg.Witnessed == nil {
-		return nil
-	}
-	last, witnessed := g.lastIndex(), g.cfg.Witnessed(g.view.clusterID)
-	if last >= witnessed {
-		return nil
-	}
-	g.enter(func() {}) // applies the log
-	if !slices.Equal(g.view.conf.Voters, []placement.NodeID{g.cfg.Self}) || g.view.conf.Joint() {
-		return nil // the other voters have the missing entries
-	}
-	return OlderThanBricks(fmt.Sprintf("its log in %s/raft ends with entry %d, and a brick has seen entry %d", g.cfg.Dir, last, witnessed))
-}
 
 // CheckNotOlder returns an error of kind ErrOld unless s can be a successor of copied, the state that
 // a brick holds. The index alone does not show that: restored servers go on electing leaders, and

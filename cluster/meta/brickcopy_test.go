@@ -96,7 +96,7 @@ func FuzzDecodeCopy(f *testing.F) {
 	whole, _ := s.EncodeCopy()
 	f.Add(whole, []byte{Release, 0, 0, 0, 0x12, 2, 0x10, 1})
 	f.Fuzz(func(t *testing.T, whole, changes []byte) {
-		if _, err := DecodeCopy(whole, [][]byte{changes}); err != nil && !errors.Is(err, ErrRotten) && !errors.Is(err, ErrNewer) {
+		if _, err := DecodeCopy(whole, [][]byte{changes}); err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
 			t.Error(err)
 		}
 	})
@@ -105,11 +105,27 @@ func FuzzDecodeCopy(f *testing.F) {
 // Other servers may hold data under epoch nodes of which the survivor has seen nothing.
 func TestRecoverySkipsEpochNodes(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
-	n, _, err := (&Survivor{&Group{cfg: Config{Self: 1}, view: s}, s}).survive(Recovery{Keep: []placement.NodeID{2}})
+	n, _, err := s.Recover(1, s, Recovery{Keep: []placement.NodeID{2}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if family := s.Disk("a").Family; n.Family(family).NextEpoch < s.Family(family).NextEpoch+leapEpoch {
 		t.Errorf("the next epoch node is %d", n.Family(family).NextEpoch)
+	}
+}
+
+// TestConflict: who has applied what the survivor never had is found by term and index,
+// since a leader that was cut off may have more entries than were agreed on without it.
+func TestConflict(t *testing.T) {
+	survivor := &State{recovered: []Recovered{{Term: 5, Index: 103}}}
+	for _, c := range []struct {
+		term, index uint64
+		want        bool
+	}{
+		{4, 90, false}, {5, 103, false}, {5, 104, true}, {6, 102, true}, {6, 110, true}, {5 + leapTerm, 103 + leapIndex + 1, false},
+	} {
+		if err := (&State{term: c.term, index: c.index}).CheckCanFollow(survivor); (err != nil) != c.want {
+			t.Errorf("entry %d of term %d: %v", c.index, c.term, err)
+		}
 	}
 }

@@ -329,7 +329,7 @@ func brickOf(p *metapb.Brick) (Brick, error) {
 
 // absent reports whether a member serves nothing of a link, because its server's present
 // process has not opened the brick on which it lies.
-func (v *situation) absent(l *Link, m placement.Member) bool {
-	srv := v.state.nodes[l.Nodes[m]]
-	return srv != nil && v.live(srv.ID) && srv.Absent(l.Bricks[m])
+func (v *Situation) absent(l *Link, m placement.Member) bool {
+	srv := v.State.nodes[l.Nodes[m]]
+	return srv != nil && v.Live(srv.ID) && srv.Absent(l.Bricks[m])
 }

@@ -79,11 +79,11 @@ func TestBrickIsWitnessedByItself(t *testing.T) {
 func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	v := situationOf(t, s, []placement.NodeID{1, 2}, nil)
-	v.now = v.command - 1
+	v.Now = v.CommandTimeout - 1
 	if r := v.reconfigure(); r != nil {
 		t.Fatalf("the controller does not wait at all: %v", r)
 	}
-	v.now = v.command
+	v.Now = v.CommandTimeout
 	cmd := v.next()
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
 		t.Fatalf("the controller wants %v", cmd)
@@ -91,7 +91,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
 	s = s.with(t, failed)
 	v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
-	v.now = 0
+	v.Now = 0
 	cmd = v.next()
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
 		t.Fatalf("the controller waits for a brick that is known not to come: %v", cmd)
@@ -100,11 +100,11 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	dropped, added := 0, []placement.LinkID(nil)
 	for len(added) == 0 {
 		v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
-		v.unixMs = s.goneAfter().Milliseconds() + 1
+		v.UnixMs = s.goneAfter().Milliseconds() + 1
 		if cmd = v.next(); cmd == nil {
 			t.Fatalf("nothing comes to the other brick; %d links have left", dropped)
 		}
-		cmd.UnixMs = v.unixMs
+		cmd.UnixMs = v.UnixMs
 		s = s.with(t, cmd)
 		if d := cmd.GetDropMember(); d != nil {
 			dropped += 1 + len(d.More)

@@ -9,42 +9,56 @@ import (
 	"petal/placement"
 )
 
-// situation is what the controller decides from: the agreed state, and what only the
-// leader knows. The controller is a function of it. The leader proposes its result, one
-// command at a time, and runs it again when the command is applied.
-type situation struct {
-	state *State
-	now   time.Duration
-	// leaseExpired: it surely holds no lease. live: it surely did a moment ago.
-	// Servers may be neither. missed: its lease has expired, and it should have a new one by now.
-	leaseExpired, live, missed func(placement.NodeID) bool
-	complaints                 []complaint
-	// rests: it gets no lease for a while, because it is slow.
-	rests func(placement.NodeID) bool
-	// stable says since when a link has had its present version.
-	stable  func(placement.LinkID) time.Duration
-	command time.Duration                 // Times.Command
-	unixMs  int64                         // the calendar
-	wants   func() []want                 // where the links should be
-	held    func(placement.NodeID) uint64 // how many bytes of data it has
-	// settled: the leader's process runs for as long as a server has to be down until its
-	// copies are made anew. When all servers were off for a night, the last one to come back is not taken for gone.
+// Controller decides how the cluster state must change: which members leave their links, which member heads a
+// link, and which data moves. The raft leader proposes one of its commands at a time, and calls it again when that
+// command has been applied. It is not safe for concurrent use.
+type Controller struct {
+	Clock func() time.Duration // monotonic; measures how long planning takes
+	plan  cachedPlan
+}
+
+// Next returns the next command, or nil if nothing needs to change.
+func (c *Controller) Next(v Situation) *metapb.Command {
+	v.wants = func() []want { return c.wants(v.State, v.UnixMs) }
+	v.settled = v.Uptime >= v.State.goneAfter()
+	return v.next()
+}
+
+// Situation is the input of the controller: the cluster state, and what only the raft leader knows.
+type Situation struct {
+	State          *State
+	Now            time.Duration // on the leader's monotonic clock
+	Uptime         time.Duration // of the leader's process
+	UnixMs         int64         // the wall clock
+	CommandTimeout time.Duration // Times.Command
+	Complaints     []Complaint
+
+	// A node may be neither Live nor LeaseExpired.
+	Live         func(placement.NodeID) bool          // the node certainly had a lease a moment ago
+	LeaseExpired func(placement.NodeID) bool          // the node certainly has no lease
+	Missed       func(placement.NodeID) bool          // its lease has expired, and it has had time to get a new one
+	Rests        func(placement.NodeID) bool          // the node gets no lease for a while, because it is slow
+	Held         func(placement.NodeID) uint64        // bytes of data on the node
+	StableSince  func(placement.LinkID) time.Duration // when the link got its current version
+
+	wants func() []want // where the links should be
+	// settled reports that the leader has run for as long as a node must be down before its copies are recreated.
+	// If all nodes were off for a night, the last one to return is therefore not taken for gone.
 	settled bool
 }
 
-// complaint says that a head can't replicate to another member or, if both are the same
-// member, that its disk has failed.
-type complaint struct {
-	link        placement.LinkID
-	ver         uint64
-	from, about placement.Member
-	by          placement.NodeID // the server that leads the link
-	on          placement.NodeID // the server that does not answer
-	at          time.Duration
+// Complaint reports that the head of a link cannot replicate to another member. If From and About are the same
+// member, it reports that this member's drive has failed.
+type Complaint struct {
+	Link        placement.LinkID
+	Ver         uint64
+	From, About placement.Member
+	By, On      placement.NodeID // the nodes of From and About
+	At          time.Duration
 }
 
 // next returns the next command, or nil if nothing needs to change.
-func (v *situation) next() *metapb.Command {
+func (v *Situation) next() *metapb.Command {
 	if r := v.reconfigure(); r != nil {
 		return Command(r)
 	}
@@ -59,18 +73,18 @@ func (v *situation) next() *metapb.Command {
 
 // reconfigure excludes members that the link must not wait for any longer, and records
 // which servers went down or came up.
-func (v *situation) reconfigure() *metapb.Reconfigure {
+func (v *Situation) reconfigure() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
-	for _, id := range v.state.Links() {
+	for _, id := range v.State.Links() {
 		if ch := v.exclude(id); ch != nil {
 			r.Links = append(r.Links, ch)
 		}
 	}
-	for _, srv := range v.state.Nodes() {
+	for _, srv := range v.State.Nodes() {
 		switch {
-		case srv.Down.IsZero() && v.missed(srv.ID):
+		case srv.Down.IsZero() && v.Missed(srv.ID):
 			r.Down = append(r.Down, uint32(srv.ID))
-		case !srv.Down.IsZero() && v.live(srv.ID):
+		case !srv.Down.IsZero() && v.Live(srv.ID):
 			r.Up = append(r.Up, uint32(srv.ID))
 		}
 	}
@@ -83,33 +97,33 @@ func (v *situation) reconfigure() *metapb.Reconfigure {
 // exclude implements R6: a member is excluded only if its lease has expired or it has
 // confirmed that it stopped, and only if a member that is live, leased and in sync
 // remains. Otherwise the link waits for the member.
-func (v *situation) exclude(id placement.LinkID) *metapb.LinkChange {
-	l := v.state.LinkInfo(id)
+func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
+	l := v.State.LinkInfo(id)
 	var gone, stopped, reserve, alive placement.Members
 	reason, why := "its lease is over", "it can't be reached by the others"
 	for m, srv := range l.Members() {
 		switch {
 		case !l.InSync.Has(m):
-		case v.leaseExpired(srv):
-			if gone = gone.With(m); v.rests != nil && v.rests(srv) {
+		case v.LeaseExpired(srv):
+			if gone = gone.With(m); v.Rests != nil && v.Rests(srv) {
 				reason = "it is far slower than the others, and rests"
 			}
 		case v.failed(id, l.Ver, m):
 			stopped, why = stopped.With(m), "its disk has failed"
 		case v.absent(&l, m):
-			if v.now-v.stable(id) >= v.command || !v.state.nodes[srv].Brick(l.Bricks[m]).Failed.IsZero() {
+			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[srv].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its disk is not there"
 			}
 		case (l.Fenced & l.Confirmed).Has(m):
 			stopped = stopped.With(m)
-			if v.live(srv) {
+			if v.Live(srv) {
 				reserve = reserve.With(m)
 			}
-		case v.live(srv):
+		case v.Live(srv):
 			alive = alive.With(m)
 		}
 	}
-	if back := v.state.needed(&l, l.Leaving&reserve, alive&^l.Filling); back != 0 {
+	if back := v.State.needed(&l, l.Leaving&reserve, alive&^l.Filling); back != 0 {
 		alive, stopped, reserve = alive|back, stopped&^back, reserve&^back // it is needed after all, and serves again under a new version
 		if gone|stopped == 0 {
 			return &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.headOf()), Reason: "who was to leave is needed"}
@@ -143,33 +157,33 @@ func (v *situation) exclude(id placement.LinkID) *metapb.LinkChange {
 
 // failed reports whether a member has said that its own disk has failed: it has stopped
 // serving the link under that version (R6).
-func (v *situation) failed(id placement.LinkID, ver uint64, m placement.Member) bool {
-	return slices.ContainsFunc(v.complaints, func(c complaint) bool { return c.link == id && c.ver == ver && c.from == m && c.about == m })
+func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) bool {
+	return slices.ContainsFunc(v.Complaints, func(c Complaint) bool { return c.Link == id && c.Ver == ver && c.From == m && c.About == m })
 }
 
 // fence begins the exclusion of a member that can't be replicated to though both are
 // alive (docs/protocol.md, Exclusion). What its server is to leave for the same reason goes with it.
-func (v *situation) fence() *metapb.Fence {
+func (v *Situation) fence() *metapb.Fence {
 	var f *metapb.Fence
 	var first victim
-	for _, c := range v.complaints {
-		l := v.state.LinkInfo(c.link)
-		if l.Ver != c.ver || c.from == c.about || l.Fenced != 0 || !l.InSync.Has(c.from) || !l.InSync.Has(c.about) || !v.live(c.by) || !v.live(c.on) {
+	for _, c := range v.Complaints {
+		l := v.State.LinkInfo(c.Link)
+		if l.Ver != c.Ver || c.From == c.About || l.Fenced != 0 || !l.InSync.Has(c.From) || !l.InSync.Has(c.About) || !v.Live(c.By) || !v.Live(c.On) {
 			continue
 		}
 		who, member := v.victim(&l, c)
 		if l.InSync&^l.Coming.With(member) == 0 {
 			continue // no member could go on without it
 		}
-		one := &metapb.Fence{Gmap: c.link.GMap, Position: c.link.Position, Ver: c.ver, Member: uint32(member)}
+		one := &metapb.Fence{Gmap: c.Link.GMap, Position: c.Link.Position, Ver: c.Ver, Member: uint32(member)}
 		switch {
 		case f == nil:
 			f, first = one, who
-			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.state.NameOf(who.other)) + v.others(who.node, who.other)
+			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.State.NameOf(who.other)) + v.others(who.node, who.other)
 			if who.node == who.other {
 				f.Reason = "one of its bricks does not keep up with the other"
 			}
-		case who == first && v.state.Supports(LinkBatches):
+		case who == first && v.State.Supports(LinkBatches):
 			f.More = append(f.More, one)
 		}
 	}
@@ -183,28 +197,28 @@ type victim struct{ node, other placement.NodeID }
 // blocks goes, which the other alone may have, and sooner one that has never had
 // everything; else the one that has more complaints from others, else the one that does
 // not lead.
-func (v *situation) victim(l *Link, c complaint) (victim, placement.Member) {
-	from, about := l.lacks(c.from), l.lacks(c.about)
-	if from > about || from == about && v.blamed(c.by, c.on) > v.blamed(c.on, c.by) {
-		return victim{c.by, c.on}, c.from
+func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
+	from, about := l.lacks(c.From), l.lacks(c.About)
+	if from > about || from == about && v.blamed(c.By, c.On) > v.blamed(c.On, c.By) {
+		return victim{c.By, c.On}, c.From
 	}
-	return victim{c.on, c.by}, c.about
+	return victim{c.On, c.By}, c.About
 }
 
 // blamed counts the servers, but for one, that complain of a server.
-func (v *situation) blamed(id, but placement.NodeID) int { return len(v.blamers(id, but)) }
+func (v *Situation) blamed(id, but placement.NodeID) int { return len(v.blamers(id, but)) }
 
-func (v *situation) blamers(id, but placement.NodeID) []placement.NodeID {
+func (v *Situation) blamers(id, but placement.NodeID) []placement.NodeID {
 	var out []placement.NodeID
-	for _, c := range v.complaints {
-		if c.on == id && c.by != but && !slices.Contains(out, c.by) {
-			out = append(out, c.by)
+	for _, c := range v.Complaints {
+		if c.On == id && c.By != but && !slices.Contains(out, c.By) {
+			out = append(out, c.By)
 		}
 	}
 	return out
 }
 
-func (v *situation) others(who, but placement.NodeID) string {
+func (v *Situation) others(who, but placement.NodeID) string {
 	if n := v.blamed(who, but); n > 0 {
 		return fmt.Sprintf(", and %d more complain of it", n)
 	}
@@ -213,17 +227,17 @@ func (v *situation) others(who, but placement.NodeID) string {
 
 // heads gives links the head that the plan wants, so that all servers lead their share,
 // once that member is in sync, misses nothing, and the link has been quiet.
-func (v *situation) heads() *metapb.Reconfigure {
+func (v *Situation) heads() *metapb.Reconfigure {
 	r := &metapb.Reconfigure{}
 	for _, w := range v.wants() {
-		l := v.state.LinkInfo(w.link)
+		l := v.State.LinkInfo(w.link)
 		m, member := v.leaderOf(&w, &l)
-		if !member || m == l.Head || !l.whole().Has(m) || l.Fenced != 0 || v.now-v.stable(w.link) < v.command {
+		if !member || m == l.Head || !l.whole().Has(m) || l.Fenced != 0 || v.Now-v.StableSince(w.link) < v.CommandTimeout {
 			continue
 		}
 		quiet := true
 		for o, srv := range l.Members() {
-			if l.InSync.Has(o) && !v.live(srv) {
+			if l.InSync.Has(o) && !v.Live(srv) {
 				quiet = false
 			}
 		}
@@ -235,4 +249,36 @@ func (v *situation) heads() *metapb.Reconfigure {
 		return nil
 	}
 	return r
+}
+
+// BetterConnected reports whether another server reaches all live servers, while this
+// one does not. The other one must have data, and portals that can take over from this
+// server's. unreached lists the nodes that each node cannot reach.
+func (s *State) BetterConnected(id placement.NodeID, live []uint32, unreached map[placement.NodeID][]uint32) bool {
+	self := s.nodes[id]
+	all := func(id placement.NodeID) bool {
+		return !slices.ContainsFunc(unreached[id], func(x uint32) bool { return slices.Contains(live, x) })
+	}
+	return !all(id) && slices.ContainsFunc(live, func(x uint32) bool {
+		v := s.nodes[placement.NodeID(x)]
+		return v != nil && v.ID != id && v.Kind == Data && !v.Leaving && all(v.ID) && (v.public() || self != nil && !self.public())
+	})
+}
+
+// Redundant reports whether all data of a server is complete on others that live.
+func (s *State) Redundant(id placement.NodeID, live func(placement.NodeID) bool) bool {
+	if !live(id) {
+		return false
+	}
+	for _, l := range s.LinksOf(id) {
+		info, other := s.LinkInfo(l), false
+		for m, srv := range info.Members() {
+			other = other || srv != id && info.InSync.Has(m) && !info.Filling.Has(m) && live(srv)
+		}
+		if !other {
+			return false
+		}
+	}
+	others := func(srv placement.NodeID) bool { return srv != id && live(srv) }
+	return !slices.ContainsFunc(s.PlacesOf(id), func(l placement.LinkID) bool { return s.margin(l, others) < 0 })
 }

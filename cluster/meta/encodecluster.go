@@ -52,7 +52,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.sessions)) {
 		v := s.sessions[id]
-		p.Sessions = append(p.Sessions, &metapb.Session{Server: uint32(id), Session: v.session, Floor: v.floor, Numbers: v.numbers})
+		p.Sessions = append(p.Sessions, &metapb.Session{Server: uint32(id), Session: v.ID, Floor: v.floor, Numbers: v.numbers})
 	}
 	for _, k := range slices.Sorted(maps.Keys(s.tokens)) {
 		t := s.tokens[k]
@@ -125,7 +125,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		}
 	}
 	for _, v := range p.Sessions {
-		s.sessions[placement.NodeID(v.Server)] = session{session: v.Session, floor: v.Floor, numbers: v.Numbers}
+		s.sessions[placement.NodeID(v.Server)] = Session{ID: v.Session, floor: v.Floor, numbers: v.Numbers}
 	}
 	for _, t := range p.Tokens {
 		if len(t.Hash) != 32 {
@@ -199,7 +199,7 @@ func (s *State) decodeLink(p *metapb.Link) error {
 		}
 	}
 	sets := p.InSync | p.Filling | p.Fenced | p.Confirmed | p.Blank | p.Coming | p.Leaving
-	if !l.has(p.Head) || p.Ver == 0 || p.InSync>>p.Head&1 == 0 || sets&^uint32(l.Slots) != 0 {
+	if !l.Has(p.Head) || p.Ver == 0 || p.InSync>>p.Head&1 == 0 || sets&^uint32(l.Slots) != 0 {
 		return fmt.Errorf("meta: %s with version %d, members %v, in sync %#x, head %d", linkThing(id), p.Ver, l.Nodes, p.InSync, p.Head)
 	}
 	l.Config = placement.Config{Ver: p.Ver, InSync: placement.Members(p.InSync), Head: placement.Member(p.Head), Slots: l.Slots, Blank: placement.Members(p.Blank)}

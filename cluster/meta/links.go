@@ -71,9 +71,9 @@ func (l *Link) copies(some placement.Members) (n int) {
 	return n
 }
 
-// has reports whether the number names a slot that is not empty. Messages may contain
+// Has reports whether the number names a slot that is not empty. Messages may contain
 // any number.
-func (l *Link) has(member uint32) bool { return int(member) < len(l.Nodes) && l.Nodes[member] != 0 }
+func (l *Link) Has(member uint32) bool { return int(member) < len(l.Nodes) && l.Nodes[member] != 0 }
 
 // whole are the members that have every acknowledged write.
 func (l *Link) whole() placement.Members { return l.InSync &^ l.Filling }

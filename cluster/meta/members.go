@@ -72,18 +72,18 @@ type Conf struct {
 }
 
 // Joint reports whether a change of voters is under way.
-func (c *Conf) Joint() bool { return len(c.Outgoing) > 0 }
+func (c Conf) Joint() bool { return len(c.Outgoing) > 0 }
 
 // Voter reports whether a server is a voter.
-func (c *Conf) Voter(id placement.NodeID) bool { return slices.Contains(c.Voters, id) }
+func (c Conf) Voter(id placement.NodeID) bool { return slices.Contains(c.Voters, id) }
 
 // Learner reports whether a server is a learner, or is about to become one.
-func (c *Conf) Learner(id placement.NodeID) bool {
+func (c Conf) Learner(id placement.NodeID) bool {
 	return slices.Contains(c.Learners, id) || slices.Contains(c.LearnersNext, id)
 }
 
 // Has reports whether raft knows the server at all.
-func (c *Conf) Has(id placement.NodeID) bool {
+func (c Conf) Has(id placement.NodeID) bool {
 	return c.Voter(id) || c.Learner(id) || slices.Contains(c.Outgoing, id)
 }
 
@@ -109,6 +109,9 @@ func (s *State) Nodes() []*Node {
 func (s *State) DataNodes() []*Node {
 	return slices.DeleteFunc(s.Nodes(), func(v *Node) bool { return v.Kind != Data || v.Leaving })
 }
+
+// FormerNodes returns the nodes that a recovery has removed and that links still name, by id.
+func (s *State) FormerNodes() []placement.NodeID { return slices.Sorted(maps.Keys(s.former)) }
 
 // Conf returns raft's membership as of this state.
 func (s *State) Conf() Conf { return s.conf }
@@ -183,11 +186,3 @@ type Event struct {
 // Events returns the last events, oldest first. The caller must not change the
 // slice.
 func (s *State) Events() []*Event { return s.events }
-
-// session remembers which proposals of a server's present session were applied, so that
-// a proposal that was sent twice takes effect once.
-type session struct {
-	session uint64
-	floor   uint64   // all numbers below it
-	numbers []uint64 // of the others, ascending; replaced, not modified
-}

@@ -122,8 +122,24 @@ func (s *State) plan(rooms []placement.Room) []want {
 	return wants
 }
 
-// planned is the last plan of a leader, and what it was computed from.
-type planned struct {
+// wants returns State.plan, which it computes again only when its inputs have changed. In a large cluster that takes
+// most of a second, during which no node gets a lease, and each step of a move changes links. So if only links
+// have changed, the last plan stays in use for ten times as long as it took to compute.
+func (c *Controller) wants(s *State, unixMs int64) []want {
+	p := &c.plan
+	rooms, gmaps := s.rooms(unixMs), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
+	began := c.Clock()
+	stepped := p.links != s.links.root || p.shards != s.shards.root
+	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
+		*p = cachedPlan{links: s.links.root, shards: s.shards.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, wants: s.plan(rooms)}
+		now := c.Clock()
+		p.again = now + 10*(now-began)
+	}
+	return p.wants
+}
+
+// cachedPlan is the controller's last plan, and what it was computed from.
+type cachedPlan struct {
 	links  *node[placement.LinkID, *Link]
 	shards *node[placement.LinkID, *Shards]
 	gmaps  [2]uint32 // the next one's number, and how many there are
@@ -131,22 +147,6 @@ type planned struct {
 	rooms  []placement.Room
 	wants  []want
 	again  time.Duration // when it may be made again only because links have changed
-}
-
-// wants is State.plan, made again only when something has changed that counts for it. In a
-// large cluster that takes most of a second, in which no server gets a lease, and each step
-// of a move changes links. So for ten times as long as it took the steps go by the last plan.
-func (g *Group) wants() []want {
-	s, p := g.view, &g.leader.planned
-	rooms, gmaps := s.rooms(g.unixMs()), [2]uint32{s.nextGMap, uint32(len(s.gmaps))}
-	began := g.now()
-	stepped := p.links != s.links.root || p.shards != s.shards.root
-	if p.wants == nil || stepped && began >= p.again || p.gmaps != gmaps || p.even != s.rebalancing || !slices.Equal(p.rooms, rooms) {
-		*p = planned{links: s.links.root, shards: s.shards.root, gmaps: gmaps, even: s.rebalancing, rooms: rooms, wants: s.plan(rooms)}
-		now := g.now()
-		p.again = now + 10*(now-began)
-	}
-	return p.wants
 }
 
 // need is why a link has to change its members; a greater one comes first.
@@ -177,9 +177,9 @@ const settleTime = 30 * time.Second
 
 // move returns the next steps of data that moves, nil if there is none to take now. All
 // steps wait while it is not known of a server whether it lives.
-func (v *situation) move() *metapb.Command {
-	s := v.state
-	unknown := func(srv *Node) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.live(srv.ID) }
+func (v *Situation) move() *metapb.Command {
+	s := v.State
+	unknown := func(srv *Node) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.Live(srv.ID) }
 	if !s.Supports(DataMoves) || slices.ContainsFunc(s.DataNodes(), unknown) {
 		return nil
 	}
@@ -209,7 +209,7 @@ func (v *situation) move() *metapb.Command {
 	}
 	adds = slices.DeleteFunc(adds, func(a add) bool {
 		due := a.drained || a.why > forBalance && v.settled || a.why == forBalance && calm
-		return !due || !v.live(a.to.Server)
+		return !due || !v.Live(a.to.Server)
 	})
 	if now := v.choose(adds, coming); len(now) > 0 {
 		return s.addCommand(now)
@@ -237,12 +237,12 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 }
 
 // choose returns what is to be added now, the most urgent first, given what is under way.
-func (v *situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
+func (v *Situation) choose(adds []add, coming map[placement.NodeID][]placement.LinkID) (now []add) {
 	slices.SortStableFunc(adds, func(a, b add) int { return cmp.Or(cmp.Compare(b.why, a.why), cmp.Compare(a.margin, b.margin)) })
 	sizes := map[placement.NodeID]uint64{}
 	for _, a := range adds {
 		into := coming[a.to.Server]
-		if len(into) == 0 && len(coming) >= max(movesMax, len(v.state.nodes)/movesMax) || len(into) >= intoLinks {
+		if len(into) == 0 && len(coming) >= max(movesMax, len(v.State.nodes)/movesMax) || len(into) >= intoLinks {
 			continue
 		}
 		bytes := v.size(a.link, sizes)
@@ -260,14 +260,14 @@ func (v *situation) choose(adds []add, coming map[placement.NodeID][]placement.L
 
 // size estimates how much data a link has: as much as the links of a member that has all of
 // it have on average. sizes remembers that by server.
-func (v *situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
-	l := v.state.LinkInfo(link)
+func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint64) (bytes uint64) {
+	l := v.State.LinkInfo(link)
 	for m, id := range l.Members() {
 		if !l.whole().Has(m) {
 			continue
 		}
 		if _, known := sizes[id]; !known {
-			sizes[id] = v.held(id) / uint64(len(v.state.LinksOf(id))+len(v.state.PlacesOf(id)))
+			sizes[id] = v.Held(id) / uint64(len(v.State.LinksOf(id))+len(v.State.PlacesOf(id)))
 		}
 		bytes = max(bytes, sizes[id])
 	}
@@ -277,9 +277,9 @@ func (v *situation) size(link placement.LinkID, sizes map[placement.NodeID]uint6
 // copiesUnderWay returns the links that servers are getting, and whether data may move
 // for balance alone: no copies or shards are missing, and no server has just joined, unless
 // the operator asked for it.
-func (v *situation) copiesUnderWay() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
-	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.state.Rebalances() || v.state.rebalancing
-	for _, l := range v.state.links.all() {
+func (v *Situation) copiesUnderWay() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
+	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.State.Rebalances() || v.State.rebalancing
+	for _, l := range v.State.links.all() {
 		for m, id := range l.Members() {
 			if l.Coming.Has(m) && v.copied(l) { // else it may wait for ever
 				coming[id] = append(coming[id], l.ID)
@@ -289,10 +289,10 @@ func (v *situation) copiesUnderWay() (coming map[placement.NodeID][]placement.Li
 	}
 	calm = v.shardsUnderWay(coming) && calm
 	young := func(srv *Node) bool {
-		age := v.unixMs - toMs(srv.Joined) // negative: the calendar was put right since
-		return age >= 0 && age < v.state.scaled(settleTime).Milliseconds()
+		age := v.UnixMs - toMs(srv.Joined) // negative: the calendar was put right since
+		return age >= 0 && age < v.State.scaled(settleTime).Milliseconds()
 	}
-	return coming, calm && (v.state.rebalancing || !slices.ContainsFunc(v.state.DataNodes(), young))
+	return coming, calm && (v.State.rebalancing || !slices.ContainsFunc(v.State.DataNodes(), young))
 }
 
 // add is a member that a link should get, or a brick that is to get one of its shard places.
@@ -310,21 +310,21 @@ type add struct {
 // go if it is not wanted while enough others have everything, or if it is out of sync
 // and takes the slot of one that is wanted. None goes while the members that have
 // everything are down: if they are lost, an older copy is better than none.
-func (v *situation) removable(l *Link, wanted []placement.Brick) placement.Brick {
+func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick {
 	if l.Fenced != 0 || !v.copied(l) {
 		return placement.Brick{}
 	}
-	full := l.Slots.Len() > v.state.copies(l.ID) && slices.ContainsFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
+	full := l.Slots.Len() > v.State.copies(l.ID) && slices.ContainsFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
 	for m, id := range l.Members() {
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
-		if !l.InSync.Has(m) && rest != 0 && v.state.lost(l, m, v.unixMs) {
+		if !l.InSync.Has(m) && rest != 0 && v.State.lost(l, m, v.UnixMs) {
 			return at // its server may get another copy on another brick
 		}
 		if slices.Contains(wanted, at) {
 			continue
 		}
 		switch {
-		case v.state.needed(l, placement.Members(0).With(m), rest) == 0:
+		case v.State.needed(l, placement.Members(0).With(m), rest) == 0:
 			return at
 		case !l.InSync.Has(m) && rest != 0 && (l.Coming.Has(m) || full && l.Coming == 0):
 			return at
@@ -341,9 +341,9 @@ func (l *Link) liesOn(b placement.Brick) bool {
 
 // copied reports whether a live member has everything, so that others can copy the link
 // from it.
-func (v *situation) copied(l *Link) bool {
+func (v *Situation) copied(l *Link) bool {
 	for m, id := range l.Members() {
-		if l.whole().Has(m) && v.live(id) {
+		if l.whole().Has(m) && v.Live(id) {
 			return true
 		}
 	}
@@ -352,15 +352,15 @@ func (v *situation) copied(l *Link) bool {
 
 // nextMember returns the next member that a link should get, if it can have one now.
 // Another server comes before another brick of a server that has the link.
-func (v *situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok bool) {
+func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok bool) {
 	at := slices.IndexFunc(wanted, func(b placement.Brick) bool { return l.On(b.Server) == 0 })
 	if at < 0 {
 		at = slices.IndexFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
 	}
-	if at < 0 || !v.copied(l) || l.Coming != 0 || l.Slots.Len() > v.state.copies(l.ID) {
+	if at < 0 || !v.copied(l) || l.Coming != 0 || l.Slots.Len() > v.State.copies(l.ID) {
 		return a, false
 	}
-	return add{link: l.ID, to: wanted[at], why: v.state.needs(l, v.unixMs), drained: v.state.drains(l), margin: l.whole().Len() - 1}, true
+	return add{link: l.ID, to: wanted[at], why: v.State.needs(l, v.UnixMs), drained: v.State.drains(l), margin: l.whole().Len() - 1}, true
 }
 
 // needs returns why a link has to change its members.

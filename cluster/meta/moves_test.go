@@ -11,7 +11,6 @@ import (
 	"pgregory.net/rapid"
 
 	"petal/cluster/meta/metapb"
-	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -126,9 +125,9 @@ func (w *movers) serve() bool {
 // lead has the controller take its next step; false if there is none.
 func (w *movers) lead() bool {
 	up := func(id placement.NodeID) bool { return !w.down[id] }
-	v := &situation{state: w.s, now: time.Hour, live: up, leaseExpired: func(id placement.NodeID) bool { return w.down[id] }, missed: func(id placement.NodeID) bool { return w.down[id] },
-		stable: func(placement.LinkID) time.Duration { return 0 }, unixMs: w.ms, command: time.Second, settled: true,
-		held: func(placement.NodeID) uint64 { return uint64(w.writes) << 24 }}
+	v := &Situation{State: w.s, Now: time.Hour, Live: up, LeaseExpired: func(id placement.NodeID) bool { return w.down[id] }, Missed: func(id placement.NodeID) bool { return w.down[id] },
+		StableSince: func(placement.LinkID) time.Duration { return 0 }, UnixMs: w.ms, CommandTimeout: time.Second, settled: true,
+		Held: func(placement.NodeID) uint64 { return uint64(w.writes) << 24 }}
 	v.wants = func() []want { return w.s.plan(w.s.rooms(w.ms)) }
 	cmd := v.next()
 	if cmd == nil {
@@ -274,7 +273,7 @@ func TestMoveOrder(t *testing.T) {
 	} {
 		s := base.with(t, x.cmds...)
 		v := situationOf(t, s, x.live, nil)
-		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
+		v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		got := words(v.move())
 		if !strings.HasPrefix(got, x.want) {
 			t.Errorf("%s: %s, want %s", x.name, got, x.want)
@@ -287,7 +286,7 @@ func TestMoveOrder(t *testing.T) {
 	// When all were off for long, who is back last is not gone for good.
 	off := base.with(t, downSince(1, 2))
 	v := situationOf(t, off, []placement.NodeID{1, 3, 4}, nil)
-	v.unixMs, v.wants, v.settled = ms, func() []want { return off.plan(off.rooms(ms)) }, false
+	v.UnixMs, v.wants, v.settled = ms, func() []want { return off.plan(off.rooms(ms)) }, false
 	if got := words(v.move()); got != "nothing" {
 		t.Errorf("just after a start of all: %s", got)
 	}
@@ -295,8 +294,8 @@ func TestMoveOrder(t *testing.T) {
 	// What is drained waits for what has lost a copy.
 	s := base.with(t, drainOf("n4"), downSince(1, 2))
 	v = situationOf(t, s, []placement.NodeID{1, 3, 4}, nil)
-	v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
-	v.held = func(placement.NodeID) uint64 { return 1 << 40 }
+	v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
+	v.Held = func(placement.NodeID) uint64 { return 1 << 40 }
 	for _, a := range toAdd(v.move()) {
 		if !slices.Contains(s.LinkNodes(linkID(a.Gmap, a.Position)), 2) {
 			t.Errorf("first of all: %v", a)
@@ -324,8 +323,8 @@ func TestMovesAtATime(t *testing.T) {
 		s := s
 		for range 3 { // it waits for those that are coming
 			v := situationOf(t, s, []placement.NodeID{1, 2, 3, 4, 5}, nil)
-			v.held = func(id placement.NodeID) uint64 { return x.link * uint64(len(s.LinksOf(id))) }
-			v.unixMs, v.wants = 2*goneAfter.Milliseconds(), func() []want { return s.plan(s.rooms(0)) }
+			v.Held = func(id placement.NodeID) uint64 { return x.link * uint64(len(s.LinksOf(id))) }
+			v.UnixMs, v.wants = 2*goneAfter.Milliseconds(), func() []want { return s.plan(s.rooms(0)) }
 			if cmd := v.move(); cmd != nil {
 				s = s.with(t, cmd)
 			}
@@ -348,9 +347,9 @@ func TestNoRebalance(t *testing.T) {
 	fifth := join("n5", nil)
 	fifth.UnixMs = ms
 	s := clusterOf(t, 4).with(t, c, fifth, start(5), rebalance(&metapb.Rebalance{Off: true}))
-	at := func(s *State) *situation {
+	at := func(s *State) *Situation {
 		v := situationOf(t, s, []placement.NodeID{1, 2, 3, 4, 5}, nil)
-		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
+		v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		return v
 	}
 	if got, left := words(at(s).move()), s.moves(ms); got != "nothing" || len(left) > 0 {
@@ -448,7 +447,6 @@ func TestStaleCopiesStay(t *testing.T) {
 
 // slowClock passes a second each time that somebody looks at it.
 type slowClock struct {
-	times.Clock
 	now time.Duration
 }
 
@@ -462,20 +460,20 @@ func (c *slowClock) Now() time.Duration {
 func TestPlanningTakesItsTime(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
-	g := &Group{cfg: Config{Clock: &slowClock{}}, view: clusterOf(t, 3).with(t, c, join("n4", nil), start(4))}
-	first := g.wants()
-	g.view = g.view.with(t, start(1)) // all its links change
-	for looked := 1; &g.wants()[0] == &first[0]; looked++ {
+	g, s := &Controller{Clock: (&slowClock{}).Now}, clusterOf(t, 3).with(t, c, join("n4", nil), start(4))
+	first := g.wants(s, 0)
+	s = s.with(t, start(1)) // all its links change
+	for looked := 1; &g.wants(s, 0)[0] == &first[0]; looked++ {
 		if looked > 10 {
 			t.Fatal("it is never planned again")
 		}
 	}
-	if looked := g.cfg.Clock.Now() / time.Second; looked < 10 {
+	if looked := g.Clock() / time.Second; looked < 10 {
 		t.Errorf("planned again after %d s, of which it took one", looked)
 	}
-	last := g.wants()
-	g.view = g.view.with(t, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n4"}}})
-	if &g.wants()[0] == &last[0] {
+	last := g.wants(s, 0)
+	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n4"}}})
+	if &g.wants(s, 0)[0] == &last[0] {
 		t.Error("a server is drained, and the plan does not know it")
 	}
 }

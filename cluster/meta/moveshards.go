@@ -87,16 +87,16 @@ func (s *State) shardMoves(w *want, now int64) (out []Move) {
 // rebuilt, or else what To has got may be needed. The exception is a place that was given up
 // together with too many others: without a brick its link would never seal again. A move
 // begins even if only a part can be rebuilt.
-func (v *situation) movable(id placement.LinkID, p ShardPlace) bool {
-	s := v.state
-	return s.Serves(p.At) && v.live(p.At.Server) || s.margin(id, v.live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
-		p.To.Server == 0 && s.rebuildable(id, v.live)
+func (v *Situation) movable(id placement.LinkID, p ShardPlace) bool {
+	s := v.State
+	return s.Serves(p.At) && v.Live(p.At.Server) || s.margin(id, v.Live) >= 0 || p.At.Server == 0 && s.spare(id) < 0 ||
+		p.To.Server == 0 && s.rebuildable(id, v.Live)
 }
 
 // nextPlaces returns the moves that a link's places could begin now, and those that are to be
 // cancelled, as adds to no brick. It also reports whether all places are where they should be.
-func (v *situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
-	s, x, there := v.state, v.state.shards.get(l.ID), true
+func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels []add, there bool) {
+	s, x, there := v.State, v.State.shards.get(l.ID), true
 	for i, to := range wanted {
 		p := x.Places[i]
 		if p.At == to && p.To.Server == 0 {
@@ -109,8 +109,8 @@ func (v *situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 		case p.To.Server != 0:
 			cancels = append(cancels, add{link: l.ID, shards: true, place: i})
 		case !taken && v.copied(l) && s.Serves(to):
-			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(p.At, v.unixMs),
-				drained: s.drained(p.At.Server, p.At.Number), margin: s.margin(l.ID, v.live)})
+			adds = append(adds, add{link: l.ID, shards: true, place: i, to: to, why: s.placeNeeds(p.At, v.UnixMs),
+				drained: s.drained(p.At.Server, p.At.Number), margin: s.margin(l.ID, v.Live)})
 		}
 	}
 	return adds, cancels, there
@@ -118,15 +118,15 @@ func (v *situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 
 // shardsUnderWay adds to coming the links of which servers are getting shards. It reports whether
 // all places are whole and in service, apart from links that are beyond repair.
-func (v *situation) shardsUnderWay(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
-	s, whole := v.state, true
+func (v *Situation) shardsUnderWay(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
+	s, whole := v.State, true
 	for id, x := range s.shards.all() {
 		for _, p := range x.Places {
 			whole = whole && (!p.Lacks && s.Serves(p.At) || s.spare(id) < 0)
 			if p.To.Server == 0 {
 				continue
 			}
-			if l := s.LinkInfo(id); v.copied(&l) && s.margin(id, v.live) >= 0 { // else it may wait for ever
+			if l := s.LinkInfo(id); v.copied(&l) && s.margin(id, v.Live) >= 0 { // else it may wait for ever
 				coming[p.To.Server] = append(coming[p.To.Server], id)
 			}
 		}

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,52 +43,6 @@ type Recovered struct {
 // Recovered returns when survivors went on without the majority, oldest first.
 func (s *State) Recovered() []Recovered { return s.recovered }
 
-// Survivor is the agreed state of a server that is not running, opened so that the
-// cluster can go on from there. It is not safe for concurrent use.
-type Survivor struct {
-	g     *Group
-	state *State
-}
-
-// OpenSurvivor opens the group in a directory for Recover. All entries of its log count
-// as agreed on: they may have been, and if not, they can be agreed on now. The
-// directory does not change before Recover. FS, Dir, Self, Clock, Rand and Times of cfg
-// are needed.
-func OpenSurvivor(cfg Config) (*Survivor, error) {
-	cfg.Manual, cfg.survivor, cfg.Transport = true, true, noTransport{}
-	if err := cfg.check(); err != nil {
-		return nil, err
-	}
-	g := &Group{cfg: cfg, dead: map[placement.NodeID]uint64{}}
-	if err := g.load(); err != nil {
-		return nil, err
-	}
-	g.enter(func() {}) // applies the log
-	s := &Survivor{g, g.view}
-	if err := g.Err(); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
-}
-
-type noTransport struct{}
-
-func (noTransport) Send(placement.NodeID, []byte) bool { return false }
-
-// State returns the state that the cluster would go on from: the survivor's own, including every
-// entry of its log, unless Consider has found a newer one.
-func (v *Survivor) State() *State { return v.state }
-
-// Consider takes the state that a brick holds if the survivor's state is older, and reports whether
-// it did.
-func (v *Survivor) Consider(copied *State) bool {
-	older := v.state.CheckNotOlder(copied) != nil
-	if older {
-		v.state = copied
-	}
-	return older
-}
-
 // Recovery is how a cluster goes on without a majority.
 type Recovery struct {
 	Keep []placement.NodeID // other survivors: they stay members
@@ -112,40 +65,6 @@ type Recovery struct {
 	Certificate, SealedKey []byte
 }
 
-// Salvage returns what Recover would do about data that the state does not describe.
-func (v *Survivor) Salvage(r Recovery) (Salvage, error) {
-	_, salvage, err := v.survive(r)
-	return salvage, err
-}
-
-// Recover makes the survivor the only voter, and removes all members except it and the
-// kept ones. The result is durable on return; if Recover is interrupted, it has
-// happened completely or not at all.
-func (v *Survivor) Recover(r Recovery) (*State, error) {
-	g := v.g
-	g.mu.Lock()
-	defer g.runAndUnlock()
-	if g.failed != nil {
-		return nil, g.failed
-	}
-	s, _, err := v.survive(r)
-	if err != nil {
-		return nil, err
-	}
-	g.wal.session = max(g.wal.session, s.sessions[g.cfg.Self].session+1) // the state may be newer than the log
-	g.wal.format = g.formatWith(s, nil)
-	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
-		return nil, g.fail(fmt.Errorf("meta: snapshot: %w", err))
-	}
-	if err := g.restart(s); err != nil {
-		return nil, g.fail(err)
-	}
-	return s, nil
-}
-
-// Close ends the use of the directory.
-func (v *Survivor) Close() error { return errors.Join(v.g.log.Close(), v.g.lock.Close()) }
-
 // Majority reports whether these servers could agree without any other. Then there is
 // nothing to recover.
 func (s *State) Majority(nodes []placement.NodeID) bool {
@@ -161,9 +80,9 @@ func (s *State) Majority(nodes []placement.NodeID) bool {
 	return most(s.conf.Voters) && (!s.conf.Joint() || most(s.conf.Outgoing))
 }
 
-// survive returns the state that a survivor goes on with.
-func (v *Survivor) survive(r Recovery) (*State, Salvage, error) {
-	s, own, self := v.state, v.g.view, v.g.cfg.Self
+// Recover returns the state with which node self continues as the only voter. own is the state in that node's log;
+// s is the same, or a newer one from a brick.
+func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, Salvage, error) {
 	n := s.clone()
 	n.now = max(r.Now.UnixMilli(), 1)
 	// Restored servers may have held elections in terms that the bricks have not seen.
@@ -253,10 +172,10 @@ func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 	return "lost for good: " + someOf(names)
 }
 
-// conflict returns an error if a server whose own state is s can't follow a survivor's
+// CheckCanFollow returns an error if a server whose own state is s can't follow a survivor's
 // state, because it has applied entries that the survivor never had. Entries of the
 // same index may be of different terms: the later one was agreed on.
-func (s *State) conflict(survivor *State) error {
+func (s *State) CheckCanFollow(survivor *State) error {
 	for _, r := range survivor.recovered {
 		if s.index < r.Index+leapIndex && cmp.Or(cmp.Compare(s.term, r.Term), cmp.Compare(s.index, r.Index)) > 0 {
 			return conflictError(r, s)

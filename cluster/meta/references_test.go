@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -85,9 +84,9 @@ func TestReferencesEnd(t *testing.T) {
 	family := s.Disk("data").Family
 	next := func(n *State, want ...Fold) {
 		t.Helper()
-		b, err := n.marshal()
+		b, err := n.Marshal()
 		if err == nil {
-			s, err = unmarshal(b)
+			s, err = Unmarshal(b)
 		}
 		if err != nil || !reflect.DeepEqual(s.Family(family).Nodes, n.Family(family).Nodes) || !s.Disk("data").ByMap ||
 			!slices.EqualFunc(s.Sources(s.Disk("data").ID), n.Sources(n.Disk("data").ID), func(a, b *Snapshot) bool { return a.Ending == b.Ending }) {
@@ -108,20 +107,5 @@ func TestReferencesEnd(t *testing.T) {
 	next(s.with(t, end(3, 4, 0)), Fold{family, 3, 3, false, 3})
 	if s = s.with(t, end(3, 3, 3)); len(s.NeedlessSources(time.Time{})) != 2 {
 		t.Errorf("these bytes still refer to the sources: %v", s.Referenced())
-	}
-}
-
-// TestLateReference: the leader refuses one that has been under way for too long. It can't tell that of one
-// from a clock that is far ahead.
-func TestLateReference(t *testing.T) {
-	w := newWorld(t, 1)
-	w.bootstrap()
-	g, s := w.hosts[1].group, referring(t)
-	for leases, want := range map[int64]error{0: ErrNotFound, -2: ErrStale, 2: ErrStale} { // this cluster has no such disk
-		c := refer(s, 0, "s", 0)
-		c.UnixMs = g.unixMs() + leases*g.cfg.Times.Lease.Milliseconds()
-		if _, err := w.propose(1, c); !errors.Is(err, want) {
-			t.Errorf("made %d leases from now: %v, want %v", leases, err, want)
-		}
 	}
 }

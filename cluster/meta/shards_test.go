@@ -179,7 +179,7 @@ func TestLastShardsAreNamed(t *testing.T) {
 func TestRecoveryGivesUpPlaces(t *testing.T) {
 	s := sharded(t, 6, "parity:4+2", 8)
 	for _, keep := range [][]placement.NodeID{{2, 3, 4}, {3, 5}} {
-		n, _, err := (&Survivor{&Group{cfg: Config{Self: 1}, view: s}, s}).survive(Recovery{Keep: keep, Now: time.Unix(1, 0)})
+		n, _, err := s.Recover(1, s, Recovery{Keep: keep, Now: time.Unix(1, 0)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -200,9 +200,9 @@ func placesBegun(t *testing.T, s *State, bytes uint64) (begun []Move) {
 	ms := 2 * goneAfter.Milliseconds()
 	for range 10 {
 		v := situationOf(t, s, nil, nil)
-		v.live = func(id placement.NodeID) bool { return s.Serves(placement.Brick{Server: id}) }
-		v.held = func(id placement.NodeID) uint64 { return bytes * uint64(len(s.LinksOf(id))+len(s.PlacesOf(id))) }
-		v.unixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
+		v.Live = func(id placement.NodeID) bool { return s.Serves(placement.Brick{Server: id}) }
+		v.Held = func(id placement.NodeID) uint64 { return bytes * uint64(len(s.LinksOf(id))+len(s.PlacesOf(id))) }
+		v.UnixMs, v.wants = ms, func() []want { return s.plan(s.rooms(ms)) }
 		if cmd := v.move(); cmd != nil {
 			s = s.with(t, cmd)
 		}
@@ -272,7 +272,7 @@ func (w *movers) serveShards() bool {
 func (w *movers) shardsEnded() {
 	for id, x := range w.s.shards.all() {
 		l := w.s.LinkInfo(id)
-		waits := len(w.s.homes(w.ms)) < len(x.Places) || !(&situation{live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
+		waits := len(w.s.homes(w.ms)) < len(x.Places) || !(&Situation{Live: func(id placement.NodeID) bool { return !w.down[id] }}).copied(&l)
 		for _, p := range x.Places {
 			if p.To.Server != 0 || !waits && (w.down[p.At.Server] || w.s.drained(p.At.Server, p.At.Number)) {
 				w.t.Fatalf("%v ends with %+v", id, x)
@@ -294,10 +294,9 @@ func TestOldSnapshotsKeepTheirServers(t *testing.T) {
 // TestNeededShardsDoNotRest: a slow server keeps its lease if sealed data can't be read without it.
 func TestNeededShardsDoNotRest(t *testing.T) {
 	s := sharded(t, 3, "parity:2+1", 8)
-	g := &Group{cfg: Config{Clock: &slowClock{}}}
-	g.cfg.Times.Lease, g.leader.process = time.Hour, map[placement.NodeID]uint64{1: 1, 2: 1, 3: 1}
+	live := func(placement.NodeID) bool { return true }
 	for lacks, want := range map[uint32]bool{0: true, 1: false, 4: true} {
-		if g.view = s.with(t, checked(s, firstLink, lacks, 0, 0)); g.redundant(3) != want {
+		if s.with(t, checked(s, firstLink, lacks, 0, 0)).Redundant(3, live) != want {
 			t.Errorf("places %b lack shards, and the third server may rest: %t", lacks, !want)
 		}
 	}

@@ -35,7 +35,7 @@ type State struct {
 	scrubs      table[placement.LinkID, *LinkScrub, byLink]
 	scrub       Scrub // zero: defaultScrub
 	conf        Conf
-	sessions    map[placement.NodeID]session
+	sessions    map[placement.NodeID]Session
 	tokens      map[string]Token // by hash
 	access      table[string, Access, byText]
 	events      []*Event // oldest first, at most MaxEvents
@@ -202,6 +202,9 @@ type retiredKey struct {
 // Index is the place in the log of the last command applied. It grows with
 // every change.
 func (s *State) Index() uint64 { return s.index }
+
+// Term is the raft term of the last entry applied.
+func (s *State) Term() uint64 { return s.term }
 
 // Position is how far the log is in this state: of two servers, the one whose last
 // entry has the later term, and in the same term the higher index, knows more.

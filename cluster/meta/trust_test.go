@@ -18,9 +18,9 @@ func TestReplaceCA(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		b, err := next.marshal() // what a snapshot loses shows
+		b, err := next.Marshal() // what a snapshot loses shows
 		if err == nil {
-			s, err = unmarshal(b)
+			s, err = Unmarshal(b)
 		}
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/slab"
@@ -65,7 +66,7 @@ func (w *world) must(err error) {
 }
 
 func (w *world) agree() *meta.State {
-	g, err := meta.OpenGroup(meta.Config{FS: vfs.NewMemory(1 << 30), Dir: "meta", Self: 1, Clock: &clock{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
+	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(1 << 30), Dir: "meta", Self: 1, Clock: &clock{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	w.must(err)
 	defer g.Close()
 	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, ServerName: "n1", Release: meta.Release}))

@@ -10,6 +10,7 @@ import (
 
 	"petal/cluster/brick"
 	"petal/cluster/cache"
+	"petal/cluster/consensus"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/replica"
@@ -33,7 +34,7 @@ type coreNode struct {
 	cache    *cache.Cache
 	brick    *brick.Brick
 	recovery *brick.Recovery
-	group    *meta.Group
+	group    *consensus.Group
 	replica  *replica.Server // nil until started
 
 	incarnation uint64
@@ -59,7 +60,7 @@ func (s *Sim) bootCore(m *machine) (process, error) {
 	if err := b.openBrick(); err != nil {
 		return nil, fmt.Errorf("brick: %w", err)
 	}
-	group, err := meta.OpenGroup(meta.Config{
+	group, err := consensus.Open(consensus.Config{
 		FS: m.node.attach(m.life), Dir: "meta", Self: m.id, Clock: b.clock, Times: s.times, Transport: groupTransport{b},
 		Rand: rand.New(rand.NewPCG(m.rng.Uint64(), 2)), Wall: m.clock.realtime, Manual: true, OnLease: b.onLease,
 		OnFail: func(err error) { b.fail(fmt.Errorf("meta: %w", err)) }, Log: s.logger(m),

@@ -49,7 +49,7 @@ var mutations = []mutation{
 	{"no-dedupe", "R12", "cluster/replica/history.go", "	_, done = h.opIndex[id]\n", "	done = false\n"},
 	{"missing-reads-as-zeros", "R9", "cluster/brick/find.go", "	op.Missing = at.ofKind(placeMissing) & all\n", "	_ = all\n"},
 	{"no-checksum-on-read", "D.5", "cluster/brick/fetch.go", "if e != nil || blockSum(to.block(i)) != at[i].sum {", "if e != nil || blockSum(to.block(i)) != at[i].sum && e != nil {"},
-	{"exclusion-before-the-lease-ends", "R6", "cluster/meta/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
+	{"exclusion-before-the-lease-ends", "R6", "cluster/consensus/leader.go", "g.lastHeard(id)+g.cfg.Times.Guard\n", "g.lastHeard(id)+g.cfg.Times.Guard/20\n"},
 	{"barrier-without-members", "B", "cluster/barrier/barrier.go", "range s.LinksIn(s.Family(d.Family).GMap) {", "range []placement.LinkID(nil) {"},
 	{"barrier-does-not-wait", "B", "cluster/replica/barrier.go", "		if b.left > 0 {\n", "		if false {\n"},
 	{"preempted-keeps-vver", "Hosts", "cluster/meta/apply.go", "	if c.Revokes {\n", "	if false {\n"},

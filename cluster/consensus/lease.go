@@ -1,9 +1,10 @@
-package meta
+package consensus
 
 import (
 	"fmt"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/placement"
@@ -151,7 +152,7 @@ func (g *Group) renew() {
 		return
 	}
 	l.renewed, l.asked = g.now(), true
-	m := &metapb.Renew{SentNs: int64(l.renewed), Incarnation: l.incarnation, Applied: g.view.index}
+	m := &metapb.Renew{SentNs: int64(l.renewed), Incarnation: l.incarnation, Applied: g.view.Index()}
 	if f := g.cfg.Unreached; f != nil {
 		for _, id := range f() {
 			m.Unreached = append(m.Unreached, uint32(id))
@@ -191,11 +192,11 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 // after a lapse only under new versions of the links (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.mine
-	if srv := g.view.nodes[g.cfg.Self]; l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
+	if srv := g.view.Node(g.cfg.Self); l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
 		g.superseded()
 		return
 	}
-	if l.granted <= l.until || l.granted <= g.now() || l.index > g.view.index || g.view.nodes[g.cfg.Self].Incarnation != l.incarnation {
+	if l.granted <= l.until || l.granted <= g.now() || l.index > g.view.Index() || g.view.Node(g.cfg.Self).Incarnation != l.incarnation {
 		return
 	}
 	if l.until > 0 && g.now() >= l.until {
@@ -239,8 +240,8 @@ func (g *Group) reopen() {
 		return
 	}
 	l.reopening = true
-	cmd := Command(&metapb.Reopen{Server: uint32(g.cfg.Self), Incarnation: l.incarnation})
-	g.propose(cmd, func(_ *State, err error) {
+	cmd := meta.Command(&metapb.Reopen{Server: uint32(g.cfg.Self), Incarnation: l.incarnation})
+	g.propose(cmd, func(_ *meta.State, err error) {
 		g.enter(func() {
 			l.reopening = false
 			if err != nil {

@@ -1,13 +1,13 @@
-package meta
+package consensus
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strconv"
 	"testing"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -81,7 +81,7 @@ func (w *world) restarted() {
 // begin asks for an incarnation until there is one.
 func (h *host) begin() {
 	p, g := h.process, h.group
-	g.ProposeAsync(start(int(h.id)), func(s *State, err error) {
+	g.ProposeAsync(start(int(h.id)), func(s *meta.State, err error) {
 		switch {
 		case h.process != p:
 		case err != nil:
@@ -338,12 +338,12 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	s := w.state()
 	l := s.Links()[0]
 	other := w.leader()%3 + 1
-	if _, err := w.propose(other, reconfigure(s, l, 1, 0)); !errors.Is(err, ErrInvalid) {
+	if _, err := w.propose(other, reconfigure(s, l, 1, 0)); !errors.Is(err, meta.ErrInvalid) {
 		t.Errorf("a follower takes a member out: %v", err)
 	}
 	d := s.Disk("a")
 	all := []uint32{1, 2, 3}
-	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all}}}); !errors.Is(err, ErrNotYet) {
+	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all}}}); !errors.Is(err, meta.ErrNotYet) {
 		t.Errorf("a barrier is complete without answers: %v", err)
 	}
 	force := &metapb.ForceLink{Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: all}
@@ -351,7 +351,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w.crash(victim)
 	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	other = w.leader()
-	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: force}}); !errors.Is(err, ErrInUse) {
+	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: force}}); !errors.Is(err, meta.ErrInUse) {
 		t.Errorf("a link is forced while its only good member lives: %v", err)
 	}
 	// The other member dies too: of the third's view, the barrier can be completed and the link forced.
@@ -415,7 +415,7 @@ func (w *world) rejoin() {
 				if hh := w.hosts[head]; c.InSync.Has(m) || !hh.serving() || hh.applied.Link(l) != c {
 					continue
 				}
-				w.hosts[head].group.ProposeAsync(rejoined(l, c.Ver, m), func(*State, error) {})
+				w.hosts[head].group.ProposeAsync(rejoined(l, c.Ver, m), func(*meta.State, error) {})
 			}
 		}
 	})
@@ -445,12 +445,9 @@ func (w *world) monotone() {
 				w.t.Fatalf("server %d went from state %d to %d", id, was[1], s.Index())
 			}
 			last[id] = [2]uint64{uint64(h.process), s.Index()}
-			sum := fmt.Sprint(s.term, s.Conf(), len(s.Events()), s.nextEvent)
-			for _, l := range s.Links() {
-				sum += fmt.Sprint(s.LinkInfo(l))
-			}
+			sum := encoded(s)
 			if k, ok := known[s.Index()]; ok && k != sum {
-				w.t.Fatalf("state %d is not the same everywhere:\n%s\n%s", s.Index(), k, sum)
+				w.t.Fatalf("state %d is not the same everywhere:\n%q\n%q", s.Index(), k, sum)
 			}
 			known[s.Index()] = sum
 		}
@@ -468,8 +465,11 @@ func TestNewProcessIsNotMissedAtOnce(t *testing.T) {
 	w.until(10*time.Second, "it is down", func() bool { return !g.State().Node(id).Down.IsZero() })
 	g.enter(func() { delete(g.leader.granted, id) }) // as if it had never had one
 	w.must(lead, start(int(id)))
-	up := g.view.clone()
-	up.recordDown(nil, []uint32{uint32(id)})
+	isUp := marshalled(t, &metapb.Proposal{Number: 1, Command: meta.Command(&metapb.Reconfigure{Up: []uint32{uint32(id)}})})
+	up, _, err := g.view.ApplyEntry(g.view.Term(), g.view.Index(), isUp)
+	if err != nil {
+		t.Fatal(err)
+	}
 	began := g.now()
 	g.enter(func() { g.view = up })
 	w.until(10*time.Second, "it is down again", func() bool { return !g.State().Node(id).Down.IsZero() || !g.view.Node(id).Down.IsZero() })

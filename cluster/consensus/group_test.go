@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
@@ -49,8 +50,8 @@ func (w *world) isolate(id placement.NodeID, on bool) {
 }
 
 // state is the newest one anywhere.
-func (w *world) state() *State {
-	var best *State
+func (w *world) state() *meta.State {
+	var best *meta.State
 	for _, h := range w.hosts {
 		if h.group == nil {
 			continue
@@ -131,11 +132,11 @@ func TestFarBehindFollower(t *testing.T) {
 	victim := w.leader()%3 + 1
 	other := victim%3 + 1
 	w.crash(victim)
-	var d ID
+	var d meta.ID
 	for i := range 3 {
 		s := w.must(other, disk(fmt.Sprintf("d%d", i), byte(i+1)))
 		d = s.Disk(fmt.Sprintf("d%d", i)).ID
-		big := make([]byte, MaxReservation)
+		big := make([]byte, meta.MaxReservation)
 		w.must(other, &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d[:], Value: big}}})
 	}
 	for i := range 300 {
@@ -211,7 +212,7 @@ func TestLostDirectory(t *testing.T) {
 			w.must(id, disk("b", 2))
 			w.run(time.Second)
 			w.sameState()
-			if !slices.ContainsFunc(w.state().Events(), func(e *Event) bool { return strings.Contains(e.Text, "was lost or set back") }) {
+			if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "was lost or set back") }) {
 				t.Error("it is not written down")
 			}
 			// What it was given counts: another one dies.
@@ -232,7 +233,7 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	h := w.open(id)
 	w.mute = func(from placement.NodeID, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
 	w.until(time.Minute, "it fails", func() bool { return h.group.Err() != nil })
-	if err := h.group.Err(); !errors.Is(err, ErrOld) || !strings.Contains(HintOf(err), "upgrade") {
+	if err := h.group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "upgrade") {
 		t.Fatal(err)
 	}
 }
@@ -248,15 +249,15 @@ func TestNoQuorum(t *testing.T) {
 			var err error
 			done := false
 			g := w.hosts[id].group
-			f := func(_ *State, e error) { err, done = e, true }
+			f := func(_ *meta.State, e error) { err, done = e, true }
 			if what == "read" {
 				g.ReadIndexAsync(f)
 			} else {
 				g.ProposeAsync(disk("x", 200), f)
 			}
 			w.until(w.times.Lease+2*w.times.Tick, "an answer", func() bool { return done })
-			var e *Error
-			if !errors.As(err, &e) || e.Kind != ErrNoQuorum || !strings.Contains(e.Error(), fmt.Sprintf("n%d", id)) || e.Hint() == "" {
+			var e *meta.Error
+			if !errors.As(err, &e) || e.Kind != meta.ErrNoQuorum || !strings.Contains(e.Error(), fmt.Sprintf("n%d", id)) || e.Hint() == "" {
 				t.Fatalf("%s at server %d: %v", what, id, err)
 			}
 			if took := w.now - began; took >= w.times.Lease {
@@ -294,7 +295,7 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 			}
 			var done bool
 			var err error
-			w.hosts[id].group.ProposeAsync(&metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d[:]}}}, func(_ *State, e error) { done, err = true, e })
+			w.hosts[id].group.ProposeAsync(&metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d[:]}}}, func(_ *meta.State, e error) { done, err = true, e })
 			w.until(10*time.Second, "an answer", func() bool { return done })
 			if err == nil {
 				acked++
@@ -411,5 +412,35 @@ func TestHealth(t *testing.T) {
 	w.until(3*time.Second, "it has a lease again", func() bool { _, ok := h.group.Lease(); return ok })
 	if got := h.applied.Link(l); got.Ver <= before.Ver {
 		t.Errorf("a lease after a lapse, and the link still has version %d (R5)", got.Ver)
+	}
+}
+
+// TestLateReference: the leader refuses one that has been under way for too long. It can't tell that of one
+// from a clock that is far ahead.
+func TestLateReference(t *testing.T) {
+	w := newWorld(t, 1)
+	w.bootstrap()
+	g := w.hosts[1].group
+	for leases, want := range map[int64]error{0: meta.ErrNotFound, -2: meta.ErrStale, 2: meta.ErrStale} { // this cluster has no such disk
+		c := meta.Command(&metapb.AddReference{Disk: make([]byte, 16), Reference: (&meta.Reference{End: 1}).Encode()})
+		c.UnixMs = g.unixMs() + leases*g.cfg.Times.Lease.Milliseconds()
+		if _, err := w.propose(1, c); !errors.Is(err, want) {
+			t.Errorf("made %d leases from now: %v, want %v", leases, err, want)
+		}
+	}
+}
+
+// BenchmarkTick is what a leader of four servers spends 20 times a second while
+// nothing happens.
+func BenchmarkTick(b *testing.B) {
+	w := clusterWorld(b, 1, 4)
+	w.must(1, diskOf("a", 1, "mirror"))
+	w.must(1, diskOf("b", 2, "mirror3"))
+	w.run(10 * time.Second)
+	g := w.hosts[w.leader()].group
+	g.timer.Stop()
+	b.ReportAllocs()
+	for b.Loop() {
+		g.enter(g.tickLeader)
 	}
 }

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -76,7 +77,7 @@ type host struct {
 	lapses      int
 	incarnation uint64
 	starting    bool
-	applied     *State // as its watchers know it
+	applied     *meta.State // as its watchers know it
 	healthy     bool
 	slow        time.Duration // of its disk's writes; 0: as the world's
 	jump        time.Duration // of its calendar
@@ -247,12 +248,12 @@ func (w *world) open(id placement.NodeID) *host {
 	h := w.host(id)
 	h.process++
 	h.writing, h.starting, h.until, h.index, h.incarnation, h.applied = false, false, 0, 0, 0, nil
-	g, err := OpenGroup(w.config(h))
+	g, err := Open(w.config(h))
 	if err != nil {
 		w.t.Fatalf("server %d: %v", id, err)
 	}
 	h.group = g
-	g.Watch(func(s *State) { h.applied = s })
+	g.Watch(func(s *meta.State) { h.applied = s })
 	return h
 }
 
@@ -287,19 +288,19 @@ func (w *world) crash(id placement.NodeID) {
 	h.fs = h.fs.Crash(w.rnd.Uint64())
 }
 
-func (w *world) propose(id placement.NodeID, cmd *metapb.Command) (*State, error) {
+func (w *world) propose(id placement.NodeID, cmd *metapb.Command) (*meta.State, error) {
 	w.t.Helper()
 	type result struct {
-		s   *State
+		s   *meta.State
 		err error
 	}
 	var r *result
-	w.hosts[id].group.ProposeAsync(cmd, func(s *State, err error) { r = &result{s, err} })
+	w.hosts[id].group.ProposeAsync(cmd, func(s *meta.State, err error) { r = &result{s, err} })
 	w.until(10*time.Second, "an answer to "+cmd.String(), func() bool { return r != nil })
 	return r.s, r.err
 }
 
-func (w *world) must(id placement.NodeID, cmd *metapb.Command) *State {
+func (w *world) must(id placement.NodeID, cmd *metapb.Command) *meta.State {
 	w.t.Helper()
 	s, err := w.propose(id, cmd)
 	if err != nil {
@@ -325,8 +326,8 @@ func (w *world) leader() placement.NodeID {
 func (w *world) bootstrap() {
 	w.t.Helper()
 	h := w.open(1)
-	id := ID{0xc1}
-	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Addresses: []string{"h1:1"}, Release: Release, Site: "s1"}); err != nil {
+	id := meta.ID{0xc1}
+	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Addresses: []string{"h1:1"}, Release: meta.Release, Site: "s1"}); err != nil {
 		w.t.Fatal(err)
 	}
 	h.applied = h.group.State()
@@ -336,7 +337,7 @@ func (w *world) bootstrap() {
 // begin gives a host's process its incarnation and has it ask for leases.
 func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
-	s := w.must(id, &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: Release}}})
+	s := w.must(id, &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: meta.Release}}})
 	h := w.hosts[id]
 	h.incarnation = s.Node(id).Incarnation
 	h.group.Serve(h.incarnation)
@@ -345,12 +346,12 @@ func (w *world) begin(id placement.NodeID) {
 // join adds a server and waits until it has the state.
 func (w *world) join(id placement.NodeID, kind metapb.ServerKind) {
 	w.t.Helper()
-	s := w.must(1, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}}})
+	s := w.must(1, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}}})
 	if got := s.NodeByName(fmt.Sprintf("n%d", id)).ID; got != id {
 		w.t.Fatalf("the newcomer is server %d, want %d", got, id)
 	}
 	h := w.open(id)
-	w.until(20*time.Second, fmt.Sprintf("server %d has the state", id), func() bool { return h.group.State().ClusterID() != ID{} })
+	w.until(20*time.Second, fmt.Sprintf("server %d has the state", id), func() bool { return h.group.State().ClusterID() != meta.ID{} })
 	w.begin(id)
 }
 
@@ -387,7 +388,7 @@ func TestThreeGroups(t *testing.T) {
 	})
 	// A refusal comes back with its words, also from a follower.
 	_, err := w.propose(3, disk("d1", 9))
-	if !errors.Is(err, ErrExists) || HintOf(err) == "" {
+	if !errors.Is(err, meta.ErrExists) || meta.HintOf(err) == "" {
 		t.Fatalf("a name taken, from a follower: %v", err)
 	}
 	w.until(5*time.Second, "all have leases", func() bool {
@@ -456,15 +457,15 @@ func TestGroupForReal(t *testing.T) { synctest.Test(t, groupForReal) }
 func groupForReal(t *testing.T) {
 	fs := vfs.NewMemory(64 << 20)
 	cfg := Config{FS: fs, Dir: "meta", Self: 1, Clock: bubbleClock{time.Now().Add(-time.Hour)}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now}
-	g, err := OpenGroup(cfg)
+	g, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := ID{1}
-	if _, err := g.Propose(context.Background(), disk("a", 1)); !errors.Is(err, ErrNotYet) {
+	id := meta.ID{1}
+	if _, err := g.Propose(context.Background(), disk("a", 1)); !errors.Is(err, meta.ErrNotYet) {
 		t.Fatalf("a command before there is a cluster: %v", err)
 	}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := g.Propose(context.Background(), disk("a", 1)); err != nil {
@@ -473,7 +474,7 @@ func groupForReal(t *testing.T) {
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if g, err = OpenGroup(cfg); err != nil {
+	if g, err = Open(cfg); err != nil {
 		t.Fatal(err)
 	}
 	defer g.Close()

@@ -1,10 +1,11 @@
-package meta
+package consensus
 
 import (
 	"encoding/binary"
 	"slices"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -44,13 +45,13 @@ func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	if !g.leads() || int(m.From) >= len(nodes) || int(m.About) >= len(nodes) || nodes[m.From] != from || nodes[m.About] == 0 {
 		return
 	}
-	c := complaint{link: link, ver: m.Ver, from: placement.Member(m.From), about: placement.Member(m.About), by: from, on: nodes[m.About], at: g.now()}
+	c := meta.Complaint{Link: link, Ver: m.Ver, From: placement.Member(m.From), About: placement.Member(m.About), By: from, On: nodes[m.About], At: g.now()}
 	l := &g.leader
 	if m.Slow {
 		l.slow.addComplaint(c)
 		return
 	}
-	l.complaints = slices.DeleteFunc(l.complaints, func(o complaint) bool { return o.link == c.link && o.from == c.from && o.about == c.about })
+	l.complaints = slices.DeleteFunc(l.complaints, func(o meta.Complaint) bool { return o.Link == c.Link && o.From == c.From && o.About == c.About })
 	if len(l.complaints) < maxComplaints {
 		l.complaints = append(l.complaints, c)
 	}
@@ -68,16 +69,16 @@ func (g *Group) tickLeader() {
 			delete(l.rounds, n)
 		}
 	}
-	l.complaints = slices.DeleteFunc(l.complaints, func(c complaint) bool { return now-c.at > g.cfg.Times.Complain*3/2 })
+	l.complaints = slices.DeleteFunc(l.complaints, func(c meta.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
 	g.tickSlow()
-	if l.busy || g.view.term != l.term {
+	if l.busy || g.view.Term() != l.term {
 		return // an earlier leader's word is still to be applied
 	}
 	if cmd := g.endHold(); cmd != nil {
 		g.command(cmd)
 		return
 	}
-	if cmd := g.situation().next(); cmd != nil {
+	if cmd := l.controller.Next(g.situation()); cmd != nil {
 		g.command(cmd)
 		return
 	}
@@ -93,7 +94,7 @@ func (g *Group) tickLeader() {
 
 // endHold gives up the oldest hold if it takes too long: hosts wait for it.
 func (g *Group) endHold() *metapb.Command {
-	holds, l := g.view.holds, &g.leader
+	holds, l := g.view.Holds(), &g.leader
 	if len(holds) == 0 {
 		return nil
 	}
@@ -103,7 +104,7 @@ func (g *Group) endHold() *metapb.Command {
 	if g.now()-l.holdingSince < g.cfg.Times.Admission {
 		return nil
 	}
-	return Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
+	return meta.Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
 }
 
 // command proposes the controller's command. The controller does nothing more until
@@ -111,7 +112,7 @@ func (g *Group) endHold() *metapb.Command {
 func (g *Group) command(cmd *metapb.Command) {
 	term := g.leader.term
 	g.leader.busy = true
-	g.propose(cmd, func(_ *State, err error) {
+	g.propose(cmd, func(_ *meta.State, err error) {
 		g.enter(func() {
 			if g.leader.term == term {
 				g.leader.busy = false
@@ -125,18 +126,19 @@ func (g *Group) command(cmd *metapb.Command) {
 	})
 }
 
-func (g *Group) situation() *situation {
+func (g *Group) situation() meta.Situation {
 	l := &g.leader
-	return &situation{state: g.view, now: g.now(), leaseExpired: g.leaseExpired, live: g.live, rests: g.rests, missed: g.missed, complaints: l.complaints, stable: g.stableSince,
-		command: g.cfg.Times.Command, unixMs: g.unixMs(), wants: g.wants,
-		held:    func(id placement.NodeID) uint64 { return l.held[id] },
-		settled: g.now()-g.begun >= g.view.goneAfter()}
+	return meta.Situation{
+		State: g.view, Now: g.now(), Uptime: g.now() - g.begun, UnixMs: g.unixMs(), CommandTimeout: g.cfg.Times.Command,
+		Complaints: l.complaints, Live: g.live, LeaseExpired: g.leaseExpired, Missed: g.missed, Rests: g.rests,
+		StableSince: g.stableSince, Held: func(id placement.NodeID) uint64 { return l.held[id] },
+	}
 }
 
 // missed reports whether a server is overdue: it surely holds no lease, and its process
 // has had the time to ask for one.
 func (g *Group) missed(id placement.NodeID) bool {
-	srv := g.view.nodes[id]
+	srv := g.view.Node(id)
 	if srv == nil || srv.Incarnation == 0 {
 		return false
 	}
@@ -184,7 +186,7 @@ type Status struct {
 	Term         uint64
 	Applied      uint64 // index
 	Quorum       bool   // this server has heard of a leader within the last election time
-	Conf         Conf
+	Conf         meta.Conf
 	Leases       []LeaseStatus // on the leader only: by server
 	Err          error
 	Writing      time.Duration // for how long the oldest write of the log has been on its way to the disk; 0: none is
@@ -203,7 +205,7 @@ func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
-	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.index, Conf: g.view.conf, Err: g.failed, Writing: g.writing()}
+	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writing()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
 		for _, srv := range g.view.Nodes() {

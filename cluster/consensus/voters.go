@@ -1,19 +1,24 @@
-package meta
+package consensus
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
-	"petal/placement"
-
 	"go.etcd.io/raft/v3/raftpb"
+
+	"petal/cluster/meta"
+	"petal/placement"
 )
 
 // electorate is what the choice of voters depends on.
 type electorate struct {
-	state *State
-	self  placement.NodeID // leads
+	state interface { // *meta.State
+		Conf() meta.Conf
+		Node(placement.NodeID) *meta.Node
+		Nodes() []*meta.Node
+	}
+	self placement.NodeID // leads
 	// live: it has a lease. ready: its log is nearly complete. silent: for how
 	// long it has had none.
 	live, ready func(placement.NodeID) bool
@@ -38,7 +43,7 @@ func votersFor(n int) int {
 // change in one step (joint consensus), so that their number is odd before and
 // after.
 func (e *electorate) change() *raftpb.ConfChangeV2 {
-	conf := &e.state.conf
+	conf := e.state.Conf()
 	if conf.Joint() {
 		return nil // raft completes it by itself
 	}
@@ -49,7 +54,7 @@ func (e *electorate) change() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, id := range out {
 		kind := raftpb.ConfChangeAddLearnerNode
-		if srv := e.state.nodes[id]; srv == nil || srv.Leaving {
+		if srv := e.state.Node(id); srv == nil || srv.Leaving {
 			kind = raftpb.ConfChangeRemoveNode
 		}
 		all = append(all, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))})
@@ -76,10 +81,10 @@ func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
 func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, srv := range e.state.Nodes() {
-		switch known := e.state.conf.Has(srv.ID); {
+		switch known := e.state.Conf().Has(srv.ID); {
 		case !known && !srv.Leaving:
 			all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(srv.ID))})
-		case known && srv.Leaving && e.state.conf.Learner(srv.ID):
+		case known && srv.Leaving && e.state.Conf().Learner(srv.ID):
 			all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(srv.ID))})
 		}
 	}
@@ -128,7 +133,7 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 // incumbents splits the voters into those that stay, and those that leave or have been
 // silent for too long.
 func (e *electorate) incumbents() (keep, lost []placement.NodeID) {
-	for _, id := range e.state.conf.Voters {
+	for _, id := range e.state.Conf().Voters {
 		if e.leaving(id) || id != e.self && e.silent(id) >= e.replace {
 			lost = append(lost, id)
 			continue
@@ -139,13 +144,13 @@ func (e *electorate) incumbents() (keep, lost []placement.NodeID) {
 }
 
 func (e *electorate) leaving(id placement.NodeID) bool {
-	srv := e.state.nodes[id]
+	srv := e.state.Node(id)
 	return srv == nil || srv.Leaving
 }
 
 func (e *electorate) staying() int {
 	n := 0
-	for _, srv := range e.state.nodes {
+	for _, srv := range e.state.Nodes() {
 		if !srv.Leaving {
 			n++
 		}
@@ -156,7 +161,7 @@ func (e *electorate) staying() int {
 // candidates are learners that are alive and have the log.
 func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
 	var out []placement.NodeID
-	for _, id := range e.state.conf.Learners {
+	for _, id := range e.state.Conf().Learners {
 		if !e.leaving(id) && e.live(id) && e.ready(id) && !slices.Contains(voters, id) {
 			out = append(out, id)
 		}
@@ -169,7 +174,7 @@ func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
 // lowest number.
 func (e *electorate) best(candidates, voters []placement.NodeID) placement.NodeID {
 	return slices.MinFunc(candidates, func(a, b placement.NodeID) int {
-		return cmp.Or(cmp.Compare(e.inSite(a, voters), e.inSite(b, voters)), cmp.Compare(e.state.nodes[b].Kind, e.state.nodes[a].Kind), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(e.inSite(a, voters), e.inSite(b, voters)), cmp.Compare(e.state.Node(b).Kind, e.state.Node(a).Kind), cmp.Compare(a, b))
 	})
 }
 
@@ -194,7 +199,7 @@ func boolInt(b bool) int {
 func (e *electorate) inSite(id placement.NodeID, voters []placement.NodeID) int {
 	n := 0
 	for _, v := range voters {
-		if srv := e.state.nodes[v]; v != id && srv != nil && srv.Site == e.state.nodes[id].Site {
+		if srv := e.state.Node(v); v != id && srv != nil && srv.Site == e.state.Node(id).Site {
 			n++
 		}
 	}

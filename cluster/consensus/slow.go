@@ -1,9 +1,10 @@
-package meta
+package consensus
 
 import (
 	"slices"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -19,7 +20,7 @@ import (
 // because then the load is the reason. All its links have another member that is alive,
 // in sync and complete. And no server has had to rest lately.
 type slowness struct {
-	complaints []complaint
+	complaints []meta.Complaint
 	warned     placement.NodeID // it is to rest at next
 	resting    placement.NodeID
 	until      time.Duration
@@ -36,8 +37,8 @@ type outOf struct {
 
 // addComplaint stores a complaint, and replaces an older one by the same server about
 // the same server.
-func (s *slowness) addComplaint(c complaint) {
-	s.complaints = slices.DeleteFunc(s.complaints, func(o complaint) bool { return o.by == c.by && o.on == c.on })
+func (s *slowness) addComplaint(c meta.Complaint) {
+	s.complaints = slices.DeleteFunc(s.complaints, func(o meta.Complaint) bool { return o.By == c.By && o.On == c.On })
 	if len(s.complaints) < maxComplaints {
 		s.complaints = append(s.complaints, c)
 	}
@@ -48,7 +49,7 @@ func (s *slowness) addComplaint(c complaint) {
 func (s *slowness) slowNode() placement.NodeID {
 	voices := 0
 	for _, c := range s.complaints {
-		if c.on != s.complaints[0].on {
+		if c.On != s.complaints[0].On {
 			return 0
 		}
 		voices++ // addComplaint keeps one of each
@@ -56,12 +57,12 @@ func (s *slowness) slowNode() placement.NodeID {
 	if voices < 2 {
 		return 0
 	}
-	return s.complaints[0].on
+	return s.complaints[0].On
 }
 
 // isCalledSlow reports whether one server calls another slow.
 func (s *slowness) isCalledSlow(by, on placement.NodeID) bool {
-	return slices.ContainsFunc(s.complaints, func(c complaint) bool { return c.by == by && c.on == on })
+	return slices.ContainsFunc(s.complaints, func(c meta.Complaint) bool { return c.By == by && c.On == on })
 }
 
 // complainForSilentHeads adds complaints that the heads of links can't make. A disk
@@ -85,7 +86,7 @@ func (g *Group) complainForSilentHeads() {
 			}
 			out[key] = since
 			if head := l.Nodes[l.Head]; now-since >= slowWindow*g.cfg.Times.Complain && g.live(head) && s.isCalledSlow(srv, srv) {
-				s.addComplaint(complaint{link: id, ver: l.Ver, from: l.Head, about: m, by: head, on: srv, at: now})
+				s.addComplaint(meta.Complaint{Link: id, Ver: l.Ver, From: l.Head, About: m, By: head, On: srv, At: now})
 			}
 		}
 	}
@@ -114,7 +115,7 @@ func (g *Group) RestsSoon() bool { return g.restsSoon.Load() }
 // done, and waits.
 func (g *Group) tickSlow() {
 	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
-	s.complaints = slices.DeleteFunc(s.complaints, func(c complaint) bool { return now-c.at > slowWindow*t.Complain })
+	s.complaints = slices.DeleteFunc(s.complaints, func(c meta.Complaint) bool { return now-c.At > slowWindow*t.Complain })
 	if s.next == 0 {
 		s.next = g.leader.elected + 2*t.Replace
 	}
@@ -123,7 +124,7 @@ func (g *Group) tickSlow() {
 	case now < s.next:
 	case s.warned != 0:
 		g.beginRest()
-	case id == 0 || !g.redundant(id):
+	case id == 0 || !g.view.Redundant(id, g.live):
 	case id == g.cfg.Self:
 		g.handOver() // a leader cannot withhold its own lease; the next leader can
 	default:
@@ -136,7 +137,7 @@ func (g *Group) tickSlow() {
 func (g *Group) beginRest() {
 	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
 	id := s.warned
-	if s.warned = 0; !g.redundant(id) || slices.ContainsFunc(s.complaints, func(c complaint) bool { return c.on != id }) {
+	if s.warned = 0; !g.view.Redundant(id, g.live) || slices.ContainsFunc(s.complaints, func(c meta.Complaint) bool { return c.On != id }) {
 		return
 	}
 	if s.times == nil {
@@ -146,22 +147,4 @@ func (g *Group) beginRest() {
 	s.times[id]++
 	s.resting, s.until, s.next, s.complaints = id, now+rest, now+rest+2*t.Replace, nil
 	g.cfg.Log.Warn("a node is far slower than the others: it gets no lease for a while", "server", id, "for", rest)
-}
-
-// redundant reports whether all data of a server is complete on others that live.
-func (g *Group) redundant(id placement.NodeID) bool {
-	if !g.live(id) {
-		return false
-	}
-	for _, l := range g.view.LinksOf(id) {
-		info, other := g.view.LinkInfo(l), false
-		for m, srv := range info.Members() {
-			other = other || srv != id && info.InSync.Has(m) && !info.Filling.Has(m) && g.live(srv)
-		}
-		if !other {
-			return false
-		}
-	}
-	others := func(srv placement.NodeID) bool { return srv != id && g.live(srv) }
-	return !slices.ContainsFunc(g.view.PlacesOf(id), func(l placement.LinkID) bool { return g.view.margin(l, others) < 0 })
 }

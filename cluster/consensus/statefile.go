@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"encoding/binary"
@@ -8,9 +8,7 @@ import (
 	"io/fs"
 	"path"
 
-	"google.golang.org/protobuf/proto"
-
-	"petal/cluster/meta/metapb"
+	"petal/cluster/meta"
 	"petal/journal/vfs"
 )
 
@@ -40,15 +38,9 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Errors of opening.
-var (
-	ErrRotten = errors.New("meta: the stored state is damaged")
-	ErrNewer  = errors.New("meta: the stored state was written by a newer release")
-)
-
 // writeStateFile replaces the state file. The state is durable on return.
-func writeStateFile(fsys vfs.FS, dir string, s *State, format uint32) error {
-	msg, err := s.marshal()
+func writeStateFile(fsys vfs.FS, dir string, s *meta.State, format uint32) error {
+	msg, err := s.Marshal()
 	if err != nil {
 		return err
 	}
@@ -59,28 +51,6 @@ func writeStateFile(fsys vfs.FS, dir string, s *State, format uint32) error {
 	buf = append(buf, msg...)
 	binary.LittleEndian.PutUint32(buf[12:], crc32.Checksum(buf[16:], castagnoli))
 	return replaceStateFile(fsys, dir, buf)
-}
-
-// marshal returns the Snapshot message: equal states give equal bytes.
-func (s *State) marshal() ([]byte, error) {
-	return proto.MarshalOptions{Deterministic: true}.Marshal(&metapb.Snapshot{Format: stateFileFormat, Term: s.term, Index: s.index, State: s.encode()})
-}
-
-// unmarshal is the inverse of marshal.
-func unmarshal(b []byte) (*State, error) {
-	var msg metapb.Snapshot
-	if err := proto.Unmarshal(b, &msg); err != nil {
-		return nil, fmt.Errorf("%w: %v", ErrRotten, err)
-	}
-	if msg.State == nil {
-		return nil, fmt.Errorf("%w: snapshot without a state", ErrRotten)
-	}
-	s, err := decode(msg.State)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %v", ErrRotten, err)
-	}
-	s.term, s.index = msg.Term, msg.Index
-	return s, nil
 }
 
 // replaceStateFile does the steps 1 to 4 above.
@@ -111,7 +81,7 @@ func replaceStateFile(fsys vfs.FS, dir string, data []byte) error {
 
 // readStateFile returns the stored state and the file's format, or the zero State and 0 if
 // there is none.
-func readStateFile(fsys vfs.FS, dir string) (_ *State, format uint32, err error) {
+func readStateFile(fsys vfs.FS, dir string) (_ *meta.State, format uint32, err error) {
 	name := path.Join(dir, stateFileName)
 	defer func() {
 		if err != nil {
@@ -120,7 +90,7 @@ func readStateFile(fsys vfs.FS, dir string) (_ *State, format uint32, err error)
 	}()
 	f, err := fsys.Open(name, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return (&State{}).clone(), 0, nil
+		return &meta.State{}, 0, nil
 	}
 	if err != nil {
 		return nil, 0, err
@@ -131,7 +101,7 @@ func readStateFile(fsys vfs.FS, dir string) (_ *State, format uint32, err error)
 		return nil, 0, err
 	}
 	if size < stateFileHeader || size > maxStateBytes {
-		return nil, 0, fmt.Errorf("%w: snapshot of %d bytes", ErrRotten, size)
+		return nil, 0, fmt.Errorf("%w: snapshot of %d bytes", meta.ErrCorrupt, size)
 	}
 	buf := make([]byte, size)
 	if _, err := f.ReadAt(buf, 0); err != nil {
@@ -141,21 +111,21 @@ func readStateFile(fsys vfs.FS, dir string) (_ *State, format uint32, err error)
 	return s, binary.LittleEndian.Uint32(buf[8:]), err
 }
 
-func parseStateFile(buf []byte) (*State, error) {
+func parseStateFile(buf []byte) (*meta.State, error) {
 	if len(buf) < stateFileHeader || string(buf[:8]) != stateFileMagic {
-		return nil, fmt.Errorf("%w: not a snapshot", ErrRotten)
+		return nil, fmt.Errorf("%w: not a snapshot", meta.ErrCorrupt)
 	}
 	switch v := binary.LittleEndian.Uint32(buf[8:]); {
-	case v > Release:
-		return nil, fmt.Errorf("%w: snapshot format %d, this one knows %d", ErrNewer, v, Release)
+	case v > meta.Release:
+		return nil, fmt.Errorf("%w: snapshot format %d, this one knows %d", meta.ErrNewer, v, meta.Release)
 	case v < stateFileFormat:
-		return nil, fmt.Errorf("%w: snapshot format %d, which no release has written", ErrRotten, v)
+		return nil, fmt.Errorf("%w: snapshot format %d, which no release has written", meta.ErrCorrupt, v)
 	}
 	if n := binary.LittleEndian.Uint64(buf[16:]); n != uint64(len(buf)-stateFileHeader) {
-		return nil, fmt.Errorf("%w: snapshot says %d bytes, has %d", ErrRotten, n, len(buf)-stateFileHeader)
+		return nil, fmt.Errorf("%w: snapshot says %d bytes, has %d", meta.ErrCorrupt, n, len(buf)-stateFileHeader)
 	}
 	if crc32.Checksum(buf[16:], castagnoli) != binary.LittleEndian.Uint32(buf[12:]) {
-		return nil, fmt.Errorf("%w: checksum of the snapshot", ErrRotten)
+		return nil, fmt.Errorf("%w: checksum of the snapshot", meta.ErrCorrupt)
 	}
-	return unmarshal(buf[stateFileHeader:])
+	return meta.Unmarshal(buf[stateFileHeader:])
 }

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal"
 )
@@ -24,7 +25,7 @@ func (damaged) Hint() string {
 
 // explain gives an error of load its hint.
 func explain(err error) error {
-	if errors.Is(err, ErrRotten) || errors.Is(err, journal.ErrGone) || errors.Is(err, journal.ErrUnreadable) {
+	if errors.Is(err, meta.ErrCorrupt) || errors.Is(err, journal.ErrGone) || errors.Is(err, journal.ErrUnreadable) {
 		return damaged{err}
 	}
 	return err

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -29,11 +30,11 @@ func (w *world) lose(ids ...placement.NodeID) {
 }
 
 // recoverFrom goes on from a server, whose process is ended for it and begun again.
-func (w *world) recoverFrom(id placement.NodeID, keep ...placement.NodeID) *State {
+func (w *world) recoverFrom(id placement.NodeID, keep ...placement.NodeID) *meta.State {
 	w.t.Helper()
 	w.crash(id)
 	v := w.survivor(id)
-	s, err := v.Recover(Recovery{Keep: keep, Who: "test", Now: time.Unix(1_800_000_100, 0)})
+	s, err := v.Recover(meta.Recovery{Keep: keep, Who: "test", Now: time.Unix(1_800_000_100, 0)})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -52,7 +53,7 @@ func TestRecoverMajorityLost(t *testing.T) {
 	before := w.must(1, disk("a", 1))
 	w.run(time.Second)
 	w.lose(1, 2, 3)
-	if _, err := w.propose(4, disk("b", 2)); !errors.Is(err, ErrNoQuorum) {
+	if _, err := w.propose(4, disk("b", 2)); !errors.Is(err, meta.ErrNoQuorum) {
 		t.Fatalf("without a majority: %v", err)
 	}
 	s := w.recoverFrom(4, 5)
@@ -79,7 +80,9 @@ func TestRecoverMajorityLost(t *testing.T) {
 	w.must(5, disk("b", 2))
 	w.run(time.Second)
 	w.sameState()
-	if !slices.ContainsFunc(w.state().Events(), func(e *Event) bool { return e.Kind == "loss" && strings.Contains(e.Text, "lost for good: n1, n2, n3") }) {
+	if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool {
+		return e.Kind == "loss" && strings.Contains(e.Text, "lost for good: n1, n2, n3")
+	}) {
 		t.Error("it is not written down")
 	}
 }
@@ -129,23 +132,7 @@ func TestRecoverFromTheOlder(t *testing.T) {
 	w.begin(4)
 	w.isolate(4, false)
 	w.until(30*time.Second, "the one that knows more refuses", func() bool { return w.hosts[5].group.Err() != nil })
-	if err := w.hosts[5].group.Err(); !errors.Is(err, ErrOld) || !strings.Contains(HintOf(err), "petal cluster recover") {
+	if err := w.hosts[5].group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "petal cluster recover") {
 		t.Error(err)
-	}
-}
-
-// TestConflict: who has applied what the survivor never had is found by term and index,
-// since a leader that was cut off may have more entries than were agreed on without it.
-func TestConflict(t *testing.T) {
-	survivor := &State{recovered: []Recovered{{Term: 5, Index: 103}}}
-	for _, c := range []struct {
-		term, index uint64
-		want        bool
-	}{
-		{4, 90, false}, {5, 103, false}, {5, 104, true}, {6, 102, true}, {6, 110, true}, {5 + leapTerm, 103 + leapIndex + 1, false},
-	} {
-		if err := (&State{term: c.term, index: c.index}).conflict(survivor); (err != nil) != c.want {
-			t.Errorf("entry %d of term %d: %v", c.index, c.term, err)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"context"
@@ -11,15 +11,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3"
 )
 
 // Transport carries messages to other servers. Send must not block and must not
@@ -70,13 +70,13 @@ type Config struct {
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
 	// OnReservation is called with each value of a disk's reservations that an entry of the log
 	// brings, in order, before the watchers see it. They get only the last of several states.
-	OnReservation func(disk ID, r Reservation)
+	OnReservation func(disk meta.ID, r meta.Reservation)
 	// OnFail is called once if the group fails for good: its log, or what it was
 	// told by others makes no sense.
 	OnFail func(error)
 	// Witnessed returns the highest index of a cluster's state that this server's bricks have seen.
-	// OpenGroup refuses, with ErrOld, an only voter whose log ends before it. nil: none.
-	Witnessed func(cluster ID) uint64
+	// Open refuses, with ErrOld, an only voter whose log ends before it. nil: none.
+	Witnessed func(cluster meta.ID) uint64
 	Log       *slog.Logger
 
 	segment, capacity int64 // of the log, for tests
@@ -97,7 +97,7 @@ type Group struct {
 	lock  io.Closer
 	log   *journal.Journal
 
-	state atomic.Pointer[State]
+	state atomic.Pointer[meta.State]
 	lease atomic.Pointer[leaseView] // as watchers know it
 
 	restsSoon atomic.Bool
@@ -105,14 +105,14 @@ type Group struct {
 	mu           sync.Mutex
 	rn           *raft.RawNode
 	storage      *storage
-	view         *State // what is applied; state follows when the watchers have seen it
+	view         *meta.State // what is applied; state follows when the watchers have seen it
 	failed       error
 	closed       bool
 	out          []func() // to call in order, without mu
 	draining     bool
-	watchers     []func(*State)
-	lastNotified *State   // the last view that was given to the watchers
-	answers      []func() // to proposers, once the watchers have seen the view
+	watchers     []func(*meta.State)
+	lastNotified *meta.State // the last view that was given to the watchers
+	answers      []func()    // to proposers, once the watchers have seen the view
 	timer        times.Timer
 
 	wal         wal
@@ -128,12 +128,12 @@ type Group struct {
 	stateSendID uint64
 }
 
-// OpenGroup opens the group in a directory, or makes it there if the directory is
+// Open opens the group in a directory, or makes it there if the directory is
 // empty: then it takes part in nothing until Bootstrap, or until a leader that
 // knows of it sends it the state. What one node alone wrote before there were
 // clusters becomes a cluster of one voter. Damage is an error (ErrRotten), never
 // a smaller state.
-func OpenGroup(cfg Config) (*Group, error) {
+func Open(cfg Config) (*Group, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
@@ -184,18 +184,17 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	switch {
 	case g.failed != nil:
 		return g.failed
-	case g.view.clusterID != (ID{}) || g.view.index != 0:
-		return refuse(ErrExists, "cluster", "this node is a member of one", "")
+	case g.view.ClusterID() != (meta.ID{}) || g.view.Index() != 0:
+		return refuse(meta.ErrExists, "cluster", "this node is a member of one", "")
 	case g.cfg.Self != 1:
 		return fmt.Errorf("meta: node %d can't begin a cluster", g.cfg.Self)
 	}
-	cmd := &metapb.Command{Kind: &metapb.Command_Init{Init: c}, UnixMs: g.unixMs()}
-	s, err := apply(g.view, cmd)
+	cmd := meta.Command(c)
+	cmd.UnixMs = g.unixMs()
+	s, err := meta.FirstState(cmd)
 	if err != nil {
 		return err
 	}
-	s.conf = Conf{Voters: []placement.NodeID{1}}
-	s.term, s.index = 1, 1
 	g.wal.format = g.formatWith(s, nil)
 	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
 		return g.fail(fmt.Errorf("meta: snapshot: %w", err))
@@ -208,11 +207,11 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 }
 
 // State returns the applied state that all watchers have seen. It does not block.
-func (g *Group) State() *State { return g.state.Load() }
+func (g *Group) State() *meta.State { return g.state.Load() }
 
 // Watch registers f to be called after the state has changed, with the newest
 // one: changes that came together are told together.
-func (g *Group) Watch(f func(*State)) {
+func (g *Group) Watch(f func(*meta.State)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.watchers = append(g.watchers, f)
@@ -223,29 +222,29 @@ func (g *Group) Watch(f func(*State)) {
 // one. An *Error says that it was refused and changed nothing, ErrNoQuorum among
 // them, which comes after at most Times.Lease and leaves it open whether the command
 // will still take effect. cmd must not be changed afterwards. Its events name the caller of ctx.
-func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*State, error) {
-	if caller := CallerOf(ctx); caller != "" {
+func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
+	if caller := meta.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
 	}
-	return await(ctx, func(done func(*State, error)) { g.ProposeAsync(cmd, done) })
+	return await(ctx, func(done func(*meta.State, error)) { g.ProposeAsync(cmd, done) })
 }
 
 // ReadIndex returns a state that is at least as new as anything that was
 // agreed on, by anybody, before the call.
-func (g *Group) ReadIndex(ctx context.Context) (*State, error) {
+func (g *Group) ReadIndex(ctx context.Context) (*meta.State, error) {
 	return await(ctx, g.ReadIndexAsync)
 }
 
-func await(ctx context.Context, begin func(done func(*State, error))) (*State, error) {
+func await(ctx context.Context, begin func(done func(*meta.State, error))) (*meta.State, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	type result struct {
-		s   *State
+		s   *meta.State
 		err error
 	}
 	c := make(chan result, 1)
-	begin(func(s *State, err error) { c <- result{s, err} })
+	begin(func(s *meta.State, err error) { c <- result{s, err} })
 	select {
 	case r := <-c:
 		return r.s, r.err
@@ -410,8 +409,24 @@ func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	case *metapb.Message_Forgot:
 		g.receiveForgot(from, k.Forgot)
 	case *metapb.Message_Death:
-		if g.view.nodes[from] != nil {
+		if g.view.Node(from) != nil {
 			g.receiveDeath(k.Death)
 		}
 	}
+}
+
+func refuse(k meta.Kind, thing, why, advice string) error {
+	return &meta.Error{Kind: k, Thing: thing, Why: why, Advice: advice}
+}
+
+func linkID(gmap, position uint32) placement.LinkID {
+	return placement.LinkID{GMap: gmap, Position: position}
+}
+
+// convert converts node numbers between the types of petal, raft and protobuf.
+func convert[To, From ~uint32 | ~uint64](ids []From) (out []To) {
+	for _, id := range ids {
+		out = append(out, To(id))
+	}
+	return out
 }

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal/vfs"
@@ -110,7 +111,7 @@ func (r *realGroups) open(id placement.NodeID) *Group {
 			f()
 		}
 	})
-	g, err := OpenGroup(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: id, Clock: r.clock, Times: times.Default(), Transport: port{r.wires, id, r.of},
+	g, err := Open(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: id, Clock: r.clock, Times: times.Default(), Transport: port{r.wires, id, r.of},
 		Rand: rand.New(rand.NewPCG(uint64(id), 1)), Wall: time.Now, Background: func(f func()) { go f() },
 		OnLease: func(until time.Duration, _ uint64) {
 			select {
@@ -133,7 +134,7 @@ func (r *realGroups) ready(id placement.NodeID) *Group {
 	g := r.of(id)
 	ready := make(chan struct{})
 	var once sync.Once
-	look := func(s *State) {
+	look := func(s *meta.State) {
 		if s.Disk("a") != nil {
 			once.Do(func() { close(ready) })
 		}
@@ -202,8 +203,8 @@ func groupsForReal(t *testing.T) {
 	defer cancel()
 	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.NodeID]chan func(){}}, groups: map[placement.NodeID]*Group{}, leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
-	id := ID{1}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: Release}); err != nil {
+	id := meta.ID{1}
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for n := placement.NodeID(2); n <= 3; n++ {

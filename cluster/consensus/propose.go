@@ -1,18 +1,19 @@
-package meta
+package consensus
 
 import (
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"go.etcd.io/raft/v3"
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3"
 )
 
 // proposals are those of this server that have no answer yet. They are sent to
@@ -26,25 +27,22 @@ type proposals struct {
 type proposal struct {
 	number   uint64
 	cmd      *metapb.Command
-	done     func(*State, error)
+	done     func(*meta.State, error)
 	deadline time.Duration
 	resend   time.Duration    // no sooner than that, unless the leader changes
 	leader   placement.NodeID // that has it
 	term     uint64
 }
 
-// maxProposals bounds what a server proposes at a time.
-const maxProposals = 4096
-
 // ProposeAsync is Propose; done is called once, as a callback of the group.
-func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*State, error)) {
+func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
 	g.mu.Lock()
 	defer g.runAndUnlock()
 	g.propose(cmd, done)
 }
 
-func (g *Group) propose(cmd *metapb.Command, done func(*State, error)) {
-	if cmd.Caller != "" && !g.view.Supports(Callers) {
+func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
+	if cmd.Caller != "" && !g.view.Supports(meta.Callers) {
 		cmd.Caller = ""
 	}
 	if err := g.proposable(cmd); err != nil {
@@ -73,8 +71,8 @@ func (g *Group) patience() time.Duration {
 // proposeEvent proposes a line for the event log. Without a majority it is only in this
 // server's own log.
 func (g *Group) proposeEvent(kind, text string) {
-	cmd := Command(&metapb.Note{Kind: kind, Server: uint32(g.cfg.Self), Text: text})
-	g.propose(cmd, func(_ *State, err error) {
+	cmd := meta.Command(&metapb.Note{Kind: kind, Server: uint32(g.cfg.Self), Text: text})
+	g.propose(cmd, func(_ *meta.State, err error) {
 		if err != nil {
 			g.cfg.Log.Info("an event was not written down", "event", text, "error", err)
 		}
@@ -85,22 +83,21 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	switch {
 	case g.failed != nil:
 		return g.failed
-	case g.view.clusterID == (ID{}):
-		return refuse(ErrNotYet, "", "this node has not heard yet what its cluster has agreed on", "are most of the cluster's nodes up, and does this one reach them? its log says what it waits for; then try again")
-	case len(g.proposals.waiting) >= maxProposals:
-		return refuse(ErrInUse, "proposals", fmt.Sprintf("%d wait for an answer", len(g.proposals.waiting)), "try again")
+	case g.view.ClusterID() == (meta.ID{}):
+		return refuse(meta.ErrNotYet, "", "this node has not heard yet what its cluster has agreed on", "are most of the cluster's nodes up, and does this one reach them? its log says what it waits for; then try again")
+	case len(g.proposals.waiting) >= meta.MaxProposals:
+		return refuse(meta.ErrInUse, "proposals", fmt.Sprintf("%d wait for an answer", len(g.proposals.waiting)), "try again")
 	case proto.Size(cmd) > maxCommand:
-		return refuse(ErrInvalid, "command", fmt.Sprintf("of %d bytes", proto.Size(cmd)), fmt.Sprintf("at most %d", maxCommand))
+		return refuse(meta.ErrInvalid, "command", fmt.Sprintf("of %d bytes", proto.Size(cmd)), fmt.Sprintf("at most %d", maxCommand))
 	}
 	if _, err := proto.Marshal(cmd); err != nil {
-		return refuse(ErrInvalid, "command", err.Error(), "use text in UTF-8")
+		return refuse(meta.ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
-	_, r := unwrap(cmd)
-	return g.view.checkRelease(r.release) // a leader of an older release would not see what is new in it
+	return g.view.CheckRelease(cmd) // a leader of an older release would not see what is new in it
 }
 
 // maxCommand is the greatest size of a command: it fits a message and a log record.
-const maxCommand = MaxReservation + 64<<10
+const maxCommand = meta.MaxReservation + 64<<10
 
 // marshal returns the entry of a proposal.
 func (g *Group) marshal(p *proposal) []byte {
@@ -132,7 +129,7 @@ func (g *Group) trySend(p *proposal) {
 func (g *Group) offer(data []byte) error {
 	var m metapb.Proposal
 	if err := proto.Unmarshal(data, &m); err != nil || m.Command == nil {
-		return refuse(ErrInvalid, "proposal", "it makes no sense", "")
+		return refuse(meta.ErrInvalid, "proposal", "it makes no sense", "")
 	}
 	changed, err := g.checkProposal(&m)
 	if err != nil {
@@ -155,11 +152,11 @@ func (g *Group) offer(data []byte) error {
 
 func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	var p metapb.Proposal
-	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.nodes[from] == nil {
+	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.Node(from) == nil {
 		return // a removed server may not propose
 	}
 	err := g.offer(m.Proposal)
-	var e *Error
+	var e *meta.Error
 	if errors.As(err, &e) {
 		g.send(from, &metapb.Message{Kind: &metapb.Message_Refused{Refused: &metapb.Refused{Session: p.Session, Number: p.Number,
 			Kind: string(e.Kind), Thing: e.Thing, Why: e.Why, Advice: e.Advice}}})
@@ -168,12 +165,12 @@ func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 
 func (g *Group) receiveRefused(m *metapb.Refused) {
 	if m.Session == g.wal.session {
-		g.answer(m.Number, nil, &Error{Kind: Kind(m.Kind), Thing: m.Thing, Why: m.Why, Advice: m.Advice})
+		g.answer(m.Number, nil, &meta.Error{Kind: meta.Kind(m.Kind), Thing: m.Thing, Why: m.Why, Advice: m.Advice})
 	}
 }
 
 // answer ends the wait of a proposal.
-func (g *Group) answer(number uint64, s *State, err error) {
+func (g *Group) answer(number uint64, s *meta.State, err error) {
 	i := slices.IndexFunc(g.proposals.waiting, func(p *proposal) bool { return p.number == number })
 	if i < 0 {
 		return
@@ -181,7 +178,7 @@ func (g *Group) answer(number uint64, s *State, err error) {
 	p := g.proposals.waiting[i]
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
-	case errors.Is(err, errAgain): // the first time was in a snapshot that this server got
+	case errors.Is(err, meta.ErrDuplicate): // the first time was in a snapshot that this server got
 		s, err = nil, g.unknown(p)
 	case err != nil:
 		s = nil
@@ -191,15 +188,15 @@ func (g *Group) answer(number uint64, s *State, err error) {
 
 // unknown is the error for a proposal whose outcome can't be found out.
 func (g *Group) unknown(*proposal) error {
-	return refuse(ErrNoQuorum, "command", "it was decided while this node was cut off, and the outcome is no longer known", "check whether the change has been made")
+	return refuse(meta.ErrNoQuorum, "command", "it was decided while this node was cut off, and the outcome is no longer known", "check whether the change has been made")
 }
 
 // proposalsAfterState answers the proposals that a state from the leader has decided.
 func (g *Group) proposalsAfterState() {
-	seen := g.view.sessions[g.cfg.Self]
+	seen := g.view.Session(g.cfg.Self)
 	for _, p := range slices.Clone(g.proposals.waiting) {
-		if seen.session == g.wal.session && seen.has(p.number) {
-			g.answer(p.number, nil, errAgain)
+		if seen.ID == g.wal.session && seen.Has(p.number) {
+			g.answer(p.number, nil, meta.ErrDuplicate)
 		}
 	}
 }
@@ -229,8 +226,8 @@ func (g *Group) failProposals(err error) {
 
 // noQuorum says why nothing can be agreed upon now.
 func (g *Group) noQuorum() error {
-	if took := g.writing(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.conf.Voters) == 1 {
-		return refuse(ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("the cluster log has been waiting for this node's disk for %v", took.Round(time.Millisecond)),
+	if took := g.writing(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
+		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("the cluster log has been waiting for this node's disk for %v", took.Round(time.Millisecond)),
 			"see what else uses the disk of the node's directory, and the kernel's log; the command may still take effect")
 	}
 	why := "it knows of no leader"
@@ -241,44 +238,11 @@ func (g *Group) noQuorum() error {
 		}
 	}
 	var names []string
-	for _, id := range g.view.conf.Voters {
+	for _, id := range g.view.Conf().Voters {
 		names = append(names, g.view.NameOf(id))
 	}
-	return refuse(ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("%s; most of the voters %s must be up and in touch", why, someOf(names)),
+	return refuse(meta.ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("%s; most of the voters %s must be up and in touch", why, strings.Join(names, ", ")),
 		"see `petal cluster status` there; the command may still take effect")
-}
-
-// take says whether a proposal is new, and the memory with it.
-func (s session) take(p *metapb.Proposal) (session, bool) {
-	if p.Session < s.session || p.Session == s.session && s.has(p.Number) {
-		return s, false
-	}
-	n := session{session: p.Session, floor: p.Floor}
-	if p.Session == s.session {
-		n.floor = max(s.floor, p.Floor)
-		n.numbers = slices.DeleteFunc(slices.Clone(s.numbers), func(x uint64) bool { return x < n.floor })
-	}
-	if at, had := slices.BinarySearch(n.numbers, p.Number); !had && p.Number >= n.floor {
-		n.numbers = slices.Insert(n.numbers, at, p.Number)
-	}
-	if over := len(n.numbers) - maxProposals; over > 0 { // no group sends that
-		n.numbers = n.numbers[over:]
-		n.floor = n.numbers[0]
-	}
-	return n, true
-}
-
-// highest is the greatest number that was applied.
-func (s session) highest() uint64 {
-	if n := len(s.numbers); n > 0 {
-		return s.numbers[n-1]
-	}
-	return max(s.floor, 1) - 1
-}
-
-func (s session) has(number uint64) bool {
-	_, in := slices.BinarySearch(s.numbers, number)
-	return in || number < s.floor
 }
 
 // reads are the calls of ReadIndex that have no answer yet.
@@ -289,14 +253,14 @@ type reads struct {
 
 type read struct {
 	number   uint64
-	done     func(*State, error)
+	done     func(*meta.State, error)
 	deadline time.Duration
 	again    time.Duration
 	index    uint64 // once raft has said so
 }
 
 // ReadIndexAsync is ReadIndex; done is called once.
-func (g *Group) ReadIndexAsync(done func(*State, error)) {
+func (g *Group) ReadIndexAsync(done func(*meta.State, error)) {
 	g.mu.Lock()
 	defer g.runAndUnlock()
 	if g.failed != nil {
@@ -337,7 +301,7 @@ func (g *Group) askIndex(r *read) {
 // mind where there is one voter: what it calls committed is what was on its disk.
 func (g *Group) behind() bool {
 	st := g.rn.BasicStatus()
-	return st.RaftState == raft.StateLeader && g.view.term != st.HardState.GetTerm()
+	return st.RaftState == raft.StateLeader && g.view.Term() != st.HardState.GetTerm()
 }
 
 // retryPending sends everything that waits for a leader to the leader that has become
@@ -386,7 +350,7 @@ func (g *Group) readState(rs raft.ReadState) {
 func (g *Group) readsApplied() {
 	s := g.view
 	g.reads.waiting = slices.DeleteFunc(g.reads.waiting, func(r *read) bool {
-		if r.index == 0 || r.index > s.index {
+		if r.index == 0 || r.index > s.Index() {
 			return false
 		}
 		g.answers = append(g.answers, func() { r.done(s, nil) })

@@ -1,8 +1,9 @@
-package meta
+package consensus
 
 import (
 	"testing"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 )
@@ -15,7 +16,7 @@ func TestMark(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := ID{7}
+	id := meta.ID{7}
 	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: 2}); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +33,7 @@ func TestMark(t *testing.T) {
 	var write func()
 	g.cfg.Background = func(f func()) { write = f }
 	upgraded, last := false, g.log.Next()
-	g.ProposeAsync(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: 1, Release: 3}}}, func(_ *State, err error) { upgraded = err == nil })
+	g.ProposeAsync(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: 1, Release: 3}}}, func(_ *meta.State, err error) { upgraded = err == nil })
 	for g.Step() {
 	}
 	if write == nil || upgraded || g.log.Next() != last {

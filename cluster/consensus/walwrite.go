@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"fmt"
@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // persist takes a MsgStorageAppend. They are made durable in order; those that need
@@ -55,10 +55,10 @@ func (g *Group) writeFile(f func() error, done func()) {
 }
 
 // replaceFile has the state file hold s.
-func (g *Group) replaceFile(s *State, done func()) {
+func (g *Group) replaceFile(s *meta.State, done func()) {
 	format := g.wal.format
 	g.writeFile(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {
-		g.wal.fileIndex = s.index
+		g.wal.fileIndex = s.Index()
 		done()
 	})
 }
@@ -66,7 +66,7 @@ func (g *Group) replaceFile(s *State, done func()) {
 // install writes the file of a snapshot that came from the leader, and then its
 // mark.
 func (g *Group) install(m *raftpb.Message) {
-	s, err := unmarshal(m.GetSnapshot().GetData())
+	s, err := meta.Unmarshal(m.GetSnapshot().GetData())
 	if err != nil { // it was looked at when it came
 		g.fail(err)
 		return
@@ -76,7 +76,7 @@ func (g *Group) install(m *raftpb.Message) {
 	g.replaceFile(s, func() {
 		g.wal.records = nil
 		g.wal.held = g.wal.held[1:]
-		g.write(&walWrite{m: m, state: s, trim: s.index}, &metapb.Mark{Term: s.term, Index: s.index, Reset_: true})
+		g.write(&walWrite{m: m, state: s, trim: s.Index()}, &metapb.Mark{Term: s.Term(), Index: s.Index(), Reset_: true})
 		g.persistHeld()
 	})
 }
@@ -186,8 +186,8 @@ func (g *Group) flushed() {
 		w := g.wal.queue[0]
 		g.wal.queue = g.wal.queue[1:]
 		if w.state != nil {
-			if err := g.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: w.state.metadata()}); err != nil {
-				g.fail(fmt.Errorf("meta: snapshot %d: %w", w.state.index, err))
+			if err := g.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata(w.state)}); err != nil {
+				g.fail(fmt.Errorf("meta: snapshot %d: %w", w.state.Index(), err))
 				return
 			}
 			g.adoptState(w.state)
@@ -239,11 +239,11 @@ func (g *Group) keepFrom(index uint64) uint64 {
 func (g *Group) compact() {
 	used, capacity := g.log.Fill()
 	s := g.view
-	if g.cfg.survivor || used < capacity/2 || g.wal.writing || len(g.wal.held) > 0 || s.index <= g.wal.fileIndex {
+	if g.cfg.survivor || used < capacity/2 || g.wal.writing || len(g.wal.held) > 0 || s.Index() <= g.wal.fileIndex {
 		return
 	}
 	g.replaceFile(s, func() {
-		g.write(&walWrite{m: &raftpb.Message{}, trim: s.index}, &metapb.Mark{Term: s.term, Index: s.index})
+		g.write(&walWrite{m: &raftpb.Message{}, trim: s.Index()}, &metapb.Mark{Term: s.Term(), Index: s.Index()})
 		g.persistHeld()
 	})
 }

@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
@@ -91,7 +92,7 @@ func TestSlowServerRests(t *testing.T) {
 			if !c.rests {
 				return
 			}
-			if !slices.ContainsFunc(w.state().Events(), func(e *Event) bool { return strings.Contains(e.Text, "far slower than the others") }) {
+			if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "far slower than the others") }) {
 				t.Error("no event says why")
 			}
 			for range 10 {
@@ -163,7 +164,7 @@ func TestRejoinNeedsALease(t *testing.T) {
 	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	w.open(victim) // a process, which asks for no lease
 	ver := w.state().Link(l).Ver
-	if _, err := w.propose(other, rejoined(l, ver, 1)); !errors.Is(err, ErrNotYet) {
+	if _, err := w.propose(other, rejoined(l, ver, 1)); !errors.Is(err, meta.ErrNotYet) {
 		t.Errorf("without a lease: %v", err)
 	}
 	w.begin(victim)
@@ -200,10 +201,10 @@ func TestSlowAndFencedRests(t *testing.T) {
 			m, _ := w.state().MemberOf(follows, victim)
 			g.enter(func() {
 				g.propose(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Links: []*metapb.LinkChange{{Gmap: follows.GMap, Position: follows.Position,
-					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}}}, func(*State, error) {})
+					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}}}, func(*meta.State, error) {})
 			})
 			rested := func() bool {
-				return slices.ContainsFunc(w.state().Events(), func(e *Event) bool { return strings.Contains(e.Text, "far slower than the others") })
+				return slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "far slower than the others") })
 			}
 			for at := time.Duration(0); at < 2*slowWindow*w.times.Complain; at += time.Second {
 				if c.itself {
@@ -219,5 +220,20 @@ func TestSlowAndFencedRests(t *testing.T) {
 				t.Errorf("it rests: %t", rested())
 			}
 		})
+	}
+}
+
+// A server that is alone waits for nobody but its own disk, and says so when that takes
+// too long.
+func TestAloneOnASlowDisk(t *testing.T) {
+	w := clusterWorld(t, 41, 1)
+	w.hosts[1].slow = time.Minute
+	w.run(10 * time.Millisecond) // a write that had begun is through
+	_, err := w.propose(1, disk("a", 1))
+	if !errors.Is(err, meta.ErrNoQuorum) || !errors.Is(err, meta.ErrSlow) || strings.Contains(err.Error(), "voters") || !strings.Contains(err.Error(), "its own disk is slow") {
+		t.Error(err)
+	}
+	if s := w.hosts[1].group.Status(); s.Writing < time.Second {
+		t.Errorf("the log has been written for %v", s.Writing)
 	}
 }

@@ -1,17 +1,17 @@
-package meta
+package consensus
 
 import (
 	"bytes"
 	"hash/crc32"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"petal/cluster/meta/metapb"
-	"petal/placement"
-
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // Snapshots go to followers in pieces, a few at a time; what got lost is sent
@@ -140,17 +140,17 @@ func (g *Group) takeState(r *stateReceipt) bool {
 		g.cfg.Log.Error("a snapshot arrived damaged", "from", r.from)
 		return false // it is sent again as a whole
 	}
-	s, err := unmarshal(r.data)
-	meta := m.GetSnapshot().GetMetadata()
-	if err != nil || s.index != meta.GetIndex() || s.term != meta.GetTerm() || s.conf.raft().Equivalent(meta.GetConfState()) != nil {
+	s, err := meta.Unmarshal(r.data)
+	md := m.GetSnapshot().GetMetadata()
+	if err != nil || s.Index() != md.GetIndex() || s.Term() != md.GetTerm() || raftConf(s.Conf()).Equivalent(md.GetConfState()) != nil {
 		g.cfg.Log.Error("a snapshot that makes no sense", "from", r.from, "error", err)
 		return false
 	}
-	if old := g.view.clusterID; old != (ID{}) && old != s.clusterID {
+	if old := g.view.ClusterID(); old != (meta.ID{}) && old != s.ClusterID() {
 		g.cfg.Log.Error("a snapshot of another cluster", "from", r.from)
 		return false
 	}
-	if err := g.view.conflict(s); err != nil {
+	if err := g.view.CheckCanFollow(s); err != nil {
 		g.fail(err)
 		return false
 	}

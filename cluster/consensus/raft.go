@@ -1,19 +1,18 @@
-package meta
+package consensus
 
 import (
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"petal/cluster/meta/metapb"
-	"petal/placement"
-
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
 )
 
 // election decides when this server gives up on the leader. Raft's own timers draw from
@@ -51,7 +50,7 @@ func (g *Group) tickRaft() {
 	if since >= g.election.patience {
 		g.armElection()
 		g.election.forgot = true
-		if g.view.conf.Has(g.cfg.Self) && g.mayVote() {
+		if g.view.Conf().Has(g.cfg.Self) && g.mayVote() {
 			g.raft(func() error { return g.rn.Campaign() })
 		}
 	}
@@ -133,7 +132,7 @@ func (g *Group) lastIndex() uint64 {
 			last = max(last, w.m.GetEntries()[n-1].GetIndex())
 		}
 		if w.state != nil {
-			last = max(last, w.state.index)
+			last = max(last, w.state.Index())
 		}
 	}
 	for _, m := range g.wal.held {
@@ -162,8 +161,8 @@ func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 		}
 		return m.GetTerm() > 0
 	case raftpb.MsgSnap:
-		meta := m.GetSnapshot().GetMetadata()
-		return m.GetTerm() > 0 && meta.GetIndex() > 0 && meta.GetTerm() > 0 && meta.GetTerm() <= m.GetTerm() && meta.GetConfState() != nil
+		md := m.GetSnapshot().GetMetadata()
+		return m.GetTerm() > 0 && md.GetIndex() > 0 && md.GetTerm() > 0 && md.GetTerm() <= m.GetTerm() && md.GetConfState() != nil
 	case raftpb.MsgHeartbeat, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
 		return m.GetTerm() > 0
 	case raftpb.MsgReadIndex:
@@ -232,7 +231,7 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 		}()
 	}
 	for _, e := range entries {
-		if g.failed != nil || e.GetIndex() <= g.view.index {
+		if g.failed != nil || e.GetIndex() <= g.view.Index() {
 			continue
 		}
 		switch e.GetType() {
@@ -259,9 +258,9 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 }
 
 // tellReservations calls OnReservation for what has changed since another state.
-func (g *Group) tellReservations(before *State) {
+func (g *Group) tellReservations(before *meta.State) {
 	if f, s := g.cfg.OnReservation, g.view; f != nil {
-		s.ReservationsSince(before, func(disk ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
+		s.ReservationsSince(before, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 
@@ -269,33 +268,15 @@ func (g *Group) tellReservations(before *State) {
 func (g *Group) applyConf(e *raftpb.Entry, cc *raftpb.ConfChangeV2) {
 	g.raft(func() error {
 		cs := g.rn.ApplyConfChange(cc)
-		n := g.view.clone()
-		n.now = n.confTime(cc.GetContext())
-		n.setConf(confOfRaft(cs))
-		n.now = 0
-		n.index, n.term = e.GetIndex(), e.GetTerm()
-		g.view = n
+		g.view = g.view.ApplyConf(e.GetTerm(), e.GetIndex(), confOfRaft(cs), cc.GetContext())
 		return nil
 	})
-}
-
-// confTime is when a leader proposed a change of members: it says so in the
-// context. The second half of a joint change is raft's own and has none; it
-// follows the first at once and takes the time of the last event.
-func (n *State) confTime(context []byte) int64 {
-	switch {
-	case len(context) == 8:
-		return int64(binary.LittleEndian.Uint64(context))
-	case len(n.events) > 0:
-		return toMs(n.events[len(n.events)-1].Time)
-	}
-	return 0
 }
 
 // applyNormal applies a proposal and keeps its outcome for the caller that waits on
 // this server.
 func (g *Group) applyNormal(e *raftpb.Entry) {
-	n, p, outcome := applyEntryTo(g.view, e.GetTerm(), e.GetIndex(), e.GetData())
+	n, p, outcome := g.view.ApplyEntry(e.GetTerm(), e.GetIndex(), e.GetData())
 	g.view = n
 	if p == nil {
 		return
@@ -312,63 +293,13 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	}
 }
 
-// errAgain is the outcome of a proposal that took effect before.
-var errAgain = fmt.Errorf("meta: applied before")
-
-// applyEntryTo returns the state after an entry. Nothing but its arguments
-// decides. p is nil if the entry holds no proposal; err is why it changed
-// nothing but, perhaps, the events.
-func applyEntryTo(s *State, term, index uint64, data []byte) (n *State, p *metapb.Proposal, err error) {
-	keep := func(s *State) *State {
-		c := *s
-		c.term, c.index = term, index
-		return &c
-	}
-	if len(data) == 0 {
-		return keep(s), nil, nil
-	}
-	p = &metapb.Proposal{}
-	if proto.Unmarshal(data, p) != nil || p.Command == nil {
-		return keep(s), nil, nil
-	}
-	seen, fresh := s.sessions[placement.NodeID(p.Origin)].take(p)
-	if !fresh {
-		return keep(s), p, errAgain
-	}
-	n, err = apply(s, p.Command)
-	if err != nil {
-		n = s.clone()
-		n.refused(p.Command, err)
-	}
-	if n.nodes[placement.NodeID(p.Origin)] != nil { // one that has left needs no memory
-		n.sessions[placement.NodeID(p.Origin)] = seen
-	}
-	n.term, n.index = term, index
-	return n, p, err
-}
-
 // adoptState takes the state of a leader's snapshot.
-func (g *Group) adoptState(s *State) {
-	if s.index <= g.view.index {
+func (g *Group) adoptState(s *meta.State) {
+	if s.Index() <= g.view.Index() {
 		return
 	}
 	g.view = s
 	g.proposalsAfterState()
-}
-
-// setConf stores raft's members, and removes the servers that are leaving the cluster.
-func (n *State) setConf(c Conf) {
-	old := n.conf
-	n.conf = c
-	for _, v := range n.Nodes() {
-		switch {
-		case c.Voter(v.ID) && !old.Voter(v.ID):
-			n.event("voter", v.ID, "node %s votes", n.NameOf(v.ID))
-		case !c.Voter(v.ID) && old.Voter(v.ID):
-			n.event("voter", v.ID, "node %s no longer votes", n.NameOf(v.ID))
-		}
-	}
-	n.forget()
 }
 
 // notifyWatchers gives the newest state to the watchers, and after them the answers to

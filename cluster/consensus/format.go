@@ -1,17 +1,17 @@
-package meta
+package consensus
 
 import (
 	"encoding/binary"
 	"path"
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal/vfs"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // An older release ignores what it does not know of the state, and would read disks as
@@ -25,7 +25,7 @@ type upgrades map[placement.NodeID]uint32
 
 // logged takes note of entries that are in the log, or are about to be. One that is replaced
 // later still counts: a mark that comes too early does no harm.
-func (u upgrades) logged(s *State, entries []*raftpb.Entry) {
+func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 	for _, e := range entries {
 		var p metapb.Proposal
 		if e.GetType() != raftpb.EntryNormal || proto.Unmarshal(e.GetData(), &p) != nil {
@@ -40,7 +40,7 @@ func (u upgrades) logged(s *State, entries []*raftpb.Entry) {
 			}
 		case *metapb.Command_Leave:
 			if v := s.NodeByName(k.Leave.Name); v != nil {
-				u.raise(v.ID, Release)
+				u.raise(v.ID, meta.Release)
 			}
 		}
 	}
@@ -50,15 +50,15 @@ func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id]
 
 // formatWith returns the format that the state file needs before entries are logged after
 // the state s.
-func (g *Group) formatWith(s *State, entries []*raftpb.Entry) uint32 {
-	if g.wal.format >= Release || s.index == 0 { // or there is no file yet
+func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
+	if g.wal.format >= meta.Release || s.Index() == 0 { // or there is no file yet
 		return g.wal.format
 	}
 	g.wal.upgrades.logged(s, entries)
-	low := uint32(Release)
-	for id, v := range s.nodes {
+	low := uint32(meta.Release)
+	for _, v := range s.Nodes() {
 		if !v.Leaving {
-			low = min(low, max(v.Release, g.wal.upgrades[id]))
+			low = min(low, max(v.Release, g.wal.upgrades[v.ID]))
 		}
 	}
 	return max(low, g.wal.format, stateFileFormat)
@@ -66,7 +66,7 @@ func (g *Group) formatWith(s *State, entries []*raftpb.Entry) uint32 {
 
 // storedState is the state that new entries follow: the applied one, or that of a leader's
 // snapshot which is not durable yet.
-func (g *Group) storedState() *State {
+func (g *Group) storedState() *meta.State {
 	for _, w := range slices.Backward(g.wal.queue) {
 		if w.state != nil {
 			return w.state

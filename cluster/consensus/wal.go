@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"crypto/sha256"
@@ -9,13 +9,14 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"petal/cluster/meta/metapb"
-	"petal/journal"
-
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/journal"
+	"petal/placement"
 )
 
 // wal is the durable side of raft: a journal of Records, and the state file.
@@ -51,7 +52,7 @@ type walRecord struct {
 // before it are durable.
 type walWrite struct {
 	m       *raftpb.Message
-	state   *State      // of its snapshot, if it has one
+	state   *meta.State // of its snapshot, if it has one
 	lsn     journal.LSN // of its first record
 	trim    uint64      // once it is durable, the log up to this index can go
 	durable bool
@@ -113,7 +114,7 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 	log, rec, err := journal.Open(opt)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, serr := g.cfg.FS.Stat(path.Join(g.cfg.Dir, stateFileName)); serr == nil {
-			return nil, fmt.Errorf("%w: there is a snapshot but no log in %s", ErrRotten, opt.Dir)
+			return nil, fmt.Errorf("%w: there is a snapshot but no log in %s", meta.ErrCorrupt, opt.Dir)
 		} else if !errors.Is(serr, fs.ErrNotExist) {
 			return nil, serr
 		}
@@ -125,19 +126,19 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 	}
 	g.log = log
 	if len(rec.Rotten) > 0 {
-		return nil, fmt.Errorf("%w: log records %v, in %s", ErrRotten, rec.Rotten, strings.Join(rec.Where, ", "))
+		return nil, fmt.Errorf("%w: log records %v, in %s", meta.ErrCorrupt, rec.Rotten, strings.Join(rec.Where, ", "))
 	}
 	return rec, g.cfg.FS.SyncDir(g.cfg.Dir) // the log's own name
 }
 
 // replay builds raft from the snapshot and the log. A process that finds them
 // has a session of its own, durable before it proposes anything.
-func (g *Group) replay(s *State, format uint32, rec *journal.Recovery) error {
-	r := replayed{stored: s, hard: &metapb.Hard{}}
+func (g *Group) replay(s *meta.State, format uint32, rec *journal.Recovery) error {
+	r := replayed{term: s.Term(), index: s.Index(), hard: &metapb.Hard{}}
 	err := g.log.Replay(0, func(e journal.Entry) error {
 		var m metapb.Record
 		if err := proto.Unmarshal(e.Head, &m); err != nil {
-			return fmt.Errorf("%w: log record %d: %v", ErrRotten, e.LSN, err)
+			return fmt.Errorf("%w: log record %d: %v", meta.ErrCorrupt, e.LSN, err)
 		}
 		return r.add(e.LSN, &m)
 	})
@@ -147,7 +148,7 @@ func (g *Group) replay(s *State, format uint32, rec *journal.Recovery) error {
 	if err := r.fit(); err != nil {
 		return err
 	}
-	g.wal = wal{hard: r.hard, session: r.session + 1, records: r.records, fileIndex: s.index, format: format, upgrades: upgrades{}}
+	g.wal = wal{hard: r.hard, session: r.session + 1, records: r.records, fileIndex: s.Index(), format: format, upgrades: upgrades{}}
 	g.wal.upgrades.logged(s, r.entries)
 	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Session: g.wal.session}); err != nil {
 		return fmt.Errorf("meta: log: %w", err)
@@ -160,15 +161,15 @@ func (g *Group) replay(s *State, format uint32, rec *journal.Recovery) error {
 
 // replayed is what records say, one after another, of the log after the snapshot.
 type replayed struct {
-	stored  *State
-	hard    *metapb.Hard
-	session uint64
-	entries []*raftpb.Entry // without gaps
-	records []walRecord
+	term, index uint64 // of the state file
+	hard        *metapb.Hard
+	session     uint64
+	entries     []*raftpb.Entry // without gaps
+	records     []walRecord
 }
 
 func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
-	if at := m.Snapshot.GetIndex(); at > r.stored.index {
+	if at := m.Snapshot.GetIndex(); at > r.index {
 		return r.older(at + 1)
 	}
 	if m.Hard != nil {
@@ -177,7 +178,7 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 	r.session = max(r.session, m.Session)
 	// If a crash came before the mark, the next process has written that all of the
 	// snapshot is committed, and went on after it.
-	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.stored.index && r.disagrees() {
+	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.index && r.disagrees() {
 		r.entries, r.records = nil, nil
 	}
 	for _, e := range m.Entries {
@@ -199,36 +200,35 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 // disagrees reports whether the log has another entry than the snapshot where that
 // ends: then nothing after it was agreed on either.
 func (r *replayed) disagrees() bool {
-	if len(r.entries) == 0 || r.stored.index < r.entries[0].GetIndex() {
+	if len(r.entries) == 0 || r.index < r.entries[0].GetIndex() {
 		return false
 	}
-	i := r.stored.index - r.entries[0].GetIndex()
-	return i < uint64(len(r.entries)) && r.entries[i].GetTerm() != r.stored.term
+	i := r.index - r.entries[0].GetIndex()
+	return i < uint64(len(r.entries)) && r.entries[i].GetTerm() != r.term
 }
 
 func (r *replayed) older(next uint64) error {
-	return fmt.Errorf("%w: the log goes on with entry %d, and the file %s ends with %d: it is missing, or as it was before", ErrRotten, next, stateFileName, r.stored.index)
+	return fmt.Errorf("%w: the log goes on with entry %d, and the file %s ends with %d: it is missing, or as it was before", meta.ErrCorrupt, next, stateFileName, r.index)
 }
 
 // fit puts the log behind the snapshot. Where the snapshot came from the leader and
 // the crash came before the mark, the log disagrees with it or ends before it, and goes.
 func (r *replayed) fit() error {
-	s := r.stored
 	if r.disagrees() {
 		r.entries, r.records = nil, nil
 	}
 	if n := uint64(len(r.entries)); n > 0 {
 		first := r.entries[0].GetIndex()
-		if first > s.index+1 {
+		if first > r.index+1 {
 			return r.older(first)
 		}
-		r.entries = r.entries[min(s.index+1-first, n):]
+		r.entries = r.entries[min(r.index+1-first, n):]
 	}
-	last, term := s.index, s.term
+	last, term := r.index, r.term
 	if n := len(r.entries); n > 0 {
 		last, term = r.entries[n-1].GetIndex(), r.entries[n-1].GetTerm()
 	}
-	r.hard.Commit = min(max(r.hard.Commit, s.index), last)
+	r.hard.Commit = min(max(r.hard.Commit, r.index), last)
 	if term > r.hard.Term {
 		r.hard.Term, r.hard.Vote = term, 0
 	}
@@ -236,10 +236,10 @@ func (r *replayed) fit() error {
 }
 
 // start makes raft anew on a state and the entries after it.
-func (g *Group) start(s *State, entries []*raftpb.Entry) error {
+func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 	g.storage = &storage{MemoryStorage: raft.NewMemoryStorage(), group: g}
-	if s.index > 0 {
-		if err := g.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: s.metadata()}); err != nil {
+	if s.Index() > 0 {
+		if err := g.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata(s)}); err != nil {
 			return err
 		}
 	}
@@ -253,7 +253,7 @@ func (g *Group) start(s *State, entries []*raftpb.Entry) error {
 	t := &g.cfg.Times
 	var err error
 	g.rn, err = raft.NewRawNode(&raft.Config{
-		ID: uint64(g.cfg.Self), Storage: g.storage, Applied: s.index,
+		ID: uint64(g.cfg.Self), Storage: g.storage, Applied: s.Index(),
 		ElectionTick: int(t.Election / t.Tick), HeartbeatTick: int(t.Heartbeat / t.Tick),
 		PreVote: true, CheckQuorum: true, AsyncStorageWrites: true, StepDownOnRemoval: true,
 		// Followers hand proposals to the leader themselves (propose.go): it looks at them first.
@@ -271,10 +271,10 @@ func (g *Group) start(s *State, entries []*raftpb.Entry) error {
 }
 
 // restart is start for a state that was made here.
-func (g *Group) restart(s *State) error {
-	g.wal.hard = &metapb.Hard{Term: s.term, Commit: s.index}
-	g.wal.fileIndex = s.index
-	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Snapshot: &metapb.Mark{Term: s.term, Index: s.index, Reset_: true}, Session: g.wal.session}); err != nil {
+func (g *Group) restart(s *meta.State) error {
+	g.wal.hard = &metapb.Hard{Term: s.Term(), Commit: s.Index()}
+	g.wal.fileIndex = s.Index()
+	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Snapshot: &metapb.Mark{Term: s.Term(), Index: s.Index(), Reset_: true}, Session: g.wal.session}); err != nil {
 		return err
 	}
 	return g.start(s, nil)
@@ -293,23 +293,23 @@ type storage struct {
 // Snapshot gives the applied state.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	v := s.group.view
-	data, err := v.marshal()
+	data, err := v.Marshal()
 	if err != nil {
 		return nil, err
 	}
-	return &raftpb.Snapshot{Data: data, Metadata: v.metadata()}, nil
+	return &raftpb.Snapshot{Data: data, Metadata: metadata(v)}, nil
 }
 
-func (s *State) metadata() *raftpb.SnapshotMetadata {
-	return &raftpb.SnapshotMetadata{Index: new(s.index), Term: new(s.term), ConfState: s.conf.raft()}
+func metadata(s *meta.State) *raftpb.SnapshotMetadata {
+	return &raftpb.SnapshotMetadata{Index: new(s.Index()), Term: new(s.Term()), ConfState: raftConf(s.Conf())}
 }
 
-func (c *Conf) raft() *raftpb.ConfState {
-	return &raftpb.ConfState{Voters: wide(c.Voters), Learners: wide(c.Learners), VotersOutgoing: wide(c.Outgoing), LearnersNext: wide(c.LearnersNext), AutoLeave: new(c.AutoLeave)}
+func raftConf(c meta.Conf) *raftpb.ConfState {
+	return &raftpb.ConfState{Voters: convert[uint64](c.Voters), Learners: convert[uint64](c.Learners), VotersOutgoing: convert[uint64](c.Outgoing), LearnersNext: convert[uint64](c.LearnersNext), AutoLeave: new(c.AutoLeave)}
 }
 
-func confOfRaft(c *raftpb.ConfState) Conf {
-	return Conf{Voters: narrow(c.GetVoters()), Learners: narrow(c.GetLearners()), Outgoing: narrow(c.GetVotersOutgoing()), LearnersNext: narrow(c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
+func confOfRaft(c *raftpb.ConfState) meta.Conf {
+	return meta.Conf{Voters: convert[placement.NodeID](c.GetVoters()), Learners: convert[placement.NodeID](c.GetLearners()), Outgoing: convert[placement.NodeID](c.GetVotersOutgoing()), LearnersNext: convert[placement.NodeID](c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
 }
 
 // hardOf returns a copy for a record.

@@ -1,17 +1,17 @@
-package meta
+package consensus
 
 import (
 	"encoding/binary"
 	"fmt"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/journal"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // A server whose directory was set back, or lost, has promised what it does not know
@@ -47,7 +47,7 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 	f.until = max(f.until, had)
 	switch {
 	case now-f.since > forgotPatience*g.cfg.Times.Lease:
-		g.fail(refuse(ErrOld, fmt.Sprintf("the log of node %d", g.cfg.Self), fmt.Sprintf("it ends with entry %d, and the leader knows that it had %d: the directory was lost or set back", g.lastIndex(), had),
+		g.fail(refuse(meta.ErrOld, fmt.Sprintf("the log of node %d", g.cfg.Self), fmt.Sprintf("it ends with entry %d, and the leader knows that it had %d: the directory was lost or set back", g.lastIndex(), had),
 			"the others can't give it anew what it lacks before they run this release: upgrade them, then start this one again"))
 	case f.asked == 0 || now-f.asked >= g.cfg.Times.Election:
 		f.asked = now
@@ -63,7 +63,7 @@ func (g *Group) mayVote() bool { return g.lastIndex() >= g.forgotten.until }
 // again as empty.
 func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	l := &g.leader
-	if !g.leads() || g.view.term != l.term || g.now() < l.confNext || g.view.conf.Joint() || from == g.cfg.Self || g.view.nodes[from] == nil || !g.view.conf.Has(from) {
+	if !g.leads() || g.view.Term() != l.term || g.now() < l.confNext || g.view.Conf().Joint() || from == g.cfg.Self || g.view.Node(from) == nil || !g.view.Conf().Has(from) {
 		return
 	}
 	if pr, ok := g.rn.Status().Progress[uint64(from)]; !ok || pr.Match <= m.Last {
@@ -80,11 +80,11 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 // directory no longer knows of it. Otherwise the proposals of this process would count
 // as applied before.
 func (g *Group) checkSession() {
-	seen := g.view.sessions[g.cfg.Self]
-	if g.failed != nil || g.wal.renewing != 0 || g.cfg.survivor || seen.session < g.wal.session || seen.session == g.wal.session && seen.highest() <= g.proposals.next {
+	seen := g.view.Session(g.cfg.Self)
+	if g.failed != nil || g.wal.renewing != 0 || g.cfg.survivor || seen.ID < g.wal.session || seen.ID == g.wal.session && seen.Highest() <= g.proposals.next {
 		return
 	}
-	next := seen.session + 1
+	next := seen.ID + 1
 	head, err := proto.Marshal(&metapb.Record{Hard: hardOf(g.wal.hard), Session: next})
 	if err != nil {
 		g.fail(err)

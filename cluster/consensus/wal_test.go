@@ -1,4 +1,4 @@
-package meta
+package consensus
 
 import (
 	"errors"
@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/times"
 	"petal/journal"
 	"petal/journal/vfs"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 // A log in words: "1:5 1:6" entries as term:index, "|" between records, "reset
@@ -71,9 +72,8 @@ func TestReplay(t *testing.T) {
 		{"a mark without its snapshot", "1:1 1:2|reset 2:7", "1:2", "damaged"},
 	} {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
-			s := (&State{}).clone()
-			fmt.Sscanf(c.snapshot, "%d:%d", &s.term, &s.index)
-			r := replayed{stored: s, hard: &metapb.Hard{}}
+			r := replayed{hard: &metapb.Hard{}}
+			fmt.Sscanf(c.snapshot, "%d:%d", &r.term, &r.index)
 			var err error
 			for i, m := range recordsOfWords(t, c.log) {
 				if err = r.add(journal.LSN(i+1), m); err != nil {
@@ -88,7 +88,7 @@ func TestReplay(t *testing.T) {
 				got += fmt.Sprintf(" %d:%d", e.GetTerm(), e.GetIndex())
 			}
 			if err != nil {
-				if got = "damaged"; !errors.Is(err, ErrRotten) {
+				if got = "damaged"; !errors.Is(err, meta.ErrCorrupt) {
 					t.Fatal(err)
 				}
 			}
@@ -102,7 +102,7 @@ func TestReplay(t *testing.T) {
 // single is a group alone with a small log, on a disk whose operations can be
 // counted and cut.
 func single(disk vfs.FS, clock times.Clock) (*Group, error) {
-	return OpenGroup(Config{FS: disk, Dir: "meta", Self: 1, Clock: clock, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)),
+	return Open(Config{FS: disk, Dir: "meta", Self: 1, Clock: clock, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)),
 		Manual: true, segment: 64 << 10, capacity: 256 << 10})
 }
 
@@ -130,15 +130,15 @@ func live(disk vfs.FS, l *life, n int) error {
 		return fmt.Errorf("session %d follows session %d", g.wal.session, l.session)
 	}
 	l.session = g.wal.session
-	id := ID{7}
-	if g.State().ClusterID() == (ID{}) {
-		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: Release}); err != nil {
+	id := meta.ID{7}
+	if g.State().ClusterID() == (meta.ID{}) {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
 			return err
 		}
 	}
 	// What a read gives is as new as anything acknowledged, from the first moment.
-	var read *State
-	g.ReadIndexAsync(func(s *State, err error) { read = s })
+	var read *meta.State
+	g.ReadIndexAsync(func(s *meta.State, err error) { read = s })
 	for read == nil && g.Step() {
 	}
 	switch {
@@ -173,7 +173,7 @@ var errDead = errors.New("no answer")
 
 func proposeAlone(g *Group, cmd *metapb.Command) error {
 	err := errDead
-	g.ProposeAsync(cmd, func(_ *State, e error) { err = e })
+	g.ProposeAsync(cmd, func(_ *meta.State, e error) { err = e })
 	for err == errDead && g.Step() {
 	}
 	return err
@@ -244,7 +244,7 @@ func TestPowerCutOfAll(t *testing.T) {
 			for i := range 5 {
 				name := fmt.Sprintf("d%d-%d", round, i)
 				id := placement.NodeID(i%3 + 1)
-				w.hosts[id].group.ProposeAsync(createCmd(name, byte(round*5+i+1), ""), func(_ *State, err error) {
+				w.hosts[id].group.ProposeAsync(createCmd(name, byte(round*5+i+1), ""), func(_ *meta.State, err error) {
 					if err == nil {
 						acked[name] = true
 					}
@@ -286,10 +286,9 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 		for g.Step() { // it applies its log
 		}
 		last, _ := g.storage.LastIndex()
-		s := g.State().clone()
+		s, _, _ := g.State().ApplyEntry(g.State().Term()+10, uint64(int(last)+ahead), nil)
 		g.Close()
-		s.term, s.index = s.term+10, uint64(int(last)+ahead)
-		if err := writeStateFile(disk, "meta", s, Release); err != nil {
+		if err := writeStateFile(disk, "meta", s, meta.Release); err != nil {
 			t.Fatal(err)
 		}
 		for start := range 3 {
@@ -314,13 +313,13 @@ func TestTrimKeepsSession(t *testing.T) {
 	for g.Step() { // it applies its log
 	}
 	s := g.State()
-	if err := writeStateFile(disk, "meta", s, Release); err != nil {
+	if err := writeStateFile(disk, "meta", s, meta.Release); err != nil {
 		t.Fatal(err)
 	}
 	g.enter(func() {
 		g.wal.session = 0 // as if its directory had been lost
 		g.checkSession()
-		g.write(&walWrite{m: &raftpb.Message{}, trim: s.index}, &metapb.Mark{Term: s.term, Index: s.index})
+		g.write(&walWrite{m: &raftpb.Message{}, trim: s.Index()}, &metapb.Mark{Term: s.Term(), Index: s.Index()})
 	})
 	for g.Step() {
 	}
@@ -357,7 +356,7 @@ func TestGroupRefusesDamage(t *testing.T) {
 		if g, err := single(disk, still{}); err == nil {
 			g.Close()
 			t.Errorf("byte %d of the snapshot is damaged and the group opens", at)
-		} else if !errors.Is(err, ErrRotten) && !errors.Is(err, ErrNewer) {
+		} else if !errors.Is(err, meta.ErrCorrupt) && !errors.Is(err, meta.ErrNewer) {
 			t.Errorf("byte %d of the snapshot is damaged: %v", at, err)
 		}
 	}
@@ -371,14 +370,14 @@ func TestGroupRefusesDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := single(disk, still{}); !errors.Is(err, ErrRotten) {
+	if _, err := single(disk, still{}); !errors.Is(err, meta.ErrCorrupt) {
 		t.Errorf("a snapshot without a log: %v", err)
 	}
 	disk = full(t)
 	if err := disk.Remove("meta/snapshot"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := single(disk, still{}); !errors.Is(err, ErrRotten) {
+	if _, err := single(disk, still{}); !errors.Is(err, meta.ErrCorrupt) {
 		t.Errorf("a log without its snapshot: %v", err)
 	}
 }
@@ -402,13 +401,13 @@ func TestGroupIsLocked(t *testing.T) {
 // TestLargestReservation: the largest value that the state machine accepts fits
 // the log, wherever the log is in its segment.
 func TestLargestReservation(t *testing.T) {
-	g, err := OpenGroup(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
+	g, err := Open(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer g.Close()
-	id := ID{7}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: Release}); err != nil {
+	id := meta.ID{7}
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for g.Step() {
@@ -419,33 +418,9 @@ func TestLargestReservation(t *testing.T) {
 	d := g.State().Disk("a").ID
 	for i := range uint64(40) {
 		err := proposeAlone(g, &metapb.Command{Kind: &metapb.Command_SwapReservation{
-			SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: i, Value: make([]byte, MaxReservation)}}})
+			SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: i, Value: make([]byte, meta.MaxReservation)}}})
 		if err != nil {
 			t.Fatalf("%d: %v", i, err)
 		}
 	}
-}
-
-func FuzzStateFile(f *testing.F) {
-	disk := vfs.NewMemory(64 << 20)
-	disk.MkdirAll("meta")
-	if err := writeStateFile(disk, "meta", fuzzState(f), Release); err != nil {
-		f.Fatal(err)
-	}
-	file, _ := disk.Open("meta/snapshot", 0)
-	size, _ := file.Size()
-	buf := make([]byte, size)
-	file.ReadAt(buf, 0)
-	f.Add(buf)
-	f.Add(buf[:stateFileHeader])
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if st, err := parseStateFile(b); err == nil && st == nil {
-			t.Fatal("no state and no error")
-		}
-		if len(b) > stateFileHeader { // what is behind the checksum is not trusted either
-			if st, err := unmarshal(b[stateFileHeader:]); err == nil {
-				encoded(st)
-			}
-		}
-	})
 }

@@ -1,14 +1,15 @@
-package meta
+package consensus
 
 import (
 	"maps"
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
-
-	"go.etcd.io/raft/v3"
 )
 
 // leadership is what a leader knows beside the log, from its election on. The next
@@ -28,15 +29,15 @@ type leadership struct {
 	round      uint64
 	blocks     []block
 	blocked    map[placement.NodeID]uint64 // counts beginnings and ends of blocks
-	complaints []complaint
+	complaints []meta.Complaint
 	slow       slowness
 	since      map[placement.LinkID]versionSeen
 	processes  map[placement.NodeID]versionSeen // ver: the incarnation
-	planned    planned
+	controller meta.Controller
 	busy       bool          // a command of the controller is on its way
 	confNext   time.Duration // no change of voters before
 
-	holding      ID            // the oldest hold
+	holding      meta.ID       // the oldest hold
 	holdingSince time.Duration // as this leader knows
 }
 
@@ -73,11 +74,11 @@ func (g *Group) roleChanged() {
 	term := st.HardState.GetTerm()
 	switch leads := st.RaftState == raft.StateLeader; {
 	case leads && (!g.leader.leading || g.leader.term != term):
-		g.leader = leadership{leading: true, term: term, elected: g.now(),
+		g.leader = leadership{leading: true, term: term, elected: g.now(), controller: meta.Controller{Clock: g.now},
 			granted: map[placement.NodeID]time.Duration{}, unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{},
 			round: g.leader.round, blocked: map[placement.NodeID]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.NodeID]versionSeen{}}
 		for id, incarnation := range g.dead {
-			if srv := g.view.nodes[id]; srv != nil && srv.Incarnation == incarnation {
+			if srv := g.view.Node(id); srv != nil && srv.Incarnation == incarnation {
 				g.leader.ended[id] = incarnation
 			}
 		}
@@ -119,7 +120,7 @@ func (g *Group) receiveRenew(from placement.NodeID, m *metapb.Renew) {
 
 // current reports whether a process is a member's latest and has not ended.
 func (g *Group) current(id placement.NodeID, incarnation uint64) bool {
-	srv := g.view.nodes[id]
+	srv := g.view.Node(id)
 	return srv != nil && srv.Incarnation == incarnation && incarnation > 0 && g.leader.ended[id] < incarnation
 }
 
@@ -153,7 +154,7 @@ func (g *Group) grant(number, index uint64) {
 			continue
 		}
 		l.granted[q.node], l.process[q.node] = g.now(), q.incarnation
-		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.betterConnected(q.node, live),
+		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.view.BetterConnected(q.node, live, l.unreached),
 			RestsSoon: l.slow.warned == q.node}
 		if q.node == g.cfg.Self {
 			g.receiveGrant(g.cfg.Self, m)
@@ -166,7 +167,7 @@ func (g *Group) grant(number, index uint64) {
 // live reports whether a server's latest process has a lease of this leader's, as
 // far as can be told.
 func (g *Group) live(id placement.NodeID) bool {
-	srv := g.view.nodes[id]
+	srv := g.view.Node(id)
 	return srv != nil && g.leader.process[id] == srv.Incarnation && g.leader.ended[id] < srv.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
 }
 
@@ -185,25 +186,11 @@ func (g *Group) liveServers() []uint32 {
 	return out
 }
 
-// betterConnected reports whether another server reaches all live servers, while this
-// one does not. The other one must have data, and portals that can take over from this
-// server's.
-func (g *Group) betterConnected(id placement.NodeID, live []uint32) bool {
-	self := g.view.nodes[id]
-	all := func(id placement.NodeID) bool {
-		return !slices.ContainsFunc(g.leader.unreached[id], func(x uint32) bool { return slices.Contains(live, x) })
-	}
-	return !all(id) && slices.ContainsFunc(live, func(x uint32) bool {
-		v := g.view.nodes[placement.NodeID(x)]
-		return v != nil && v.ID != id && v.Kind == Data && !v.Leaving && all(v.ID) && (v.public() || self != nil && !self.public())
-	})
-}
-
 // leaseExpired reports whether a server surely holds no lease (R6). Either its last
 // lease has ended, counted from the election if an earlier leader may have granted it,
 // or its process has.
 func (g *Group) leaseExpired(id placement.NodeID) bool {
-	srv := g.view.nodes[id]
+	srv := g.view.Node(id)
 	if srv == nil || srv.Incarnation == 0 || g.leader.ended[id] >= srv.Incarnation {
 		return true
 	}
@@ -238,7 +225,7 @@ func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 
 func (g *Group) receiveDeath(m *metapb.Death) {
 	id := placement.NodeID(m.Server)
-	if srv := g.view.nodes[id]; srv == nil || m.Incarnation == 0 || srv.Incarnation != m.Incarnation {
+	if srv := g.view.Node(id); srv == nil || m.Incarnation == 0 || srv.Incarnation != m.Incarnation {
 		return
 	}
 	g.dead[id] = m.Incarnation
@@ -258,12 +245,12 @@ func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
 	g.raft(func() error { return g.rn.ForgetLeader() })
-	if !g.view.conf.Voter(g.cfg.Self) {
+	if !g.view.Conf().Voter(g.cfg.Self) {
 		return
 	}
 	before := 0
-	for _, v := range g.view.conf.Voters {
-		if srv := g.view.nodes[v]; v < g.cfg.Self && v != id && srv != nil && srv.Down.IsZero() && g.dead[v] != srv.Incarnation {
+	for _, v := range g.view.Conf().Voters {
+		if srv := g.view.Node(v); v < g.cfg.Self && v != id && srv != nil && srv.Down.IsZero() && g.dead[v] != srv.Incarnation {
 			before++
 		}
 	}
@@ -277,7 +264,7 @@ func (g *Group) handOver() {
 		return
 	}
 	best, most := placement.NodeID(0), uint64(0)
-	for _, id := range g.view.conf.Voters {
+	for _, id := range g.view.Conf().Voters {
 		if pr, ok := g.rn.Status().Progress[uint64(id)]; ok && id != g.cfg.Self && g.live(id) && (best == 0 || pr.Match > most) {
 			best, most = id, pr.Match
 		}
@@ -294,7 +281,7 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:
 		if placement.NodeID(p.Origin) != g.cfg.Self || p.Session != g.wal.session {
-			return false, refuse(ErrInvalid, "command", "only the leader proposes it", "")
+			return false, refuse(meta.ErrInvalid, "command", "only the leader proposes it", "")
 		}
 		if r := p.Command.GetReconfigure(); r != nil {
 			g.block(p, g.excludedNodes(r))
@@ -306,14 +293,14 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 		return true, nil
 	case *metapb.Command_AddReference: // as R13: its host may have given it up
 		if age := g.unixMs() - p.Command.UnixMs; max(age, -age) > g.cfg.Times.Lease.Milliseconds() {
-			return false, refuse(ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
+			return false, refuse(meta.ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ForceLink:
-		k.ForceLink.Over = numbers(g.expiredNodes())
+		k.ForceLink.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())
 		return true, nil
 	case *metapb.Command_CompleteBarrier:
-		k.CompleteBarrier.Over = numbers(g.expiredNodes())
+		k.CompleteBarrier.Over = convert[uint32](g.expiredNodes())
 		g.block(p, g.expiredNodes())
 		return true, nil
 	}
@@ -327,10 +314,10 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 	all := append([]*metapb.Rejoined{c}, c.More...)
 	all = slices.DeleteFunc(all, func(c *metapb.Rejoined) bool {
 		l := g.view.LinkInfo(linkID(c.Gmap, c.Position))
-		return l.has(c.Member) && !g.live(l.Nodes[c.Member])
+		return l.Has(c.Member) && !g.live(l.Nodes[c.Member])
 	})
 	if len(all) == 0 {
-		return nil, refuse(ErrNotYet, linkThing(linkID(c.Gmap, c.Position)), "who was to be let in has no lease", "")
+		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(), "who was to be let in has no lease", "")
 	}
 	all[0].More = all[1:]
 	return all[0], nil
@@ -338,7 +325,7 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 
 func (g *Group) expiredNodes() []placement.NodeID {
 	var out []placement.NodeID
-	if g.view.term != g.leader.term {
+	if g.view.Term() != g.leader.term {
 		return nil // not up to date: an earlier leader may have decided otherwise
 	}
 	for _, v := range g.view.Nodes() {
@@ -346,7 +333,7 @@ func (g *Group) expiredNodes() []placement.NodeID {
 			out = append(out, v.ID)
 		}
 	}
-	return append(out, slices.Sorted(maps.Keys(g.view.former))...) // lost for good
+	return append(out, g.view.FormerNodes()...) // lost for good
 }
 
 // excludedNodes returns the servers that a Reconfigure takes out of a link.

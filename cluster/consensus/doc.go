@@ -1,0 +1,24 @@
+// Package consensus replicates the cluster state (package meta) with raft, stores it, and grants the leases under
+// which nodes serve I/O. A Group is one node's part in this.
+//
+//	Propose --> leader checks it --> log of each voter --> meta.State.ApplyEntry --> watchers --> proposer
+//	Renew   --> leader           --> quorum round      --> Grant --> applied?    --> Config.OnLease
+//
+//	group.go        the Group, its lock and its callbacks
+//	raft.go         raft's Ready loop, elections, and applying entries
+//	propose.go      proposals, each of which takes effect once; linearizable reads
+//	lease.go        a node's side of its lease (R5 of the protocol)
+//	leader.go       the leader's side of leases (R6)
+//	control.go      runs meta.Controller on the leader; slow.go and voters.go add two decisions of their own
+//	wal.go          loads the log; walwrite.go writes and trims it; damage.go makes damage detectable
+//	statefile.go    raft's snapshot on the drive; format.go locks out older versions; statesend.go sends it
+//	lostlog.go      repairs a node whose directory was lost or restored
+//	survivor.go     continues a cluster that has lost its majority
+//
+// The state file is what raft calls a snapshot. It has nothing to do with snapshots of disks.
+//
+// The package treats a meta.State as an immutable value. It obtains new states only from the functions in
+// meta/log.go and from State.Recover, and does not decide what a command means. It looks into a command only to
+// check what depends on leases (checkProposal) or on versions (format.go). It has no connections of its own:
+// a Transport carries its messages.
+package consensus

@@ -1,0 +1,196 @@
+package consensus
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// TestNoGrantWhileExcluded: R6, whatever comes first. A process that has just
+// started asks for its first lease while its exclusion is on its way to the disks
+// of all others. A grant of that time would count before the exclusion is known.
+func TestNoGrantWhileExcluded(t *testing.T) {
+	shown := 0
+	for slow := 100 * time.Millisecond; slow < 180*time.Millisecond; slow += 20 * time.Millisecond {
+		w := clusterWorld(t, 9, 3)
+		w.must(1, diskOf("a", 1, "mirror"))
+		w.leaseOracle()
+		lead := w.leader()
+		id := lead%3 + 1
+		w.crash(id)
+		w.run(1500 * time.Millisecond)
+		h := w.open(id)
+		process := w.must(id, start(int(id))).Node(id).Incarnation
+		g := w.hosts[lead].group
+		for _, other := range w.hosts {
+			other.slow = slow
+		}
+		excluding := func() bool { return g.isBlocked(id) }
+		w.until(3*time.Second, "its exclusion is on its way", excluding)
+		h.slow = 2 * time.Second // it will be long in learning of it
+		h.group.Serve(process)
+		w.run(20 * time.Millisecond)
+		if excluding() {
+			shown++
+			if g.leader.process[id] == process {
+				t.Error("it has a lease from before its exclusion")
+			}
+		}
+		w.until(10*time.Second, "it has a lease", h.serving) // and leaseOracle watches
+		w.run(3 * time.Second)
+	}
+	if shown == 0 {
+		t.Error("the exclusion always was through at once: the test shows nothing")
+	}
+}
+
+// TestDeathOfAnotherProcess: R6. Word that a process has ended, or that it has
+// given its lease back, counts for that process only.
+func TestDeathOfAnotherProcess(t *testing.T) {
+	w := clusterWorld(t, 11, 3)
+	lead := w.leader()
+	id := lead%3 + 1
+	g, h := w.hosts[lead].group, w.hosts[id]
+	w.must(lead, start(int(id))) // the next process
+	inc := h.incarnation + 1
+	h.group.enter(func() { h.group.mine.incarnation, h.group.mine.released = inc, false })
+	w.until(2*time.Second, "it has a lease", func() bool { return g.live(id) })
+	for _, other := range []uint64{inc - 1, inc + 1} {
+		g.ReportDead(id, other)
+		g.enter(func() { g.receiveRelease(id, &metapb.Release{Incarnation: other}) })
+		if g.leaseExpired(id) || !g.live(id) {
+			t.Errorf("process %d has ended, and process %d counts as over", other, inc)
+		}
+	}
+	g.enter(func() { g.receiveRelease(id, &metapb.Release{Incarnation: inc}) })
+	if !g.leaseExpired(id) || g.live(id) {
+		t.Error("its own word does not count")
+	}
+}
+
+// TestLateGrantIsALapse: R5. A lease has ended, and the next grant comes before
+// anybody has noticed: it counts under new versions only.
+func TestLateGrantIsALapse(t *testing.T) {
+	w := clusterWorld(t, 16, 3)
+	w.must(2, diskOf("a", 1, "stripe"))
+	lead := w.leader()
+	id := lead%3 + 1
+	h := w.hosts[id]
+	ver := func() uint64 { return h.applied.Link(h.applied.LinksOf(id)[0]).Ver }
+	before, lapses := ver(), h.lapses
+	w.run(300 * time.Millisecond)
+	h.group.enter(func() {
+		// As if no tick had come for two seconds: the machine slept.
+		l := &h.group.mine
+		l.until = h.Now() - time.Millisecond
+		h.group.receiveGrant(lead, &metapb.Grant{SentNs: int64(l.renewed), Incarnation: l.incarnation, Index: h.group.view.Index()})
+	})
+	if h.lapses != lapses+1 || h.serving() {
+		t.Fatalf("%d lapses, before %d; serving: %t", h.lapses, lapses, h.serving())
+	}
+	w.until(2*time.Second, "it has a lease again", h.serving)
+	if ver() <= before {
+		t.Errorf("version %d, before the lapse %d", ver(), before)
+	}
+}
+
+// TestNoLeaseWhileABarrierCountsOnIt: M17. A barrier is completed over servers
+// that have no lease: they get none until that is decided. Who has just been
+// elected, and does not know yet what an earlier leader decided, counts nobody so.
+func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
+	w := clusterWorld(t, 21, 3)
+	d := w.must(1, diskOf("a", 1, "mirror")).Disk("a")
+	lead := w.leader()
+	id := lead%3 + 1
+	w.crash(id)
+	w.run(3 * time.Second)
+	g := w.hosts[lead].group
+	p := &metapb.Proposal{Origin: uint32(lead), Session: 1, Number: 99, Command: &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:]}}}}
+	g.enter(func() {
+		if over := g.expiredNodes(); len(over) != 1 || over[0] != id {
+			t.Fatalf("without a lease: %v", over)
+		}
+		g.leader.term++
+		if over := g.expiredNodes(); len(over) != 0 {
+			t.Errorf("by the state of another term, %v have none", over)
+		}
+		g.leader.term--
+		if _, err := g.checkProposal(p); err != nil || !g.isBlocked(id) || g.isBlocked(lead) {
+			t.Errorf("while it is under way: %v, %t, %t", err, g.isBlocked(id), g.isBlocked(lead))
+		}
+		g.decided(p)
+		if g.isBlocked(id) {
+			t.Error("it gets no lease any more")
+		}
+	})
+}
+
+// TestNobodyIsLetInWithoutALease: who has none is left out of what one command says of many
+// links, wherever in it, and takes the others along no more than it lets itself in.
+func TestNobodyIsLetInWithoutALease(t *testing.T) {
+	w := clusterWorld(t, 22, 3)
+	w.must(1, diskOf("a", 1, "mirror"))
+	lead := w.leader()
+	id := lead%3 + 1
+	w.crash(id)
+	w.run(3 * time.Second)
+	g := w.hosts[lead].group
+	g.enter(func() {
+		var dead, alive []*metapb.Rejoined
+		for _, l := range g.view.Links() {
+			for m, srv := range g.view.LinkNodes(l) {
+				c := &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: g.view.Link(l).Ver, Member: uint32(m)}
+				if srv == id {
+					dead = append(dead, c)
+				} else {
+					alive = append(alive, c)
+				}
+			}
+		}
+		for _, all := range [][]*metapb.Rejoined{{dead[0], alive[0], dead[1], alive[1]}, {alive[0], alive[1], dead[0]}} {
+			all[0].More = all[1:]
+			p := &metapb.Proposal{Command: &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: all[0]}}}
+			if _, err := g.checkProposal(p); err != nil {
+				t.Fatal(err)
+			}
+			if c := p.Command.GetRejoined(); c != alive[0] || len(c.More) != 1 || c.More[0] != alive[1] {
+				t.Errorf("%v is let in", c)
+			}
+			all[0].More = nil
+		}
+		if _, err := g.checkProposal(&metapb.Proposal{Command: &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: dead[0]}}}); !errors.Is(err, meta.ErrNotYet) {
+			t.Errorf("only one without a lease: %v", err)
+		}
+	})
+}
+
+// TestClockJump: when the calendar jumps against the clock, one of them has lost
+// time: the lease is dropped, and the next counts under new versions only.
+func TestClockJump(t *testing.T) {
+	w := clusterWorld(t, 16, 3)
+	w.must(2, diskOf("a", 1, "stripe"))
+	h := w.hosts[2]
+	ver := func() uint64 { return h.applied.Link(h.applied.LinksOf(2)[0]).Ver }
+	before, lapses := ver(), h.lapses
+	h.jump = 200 * time.Millisecond // that much may be a correction
+	w.run(time.Second)
+	if h.lapses != lapses {
+		t.Error("a small correction costs the lease")
+	}
+	h.jump = time.Second
+	w.until(200*time.Millisecond, "the lease is dropped", func() bool { return !h.serving() })
+	w.until(2*time.Second, "there is another", h.serving)
+	if ver() <= before {
+		t.Errorf("version %d, before %d", ver(), before)
+	}
+	w.until(time.Second, "it is told", func() bool {
+		return slices.ContainsFunc(h.applied.Events(), func(e *meta.Event) bool {
+			return e.Kind == "clock" && e.Node == 2 && strings.Contains(e.Text, "jumped by 800ms")
+		})
+	})
+}

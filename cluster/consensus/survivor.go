@@ -1,0 +1,89 @@
+package consensus
+
+import (
+	"errors"
+	"fmt"
+
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// Survivor is the agreed state of a server that is not running, opened so that the
+// cluster can go on from there. It is not safe for concurrent use.
+type Survivor struct {
+	g     *Group
+	state *meta.State
+}
+
+// OpenSurvivor opens the group in a directory for Recover. All entries of its log count
+// as agreed on: they may have been, and if not, they can be agreed on now. The
+// directory does not change before Recover. FS, Dir, Self, Clock, Rand and Times of cfg
+// are needed.
+func OpenSurvivor(cfg Config) (*Survivor, error) {
+	cfg.Manual, cfg.survivor, cfg.Transport = true, true, noTransport{}
+	if err := cfg.check(); err != nil {
+		return nil, err
+	}
+	g := &Group{cfg: cfg, dead: map[placement.NodeID]uint64{}}
+	if err := g.load(); err != nil {
+		return nil, err
+	}
+	g.enter(func() {}) // applies the log
+	s := &Survivor{g, g.view}
+	if err := g.Err(); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+type noTransport struct{}
+
+func (noTransport) Send(placement.NodeID, []byte) bool { return false }
+
+// State returns the state that the cluster would go on from: the survivor's own, including every
+// entry of its log, unless Consider has found a newer one.
+func (v *Survivor) State() *meta.State { return v.state }
+
+// Consider takes the state that a brick holds if the survivor's state is older, and reports whether
+// it did.
+func (v *Survivor) Consider(copied *meta.State) bool {
+	older := v.state.CheckNotOlder(copied) != nil
+	if older {
+		v.state = copied
+	}
+	return older
+}
+
+// Salvage returns what Recover would do about data that the state does not describe.
+func (v *Survivor) Salvage(r meta.Recovery) (meta.Salvage, error) {
+	_, salvage, err := v.state.Recover(v.g.cfg.Self, v.g.view, r)
+	return salvage, err
+}
+
+// Recover makes the survivor the only voter, and removes all members except it and the
+// kept ones. The result is durable on return; if Recover is interrupted, it has
+// happened completely or not at all.
+func (v *Survivor) Recover(r meta.Recovery) (*meta.State, error) {
+	g := v.g
+	g.mu.Lock()
+	defer g.runAndUnlock()
+	if g.failed != nil {
+		return nil, g.failed
+	}
+	s, _, err := v.state.Recover(v.g.cfg.Self, v.g.view, r)
+	if err != nil {
+		return nil, err
+	}
+	g.wal.session = max(g.wal.session, s.Session(g.cfg.Self).ID+1) // the state may be newer than the log
+	g.wal.format = g.formatWith(s, nil)
+	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
+		return nil, g.fail(fmt.Errorf("meta: snapshot: %w", err))
+	}
+	if err := g.restart(s); err != nil {
+		return nil, g.fail(err)
+	}
+	return s, nil
+}
+
+// Close ends the use of the directory.
+func (v *Survivor) Close() error { return errors.Join(v.g.log.Close(), v.g.lock.Close()) }

@@ -1,0 +1,182 @@
+package meta
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// This file is the state machine as package consensus sees it: a first state, the state after each entry of the
+// log, and the encoding of a state. Controller and State.Recover complete that interface.
+
+// Errors of the stored state and the log.
+var (
+	ErrCorrupt   = errors.New("meta: the stored state is damaged")
+	ErrNewer     = errors.New("meta: the stored state was written by a newer release")
+	ErrDuplicate = errors.New("meta: the proposal has been applied before")
+)
+
+// FirstState returns the state after cmd, the Init command of a new cluster. It is entry 1 of term 1, and node 1
+// is the only voter.
+func FirstState(cmd *metapb.Command) (*State, error) {
+	s, err := apply(&State{}, cmd)
+	if err != nil {
+		return nil, err
+	}
+	s.term, s.index, s.conf = 1, 1, Conf{Voters: []placement.NodeID{1}}
+	return s, nil
+}
+
+// CheckRelease refuses a command that some member is too old to apply.
+func (s *State) CheckRelease(cmd *metapb.Command) error {
+	_, r := unwrap(cmd)
+	return s.checkRelease(r.release)
+}
+
+// ApplyEntry returns the state after an entry of the log. The result depends only on s and the arguments.
+// p is nil if the entry holds no proposal. err is ErrDuplicate or the reason why the command was refused; in
+// that case the command has changed nothing but, perhaps, the event log.
+func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb.Proposal, err error) {
+	keep := func(s *State) *State {
+		c := *s
+		c.term, c.index = term, index
+		return &c
+	}
+	if len(data) == 0 {
+		return keep(s), nil, nil
+	}
+	p = &metapb.Proposal{}
+	if proto.Unmarshal(data, p) != nil || p.Command == nil {
+		return keep(s), nil, nil
+	}
+	seen, fresh := s.sessions[placement.NodeID(p.Origin)].take(p)
+	if !fresh {
+		return keep(s), p, ErrDuplicate
+	}
+	n, err = apply(s, p.Command)
+	if err != nil {
+		n = s.clone()
+		n.refused(p.Command, err)
+	}
+	if n.nodes[placement.NodeID(p.Origin)] != nil { // one that has left needs no memory
+		n.sessions[placement.NodeID(p.Origin)] = seen
+	}
+	n.term, n.index = term, index
+	return n, p, err
+}
+
+// ApplyConf returns the state after an entry of the log that changes raft's members to conf. context is that of
+// raft's change: the time of the proposal in Unix milliseconds, little-endian, or nothing.
+func (s *State) ApplyConf(term, index uint64, conf Conf, context []byte) *State {
+	n := s.clone()
+	n.now = n.confTime(context)
+	n.setConf(conf)
+	n.now, n.term, n.index = 0, term, index
+	return n
+}
+
+// confTime is when a leader proposed a change of members: it says so in the
+// context. The second half of a joint change is raft's own and has none; it
+// follows the first at once and takes the time of the last event.
+func (n *State) confTime(context []byte) int64 {
+	switch {
+	case len(context) == 8:
+		return int64(binary.LittleEndian.Uint64(context))
+	case len(n.events) > 0:
+		return toMs(n.events[len(n.events)-1].Time)
+	}
+	return 0
+}
+
+// setConf stores raft's members, and removes the servers that are leaving the cluster.
+func (n *State) setConf(c Conf) {
+	old := n.conf
+	n.conf = c
+	for _, v := range n.Nodes() {
+		switch {
+		case c.Voter(v.ID) && !old.Voter(v.ID):
+			n.event("voter", v.ID, "node %s votes", n.NameOf(v.ID))
+		case !c.Voter(v.ID) && old.Voter(v.ID):
+			n.event("voter", v.ID, "node %s no longer votes", n.NameOf(v.ID))
+		}
+	}
+	n.forget()
+}
+
+// snapshotFormat is the value of Snapshot.format in all released versions.
+const snapshotFormat = 2
+
+// Marshal returns the Snapshot message: equal states give equal bytes.
+func (s *State) Marshal() ([]byte, error) {
+	return proto.MarshalOptions{Deterministic: true}.Marshal(&metapb.Snapshot{Format: snapshotFormat, Term: s.term, Index: s.index, State: s.encode()})
+}
+
+// Unmarshal is the inverse of marshal.
+func Unmarshal(b []byte) (*State, error) {
+	var msg metapb.Snapshot
+	if err := proto.Unmarshal(b, &msg); err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrCorrupt, err)
+	}
+	if msg.State == nil {
+		return nil, fmt.Errorf("%w: snapshot without a state", ErrCorrupt)
+	}
+	s, err := decode(msg.State)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrCorrupt, err)
+	}
+	s.term, s.index = msg.Term, msg.Index
+	return s, nil
+}
+
+// MaxProposals is how many unanswered proposals a node may have.
+const MaxProposals = 4096
+
+// Session remembers which proposals of a server's present session were applied, so that
+// a proposal that was sent twice takes effect once.
+type Session struct {
+	ID      uint64
+	floor   uint64   // all numbers below it
+	numbers []uint64 // of the others, ascending; replaced, not modified
+}
+
+// Session returns which proposals of a node have been applied.
+func (s *State) Session(id placement.NodeID) Session { return s.sessions[id] }
+
+// take says whether a proposal is new, and the memory with it.
+func (s Session) take(p *metapb.Proposal) (Session, bool) {
+	if p.Session < s.ID || p.Session == s.ID && s.Has(p.Number) {
+		return s, false
+	}
+	n := Session{ID: p.Session, floor: p.Floor}
+	if p.Session == s.ID {
+		n.floor = max(s.floor, p.Floor)
+		n.numbers = slices.DeleteFunc(slices.Clone(s.numbers), func(x uint64) bool { return x < n.floor })
+	}
+	if at, had := slices.BinarySearch(n.numbers, p.Number); !had && p.Number >= n.floor {
+		n.numbers = slices.Insert(n.numbers, at, p.Number)
+	}
+	if over := len(n.numbers) - MaxProposals; over > 0 { // no group sends that
+		n.numbers = n.numbers[over:]
+		n.floor = n.numbers[0]
+	}
+	return n, true
+}
+
+// Highest is the greatest number that was applied.
+func (s Session) Highest() uint64 {
+	if n := len(s.numbers); n > 0 {
+		return s.numbers[n-1]
+	}
+	return max(s.floor, 1) - 1
+}
+
+func (s Session) Has(number uint64) bool {
+	_, in := slices.BinarySearch(s.numbers, number)
+	return in || number < s.floor
+}
