@@ -147,7 +147,7 @@ func (a *appliance) start(ctx context.Context) error {
 	a.server = a.exports.Server()
 	a.onRelease(a.server.Close)
 	a.monitor = &telemetry.Monitor{Node: a.node, Server: a.server, Metrics: a.metrics, Config: a.live.Load, Log: a.log}
-	a.node.ServeReports(a.monitor.Reporter())
+	a.monitor.ServeReports()
 	a.exports.Start(a.portals)
 	a.names = offline.DiskNames{Dir: a.conf.Node.Dir, Log: a.log}
 	a.names.Update(a.node.State())

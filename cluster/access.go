@@ -39,12 +39,6 @@ func (n *Node) CreateAccess(ctx context.Context, name, role string, ttl time.Dur
 	return secret, authority, err
 }
 
-// RemoveAccess removes a token. From then on it is refused.
-func (n *Node) RemoveAccess(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveAccess{Name: name}))
-	return err
-}
-
 // Authority returns the fingerprint of the cluster's authority, or zero if there is none.
 func (n *Node) Authority() (fingerprint [32]byte) {
 	if cert, _ := n.State().CA(); len(cert) > 0 {

@@ -2,14 +2,12 @@ package cluster
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"petal/cluster/brick"
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 )
 
 // configuredBrick is a brick that the configuration names.
@@ -155,18 +153,6 @@ func (n *Node) isLeaving(c *configuredBrick) bool {
 	return c.closing || srv != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
 		return b.conf == c && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
 	})
-}
-
-// DrainBrick starts to move the data of one of a server's bricks to other bricks, or stops that.
-func (n *Node) DrainBrick(ctx context.Context, server string, brick uint32, on bool) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.DrainBrick{Node: server, Brick: brick, Off: !on}))
-	return err
-}
-
-// RemoveBrick removes a brick that holds no data any more from a server.
-func (n *Node) RemoveBrick(ctx context.Context, server string, brick uint32) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveBrick{Node: server, Brick: brick}))
-	return err
 }
 
 // closeRemoved closes a brick that has been removed from the agreed state, once nothing is left

@@ -84,7 +84,7 @@ func brickComesBackAtOnce(t *testing.T) {
 		s.opt.Bricks, s.more = s.opt.Bricks[:1], nil
 		c.add(0, "/second", d)
 		c.used(0, number+1)
-		if err := s.RemoveBrick(t.Context(), "n1", number+1); err != nil {
+		if err := s.Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: number + 1}); err != nil {
 			t.Fatal(err)
 		}
 		for number == 1 && len(s.storage.Load().bricks) > 1 { // until it has left the others, and is about to be closed
@@ -105,7 +105,7 @@ func TestRemovedBrickComesBack(t *testing.T) { virtual(t, removedBrickComesBack)
 func removedBrickComesBack(t *testing.T) {
 	c := newScattered(t)
 	s, d := c.nodes[0], c.nodes[0].more[0]
-	if err := s.DrainBrick(t.Context(), "n1", 1, true); err != nil {
+	if err := s.Submit(t.Context(), &metapb.DrainBrick{Node: "n1", Brick: 1}); err != nil {
 		t.Fatal(err)
 	}
 	c.moved(func(state *meta.State) bool { return len(state.LinksOn(1, 1)) == 0 })
@@ -120,7 +120,7 @@ func removedBrickComesBack(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.RemoveBrick(t.Context(), "n1", 1); err != nil {
+	if err := s.Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: 1}); err != nil {
 		t.Fatal(err)
 	}
 	for len(s.Status().Bricks) > 1 {

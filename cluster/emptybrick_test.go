@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // empty drains a disk of server 1, and waits until no more than so many links are left on
@@ -14,7 +15,7 @@ func (c *memCluster) empty(brick uint32, left int) {
 	n := c.nodes[0].Node
 	for b := range uint32(2) {
 		if n.State().Node(1).Brick(b).Draining != (b == brick) {
-			if err := n.DrainBrick(c.t.Context(), "n1", b, b == brick); err != nil {
+			if err := n.Submit(c.t.Context(), &metapb.DrainBrick{Node: "n1", Brick: b, Off: b != brick}); err != nil {
 				c.t.Fatal(err)
 			}
 		}

@@ -134,8 +134,7 @@ func (n *Node) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
 	}
 	p := sealGuard(n, g, storedOwner)
 	p.Disk = disk[:]
-	_, err := n.Propose(ctx, meta.Command(p))
-	return err
+	return n.Submit(ctx, p)
 }
 
 // ExportGuarded is ExportDisk for a disk that inherits access rules. See DiskSpec.Guard.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // TestStoredGuard: a disk that is in no target keeps its rules through a change of the cluster's key, and
@@ -47,7 +48,7 @@ func storedGuard(t *testing.T) {
 			t.Errorf("a group without members becomes %+v", got)
 		}
 	}
-	if err := n.ChangeGroup(t.Context(), "hosts", []string{a, b}, nil); err != nil {
+	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: []string{a, b}}); err != nil {
 		t.Fatal(err)
 	}
 	if got := want.Portable(n.State()); !got.Equal(&Guard{Initiators: []string{a, b}, Accounts: map[string]Account{a: own, b: shared}, Subnets: subnets}) {
@@ -57,7 +58,7 @@ func storedGuard(t *testing.T) {
 	for i := range meta.MaxUsers {
 		many = append(many, fmt.Sprint(a, i))
 	}
-	if err := n.ChangeGroup(t.Context(), "hosts", many, nil); err != nil {
+	if err := n.Submit(t.Context(), &metapb.ChangeGroup{Name: "hosts", Add: many}); err != nil {
 		t.Fatal(err)
 	}
 	if got := want.Portable(n.State()); !got.Closed {

@@ -48,6 +48,5 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	if !news {
 		return nil
 	}
-	_, err := n.Propose(ctx, meta.Command(cmd))
-	return err
+	return n.Submit(ctx, cmd)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/cluster/peer/pki"
 )
 
@@ -31,7 +32,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	const before, after = "iqn.2026-11.petal:before", "iqn.2026-11.petal:after"
 	account := func(target string) {
 		t.Helper()
-		if err := one.CreateTarget(ctx, target); err != nil {
+		if err := one.Submit(ctx, &metapb.CreateTarget{Name: target}); err != nil {
 			t.Fatal(err)
 		}
 		if err := one.SetCHAP(ctx, target, Account{User: "u", Secret: "secret of " + target}); err != nil {
@@ -73,7 +74,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	}
 	lost := resets()
 
-	if err := one.RemoveNode(ctx, "n2"); err != nil {
+	if err := one.Submit(ctx, &metapb.Leave{Name: "n2"}); err != nil {
 		t.Fatal(err)
 	}
 	replaced := func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() }
@@ -177,7 +178,7 @@ func TestRemovedWhileAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.nodes[2] = nil
-	if err := one.RemoveNode(ctx, "n3"); err != nil {
+	if err := one.Submit(ctx, &metapb.Leave{Name: "n3"}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, one, func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() })

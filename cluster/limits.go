@@ -87,7 +87,7 @@ func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 		alone()
 		return
 	}
-	query.Budget.AskOne(context.Background(), n.queries, keeper, query.Charge{Disk: b.disk, Amount: amount}, func(wait time.Duration, err error) {
+	query.Budget.AskOneAsync(context.Background(), n.queries, keeper, query.Charge{Disk: b.disk, Amount: amount}, func(wait time.Duration, err error) {
 		if err == nil {
 			done(wait)
 			return

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"petal/cluster/barrier"
 	"petal/cluster/brick"
 	"petal/cluster/cache"
@@ -313,6 +315,12 @@ func (n *Node) fail(err error) {
 // Times.Lease, and leaves it open whether the command will take effect.
 func (n *Node) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	return n.group.Propose(ctx, cmd)
+}
+
+// Submit is Propose for a message such as *metapb.CreateTarget, if the caller does not need the resulting state.
+func (n *Node) Submit(ctx context.Context, msg proto.Message) error {
+	_, err := n.Propose(ctx, meta.Command(msg))
+	return err
 }
 
 // ProposeAsync is Propose for callers that must not wait.

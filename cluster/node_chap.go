@@ -18,21 +18,13 @@ type Account struct {
 // The zero Account removes it. Secrets are stored sealed; their lengths are
 // the caller's to check.
 func (n *Node) SetCHAP(ctx context.Context, target string, a Account) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.SetChap{Target: target, Chap: n.sealCHAP(target, "", a)}))
-	return err
+	return n.Submit(ctx, &metapb.SetChap{Target: target, Chap: n.sealCHAP(target, "", a)})
 }
 
 // SetCHAPUser is SetCHAP for the account of an initiator or a group. It refuses to remove the last
 // account of a target.
 func (n *Node) SetCHAPUser(ctx context.Context, target, who string, a Account) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: n.sealCHAP(target, who, a)}}))
-	return err
-}
-
-// ClearCHAP removes all accounts of a target.
-func (n *Node) ClearCHAP(ctx context.Context, target string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.SetChapUser{Target: target, Clear: true}))
-	return err
+	return n.Submit(ctx, &metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: n.sealCHAP(target, who, a)}})
 }
 
 func (n *Node) sealCHAP(target, who string, a Account) *metapb.Chap {

@@ -42,11 +42,6 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 	return waitFor(ctx, func(done func(*meta.Disk, error)) { n.createDisk(meta.CallerOf(ctx), spec, done) })
 }
 
-// CreateDiskAsync is CreateDisk for callers that must not wait.
-func (n *Node) CreateDiskAsync(spec DiskSpec, done func(*meta.Disk, error)) {
-	n.createDisk("", spec, done)
-}
-
 func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, error)) {
 	id := n.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
@@ -160,20 +155,12 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 // hosts may be logged in to it: other disks do not get its LUNs while others are free. A
 // disk that has snapshots is deleted only with them.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots}))
-	return err
-}
-
-// CreateTarget makes a target without LUNs.
-func (n *Node) CreateTarget(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.CreateTarget{Name: name}))
-	return err
+	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }
 
 // DeleteTarget removes a target that has no LUNs.
 func (n *Node) DeleteTarget(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.DeleteTarget{Name: name, Forget: n.State().Supports(meta.LUNReuse)}))
-	return err
+	return n.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: n.State().Supports(meta.LUNReuse)})
 }
 
 // MapLUN exports a disk through a target. With lun nil the lowest number is taken that
@@ -216,13 +203,11 @@ func (n *Node) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uin
 
 // UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
 func (n *Node) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && n.State().Supports(meta.LUNReuse)}))
-	return err
+	return n.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && n.State().Supports(meta.LUNReuse)})
 }
 
 // SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
 // are in small letters. Once all nodes support it, they may be any text otherwise.
 func (n *Node) SetACL(ctx context.Context, target string, initiators []string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Supports(meta.FreeformACLs)}))
-	return err
+	return n.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Supports(meta.FreeformACLs)})
 }

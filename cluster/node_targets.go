@@ -10,25 +10,6 @@ import (
 	"petal/placement"
 )
 
-// ChangeGroup removes initiators from a group and adds others. Adding makes the group if it is
-// missing. The names are as for SetACL.
-func (n *Node) ChangeGroup(ctx context.Context, name string, add, remove []string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.ChangeGroup{Name: name, Add: add, Remove: remove}))
-	return err
-}
-
-// DeleteGroup removes a group of initiators that no target names.
-func (n *Node) DeleteGroup(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.ChangeGroup{Name: name, Delete: true}))
-	return err
-}
-
-// MaskLUN gives a LUN its Mask, unless another disk is there by now.
-func (n *Node) MaskLUN(ctx context.Context, target string, l meta.LUN) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.MaskLun{Target: target, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
-	return err
-}
-
 // TargetLimits replaces the lists of a meta.Target that are not nil here. An empty one is no limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
@@ -45,8 +26,7 @@ func (n *Node) LimitTarget(ctx context.Context, target string, l TargetLimits) e
 			cmd.Subnets.All = append(cmd.Subnets.All, p.String())
 		}
 	}
-	_, err := n.Propose(ctx, meta.Command(cmd))
-	return err
+	return n.Submit(ctx, cmd)
 }
 
 func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbers {
@@ -72,6 +52,5 @@ func (n *Node) RenameTarget(ctx context.Context, t *meta.Target, to string, inUs
 		}
 		cmd.Secrets = append(cmd.Secrets, r)
 	}
-	_, err := n.Propose(ctx, meta.Command(cmd))
-	return err
+	return n.Submit(ctx, cmd)
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -97,12 +96,6 @@ func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 		}
 	}
 	return list
-}
-
-// Freeze has all that a family with parity holds now sealed in the background.
-func (n *Node) Freeze(ctx context.Context, f placement.Family) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.Freeze{Family: uint32(f)}))
-	return err
 }
 
 // AllSealedLinks is the sum of SealedLinks over the servers that answer until ctx ends.

@@ -13,6 +13,9 @@ import (
 // ErrBarrier means that not all nodes that hold a disk have answered in time.
 var ErrBarrier = barrier.ErrTimeout
 
+// Queries returns the service through which this node asks and answers other nodes.
+func (n *Node) Queries() *query.Service { return n.queries }
+
 // openQueries sets up the questions to other nodes, and the answers that need nothing from the layers above.
 func (n *Node) openQueries() {
 	q := query.New(query.Config{

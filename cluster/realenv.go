@@ -281,3 +281,11 @@ func (t *tcp) SetPeers(list []Peer) {
 
 // SetIncarnation lets the data classes connect.
 func (t *tcp) SetIncarnation(n uint64) { t.Start(n) }
+
+// Silent reports whether this node has lost its connections to another one, or has heard nothing
+// from it for about half of Times.Lease. That is known long before the cluster agrees that a node
+// is down, but it is only this node's view.
+func (n *Node) Silent(id placement.NodeID) bool {
+	t, ok := n.net.(*tcp)
+	return ok && id != n.self && !t.Heard(id)
+}

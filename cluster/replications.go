@@ -24,26 +24,13 @@ const tokenOwner = "replicate"
 // the other cluster, and is kept sealed. It is durable on return.
 func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
 	x.Token = n.seal.Seal(tokenOwner, []byte(token))
-	_, err := n.Propose(ctx, meta.Command(x.Command()))
-	return err
+	return n.Submit(ctx, x.Command())
 }
 
 // ReplicationToken returns the token of a replication in the clear.
 func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
 	token, err := n.seal.Open(tokenOwner, x.Token)
 	return string(token), err
-}
-
-// RemoveReplication ends the replication that has a disk. What is at the other cluster stays.
-func (n *Node) RemoveReplication(ctx context.Context, disk meta.ID) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.RemoveReplication{Disk: disk[:]}))
-	return err
-}
-
-// NoteReplicated says how far a replication is.
-func (n *Node) NoteReplicated(ctx context.Context, x *meta.Replication, now meta.Replicated) error {
-	_, err := n.Propose(ctx, meta.Command(x.Note(now)))
-	return err
 }
 
 // Replicates reports whether this server is the one that sends what is to be replicated. It is the

@@ -1,31 +1,11 @@
 package cluster
 
 import (
-	"context"
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
-
-// ScrubChange changes the settings of meta.Scrub that are not nil.
-type ScrubChange struct {
-	EverySeconds *uint32
-	Rate         *int64
-	Window       *[2]uint32 // from and until, in seconds after midnight UTC
-	Now          bool       // all links are to be scrubbed now
-}
-
-// SetScrub changes the settings of scrubs, or asks for one.
-func (n *Node) SetScrub(ctx context.Context, c ScrubChange) error {
-	set := &metapb.SetScrub{EveryS: c.EverySeconds, Rate: c.Rate, Now: c.Now}
-	if c.Window != nil {
-		set.Window = &metapb.ScrubWindow{FromS: c.Window[0], UntilS: c.Window[1]}
-	}
-	_, err := n.Propose(ctx, meta.Command(set))
-	return err
-}
 
 // scrubbedSince reports whether each damaged chunk (brick.Damage) is deleted, or its link was scrubbed after the
 // damage was last seen. A scrub that meets damage counts as seeing it.

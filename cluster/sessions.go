@@ -152,7 +152,3 @@ func whenAll(n int, done func(error)) func(error) {
 		done(err)
 	}
 }
-
-// MaxSessionTargets bounds the targets of an answer: with the longest names they
-// fit a message. A node takes no more sessions than that.
-const MaxSessionTargets = query.MaxSessionTargets

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -78,7 +79,7 @@ func awaitServed(t *testing.T) {
 	serve(1)
 	change := func(name string) (silent []placement.NodeID, took time.Duration) {
 		t.Helper()
-		if err := c.nodes[0].CreateTarget(t.Context(), name); err != nil {
+		if err := c.nodes[0].Submit(t.Context(), &metapb.CreateTarget{Name: name}); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 )
@@ -29,7 +30,7 @@ func TestSpace(t *testing.T) {
 			}
 		})
 		n := c.nodes[0]
-		if err := n.Rebalance(t.Context(), false); err != nil { // else the small one gets less
+		if err := n.Submit(t.Context(), &metapb.Rebalance{Off: true}); err != nil { // else the small one gets less
 			t.Fatal(err)
 		}
 		if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 1 << 30, BlockSize: 4096}); err != nil {

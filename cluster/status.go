@@ -32,14 +32,6 @@ func (n *Node) Links() []replica.LinkStatus {
 	return nil
 }
 
-// ResyncRate is the limit on how many bytes a second this server copies of the blocks that it
-// has missed.
-func (n *Node) ResyncRate() int64 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.opt.ResyncRate
-}
-
 // SetResyncRate changes that limit until the next start.
 func (n *Node) SetResyncRate(bytesPerSecond int64) {
 	n.mu.Lock()
@@ -59,12 +51,6 @@ func (n *Node) ReportDeath(node placement.NodeID, incarnation uint64) {
 	n.group.ReportDead(node, incarnation)
 }
 
-// RemoveNode takes a server out of the cluster for good.
-func (n *Node) RemoveNode(ctx context.Context, name string) error {
-	_, err := n.Propose(ctx, meta.Command(&metapb.Leave{Name: name}))
-	return err
-}
-
 // ForceLink makes a server the only member of a link that is in sync, although it may lack
 // acknowledged writes. It is for links whose other members, which have those writes, are lost
 // for good.
@@ -73,6 +59,5 @@ func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placemen
 	if !ok {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is no member of it", Advice: "see `petal cluster status`"}
 	}
-	_, err := n.Propose(ctx, meta.Command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who}))
-	return err
+	return n.Submit(ctx, &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who})
 }

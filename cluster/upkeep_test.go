@@ -188,7 +188,7 @@ func brickWithShardsIsRemoved(t *testing.T) {
 		d.propose(&metapb.DrainBrick{Node: "n1", Brick: from})
 		d.reaches("parts on the drained brick", 0, func(s *memServer) int { return len(s.State().PartsOn(1, from)) })
 	}
-	d.must(d.nodes[0].RemoveBrick(t.Context(), "n1", 1))
+	d.must(d.nodes[0].Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: 1}))
 	d.reaches("open bricks", 3, func(s *memServer) int { return len(s.Status().Bricks) })
 	d.holds("data", d.want)
 	d.must(d.nodes[0].Close(t.Context()))

@@ -8,6 +8,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // tokens manages access tokens and join tokens.
@@ -65,7 +66,7 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 // RemoveAccess removes a token. On return no node that has a quorum accepts it any more, and its
 // running transfers end within a second. For other nodes, see tokenTrust.
 func (a tokens) RemoveAccess(ctx context.Context, name string) error {
-	return a.changed(ctx, a.node.RemoveAccess(ctx, name))
+	return a.changed(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
 }
 
 // The limits of a join token.

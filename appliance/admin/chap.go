@@ -6,6 +6,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster"
+	"petal/cluster/meta/metapb"
 )
 
 // The limits of a CHAP secret: at least 96 bits (RFC 7143 section 12.1.4), and no more than every
@@ -93,5 +94,5 @@ func warnOnlyUsers(ctx context.Context, t api.Target) {
 
 func (a targets) ClearCHAP(ctx context.Context, name string) (api.Target, error) {
 	name = targetName(name)
-	return a.afterAccessChange(ctx, name, "chap", a.node.ClearCHAP(ctx, name))
+	return a.afterAccessChange(ctx, name, "chap", a.node.Submit(ctx, &metapb.SetChapUser{Target: name, Clear: true}))
 }

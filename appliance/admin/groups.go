@@ -8,6 +8,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/target"
 )
 
@@ -40,7 +41,7 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 	if err != nil {
 		return api.Group{}, err
 	}
-	if err := a.changed(ctx, a.node.ChangeGroup(ctx, name, add, remove)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove})); err != nil {
 		return api.Group{}, err
 	}
 	a.log.Info("group changed", "group", name)
@@ -48,7 +49,7 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 }
 
 func (a groups) DeleteGroup(ctx context.Context, name string) error {
-	if err := a.changed(ctx, a.node.DeleteGroup(ctx, targetName(name))); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: targetName(name), Delete: true})); err != nil {
 		return err
 	}
 	a.log.Info("group deleted", "group", name)

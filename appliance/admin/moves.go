@@ -12,8 +12,9 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/health"
-	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -38,7 +39,7 @@ func (a moves) Moves(ctx context.Context) (api.Moves, error) {
 	return out, nil
 }
 
-func describeCopying(node string, c cluster.Copying) api.Copying {
+func describeCopying(node string, c query.CopyProgress) api.Copying {
 	out := api.Copying{Node: node, Links: int(c.Links), Left: c.Left, Copied: c.Copied, Rate: float64(c.Rate), Unrecoverable: c.Unrecoverable, Full: c.Full}
 	if c.Rate > 0 {
 		out.Seconds = float64(c.Left) / float64(c.Rate)
@@ -47,7 +48,7 @@ func describeCopying(node string, c cluster.Copying) api.Copying {
 }
 
 // sumMoves adds up the copies that go from one server to another.
-func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]cluster.Copying) []api.Move {
+func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query.CopyProgress) []api.Move {
 	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
 	perLink := map[placement.NodeID]uint64{}
 	for id, c := range copying {
@@ -113,7 +114,7 @@ func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 			return err
 		}
 	}
-	if err := a.changed(ctx, a.node.DrainNode(ctx, srv.Name, on)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Drain{Name: srv.Name, Off: !on})); err != nil {
 		return err
 	}
 	a.log.Info("drain", "node", srv.Name, "on", on)
@@ -122,7 +123,7 @@ func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 
 // Rebalance says whether data should also move only to make shares even.
 func (a moves) Rebalance(ctx context.Context, on bool) error {
-	if err := a.changed(ctx, a.node.Rebalance(ctx, on)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Rebalance{Off: !on})); err != nil {
 		return err
 	}
 	a.log.Info("rebalance", "on", on)
@@ -131,7 +132,7 @@ func (a moves) Rebalance(ctx context.Context, on bool) error {
 
 // RebalanceNow moves data at once until the shares are even.
 func (a moves) RebalanceNow(ctx context.Context) error {
-	if err := a.changed(ctx, a.node.RebalanceNow(ctx)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Rebalance{Now: true})); err != nil {
 		return err
 	}
 	a.log.Info("rebalance now")
@@ -157,7 +158,7 @@ func (a moves) drainable(ctx context.Context, s *meta.State, srv *meta.Node) err
 
 // tooSmall says that the other nodes lack the space for a node's data. It is empty if they have
 // enough space, or if not all of them have reported their space.
-func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]cluster.Copying) string {
+func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[srv.ID]
 	free := uint64(0)
 	for _, h := range homes {
@@ -192,7 +193,7 @@ func listed(names []string) string {
 }
 
 // roomFor returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
-func roomFor(c cluster.Copying) uint64 { return c.Available - min(c.Available, c.Total/20) }
+func roomFor(c query.CopyProgress) uint64 { return c.Available - min(c.Available, c.Total/20) }
 
 // DrainBrick moves the data of one of a node's disks to others, or stops doing so.
 func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
@@ -205,7 +206,7 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, srv.Name, why),
 			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
 	}
-	if err := a.changed(ctx, a.node.DrainBrick(ctx, srv.Name, brick, on)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: srv.Name, Brick: brick, Off: !on})); err != nil {
 		return err
 	}
 	a.log.Info("drain", "node", srv.Name, "brick", brick, "on", on)
@@ -218,7 +219,7 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.RemoveBrick(ctx, srv.Name, brick)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: srv.Name, Brick: brick})); err != nil {
 		return err
 	}
 	a.log.Info("brick removed", "node", srv.Name, "brick", brick)

@@ -11,6 +11,7 @@ import (
 	"petal/appliance/export"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -112,7 +113,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.RemoveNode(ctx, srv.Name)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Leave{Name: srv.Name})); err != nil {
 		return err
 	}
 	a.log.Info("node removed", "name", srv.Name)
@@ -139,7 +140,7 @@ func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Main
 	if err != nil {
 		return api.Maintenance{}, err
 	}
-	if err := a.changed(ctx, a.node.MaintainNode(ctx, srv.Name, on)); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Maintain{Name: srv.Name, Off: !on})); err != nil {
 		return api.Maintenance{}, err
 	}
 	a.log.Info("maintenance", "node", srv.Name, "on", on)

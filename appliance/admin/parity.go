@@ -12,6 +12,8 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
 	"petal/placement"
 )
 
@@ -76,7 +78,7 @@ func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
 func (a parity) SealDisk(ctx context.Context, name string) (api.Sealing, error) {
 	d, err := parityDisk(a.node.State(), name)
 	if err == nil {
-		err = a.node.Freeze(ctx, d.Family)
+		err = a.node.Submit(ctx, &metapb.Freeze{Family: uint32(d.Family)})
 	}
 	if err != nil {
 		return api.Sealing{}, apierr.From(err)
@@ -120,7 +122,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 }
 
 // capacities returns how much data those of some nodes take that have reported their space.
-func capacities(homes []*meta.Node, space map[placement.NodeID]cluster.Copying) []api.Capacity {
+func capacities(homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
 	var available, total []uint64
 	for _, v := range homes {
 		if c, ok := space[v.ID]; ok {

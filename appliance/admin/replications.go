@@ -13,6 +13,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // replications manages replication to other clusters, and fails disks over.
@@ -97,7 +98,7 @@ func (a replications) DeleteReplication(ctx context.Context, disk string) error 
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.RemoveReplication(ctx, x.Disks[0])); err != nil {
+	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.RemoveReplication{Disk: x.Disks[0][:]})); err != nil {
 		return err
 	}
 	a.log.Info("replication deleted", "disk", disk)

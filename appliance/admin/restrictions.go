@@ -12,6 +12,7 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -28,7 +29,7 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 	if l.Mask, err = a.hostList(ctx, initiators); err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun), a.node.MaskLUN(ctx, t.Name, l))
+	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun), a.node.Submit(ctx, &metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
 }
 
 // warnUnmasked warns the administrator if all hosts see a LUN of a target in which others have masks.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -23,21 +23,23 @@ func (a scrubs) Scrub(context.Context) (api.Scrub, error) {
 }
 
 func (a scrubs) ScrubNow(ctx context.Context) (api.Scrub, error) {
-	return a.setScrub(ctx, cluster.ScrubChange{Now: true})
+	return a.setScrub(ctx, &metapb.SetScrub{Now: true})
 }
 
-func (a scrubs) ChangeScrub(ctx context.Context, c api.ScrubChange) (_ api.Scrub, err error) {
-	set := cluster.ScrubChange{EverySeconds: c.Every, Rate: c.Rate}
+func (a scrubs) ChangeScrub(ctx context.Context, c api.ScrubChange) (api.Scrub, error) {
+	set := &metapb.SetScrub{EveryS: c.Every, Rate: c.Rate}
 	if c.Between != nil {
-		if set.Window, err = parseWindow(*c.Between); err != nil {
+		window, err := parseWindow(*c.Between)
+		if err != nil {
 			return api.Scrub{}, err
 		}
+		set.Window = &metapb.ScrubWindow{FromS: window[0], UntilS: window[1]}
 	}
 	return a.setScrub(ctx, set)
 }
 
-func (a scrubs) setScrub(ctx context.Context, c cluster.ScrubChange) (api.Scrub, error) {
-	if err := a.changed(ctx, a.node.SetScrub(ctx, c)); err != nil {
+func (a scrubs) setScrub(ctx context.Context, c *metapb.SetScrub) (api.Scrub, error) {
+	if err := a.changed(ctx, a.node.Submit(ctx, c)); err != nil {
 		return api.Scrub{}, err
 	}
 	return a.Scrub(ctx)

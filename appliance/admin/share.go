@@ -11,6 +11,7 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // shares shares a disk between hosts.
@@ -106,7 +107,7 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, n
 		return nil
 	}
 	l.Mask = mask
-	return a.node.MaskLUN(ctx, name, l)
+	return a.node.Submit(ctx, &metapb.MaskLun{Target: name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask})
 }
 
 func (a shares) describeShare(ctx context.Context, name string, hosts []string) (api.Share, error) {

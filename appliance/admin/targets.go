@@ -8,6 +8,7 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // targets manages targets: their LUNs, and which initiators may use them.
@@ -77,7 +78,7 @@ func (a targets) afterAccessChange(ctx context.Context, name, what string, err e
 
 func (a targets) CreateTarget(ctx context.Context, name string) (api.Target, error) {
 	name = targetName(name)
-	return a.afterChange(ctx, name, "created", a.node.CreateTarget(ctx, name))
+	return a.afterChange(ctx, name, "created", a.node.Submit(ctx, &metapb.CreateTarget{Name: name}))
 }
 
 func (a targets) DeleteTarget(ctx context.Context, name string, force bool) error {

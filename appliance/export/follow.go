@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/query"
 	"petal/target"
 )
 
@@ -17,7 +18,11 @@ func (e *Exporter) Start(listeners []net.Listener) {
 	e.node.ServeSessions(e.SessionCounts, e.loginsTo)
 	e.server.Suspend()
 	e.suspended = true
-	e.node.ServeTarget(e.answerTarget)
+	query.Target.Handle(e.node.Queries(), func(question []byte, reply query.Reply[[]byte]) {
+		if answer := e.answerTarget(reply.To, question); answer != nil {
+			reply.Send(answer)
+		}
+	})
 	for i, l := range listeners {
 		e.server.Serve(l, e.portal(e.own[i]))
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/placement"
 	"petal/target"
@@ -15,7 +16,7 @@ func (e *Exporter) moving(t times.Times) target.Moving {
 	stored, err := e.node.MovedSessions()
 	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.StoreMovedSessions, Patience: HostTimeout(t),
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
-			return e.node.AskTarget(ctx, placement.NodeID(node), question)
+			return query.Target.AskOne(ctx, e.node.Queries(), placement.NodeID(node), question)
 		}}
 }
 

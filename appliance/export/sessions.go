@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"petal/cluster"
+	"petal/cluster/query"
 )
 
 // LostHostsPrefix begins the entries of SessionCounts that count the hosts which a target has lost
@@ -18,7 +18,7 @@ func (e *Exporter) SessionCounts() map[string]int {
 		count[s.Target]++
 	}
 	for name, hosts := range e.server.LostHosts() {
-		if len(count) < cluster.MaxSessionTargets {
+		if len(count) < query.MaxSessionTargets {
 			count[LostHostsPrefix+name] = hosts
 		}
 	}

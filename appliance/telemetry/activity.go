@@ -16,6 +16,7 @@ import (
 	"petal/appliance/export"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
 )
@@ -35,24 +36,24 @@ type Monitor struct {
 // reportsAtOnce bounds the questions of other nodes that this one works on. Others are asked again.
 const reportsAtOnce = 32
 
-// Reporter returns what answers the questions of other nodes.
-func (m *Monitor) Reporter() cluster.Reporter {
+// ServeReports makes this node answer other nodes that ask for its activity or its sessions.
+func (m *Monitor) ServeReports() {
 	slots := make(chan struct{}, reportsAtOnce)
 	reports := map[byte]func() []byte{
 		askActivity: func() []byte { return m.ownActivity().encode() },
 		askSessions: func() []byte { return m.ownSessions().encode() },
 	}
-	return func(question []byte, reply func([]byte)) {
+	query.Report.Handle(m.Node.Queries(), func(question []byte, reply query.Reply[[]byte]) {
 		if len(question) == 0 || reports[question[0]] == nil {
 			return
 		}
 		report := reports[question[0]]
 		select {
 		case slots <- struct{}{}:
-			go func() { reply(report()); <-slots }()
+			go func() { reply.Send(report()); <-slots }()
 		default:
 		}
-	}
+	})
 }
 
 func (m *Monitor) ownActivity() activityReport {
@@ -97,7 +98,7 @@ func reachableAt(listen string, srv *meta.Node) string {
 // sent none that makes sense.
 func askAll[R any](ctx context.Context, m *Monitor, question byte, own func() R, parse func([]byte) (R, bool)) (reports map[string]R, silent []string) {
 	others := make(chan map[placement.NodeID][]byte, 1)
-	go func() { others <- m.Node.Reports(ctx, []byte{question}) }()
+	go func() { others <- query.Report.AskAll(ctx, m.Node.Queries(), []byte{question}) }()
 	state := m.Node.State()
 	reports = map[string]R{m.NodeName(state): own()}
 	bodies := <-others

@@ -16,6 +16,7 @@ import (
 	"petal/appliance/api"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/query"
 )
 
 func near(t *testing.T, what string, got, want, part float64) {
@@ -157,10 +158,10 @@ func TestReportLimits(t *testing.T) {
 		r.disks[name], r.hosts[name] = &tally{errors: 1}, &tally{errors: 1}
 		s.list = append(s.list, api.Session{Initiator: name})
 	}
-	if got, ok := parseActivity(r.encode()); !ok || len(r.encode()) > cluster.MaxReport || got.disks["z"] == nil || got.hosts["h"] == nil {
+	if got, ok := parseActivity(r.encode()); !ok || len(r.encode()) > query.MaxReport || got.disks["z"] == nil || got.hosts["h"] == nil {
 		t.Errorf("activity: %d bytes, %d disks, %t", len(r.encode()), len(got.disks), ok)
 	}
-	if got, ok := parseSessions(s.encode()); !ok || len(s.encode()) > cluster.MaxReport || got.count != s.count || len(got.list) < 4000 {
+	if got, ok := parseSessions(s.encode()); !ok || len(s.encode()) > query.MaxReport || got.count != s.count || len(got.list) < 4000 {
 		t.Errorf("sessions: %d bytes, %d of %d, %t", len(s.encode()), len(got.list), got.count, ok)
 	}
 }

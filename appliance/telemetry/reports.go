@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
-	"petal/cluster"
+	"petal/cluster/query"
 )
 
 // Reports are what nodes tell each other for people who watch. Numbers are unsigned varints, a
@@ -25,11 +25,11 @@ const (
 	askActivity = 1 // the first byte of a question
 	askSessions = 2
 
-	maxReportRows = 8192                    // of one list
-	maxReportText = 4096                    // bytes
-	maxLoadList   = cluster.MaxReport / 3   // bytes of the disks, and of the hosts
-	maxBrickList  = cluster.MaxReport / 4   // bytes
-	maxLoginList  = cluster.MaxReport - 100 // bytes
+	maxReportRows = 8192                  // of one list
+	maxReportText = 4096                  // bytes
+	maxLoadList   = query.MaxReport / 3   // bytes of the disks, and of the hosts
+	maxBrickList  = query.MaxReport / 4   // bytes
+	maxLoginList  = query.MaxReport - 100 // bytes
 )
 
 // activityReport is what one node is doing.

@@ -30,7 +30,7 @@ func TestLateAndFailing(t *testing.T) {
 	must(node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
 	sent := node.State().Snapshot(d.ID, "sent")
 	must(nil, node.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there:1"}, Keep: 1}, "token"))
-	must(nil, node.NoteReplicated(ctx, node.State().Replication(d.ID), meta.Replicated{Sent: sent.Cut, SentAt: sent.Created}))
+	must(nil, node.Submit(ctx, node.State().Replication(d.ID).Note(meta.Replicated{Sent: sent.Cut, SentAt: sent.Created})))
 	says := func(got []string, want string) {
 		t.Helper()
 		if text := strings.Join(got, "\n"); !strings.Contains(text, want) || want == "" && text != "" {

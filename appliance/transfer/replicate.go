@@ -148,7 +148,7 @@ func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Lo
 	now := j.Replicated
 	if now.Sending != cut[0].Cut { // before anything is sent, so that the snapshots stay
 		now.Sending = cut[0].Cut
-		if j.err = node.NoteReplicated(ctx, j.Replication, now); j.err != nil {
+		if j.err = node.Submit(ctx, j.Replication.Note(now)); j.err != nil {
 			return
 		}
 	}
@@ -167,7 +167,7 @@ func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Lo
 		j.next = time.Now().Add(pause)
 		log.Warn("not replicated; trying again", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To, "pause", pause, "error", j.err)
 	}
-	if err := node.NoteReplicated(ctx, j.Replication, now); err != nil {
+	if err := node.Submit(ctx, j.Replication.Note(now)); err != nil {
 		j.err = cmp.Or(j.err, err)
 	}
 }

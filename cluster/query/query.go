@@ -115,9 +115,25 @@ func (q *Question[Q, A]) AskAll(ctx context.Context, s *Service, argument Q) map
 	return maps.Clone(answers)
 }
 
-// AskOne asks one node and does not wait. It calls done once, with an error if the node cannot be asked, or
+// AskOne is AskOneAsync, but waits for the answer.
+func (q *Question[Q, A]) AskOne(ctx context.Context, s *Service, to placement.NodeID, argument Q) (none A, _ error) {
+	var answer A
+	done := make(chan error, 1)
+	q.AskOneAsync(ctx, s, to, argument, func(a A, err error) {
+		answer = a
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return answer, err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+}
+
+// AskOneAsync asks one node and does not wait. It calls done once, with an error if the node cannot be asked, or
 // has not answered when the question times out or ctx ends.
-func (q *Question[Q, A]) AskOne(ctx context.Context, s *Service, to placement.NodeID, argument Q, done func(A, error)) {
+func (q *Question[Q, A]) AskOneAsync(ctx context.Context, s *Service, to placement.NodeID, argument Q, done func(A, error)) {
 	var answer A
 	if node := s.cfg.State().Node(to); node == nil || !q.Supported(node) {
 		done(answer, fmt.Errorf("node %d is not a member of the cluster, or runs a version that is too old", to))
