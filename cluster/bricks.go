@@ -276,7 +276,7 @@ func (x *furtherBrick) fail(err error) {
 		n.proposeUntilDecided(meta.Command(&metapb.RemoveBrick{Node: s.NameOf(n.self), Brick: b.Number}), func(*meta.State, error) {}) // it has never served
 		break
 	}
-	n.logEvent("brick", fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), func() {})
+	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), func() {})
 }
 
 // openingLate is how long a brick may take to open before that is said.

@@ -50,8 +50,8 @@ func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
 func reportClocks(n *Node, offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {
-		name, limit := s.NameOf(id), query.MaxClockOffset
-		known := s.Trouble(meta.ClockTrouble, name) != nil
+		name, subject, limit := s.NameOf(id), fmt.Sprint(uint32(id)), query.MaxClockOffset
+		known := s.Trouble(meta.ClockTrouble, subject) != nil
 		if known {
 			limit /= 2 // so that a clock near the limit does not cause an event in every round
 		}
@@ -63,15 +63,18 @@ func reportClocks(n *Node, offsets map[placement.NodeID]time.Duration) {
 		}
 		switch {
 		case 2*len(differences) < len(offsets) && (len(offsets) > 1 || len(s.Nodes()) == 1):
-			n.proposeIfAny(s.EndTrouble(meta.ClockTrouble, name, "the clock of node "+name+" agrees with the other nodes again"))
+			n.proposeIfAny(s.EndTrouble(meta.ClockTrouble, subject, "the clock of node "+name+" agrees with the other nodes again"))
 		case len(differences) > 0 && !known:
 			slices.Sort(differences)
-			n.proposeIfAny(s.BeginTrouble(meta.ClockTrouble, name, clockText(name, differences[len(differences)/2])))
+			n.proposeIfAny(s.RecordTrouble(meta.Trouble{
+				Kind: meta.ClockTrouble, Subject: subject, About: meta.AboutNode(id), Text: clockText(name, differences[len(differences)/2]),
+				Advice: "synchronize all nodes with NTP (`timedatectl set-ntp true`)",
+			}))
 		}
 	}
 	for _, t := range s.Troubles(meta.ClockTrouble) {
-		if s.NodeByName(t.Subject) == nil {
-			n.proposeIfAny(s.EndTrouble(t.Kind, t.Subject, "the clock of node "+t.Subject+" is no longer checked: no node has that name"))
+		if s.Node(t.About.Node) == nil {
+			n.proposeIfAny(s.EndTrouble(t.Kind, t.Subject, "the clock of node "+s.NameOf(t.About.Node)+" is no longer checked: the node was removed"))
 		}
 	}
 }
@@ -81,7 +84,7 @@ func clockText(node string, ahead time.Duration) string {
 	if ahead < 0 {
 		direction = "behind"
 	}
-	return fmt.Sprintf("the clock of node %s differs from the other nodes: it was found %v %s; "+
-		"schedules, the expiry of tokens and the times of events depend on it; synchronize all nodes with NTP (`timedatectl set-ntp true`)",
+	return fmt.Sprintf("the clock of node %s differs from the other nodes: it is %v %s, "+
+		"which affects schedules, the expiry of tokens and the times of events",
 		node, ahead.Abs().Round(time.Second), direction)
 }

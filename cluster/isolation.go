@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/placement"
 )
 
@@ -51,9 +52,11 @@ func (n *Node) leasesChanged(ids []placement.NodeID, better bool) {
 	}
 	at := n.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
 	if len(is) > 0 {
-		n.logEvent("cut-off", fmt.Sprintf("%s does not reach %s, which another node does: its portals are closed since %s UTC", n.opt.Name, strings.Join(n.nodeNames(is), " and "), at), nil)
+		n.logEvent(meta.CutOffBegan, fmt.Sprintf("%s does not reach %s, although another node does: it closed its portals at %s UTC",
+			n.opt.Name, strings.Join(n.nodeNames(is), " and "), at), nil)
 	} else {
-		n.logEvent("cut-off", fmt.Sprintf("%s reaches %s again, or no other node does: its portals are open since %s UTC", n.opt.Name, strings.Join(n.nodeNames(was), " and "), at), nil)
+		n.logEvent(meta.CutOffEnded, fmt.Sprintf("%s reaches %s again, or no other node does: it opened its portals at %s UTC",
+			n.opt.Name, strings.Join(n.nodeNames(was), " and "), at), nil)
 	}
 	for _, f := range told {
 		f()

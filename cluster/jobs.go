@@ -49,9 +49,6 @@ func (n *Node) proposeIfAny(cmd *metapb.Command) {
 // jobReports implements job.Reports. It records each lasting failure as a meta.Trouble whose kind is the job's name.
 type jobReports struct{ n *Node }
 
-// isFailing separates the name of the work from the cause in the text of a trouble.
-const isFailing = " is failing: "
-
 // Subjects implements job.Reports.
 func (r jobReports) Subjects(name string) (all []string) {
 	for _, t := range r.n.State().Troubles(name) {
@@ -63,15 +60,16 @@ func (r jobReports) Subjects(name string) (all []string) {
 // Begin implements job.Reports.
 func (r jobReports) Begin(f job.Failure) {
 	hint := cmp.Or(f.Hint, "`petal cluster status` shows the nodes and disks that have a problem")
-	text := f.Name + isFailing + strings.TrimPrefix(f.Err.Error(), "cluster: ") + "; " + hint
-	r.n.proposeIfAny(r.n.State().BeginTrouble(f.Job, f.Subject, text))
+	r.n.proposeIfAny(r.n.State().RecordTrouble(meta.Trouble{
+		Kind: f.Job, Subject: f.Subject, About: meta.About{Type: "job", ID: f.Job + "/" + f.Subject, Name: f.Name},
+		Text: f.Name + " is failing: " + strings.TrimPrefix(f.Err.Error(), "cluster: "), Advice: hint,
+	}))
 }
 
-// End implements job.Reports. It repeats the name from the trouble's text, since the subject may have been deleted.
+// End implements job.Reports. It repeats the trouble's name, since the subject may have been deleted.
 func (r jobReports) End(name, subject, outcome string) {
 	s := r.n.State()
 	if t := s.Trouble(name, subject); t != nil {
-		work, _, _ := strings.Cut(t.Text, isFailing)
-		r.n.proposeIfAny(s.EndTrouble(name, subject, work+" "+outcome))
+		r.n.proposeIfAny(s.EndTrouble(name, subject, t.About.Name+" "+outcome))
 	}
 }

@@ -347,6 +347,7 @@ type BrickStatus struct {
 	JournalUsed, JournalCapacity uint64
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
 	DamageOver                   bool   // each of them is deleted, or a later scrub of its link has not met it again
+	StateCopyStale               bool   // its file system has no room for the current cluster state
 }
 
 // CacheStatus is the state of the read cache.

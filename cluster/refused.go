@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/meta/metapb"
 )
 
 // Bounds of the events about refused connections and logins: strangers must not flood the
@@ -44,7 +43,7 @@ func (r refusals) add(k refusedKey, now time.Duration) bool {
 // logRefusal writes an event about a server that was refused and can't write one itself. It
 // does not wait.
 func (n *Node) logRefusal(text string) {
-	if text = truncate(text, refusedText); n.logRefusalOnce(n.refused, refusedKey{"", text}) {
+	if text = truncate(text, refusedText); n.logRefusalOnce(meta.JoinRefused, n.refused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
 	}
 }
@@ -53,16 +52,16 @@ func (n *Node) logRefusal(text string) {
 // not wait. Logins and servers are counted apart, so that strangers can't keep events
 // about servers out.
 func (n *Node) LoginRefused(host, text string) {
-	n.logRefusalOnce(n.refusedLogins, refusedKey{host, truncate(text, loginText)})
+	n.logRefusalOnce(meta.LoginRefused, n.refusedLogins, refusedKey{host, truncate(text, loginText)})
 }
 
-func (n *Node) logRefusalOnce(list refusals, k refusedKey) bool {
+func (n *Node) logRefusalOnce(code meta.EventCode, list refusals, k refusedKey) bool {
 	now := n.env.Clock.Now()
 	n.mu.Lock()
 	told := !n.closed && list.add(k, now)
 	n.mu.Unlock()
 	if told {
-		n.logEvent("refused", k.text, nil)
+		n.logEvent(code, k.text, nil)
 	}
 	return told
 }
@@ -74,8 +73,8 @@ func truncate(text string, most int) string {
 
 // logEvent writes an event into the agreed state. then, if not nil, is called when that has
 // succeeded or failed.
-func (n *Node) logEvent(kind, text string, then func()) {
-	n.ProposeAsync(meta.Command(&metapb.Note{Kind: kind, Server: uint32(n.self), Text: text}), func(_ *meta.State, err error) {
+func (n *Node) logEvent(code meta.EventCode, text string, then func()) {
+	n.ProposeAsync(meta.Note(code, meta.AboutNode(n.self), text), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Info("an event could not be recorded", "event", text, "error", err)
 		}

@@ -62,7 +62,7 @@ func refusedWords(t *testing.T) {
 		eventually(t, n, func(s *meta.State) bool { return hasEvent(s, text[:1]) })
 	}
 	got := make(chan error, 1)
-	n.logEvent("refused", "c\xff", func() { got <- nil })
+	n.logEvent(meta.LoginRefused, "c\xff", func() { got <- nil })
 	<-got
 	if hasEvent(n.State(), "c") {
 		t.Error("what is no text was agreed on")

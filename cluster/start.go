@@ -112,7 +112,7 @@ func (n *Node) failStart(err error) {
 	if srv := n.State().Node(n.self); srv != nil {
 		name = srv.Name
 	}
-	n.logEvent("refused", fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
+	n.logEvent(meta.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
 }
 
 // requestIncarnation gives this process its incarnation. The agreed state has it before the
@@ -299,11 +299,13 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("node %s goes on without acknowledged writes that only it had: they have rotted in its journal, and that was accepted", n.State().NameOf(n.self))
+	text := fmt.Sprintf("node %s has lost acknowledged writes that no other node had: its journal is damaged, and the loss was accepted", n.State().NameOf(n.self))
 	if !n.State().Supports(meta.LossRecords) { // it would not know of them
 		lost = nil
 	}
-	_, err := n.Propose(n.ctx, meta.Command(&metapb.Note{Kind: "loss", Server: uint32(n.self), Text: text, Lost: lost}))
+	cmd := meta.Note(meta.JournalLoss, meta.AboutNode(n.self), text)
+	cmd.GetNote().Lost = lost
+	_, err := n.Propose(n.ctx, cmd)
 	return err
 }
 

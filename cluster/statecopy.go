@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"fmt"
-
 	"petal/cluster/brick"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -32,16 +30,11 @@ func (x stateSource) Changes(after uint64) ([]byte, uint64) {
 	return x.n.group.EncodeChanges(after, s), s.Index()
 }
 
-// Lagging implements brick.StateSource.
+// Lagging implements brick.StateSource. Administrators see the outcome as BrickStatus.StateCopyStale.
 func (x stateSource) Lagging(why error) {
-	n := x.n
-	thing := fmt.Sprintf("brick %s of node %s", x.path, n.State().NameOf(n.self))
-	text := thing + " has a current copy of the cluster state again"
 	if why != nil {
-		text = thing + " has no room for its copy of the cluster state, which `petal cluster recover` would need; free some space on its file system"
-		n.opt.Log.Warn(text, "error", why)
+		x.n.opt.Log.Warn("a brick has no room for its copy of the cluster state", "path", x.path, "error", why)
 	}
-	n.env.Clock.AfterFunc(0, func() { n.logEvent("space", text, nil) })
 }
 
 // witnessedIndex returns the highest index of a state that any brick of a server has seen. Bricks that

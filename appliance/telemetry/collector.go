@@ -2,6 +2,7 @@ package telemetry
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -150,7 +151,7 @@ func (c nodeCollector) collectNodes(gauge func(*prometheus.Desc, float64, ...str
 	gauge(descUnreached, float64(len(st.Cluster.CutOff)))
 	for _, srv := range state.Nodes() {
 		gauge(descNodeUp, one(srv.Down.IsZero() && srv.Incarnation > 0), srv.Name)
-		gauge(descNodeClock, one(state.Trouble(meta.ClockTrouble, srv.Name) != nil), srv.Name)
+		gauge(descNodeClock, one(state.Trouble(meta.ClockTrouble, fmt.Sprint(uint32(srv.ID))) != nil), srv.Name)
 		gauge(descNodeRests, one(srv.Maintenance), srv.Name)
 		gauge(descNodeFull, float64(srv.Fullest()), srv.Name)
 		gauge(descNodeLinks, float64(len(state.PartsOf(srv.ID))), srv.Name)

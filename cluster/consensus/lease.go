@@ -123,7 +123,8 @@ func (g *Group) reportClockJump(by time.Duration) {
 		return
 	}
 	l.jumped = g.now()
-	g.proposeEvent("clock", fmt.Sprintf("a clock of node %s jumped by %v: the node gives up its lease and serves again with the next one; check what sets its time", g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
+	g.proposeEvent(meta.ClockJumped, fmt.Sprintf("a clock of node %s jumped by %v: the node stops serving disks for a moment; check what sets its time",
+		g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
 }
 
 // endLease ends the lease if it is over.

@@ -69,7 +69,8 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	if pr, ok := g.rn.Status().Progress[uint64(from)]; !ok || pr.Match <= m.Last {
 		return // it has begun anew already
 	}
-	g.proposeEvent("member", fmt.Sprintf("the directory of node %s was lost or set back: it gets anew what was agreed on", g.view.NameOf(from)))
+	g.proposeEvent(meta.NodeStateLost,
+		fmt.Sprintf("the directory of node %s was lost or set back: it is receiving the cluster state from the other nodes", g.view.NameOf(from)))
 	l.confNext = g.now() + g.cfg.Times.Election
 	cc := jointly([]*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(from))}})
 	cc.Context = binary.LittleEndian.AppendUint64(nil, uint64(g.unixMs()))

@@ -70,8 +70,8 @@ func (g *Group) patience() time.Duration {
 
 // proposeEvent proposes a line for the event log. Without a majority it is only in this
 // server's own log.
-func (g *Group) proposeEvent(kind, text string) {
-	cmd := meta.Command(&metapb.Note{Kind: kind, Server: uint32(g.cfg.Self), Text: text})
+func (g *Group) proposeEvent(code meta.EventCode, text string) {
+	cmd := meta.Note(code, meta.AboutNode(g.cfg.Self), text)
 	g.propose(cmd, func(_ *meta.State, err error) {
 		if err != nil {
 			g.cfg.Log.Info("an event was not written down", "event", text, "error", err)

@@ -70,7 +70,7 @@ func (n *State) createAccess(c *metapb.Access) error {
 		return refuse(ErrInUse, "access tokens", fmt.Sprintf("there are %d", n.access.len()), "remove some: `petal access list`")
 	}
 	n.access.set(a.Name, a)
-	n.event("access", 0, "access token %s is made, for the role %s", a.Name, a.Role)
+	n.event("access.created", AboutName("token", a.Name), "created access token %s with the role %s", a.Name, a.Role)
 	return nil
 }
 
@@ -80,7 +80,7 @@ func (n *State) removeAccess(c *metapb.RemoveAccess) error {
 		return refuse(ErrNotFound, accessThing(name), "", "see `petal access list`")
 	}
 	n.access.remove(name)
-	n.event("access", 0, "access token %s is removed", name)
+	n.event("access.removed", AboutName("token", name), "removed access token %s", name)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -30,14 +31,14 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		return refuse(ErrExists, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	var d *Disk
-	made := "made"
+	origin := ""
 	switch {
 	case c.Copy:
 		d, err = n.copyDisk(c)
-		made = "being copied from " + c.FromDisk
+		origin = " as a copy of " + c.FromDisk
 	case c.FromDisk != "":
 		d, err = n.cloneDisk(c)
-		made = "made of " + c.FromDisk + "@" + c.FromSnapshot
+		origin = " as a clone of " + c.FromDisk + "@" + c.FromSnapshot
 	default:
 		d, err = n.blankDisk(c.Size, int(c.BlockSize), c.Scheme, c.Links)
 	}
@@ -51,7 +52,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 		n.diskCopies.set(d.Copy.Of, id)
 	}
 	if !n.isQuiet(c.Name) {
-		n.event("disk", 0, "disk %s of %s is %s", c.Name, exactSize(d.Size), made)
+		n.event("disk.created", AboutDisk(d), "created disk %s (%s)%s", c.Name, phrase.Size(d.Size), origin)
 	}
 	switch {
 	case c.Target == "" && c.Guard != nil:
@@ -133,7 +134,7 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 			return err
 		}
 		if *c.Size != d.Size && !n.isQuiet(d.Name) {
-			n.event("disk", 0, "disk %s of %s has %s now", d.Name, exactSize(d.Size), exactSize(*c.Size))
+			n.event("disk.resized", AboutDisk(d), "resized disk %s from %s to %s", d.Name, phrase.Size(d.Size), phrase.Size(*c.Size))
 		}
 		d.Size = *c.Size
 		d.VVer++
@@ -141,14 +142,14 @@ func (n *State) updateDisk(c *metapb.UpdateDisk) error {
 	if c.WriteBack != nil {
 		if *c.WriteBack != d.WriteBack {
 			how := map[bool]string{true: "before they are durable", false: "when they are durable"}
-			n.event("disk", 0, "writes to disk %s are acknowledged %s now", d.Name, how[*c.WriteBack])
+			n.event("disk.write-back", AboutDisk(d), "disk %s acknowledges writes %s", d.Name, how[*c.WriteBack])
 		}
 		d.WriteBack = *c.WriteBack
 	}
 	if c.ReadOnly != nil {
 		if *c.ReadOnly != d.ReadOnly {
-			how := map[bool]string{true: "refuses", false: "takes"}
-			n.event("disk", 0, "disk %s %s writes now", d.Name, how[*c.ReadOnly])
+			how := map[bool]string{true: "read-only", false: "writable"}
+			n.event("disk.read-only", AboutDisk(d), "made disk %s %s", d.Name, how[*c.ReadOnly])
 		}
 		d.ReadOnly = *c.ReadOnly
 		d.VVer++
@@ -182,7 +183,7 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	}
 	n.diskNames.remove(d.Name)
 	n.diskNames.set(name, d.ID)
-	n.event("disk", 0, "disk %s is called %s from now on", d.Name, name)
+	n.event("disk.renamed", AboutDisk(d), "renamed disk %s to %s", d.Name, name)
 	d.Name = name
 	return nil
 }
@@ -221,7 +222,7 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	}
 	n.forgetDisk(d)
 	if !n.isQuiet(d.Name) {
-		n.event("disk", 0, "disk %s of %s is deleted", d.Name, exactSize(d.Size))
+		n.event("disk.deleted", AboutDisk(d), "deleted disk %s (%s)", d.Name, phrase.Size(d.Size))
 	}
 	return nil
 }
@@ -251,7 +252,7 @@ func (n *State) createTarget(c *metapb.CreateTarget) error {
 		return refuse(ErrExists, targetThing(name), "", "see `petal target list`")
 	}
 	n.setTarget(&Target{Name: name})
-	n.event("target", 0, "target %s is made", name)
+	n.event("target.created", AboutName("target", name), "created target %s", name)
 	return nil
 }
 
@@ -267,7 +268,7 @@ func (n *State) deleteTarget(c *metapb.DeleteTarget) error {
 	if c.Forget {
 		n.forgetLUNs(t)
 	}
-	n.event("target", 0, "target %s is deleted", c.Name)
+	n.event("target.deleted", AboutName("target", c.Name), "deleted target %s", c.Name)
 	return nil
 }
 
@@ -315,7 +316,7 @@ func (n *State) mapLUN(c *metapb.MapLun) error {
 	n.setTarget(t)
 	n.guards.remove(d.ID)
 	n.retired.set(retiredKey{t.Name, lun}, d.ID)
-	n.event("target", 0, "disk %s is LUN %d of %s", d.Name, lun, t.Name)
+	n.event("target.mapped", AboutName("target", t.Name), "mapped disk %s as LUN %d of %s", d.Name, lun, t.Name)
 	return nil
 }
 
@@ -329,7 +330,7 @@ func (n *State) unmapLUN(c *metapb.UnmapLun) error {
 		return refuse(ErrNotFound, fmt.Sprintf("LUN %d of %s", c.Number, targetThing(c.Target)), "", "see `petal target list`")
 	}
 	if d := n.disks.get(t.LUNs[at].Disk); d != nil {
-		n.event("target", 0, "disk %s is no longer LUN %d of %s", d.Name, c.Number, t.Name)
+		n.event("target.unmapped", AboutName("target", t.Name), "unmapped disk %s from LUN %d of %s", d.Name, c.Number, t.Name)
 	}
 	if c.InUse {
 		n.remember(remembered{Export{t.Name, t.LUNs[at].Number}, t.LUNs[at].Disk})
@@ -350,9 +351,9 @@ func (n *State) setACL(c *metapb.SetAcl) error {
 	}
 	t.ACL = slices.Clone(c.Acl)
 	if len(t.ACL) == 0 {
-		n.event("target", 0, "every initiator may log in to %s", t.Name)
+		n.event("target.acl", AboutName("target", t.Name), "every initiator may log in to %s", t.Name)
 	} else {
-		n.event("target", 0, "initiators that may log in to %s now: %d", t.Name, len(t.ACL))
+		n.event("target.acl", AboutName("target", t.Name), "changed the access list of %s (entries: %d)", t.Name, len(t.ACL))
 	}
 	n.setTarget(t)
 	return nil
@@ -365,7 +366,7 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 	}
 	if c.Target == "" {
 		n.discovery = account
-		n.event("target", 0, "%s", chapText("discovery", account))
+		n.event("target.chap", About{}, "%s", chapText("discovery", account))
 		return nil
 	}
 	t, err := n.targetForChange(c.Target)
@@ -374,9 +375,9 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 	}
 	t.CHAP = account
 	if len(t.Users) == 0 || account.Enabled() {
-		n.event("target", 0, "%s", chapText(t.Name, account))
+		n.event("target.chap", AboutName("target", t.Name), "%s", chapText(t.Name, account))
 	} else {
-		n.event("target", 0, "only initiators with an account of their own may log in to %s now", t.Name)
+		n.event("target.chap", AboutName("target", t.Name), "removed the shared CHAP account of %s; only initiators with their own account may log in", t.Name)
 	}
 	n.setTarget(t)
 	return nil
@@ -385,9 +386,9 @@ func (n *State) setCHAP(c *metapb.SetChap) error {
 // chapText says for the event log what a change of CHAP means.
 func chapText(where string, c CHAP) string {
 	if !c.Enabled() {
-		return where + " asks for no CHAP any more"
+		return "turned CHAP off for " + where
 	}
-	return "the CHAP names and secrets of " + where + " are changed"
+	return "changed the CHAP names and secrets of " + where
 }
 
 func (n *State) swapReservation(c *metapb.SwapReservation) error {

@@ -26,9 +26,9 @@ func (n *State) drainBrick(c *metapb.DrainBrick) error {
 	}
 	n.nodes[srv.ID] = srv
 	if c.Off {
-		n.event("brick", srv.ID, "%s is not drained any more: it takes data again", brickThing(srv, &b))
+		n.event("brick.drain-stopped", AboutBrick(srv.ID, b.Number, b.Path), "drain of %s stopped: it accepts data again", brickThing(srv, &b))
 	} else {
-		n.event("brick", srv.ID, "%s is drained: its data moves to others", brickThing(srv, &b))
+		n.event("brick.drain-started", AboutBrick(srv.ID, b.Number, b.Path), "drain of %s started: its data is moving to other bricks", brickThing(srv, &b))
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 	}
 	srv.Further, srv.Numbered = kept, max(srv.Numbered, c.Brick)
 	n.nodes[srv.ID] = srv
-	n.event("brick", srv.ID, "%s is no more: it was removed", brickThing(srv, &b))
+	n.event("brick.removed", AboutBrick(srv.ID, b.Number, b.Path), "removed %s", brickThing(srv, &b))
 	return nil
 }
 

@@ -120,22 +120,15 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 	n.recordDown(c.Down, c.Up)
 	for _, v := range n.Nodes() {
 		if out[v.ID] > 0 {
-			links := "one link goes"
-			if out[v.ID] > 1 {
-				links = fmt.Sprintf("%d links go", out[v.ID])
-			}
-			n.event("link", v.ID, "%s on without node %s: %s", links, n.NameOf(v.ID), why)
+			n.event("link.excluded", AboutNode(v.ID), "other nodes have taken over the data of node %s: %s", n.NameOf(v.ID), why)
 		}
 	}
+	const rebalanced = "spread the coordination of writes evenly over the nodes"
 	if heads > 0 {
-		links := "one link is led by another node, so that each leads its share"
-		if heads > 1 {
-			links = fmt.Sprintf("%d links are led by other nodes, so that each leads its share", heads)
-		}
-		n.event("link", 0, "%s", links)
+		n.event("link.heads-moved", About{}, rebalanced)
 	}
 	if spread { // a few at a time, as they get complete
-		n.eventOnce("link", 0, "links are led by other nodes, so that each leads its share")
+		n.eventOnce("link.rebalanced", About{}, rebalanced)
 	}
 	return nil
 }
@@ -146,14 +139,14 @@ func (n *State) recordDown(down, up []uint32) {
 		if srv, err := n.nodeForChange(id); err == nil && srv.Down.IsZero() {
 			srv.Down = unixMs(max(n.now, 1))
 			n.nodes[srv.ID] = srv
-			n.event("member", srv.ID, "node %s does not answer", n.NameOf(srv.ID))
+			n.event(NodeDown, AboutNode(srv.ID), "node %s does not answer", n.NameOf(srv.ID))
 		}
 	}
 	for _, id := range up {
 		if srv, err := n.nodeForChange(id); err == nil && !srv.Down.IsZero() {
 			srv.Down = unixMs(0)
 			n.nodes[srv.ID] = srv
-			n.event("member", srv.ID, "node %s answers again", n.NameOf(srv.ID))
+			n.event(NodeUp, AboutNode(srv.ID), "node %s answers again", n.NameOf(srv.ID))
 		}
 	}
 }
@@ -195,7 +188,7 @@ func (n *State) fence(c *metapb.Fence) error {
 	if more := n.fenceMore(c.More); more > 0 {
 		from = fmt.Sprintf("%d links", more+1)
 	}
-	n.event("link", who, "node %s is to leave %s: %s", n.NameOf(who), from, c.Reason)
+	n.event("link.fenced", AboutNode(who), "other nodes are taking over data from node %s (%s): %s", n.NameOf(who), from, c.Reason)
 	return nil
 }
 
@@ -243,43 +236,20 @@ func (n *State) rejoined(c *metapb.Rejoined) error {
 			}
 			n.updateDegraded(l)
 			n.links.set(l.ID, l)
-			n.linkEvent(l, who, "has lost a part of %s and copies it from the others", "has lost a part of its data and copies it from the others")
+			n.linkEvent(l, who, "link.refilling", "node %s has lost some of its data and is copying it from other nodes")
 		}
 		return nil
 	}
-	again := " again"
-	if l.Coming.Has(m) {
-		again = ""
-	}
+	returning := !l.Coming.Has(m)
 	if l.Blank.Has(m) && n.Supports(DataMoves) { // a newcomer is one already
 		l.Coming = l.Coming.With(m)
 	}
 	l.InSync, l.Filling = l.InSync.With(m), l.Filling.With(m)
 	n.newVersion(l)
-	if again != "" || !n.gmaps[c.Gmap].Uniform { // newcomers have been told of
-		n.linkEvent(l, who, "takes part in %s"+again+" and copies what it misses", "takes part again and copies what it misses")
+	if returning || !n.gmaps[c.Gmap].Uniform { // newcomers have been told of
+		n.linkEvent(l, who, "link.catching-up", "node %s is copying the writes that it missed")
 	}
 	return nil
-}
-
-// linkEvent logs what a server does in a link, which %s stands for. In a uniform
-// placement the server does the same in a hundred links: there it logs the other text,
-// and only if that is new.
-func (n *State) linkEvent(l *Link, who placement.NodeID, one, many string) {
-	if !n.gmaps[l.ID.GMap].Uniform {
-		n.event("link", who, "node %s "+one, n.NameOf(who), linkThing(l.ID))
-		return
-	}
-	text := short(fmt.Sprintf("node %s %s", n.NameOf(who), many))
-	for _, e := range slices.Backward(n.events) {
-		if e.Kind == "link" && e.Node == who {
-			if e.Text == text {
-				return
-			}
-			break
-		}
-	}
-	n.event("link", who, "%s", text)
 }
 
 // filled is the end of R9: the member misses nothing.
@@ -303,7 +273,7 @@ func (n *State) filled(c *metapb.Filled) error {
 	n.updateDegraded(l)
 	n.links.set(l.ID, l)
 	if !n.gmaps[c.Gmap].Uniform || n.hasAll(who) {
-		n.linkEvent(l, who, "has copied all that it missed of %s", "has copied all that it missed")
+		n.linkEvent(l, who, "link.caught-up", "node %s has copied all writes that it missed")
 	}
 	return nil
 }
@@ -346,11 +316,11 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 	l.force(m)
 	n.newVersion(l)
 	n.recordLoss(l.ID)
-	how := fmt.Sprintf("forced to node %s by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	if n.gmaps[c.Gmap].Uniform { // many are, for the same reason
-		n.eventOnce("loss", l.Nodes[m], "links were "+how)
+		n.eventOnce("loss.forced", AboutNode(l.Nodes[m]), "data was forced to the copy on node %s by %q: %s are lost", n.NameOf(l.Nodes[m]), who, lost)
 	} else {
-		n.event("loss", l.Nodes[m], "%s was %s", linkThing(l.ID), how)
+		n.event("loss.forced-link", AboutNode(l.Nodes[m]), "%s was forced to the copy on node %s by %q: %s are lost",
+			linkThing(l.ID), n.NameOf(l.Nodes[m]), who, lost)
 	}
 	return nil
 }

@@ -22,9 +22,9 @@ func (n *State) maintain(c *metapb.Maintain) error {
 	srv.Maintenance = !c.Off
 	n.nodes[srv.ID] = &srv
 	if c.Off {
-		n.event("member", srv.ID, "node %s is not in maintenance any more", srv.Name)
+		n.event(MaintenanceEnded, AboutNode(srv.ID), "maintenance of node %s ended", srv.Name)
 	} else {
-		n.event("member", srv.ID, "node %s is in maintenance: its copies are not made anew elsewhere while it is off", srv.Name)
+		n.event(MaintenanceBegan, AboutNode(srv.ID), "maintenance of node %s started: its copies will not be rebuilt elsewhere while it is down", srv.Name)
 	}
 	return nil
 }

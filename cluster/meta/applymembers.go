@@ -79,9 +79,9 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	l.trim()
 	n.newVersion(l)
 	if on != 0 {
-		n.eventOnce("link", srv.ID, fmt.Sprintf("data of node %s moves from one of its bricks to another", name))
+		n.eventOnce("link.brick-move", AboutNode(srv.ID), "data is moving between the bricks of node %s", name)
 	} else {
-		n.eventOnce("link", srv.ID, fmt.Sprintf("node %s gets copies of data that others have", name))
+		n.eventOnce("link.new-copies", AboutNode(srv.ID), "node %s is receiving copies of data from other nodes", name)
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (n *State) vacate(l *Link, out placement.Members) {
 // tellIfEmpty writes an event if what a server has just given up was its last data.
 func (n *State) tellIfEmpty(id placement.NodeID) {
 	if len(n.PartsOf(id)) == 0 {
-		n.event("member", id, "node %s holds no data any more", n.NameOf(id))
+		n.event("member.empty", AboutNode(id), "node %s holds no data any more", n.NameOf(id))
 	}
 }
 
@@ -172,9 +172,9 @@ func (n *State) drain(c *metapb.Drain) error {
 	srv.Draining = !c.Off
 	n.nodes[srv.ID] = &srv
 	if c.Off {
-		n.event("member", srv.ID, "node %s is not drained any more: it takes data again", srv.Name)
+		n.event("member.drain-stopped", AboutNode(srv.ID), "drain of node %s stopped: it accepts data again", srv.Name)
 	} else {
-		n.event("member", srv.ID, "node %s is drained: its data moves to the others", srv.Name)
+		n.event("member.drain-started", AboutNode(srv.ID), "drain of node %s started: its data is moving to other nodes", srv.Name)
 	}
 	return nil
 }
@@ -185,20 +185,20 @@ func (n *State) rebalance(c *metapb.Rebalance) error {
 	switch was := n.rebalancing; {
 	case c.Now:
 		if n.rebalancing = true; !was {
-			n.event("member", 0, "data moves now, until all nodes have their share of it")
+			n.event("member.rebalance-started", About{}, "rebalancing started: data is moving until it is spread evenly over the nodes")
 		}
 	case c.Done:
 		if n.rebalancing = false; was {
-			n.event("member", 0, "all nodes have their share of the data")
+			n.event("member.rebalance-finished", About{}, "rebalancing finished: data is spread evenly over the nodes")
 		}
 	case c.Off:
 		if n.rebalancing = false; was || !n.noRebalance {
-			n.event("member", 0, "data moves only where copies are missing or a node is drained, and not to spread it evenly")
+			n.event("member.rebalance-off", About{}, "turned rebalancing off: data moves only to replace missing copies and for drains")
 		}
 		n.noRebalance = true
 	case n.noRebalance:
 		n.noRebalance = false
-		n.event("member", 0, "data moves so that all nodes have their share")
+		n.event("member.rebalance-on", About{}, "turned automatic rebalancing on")
 	}
 	return nil
 }

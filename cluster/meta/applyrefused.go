@@ -3,8 +3,6 @@ package meta
 import (
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -19,50 +17,34 @@ func (n *State) refused(cmd *metapb.Command, why error) {
 	if n.clusterID == (ID{}) || !errors.As(why, &e) {
 		return
 	}
-	node, what := n.refusalText(cmd, e)
+	code, node, what := n.refusalText(cmd, e)
 	if what == "" {
 		return
 	}
 	n.now, n.caller = cmd.UnixMs, cmd.Caller
 	defer func() { n.now, n.caller = 0, "" }()
-	n.eventOnce("refused", node, what+": "+e.Error())
+	if !n.refusedBy02(what + ": ") {
+		n.eventOnce(code, AboutNode(node), "%s: %s", what, e.Error())
+	}
 }
 
 // refusalText describes what was refused, and to which server; it is empty if the
 // operator does not need to know.
-func (n *State) refusalText(cmd *metapb.Command, e *Error) (placement.NodeID, string) {
+func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement.NodeID, string) {
 	switch k := cmd.Kind.(type) {
 	case *metapb.Command_Join:
-		return 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
+		return JoinRefused, 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_Start:
 		id := placement.NodeID(k.Start.Server)
-		return id, fmt.Sprintf("node %s may not start", n.NameOf(id))
+		return StartRefused, id, fmt.Sprintf("node %s may not start", n.NameOf(id))
 	case *metapb.Command_Leave:
-		return 0, fmt.Sprintf("node %q was not removed", k.Leave.Name)
+		return "refused.removal", 0, fmt.Sprintf("node %q was not removed", k.Leave.Name)
 	case *metapb.Command_ForceLink:
-		return 0, linkThing(linkID(k.ForceLink.Gmap, k.ForceLink.Position)) + " was not forced to another copy"
+		return "refused.force", 0, linkThing(linkID(k.ForceLink.Gmap, k.ForceLink.Position)) + " was not forced to another copy"
 	case *metapb.Command_CreateDisk:
 		if e.Kind == ErrInvalid {
-			return 0, fmt.Sprintf("disk %q was not made", k.CreateDisk.Name)
+			return "refused.disk", 0, fmt.Sprintf("disk %q was not made", k.CreateDisk.Name)
 		}
 	}
-	return 0, ""
-}
-
-// onceIn is how long eventOnce does not repeat an event. Whoever is refused tends to
-// try again, a service manager several times a minute.
-const onceIn = time.Hour
-
-// eventOnce is event, but does nothing if the same event was written recently.
-func (n *State) eventOnce(kind string, node placement.NodeID, text string) {
-	text = n.eventText(text)
-	since := unixMs(max(n.now-onceIn.Milliseconds(), 1))
-	repeats := func(e *Event) bool {
-		return e.Kind == kind && e.Text == text && e.Caller == n.caller && e.Time.After(since) &&
-			(toMs(e.Time) < n.now+onceIn.Milliseconds() || !n.Supports(ClockChecks)) // an event from a clock that was ahead is not recent
-	}
-	if slices.ContainsFunc(n.events, repeats) {
-		return
-	}
-	n.event(kind, node, "%s", text)
+	return "", 0, ""
 }

@@ -25,21 +25,6 @@ func (n *State) NameOf(id placement.NodeID) string {
 	return nodeThing(id)
 }
 
-// event adds a line to the cluster's event log (State.Events).
-func (n *State) event(kind string, node placement.NodeID, format string, args ...any) {
-	n.nextEvent++
-	e := &Event{Number: n.nextEvent, Time: unixMs(n.now), Kind: kind, Node: node, Text: n.eventText(fmt.Sprintf(format, args...)), Caller: n.caller}
-	n.events = append(slices.Clone(n.events[max(0, len(n.events)-MaxEvents+1):]), e)
-}
-
-// short cuts the text of an event to maxEventText bytes.
-func short(text string) string {
-	if len(text) > maxEventText {
-		return strings.ToValidUTF8(text[:maxEventText], "")
-	}
-	return text
-}
-
 // unixMs is the time of a stamp, the zero Time for 0.
 func unixMs(ms int64) time.Time {
 	if ms == 0 {
@@ -73,7 +58,7 @@ func (n *State) init(c *metapb.Init) error {
 	n.nextFamily, n.nextNode, n.nextGMap = 2, 2, 1 // family 1 stays free for the cluster's own use
 	n.nodes[1] = &Node{ID: 1, Name: c.ServerName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
 		Portals: slices.Clone(c.Portals), Release: max(c.Release, 1), Joined: unixMs(n.now)}
-	n.event("member", 1, "the cluster begins with node %s", c.ServerName)
+	n.event("member.founded", AboutNode(1), "created the cluster on node %s", c.ServerName)
 	return nil
 }
 
@@ -130,7 +115,7 @@ func (n *State) join(c *metapb.Join) error {
 	srv.Addresses, srv.Portals = slices.Clone(c.Addresses), slices.Clone(c.Portals)
 	n.nodes[srv.ID] = &srv
 	n.trust.know(srv.ID, c.PublicKey)
-	n.event("member", srv.ID, "%s node %s joins as number %d", srv.Kind, srv.Name, srv.ID)
+	n.event("member.joined", AboutNode(srv.ID), "%s node %s joined as number %d", srv.Kind, srv.Name, srv.ID)
 	return nil
 }
 
@@ -220,7 +205,7 @@ func (n *State) leave(c *metapb.Leave) error {
 	srv := *old
 	srv.Leaving = true
 	n.nodes[srv.ID] = &srv
-	n.event("member", srv.ID, "node %s is being removed", srv.Name)
+	n.event("member.leaving", AboutNode(srv.ID), "node %s is being removed", srv.Name)
 	n.vacatePlaces(srv.ID) // they are of deleted disks
 	n.forget()
 	return nil
@@ -330,7 +315,7 @@ func (n *State) forget() {
 		if v.Leaving && !n.conf.Has(v.ID) {
 			delete(n.nodes, v.ID)
 			delete(n.sessions, v.ID)
-			n.event("member", v.ID, "node %s is no longer a member", v.Name)
+			n.event(NodeRemoved, AboutNode(v.ID), "node %s is no longer a member", v.Name)
 			n.dropAllFreed() // it may have been the last one to wait for
 		}
 	}
@@ -381,7 +366,7 @@ func (n *State) rename(srv *Node, name string) error {
 	if other := n.NodeByName(name); other != nil {
 		return refuse(ErrExists, fmt.Sprintf("node %q", name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
 	}
-	n.event("member", srv.ID, "node %s is called %s from now on", n.NameOf(srv.ID), name)
+	n.event("member.renamed", AboutNode(srv.ID), "renamed node %s to %s", n.NameOf(srv.ID), name)
 	srv.Name = name
 	return nil
 }
@@ -441,16 +426,5 @@ func (n *State) setCA(c *metapb.SetCA) error {
 		return refuse(ErrInvalid, "certificate authority", fmt.Sprintf("certificate of %d bytes, key of %d", len(c.Certificate), len(c.SealedKey)), "")
 	}
 	n.caCert, n.caKey = bytes.Clone(c.Certificate), bytes.Clone(c.SealedKey)
-	return nil
-}
-
-func (n *State) note(c *metapb.Note) error {
-	if len(c.Kind) > maxEventKind || c.Kind == "" || c.Text == "" {
-		return refuse(ErrInvalid, "event", "without a kind or a text", "")
-	}
-	n.eventOnce(c.Kind, placement.NodeID(c.Server), c.Text)
-	for _, l := range c.Lost {
-		n.recordLoss(linkID(l.Gmap, l.Position))
-	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 	}
 	n.shards.set(id, x)
 	for _, srv := range getting {
-		n.eventOnce("link", srv.ID, fmt.Sprintf("node %s gets shards of sealed data", srv.Name))
+		n.eventOnce("link.new-shards", AboutNode(srv.ID), "node %s is receiving shards of erasure-coded data", srv.Name)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 	for i, was := range old.Places {
 		switch who := was.At.Server; {
 		case places[i].Lacks && !was.Lacks:
-			n.eventOnce("link", who, fmt.Sprintf("node %s lacks shards of sealed data, which are rebuilt from the others", n.NameOf(who)))
+			n.eventOnce("link.rebuilding", AboutNode(who), "rebuilding the shards of erasure-coded data that node %s lacks", n.NameOf(who))
 		case places[i].At != was.At && who != 0:
 			n.tellIfEmpty(who)
 		}
@@ -190,7 +190,7 @@ func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) er
 		return refuse(ErrInvalid, linkThing(id), lost+" would be lost", "bring that node back; if it is gone for ever, accept the loss with --accept-loss")
 	}
 	n.shards.set(id, x)
-	n.eventOnce("loss", 0, fmt.Sprintf("links were forced by %q: %s are lost", who, lost))
+	n.eventOnce("loss.forced-shard", About{}, "missing shards were given up by %q: %s are lost", who, lost)
 	return nil
 }
 
@@ -198,7 +198,7 @@ func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) er
 func (n *State) loseSealed(links []placement.LinkID) {
 	if len(links) > 0 {
 		n.recordLoss(links...)
-		n.event("loss", 0, "too few shards are left of links %s: what was sealed there of %s is lost", someOf(linkNames(links)), n.disksText(links))
+		n.event("loss.shards", About{}, "erasure-coded data of %s is lost: too few of its shards are left", n.disksText(links))
 	}
 }
 

@@ -64,7 +64,7 @@ func (n *State) start(c *metapb.Start) error {
 	}
 	n.reopenLinks(srv.ID, n.LinksOf(srv.ID), true)
 	n.recheckShards(n.PlacesOf(srv.ID))
-	n.event("member", srv.ID, "node %s starts (process %d)", n.NameOf(srv.ID), srv.Incarnation)
+	n.event(NodeStarted, AboutNode(srv.ID), "node %s starts (process %d)", n.NameOf(srv.ID), srv.Incarnation)
 	return nil
 }
 
@@ -165,9 +165,10 @@ func (n *State) blank(srv *Node, brick uint32, past brickHistory, acceptLoss boo
 			"put back the right disks, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
 	case len(only) > 0:
 		n.recordLoss(only...)
-		n.event("loss", srv.ID, "the bricks of node %s are not the same or older than before, and no other node had all of links %s: the loss of writes to %s was accepted, and the older copies on other nodes are given up, too", n.NameOf(srv.ID), someOf(linkNames(only)), n.disksText(only))
+		n.event("loss.bricks", AboutNode(srv.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or set back; "+
+			"the loss was accepted, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(srv.ID))
 	}
-	n.event("link", srv.ID, "the bricks of node %s are not the same or older than before: their data is void and is copied again from other nodes", n.NameOf(srv.ID))
+	n.event("link.discarded", AboutNode(srv.ID), "a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(srv.ID))
 	return n.blankShards(placement.Brick{Server: srv.ID, Number: brick}, acceptLoss)
 }
 
@@ -217,7 +218,8 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 	}
 	*failed = unixMs(max(n.now, 1))
 	n.nodes[srv.ID] = srv
-	n.event("brick", srv.ID, "%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(srv.ID), c.Why)
+	n.event(BrickFailed, AboutBrick(srv.ID, c.Brick, srv.Brick(c.Brick).Path),
+		"%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(srv.ID), c.Why)
 	return nil
 }
 
@@ -248,13 +250,14 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	was := *full
 	*full, *capacity = int(c.FullPercent), c.Bytes
 	n.nodes[srv.ID] = srv
+	about := AboutBrick(srv.ID, c.Brick, srv.Brick(c.Brick).Path)
 	switch {
 	case *full > was:
-		n.event("space", srv.ID, "%s of node %s is more than %d %% full", which, n.NameOf(srv.ID), *full)
+		n.event(SpaceLow, about, "%s of node %s is more than %d%% full", which, n.NameOf(srv.ID), *full)
 	case *full == 0 && was > 0:
-		n.event("space", srv.ID, "%s of node %s has room again", which, n.NameOf(srv.ID))
+		n.event(SpaceRecovered, about, "%s of node %s has room again", which, n.NameOf(srv.ID))
 	case *full < was:
-		n.event("space", srv.ID, "%s of node %s is less than %d %% full again", which, n.NameOf(srv.ID), was)
+		n.event("space.eased", about, "%s of node %s is less than %d%% full again", which, n.NameOf(srv.ID), was)
 	}
 	return nil
 }
@@ -279,7 +282,7 @@ func (n *State) reopen(c *metapb.Reopen) error {
 		return n.reopenLink(srv.ID, c)
 	}
 	n.reopenLinks(srv.ID, n.LinksOf(srv.ID), false)
-	n.event("lease", srv.ID, "node %s has a lease again after it had lapsed", n.NameOf(srv.ID))
+	n.event("lease.regained", AboutNode(srv.ID), "node %s serves disks again after it lost contact with the cluster", n.NameOf(srv.ID))
 	return nil
 }
 

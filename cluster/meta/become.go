@@ -61,7 +61,7 @@ func (n *State) become(d *Disk, other []byte, h Hold) error {
 	n.forgetDisk(to)
 	d.Slowed = 0
 	n.disks.set(d.ID, d)
-	n.event("disk", 0, "disk %s goes on as its copy, %s", d.Name, n.gmaps[n.families.get(d.Family).GMap].Scheme)
+	n.event("disk.converted", AboutDisk(d), "converted disk %s to the scheme %s", d.Name, n.gmaps[n.families.get(d.Family).GMap].Scheme)
 	return nil
 }
 

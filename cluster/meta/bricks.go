@@ -199,7 +199,7 @@ func (n *State) numberBrick(srv *Node, c *metapb.OpenBrick, thing string) (at in
 		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has %d more", len(srv.Further)), "start a second node for more disks")
 	}
 	srv.Further = append(srv.Further, Brick{Number: last + 1})
-	n.event("brick", srv.ID, "node %s has one more brick: %s", n.NameOf(srv.ID), c.Path)
+	n.event("brick.added", AboutNode(srv.ID), "added brick %s to node %s", c.Path, n.NameOf(srv.ID))
 	return len(srv.Further) - 1, asKnown, nil
 }
 

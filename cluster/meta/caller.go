@@ -21,12 +21,3 @@ func CallerOf(ctx context.Context) string {
 	caller, _ := ctx.Value(callerKey{}).(string)
 	return caller
 }
-
-// eventText cuts the text of an event to maxEventText bytes. Since release 4 it marks the cut.
-func (n *State) eventText(text string) string {
-	const mark = " [cut]"
-	if len(text) <= maxEventText || !n.Supports(Callers) {
-		return short(text)
-	}
-	return strings.ToValidUTF8(text[:maxEventText-len(mark)], "") + mark
-}

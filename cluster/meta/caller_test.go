@@ -7,7 +7,7 @@ import (
 
 func TestLongEventIsMarked(t *testing.T) {
 	s := clusterOf(t, 2).clone()
-	s.event("disk", 0, "%s", strings.Repeat("é", maxEventText))
+	s.event("disk.test", About{}, "%s", strings.Repeat("é", maxEventText))
 	if text := lastEventOf(s).Text; len(text) > maxEventText || !strings.HasSuffix(text, "é [cut]") {
 		t.Error(text)
 	}

@@ -33,19 +33,19 @@ func (n *State) setCHAPUser(c *metapb.SetChapUser) error {
 	switch {
 	case c.Clear:
 		t.CHAP, t.Users = CHAP{}, nil
-		n.event("target", 0, "%s", chapText(t.Name, t.CHAP))
+		n.event("target.chap", AboutName("target", t.Name), "%s", chapText(t.Name, t.CHAP))
 	case u.Enabled():
 		if err := n.checkUser(t, u); err != nil {
 			return err
 		}
 		t.Users = slices.Insert(t.Users, at, u)
-		n.event("target", 0, "the CHAP account for %s at %s is set", u.Who, t.Name)
+		n.event("target.chap", AboutName("target", t.Name), "set the CHAP account for %s at %s", u.Who, t.Name)
 	case !there:
 		return refuse(ErrNotFound, thing, "", fmt.Sprintf("`petal target chap %s` shows the accounts", t.Name))
 	case len(t.Users) == 0 && !t.CHAP.Enabled():
 		return refuse(ErrInUse, thing, "it is the last one, and without it initiators would log in without authentication", fmt.Sprintf("`petal target chap %s --clear` does that", t.Name))
 	default:
-		n.event("target", 0, "the CHAP account for %s at %s is removed", u.Who, t.Name)
+		n.event("target.chap", AboutName("target", t.Name), "removed the CHAP account for %s at %s", u.Who, t.Name)
 	}
 	n.setTarget(t)
 	return nil

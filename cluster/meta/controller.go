@@ -100,16 +100,16 @@ func (v *Situation) reconfigure() *metapb.Reconfigure {
 func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 	l := v.State.LinkInfo(id)
 	var gone, stopped, reserve, alive placement.Members
-	reason, why := "its lease is over", "it can't be reached by the others"
+	reason, why := "it is down", "the other nodes cannot reach it"
 	for m, srv := range l.Members() {
 		switch {
 		case !l.InSync.Has(m):
 		case v.LeaseExpired(srv):
 			if gone = gone.With(m); v.Rests != nil && v.Rests(srv) {
-				reason = "it is far slower than the others, and rests"
+				reason = "it is far slower than the others"
 			}
 		case v.failed(id, l.Ver, m):
-			stopped, why = stopped.With(m), "its disk has failed"
+			stopped, why = stopped.With(m), "its brick has failed"
 		case v.absent(&l, m):
 			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[srv].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its disk is not there"

@@ -203,10 +203,10 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 		n.inheritLoss(&d, n.Snapshot(x.Of, d.PassSnapshot(x.Pass)))
 		d.Copy, d.ReadOnly = nil, x.ReadOnly
 		n.revoke(&d)
-		n.event("disk", 0, "disk %s is whole: it has been copied", d.Name)
+		n.event("disk.copied", AboutDisk(&d), "finished copying to disk %s", d.Name)
 	default:
 		if c.Waits != "" && c.Waits != x.Waits {
-			n.event("disk", 0, "the copying to disk %s waits: %s", d.Name, c.Waits)
+			n.event("disk.copy-waiting", AboutDisk(&d), "the copy to disk %s is waiting: %s", d.Name, c.Waits)
 		}
 		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), short(c.Waits)
 		n.disks.set(id, &d)
@@ -240,7 +240,7 @@ func (n *State) slow(disk ID, wait time.Duration) {
 	d.Slowed = wait
 	n.disks.set(disk, &d)
 	if old.Slowed == 0 {
-		n.event("disk", 0, "disk %s is written faster than it is copied: its writes are slowed down until that is done", d.Name)
+		n.event("disk.slowed", AboutDisk(&d), "hosts write to disk %s faster than it can be copied: their writes are slowed until the copy is complete", d.Name)
 	}
 }
 

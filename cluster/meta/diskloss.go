@@ -65,7 +65,7 @@ func (n *State) inheritLoss(d *Disk, from *Snapshot) {
 func (n *State) clearLoss(d *Disk) {
 	if !d.LostSince.IsZero() {
 		d.Loss = Loss{}
-		n.event("disk", 0, "disk %s no longer counts as one that has lost data", d.Name)
+		n.event("disk.loss-cleared", AboutDisk(d), "cleared the record of data loss on disk %s", d.Name)
 	}
 }
 

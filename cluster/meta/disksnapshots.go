@@ -280,14 +280,14 @@ func (n *State) tellCut(disks []*Disk, c *metapb.Cut) {
 	for _, d := range disks {
 		names = append(names, d.Name)
 	}
-	which, have := "disk "+names[0], "has"
+	which := "disk " + names[0]
 	if len(disks) > 1 {
-		which, have = "disks "+someOf(names), "have"
+		which = "disks " + someOf(names)
 	}
 	if first.BackTo != "" {
-		n.event("snapshot", 0, "%s went back to snapshot %s", which, first.BackTo)
+		n.event("snapshot.rolled-back", AboutDisk(disks[0]), "rolled back %s to snapshot %s", which, first.BackTo)
 	} else if first.Snapshot != "" {
-		n.event("snapshot", 0, "%s %s snapshot %s", which, have, first.Snapshot)
+		n.event("snapshot.created", AboutDisk(disks[0]), "created snapshot %s of %s", first.Snapshot, which)
 	}
 }
 
@@ -422,7 +422,7 @@ func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
 	}
 	n.dropSnapshots(snap)
 	if !slices.ContainsFunc(snap.Labels, IsAutomatic) {
-		n.event("snapshot", 0, "snapshot %s of disk %s is deleted", c.Name, d.Name)
+		n.event("snapshot.deleted", AboutDisk(d), "deleted snapshot %s of disk %s", c.Name, d.Name)
 	}
 	return nil
 }

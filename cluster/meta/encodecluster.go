@@ -65,7 +65,8 @@ func (s *State) encodeCluster(p *metapb.State) {
 		p.Deliveries = append(p.Deliveries, d.encode())
 	}
 	for _, e := range s.events {
-		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Server: uint32(e.Node), Text: e.Text, Caller: e.Caller})
+		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Code: string(e.Code),
+			Server: uint32(e.Node), About: e.About.encode(), Text: e.Text, Caller: e.Caller})
 	}
 }
 
@@ -146,7 +147,8 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		s.deliveries.set(d.Receiver, deliveryOf(d))
 	}
 	for _, e := range p.Events {
-		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Node: placement.NodeID(e.Server), Text: e.Text, Caller: e.Caller})
+		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Code: EventCode(e.Code),
+			About: aboutOf(e.Server, e.About), Text: e.Text, Caller: e.Caller})
 	}
 	return nil
 }

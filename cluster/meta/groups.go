@@ -94,7 +94,7 @@ func (n *State) changeGroup(c *metapb.ChangeGroup) error {
 	for _, t := range n.TargetsNaming(c.Name) { // so that TargetsSince reports them
 		n.setTarget(new(*t))
 	}
-	n.event("target", 0, "initiators in group %s now: %d", c.Name, len(members))
+	n.event("target.group-changed", AboutName("group", c.Name), "changed initiator group %s (members: %d)", c.Name, len(members))
 	return nil
 }
 
@@ -120,7 +120,7 @@ func (n *State) deleteGroup(name string) error {
 			"take it out of that target's access list, masks and CHAP accounts first; `petal target group list` shows all such targets")
 	}
 	n.groups.remove(name)
-	n.event("target", 0, "group %s is deleted", name)
+	n.event("target.group-deleted", AboutName("group", name), "deleted initiator group %s", name)
 	return nil
 }
 

@@ -58,7 +58,7 @@ func (n *State) setLimits(d *Disk, c *metapb.Limits) error {
 		l = Limits{}
 	}
 	if l != d.Limits {
-		n.event("disk", 0, "the limits of disk %s have changed", d.Name)
+		n.event("disk.limits", AboutDisk(d), "changed the limits of disk %s", d.Name)
 	}
 	d.Limits = l
 	return nil

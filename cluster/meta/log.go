@@ -101,9 +101,9 @@ func (n *State) setConf(c Conf) {
 	for _, v := range n.Nodes() {
 		switch {
 		case c.Voter(v.ID) && !old.Voter(v.ID):
-			n.event("voter", v.ID, "node %s votes", n.NameOf(v.ID))
+			n.event("voter.added", AboutNode(v.ID), "node %s became a voter", n.NameOf(v.ID))
 		case !c.Voter(v.ID) && old.Voter(v.ID):
-			n.event("voter", v.ID, "node %s no longer votes", n.NameOf(v.ID))
+			n.event("voter.removed", AboutNode(v.ID), "node %s is no longer a voter", n.NameOf(v.ID))
 		}
 	}
 	n.forget()

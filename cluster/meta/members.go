@@ -169,20 +169,3 @@ func (s *State) Tokens() []Token {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(string(a.Hash[:]), string(b.Hash[:])))
 	})
 }
-
-// MaxEvents is how many events are kept.
-const MaxEvents = 1000
-
-// Event is something that happened to the cluster, in words.
-type Event struct {
-	Number uint64 // from 1
-	Time   time.Time
-	Kind   string           // "member", "link", "disk", "voter", "loss", ...
-	Node   placement.NodeID // that it is about; 0: none in particular
-	Text   string
-	Caller string // who requested the command that caused it (see WithCaller); empty if nobody did
-}
-
-// Events returns the last events, oldest first. The caller must not change the
-// slice.
-func (s *State) Events() []*Event { return s.events }

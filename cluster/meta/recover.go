@@ -102,7 +102,8 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	if r.Certificate != nil {
 		n.caCert, n.caKey, n.trust = r.Certificate, r.SealedKey, trust{}
 		n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
-		n.event("access", 0, "the cluster has a new certificate authority, because the key of the old one is lost; all tokens have to be created again")
+		n.event("access.authority-replaced", About{},
+			"the cluster has a new certificate authority, because the key of the old one is lost; create all tokens again")
 	}
 	for _, id := range n.Links() {
 		l := n.LinkInfo(id)
@@ -134,7 +135,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		n.nodes[srv.ID] = &srv
 	}
 	n.dropAllFreed()
-	n.event("loss", self, "%s: the cluster goes on from the copy of node %s, as of entry %d of term %d; %s",
+	n.event("loss.recovered", AboutNode(self), "%s recovered the cluster from the state of node %s (entry %d of term %d); %s",
 		strings.ToValidUTF8(r.Who[:min(len(r.Who), maxWho)], ""), n.NameOf(self), s.index, s.term, lost)
 	n.now = 0
 	return n, salvage, nil
@@ -163,13 +164,13 @@ func (n *State) loseNodes(stays func(placement.NodeID) bool) string {
 		delete(n.nodes, v.ID)
 		delete(n.sessions, v.ID)
 		names, sealed = append(names, v.Name), unionOf(sealed, n.vacatePlaces(v.ID))
-		n.event("member", v.ID, "node %s is lost for good, and no longer a member", v.Name)
+		n.event(NodeLost, AboutNode(v.ID), "node %s is permanently lost and is no longer a member", v.Name)
 	}
 	n.loseSealed(sealed)
 	if len(names) == 0 {
-		return "no node is given up"
+		return "no node is lost"
 	}
-	return "lost for good: " + someOf(names)
+	return "permanently lost: " + someOf(names)
 }
 
 // CheckCanFollow returns an error if a server whose own state is s can't follow a survivor's

@@ -230,7 +230,8 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	ending := *x
 	ending.Ending = true
 	n.snapshots.set(snapshotKey{x.Disk, x.Name}, &ending)
-	n.event("snapshot", 0, "snapshot %s of disk %s is deleted when the copies that refer to it have their own data", x.Name, n.disks.get(x.Disk).Name)
+	d := n.disks.get(x.Disk)
+	n.event("snapshot.deleting", AboutDisk(d), "snapshot %s of disk %s will be deleted when the copies that refer to it have their own data", x.Name, d.Name)
 	return true
 }
 
@@ -257,7 +258,7 @@ func (n *State) checkUnreferenced(d *Disk, snaps []*Snapshot) error {
 // setByMap changes how hosts' copies from and to a disk are made.
 func (n *State) setByMap(d *Disk, byMap bool) {
 	if byMap != d.ByMap {
-		n.event("disk", 0, "hosts' copies of disk %s go by %s now", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
+		n.event("disk.copy-mode", AboutDisk(d), "offloaded copies of disk %s are made by %s", d.Name, map[bool]string{true: "map", false: "data"}[byMap])
 	}
 	d.ByMap = byMap
 }

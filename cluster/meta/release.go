@@ -68,6 +68,7 @@ const (
 // The features of petal 0.3.
 const (
 	Callers            Feature = 4 // events name the caller of their command
+	PlainEvents        Feature = 4 // events are free of the wording and the rules for repetitions of 0.2
 	Guards             Feature = 4 // a disk keeps the access rules of its last target
 	Troubles           Feature = 4 // the state records failures of background work
 	SnapshotRenames    Feature = 4 // a snapshot can be renamed

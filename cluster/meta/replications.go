@@ -114,7 +114,8 @@ func (n *State) setReplication(c *metapb.Replication) error {
 		return refuse(ErrInUse, "replications", fmt.Sprintf("there are %d", n.replications.len()), "remove some: `petal replicate list`")
 	}
 	n.replications.set(x.Disks[0], x)
-	n.event("snapshot", 0, "disk %s is replicated to %s", n.disks.get(x.Disks[0]).Name, x.To[0])
+	about := AboutDisk(n.disks.get(x.Disks[0]))
+	n.event("snapshot.replication-set", about, "set up the replication of disk %s to %s", about.Name, x.To[0])
 	return nil
 }
 
@@ -153,7 +154,8 @@ func (n *State) removeReplication(c *metapb.RemoveReplication) error {
 		return refuse(ErrNotFound, "replication", "", "see `petal replicate list`")
 	}
 	n.replications.remove(x.Disks[0])
-	n.event("snapshot", 0, "disk %s is no longer replicated to %s", n.disks.get(x.Disks[0]).Name, x.To[0])
+	about := AboutDisk(n.disks.get(x.Disks[0]))
+	n.event(ReplicationRemoved, about, "disk %s is no longer replicated to %s", about.Name, x.To[0])
 	return nil
 }
 
@@ -174,10 +176,10 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 		return err
 	}
 	n.replications.set(id, &x)
-	if thing := fmt.Sprintf("the replication of disk %s to %s", n.disks.get(id).Name, x.To[0]); x.Failed != "" && old.Failed == "" {
-		n.event("snapshot", 0, "%s has failed: %s", thing, x.Failed)
+	if about := AboutDisk(n.disks.get(id)); x.Failed != "" && old.Failed == "" {
+		n.event(ReplicationFailed, about, "the replication of disk %s to %s has failed: %s", about.Name, x.To[0], x.Failed)
 	} else if x.Failed == "" && old.Failed != "" && x.Sent != old.Sent {
-		n.event("snapshot", 0, "%s goes on", thing)
+		n.event(ReplicationResumed, about, "the replication of disk %s to %s works again", about.Name, x.To[0])
 	}
 	return nil
 }

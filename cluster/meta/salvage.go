@@ -75,7 +75,7 @@ func (n *State) salvage(r *Recovery) (out Salvage, err error) {
 			return out, err
 		}
 		out.Found = append(out.Found, name)
-		n.event("loss", 0, "the bricks hold data that the recovered state did not describe; it is kept as the read-only disk %s", name)
+		n.event("loss.salvaged", About{}, "the bricks hold data that the recovered state did not describe; it is kept as the read-only disk %s", name)
 	}
 	return out, nil
 }

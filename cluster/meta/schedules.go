@@ -88,7 +88,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 		names = append(names, d.Name)
 	}
 	n.schedules.set(x.Name, x)
-	n.event("snapshot", 0, "schedule %s makes snapshots of %s", x.Name, someOf(names))
+	n.event("snapshot.schedule-set", AboutName("schedule", x.Name), "set schedule %s to create snapshots of %s", x.Name, someOf(names))
 	return nil
 }
 
@@ -99,7 +99,7 @@ func (n *State) removeSchedule(c *metapb.RemoveSchedule) error {
 		return refuse(ErrNotFound, scheduleThing(c.Name), "", "see `petal snapshot schedule list`")
 	}
 	n.schedules.remove(c.Name)
-	n.event("snapshot", 0, "schedule %s is removed; its snapshots stay", c.Name)
+	n.event("snapshot.schedule-removed", AboutName("schedule", c.Name), "removed schedule %s; its snapshots are kept", c.Name)
 	return nil
 }
 

@@ -128,11 +128,11 @@ func (n *State) setScrub(c *metapb.SetScrub) error {
 		return refuse(ErrInvalid, "", "the window of scrubs is not given as two times of day", "write it like 22:00-06:00")
 	}
 	if x != n.Scrub() {
-		n.event("scrub", 0, "the settings of scrubs are changed")
+		n.event("scrub.changed", About{}, "changed the scrub settings")
 	}
 	if c.Now {
 		x.Asked++
-		n.event("scrub", 0, "a scrub of all data is asked for")
+		n.event("scrub.requested", About{}, "requested a scrub of all data")
 	}
 	n.scrub = x
 	return nil
@@ -148,15 +148,15 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 	x := linkScrubOf(c, max(n.now, 1))
 	x.Asked = min(x.Asked, n.scrub.Asked)
 	n.scrubs.set(l.ID, x)
-	tell := func(blocks uint64, kind, text string) {
+	report := func(blocks uint64, code EventCode, text string) {
 		if blocks > 0 {
-			n.eventOnce(kind, 0, "a scrub has "+text+": see `petal scrub status`")
+			n.eventOnce(code, About{}, text+": see `petal scrub status`")
 		}
 	}
-	tell(x.Mended, "scrub", "mended damaged blocks")
-	tell(x.Unmended, "scrub", "found damaged blocks that it could not mend, and that are good elsewhere")
-	tell(x.Differing, "scrub", "found copies that differ")
-	tell(x.Lost, "loss", "found blocks of which no good copy is left")
+	report(x.Mended, ScrubRepaired, "a scrub has repaired damaged blocks")
+	report(x.Unmended, ScrubRepairFailed, "a scrub has found damaged blocks that it could not repair; other copies of them are good")
+	report(x.Differing, ScrubFoundDiffering, "a scrub has found copies that differ")
+	report(x.Lost, ScrubFoundLoss, "a scrub has found blocks of which no good copy is left")
 	return nil
 }
 

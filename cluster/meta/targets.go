@@ -44,17 +44,17 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 		if t.Subnets, err = subnetsOf(c.Subnets.All); err != nil {
 			return err
 		}
-		n.event("target", 0, "subnets from which initiators may log in to %s now: %s", t.Name, countOrAll(t.Subnets))
+		n.event("target.subnets", AboutName("target", t.Name), "changed the subnets that may log in to %s (subnets: %s)", t.Name, countOrAll(t.Subnets))
 	}
 	if c.Servers != nil {
 		t.Nodes = nodes(c.Servers.All)
-		n.event("target", 0, "nodes that offer %s now: %s", t.Name, countOrAll(t.Nodes))
+		n.event("target.nodes", AboutName("target", t.Name), "changed the nodes that offer %s (nodes: %s)", t.Name, countOrAll(t.Nodes))
 	}
 	if c.PortalGroups != nil {
 		if t.PortalGroups, err = portalGroupsOf(c.PortalGroups.All); err != nil {
 			return err
 		}
-		n.event("target", 0, "portal groups that offer %s now: %s", t.Name, countOrAll(t.PortalGroups))
+		n.event("target.portals", AboutName("target", t.Name), "changed the portal groups that offer %s (groups: %s)", t.Name, countOrAll(t.PortalGroups))
 	}
 	n.setTarget(t)
 	return nil
@@ -102,7 +102,7 @@ func (n *State) maskLUN(c *metapb.MaskLun) error {
 	}
 	t.LUNs[at].Mask = slices.Clone(c.Mask)
 	n.setTarget(t)
-	n.event("target", 0, "initiators and groups that see LUN %d of %s now: %s", c.Number, t.Name, countOrAll(c.Mask))
+	n.event("target.mask", AboutName("target", t.Name), "changed the mask of LUN %d of %s (initiators: %s)", c.Number, t.Name, countOrAll(c.Mask))
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 	n.dropTarget(old)
 	n.setTarget(t)
 	n.renameLUNs(old, c.To, c.InUse)
-	n.event("target", 0, "target %s is called %s from now on", c.Name, c.To)
+	n.event("target.renamed", AboutName("target", c.Name), "renamed target %s to %s", c.Name, c.To)
 	return nil
 }
 

@@ -3,17 +3,20 @@ package meta
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petal/cluster/meta/metapb"
 )
 
-// Trouble is a lasting failure of background work. One node detects it and records it in the
-// state, so that every node reports it. Its beginning and its end are one event each.
+// Trouble is a lasting failure. One node detects it and records it in the state, so that every node reports it.
+// Its beginning and its end are one event each, with the codes KIND.began and KIND.ended.
 type Trouble struct {
-	Kind    string // also the kind of its events
-	Subject string // names one of several troubles of that kind
-	Text    string // describes the failure and says what to do
+	Kind    string // the name of a job or the code of a condition
+	Subject string // distinguishes troubles of one kind; must not change when something is renamed
+	About   About  // optional; the default is the type "job" with Subject as its ID
+	Text    string // describes the failure
+	Advice  string // says what to do; may be empty
 	Since   time.Time
 }
 
@@ -21,7 +24,7 @@ type Trouble struct {
 const (
 	ScheduleTrouble    = "schedule"    // the subject is Schedule.Subject
 	ReplicationTrouble = "replication" // the subject is the name of the first disk
-	ClockTrouble       = "clock"       // the subject is the name of a node
+	ClockTrouble       = "clock"       // the subject is the number of a node
 )
 
 // Limits of troubles. Every schedule, replication and node can have one at the same time.
@@ -37,18 +40,28 @@ func (s *State) Trouble(kind, subject string) *Trouble {
 	return s.troubles.get(troubleKey(kind, subject))
 }
 
+// AllTroubles returns all troubles, ordered by kind and subject.
+func (s *State) AllTroubles() []*Trouble { return s.troubles.values() }
+
 // Troubles returns the troubles of one kind, ordered by subject.
 func (s *State) Troubles(kind string) []*Trouble {
-	return slices.DeleteFunc(s.troubles.values(), func(x *Trouble) bool { return x.Kind != kind })
+	return slices.DeleteFunc(s.AllTroubles(), func(x *Trouble) bool { return x.Kind != kind })
 }
 
-// BeginTrouble returns the command that records a trouble or updates its text. It returns nil if
-// the state has that text already, or if some node is too old for the command.
-func (s *State) BeginTrouble(kind, subject, text string) *metapb.Command {
-	if old := s.Trouble(kind, subject); !s.Supports(Troubles) || old != nil && old.Text == short(text) {
+// RecordTrouble returns the command that begins a trouble or updates its text. It returns nil if the state already
+// has that text, or if some node is too old for the command.
+func (s *State) RecordTrouble(t Trouble) *metapb.Command {
+	old := s.Trouble(t.Kind, t.Subject)
+	t.Text, t.Advice = short(t.Text), short(t.Advice)
+	if !s.Supports(Troubles) || old != nil && old.Text == t.Text && old.Advice == t.Advice {
 		return nil
 	}
-	return &metapb.Command{Kind: &metapb.Command_SetTrouble{SetTrouble: &metapb.Trouble{Kind: kind, Subject: subject, Text: short(text)}}}
+	return Command(t.encode())
+}
+
+// BeginTrouble is RecordTrouble for a trouble that has only a text.
+func (s *State) BeginTrouble(kind, subject, text string) *metapb.Command {
+	return s.RecordTrouble(Trouble{Kind: kind, Subject: subject, Text: text})
 }
 
 // EndTrouble returns the command that ends a trouble with an event of that text. It returns nil if
@@ -57,41 +70,54 @@ func (s *State) EndTrouble(kind, subject, text string) *metapb.Command {
 	if s.Trouble(kind, subject) == nil {
 		return nil
 	}
-	return &metapb.Command{Kind: &metapb.Command_SetTrouble{SetTrouble: &metapb.Trouble{Kind: kind, Subject: subject, Text: short(text), Over: true}}}
+	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: short(text), Over: true})
 }
 
 // setTrouble can be repeated: only the first report and the first end of a trouble are events.
 func (n *State) setTrouble(c *metapb.Trouble) error {
 	key := troubleKey(c.Kind, c.Subject)
-	old, x := n.troubles.get(key), &Trouble{Kind: c.Kind, Subject: c.Subject, Text: short(c.Text), Since: unixMs(n.now)}
+	old, x := n.troubles.get(key), troubleOf(c, n.now)
 	switch {
 	case c.Kind == "" || len(c.Kind) > maxEventKind || len(c.Subject) > maxTroubleSubject || c.Text == "":
 		return refuse(ErrInvalid, "report of a failure", "its kind, subject or text is missing or too long", "")
 	case c.Over && old == nil:
-		return nil
 	case c.Over:
 		n.troubles.remove(key)
+		n.event(EventCode(c.Kind+".ended"), old.About, "%s", x.Text)
 	case old != nil:
 		x.Since = old.Since
 		n.troubles.set(key, x)
-		return nil
 	case n.troubles.len() >= maxTroubles:
 		return refuse(ErrInUse, "reports of failures", fmt.Sprintf("there are %d", maxTroubles), "")
 	default:
 		n.troubles.set(key, x)
+		n.event(EventCode(c.Kind+".began"), x.About, "%s", strings.TrimSuffix(x.Text+"; "+x.Advice, "; "))
 	}
-	n.event(c.Kind, 0, "%s", c.Text)
 	return nil
+}
+
+func (t *Trouble) encode() *metapb.Trouble {
+	return &metapb.Trouble{Kind: t.Kind, Subject: t.Subject, Server: uint32(t.About.Node), About: t.About.encode(),
+		Text: t.Text, Advice: t.Advice, SinceMs: toMs(t.Since)}
+}
+
+func troubleOf(p *metapb.Trouble, sinceMs int64) *Trouble {
+	t := &Trouble{Kind: p.Kind, Subject: p.Subject, About: aboutOf(p.Server, p.About),
+		Text: short(p.Text), Advice: short(p.Advice), Since: unixMs(sinceMs)}
+	if t.About == (About{}) {
+		t.About = AboutName("job", t.Subject)
+	}
+	return t
 }
 
 func (s *State) encodeTroubles(p *metapb.State) {
 	for _, x := range s.troubles.all() {
-		p.Troubles = append(p.Troubles, &metapb.Trouble{Kind: x.Kind, Subject: x.Subject, Text: x.Text, SinceMs: toMs(x.Since)})
+		p.Troubles = append(p.Troubles, x.encode())
 	}
 }
 
 func (s *State) decodeTroubles(p *metapb.State) {
 	for _, x := range p.Troubles {
-		s.troubles.set(troubleKey(x.Kind, x.Subject), &Trouble{Kind: x.Kind, Subject: x.Subject, Text: x.Text, Since: unixMs(x.SinceMs)})
+		s.troubles.set(troubleKey(x.Kind, x.Subject), troubleOf(x, x.SinceMs))
 	}
 }

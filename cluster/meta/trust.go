@@ -112,7 +112,8 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 		return refuse(ErrStale, thing, "a node that is no member would get the new key", "")
 	}
 	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.SealedKey), t
-	n.event("member", 0, "the cluster has a new authority and a new key for its secrets: the keys of removed nodes let nobody in any more; removed nodes still know the CHAP secrets of their time: change these")
+	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; "+
+		"they still know the present CHAP secrets, so change those")
 	return nil
 }
 

@@ -1084,6 +1084,9 @@ type Trouble struct {
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // only in the state
 	Over          bool                   `protobuf:"varint,5,opt,name=over,proto3" json:"over,omitempty"`                      // only in a command; text is then that of the event
+	Server        uint32                 `protobuf:"varint,6,opt,name=server,proto3" json:"server,omitempty"`                  // the node that is affected; 0: none
+	About         *About                 `protobuf:"bytes,7,opt,name=about,proto3" json:"about,omitempty"`
+	Advice        string                 `protobuf:"bytes,8,opt,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1151,6 +1154,27 @@ func (x *Trouble) GetOver() bool {
 		return x.Over
 	}
 	return false
+}
+
+func (x *Trouble) GetServer() uint32 {
+	if x != nil {
+		return x.Server
+	}
+	return 0
+}
+
+func (x *Trouble) GetAbout() *About {
+	if x != nil {
+		return x.About
+	}
+	return nil
+}
+
+func (x *Trouble) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
 }
 
 // Guard holds the access rules of a disk. As a command it stores them for a disk that is in no target.
@@ -2611,6 +2635,8 @@ type Event struct {
 	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"` // 0: none in particular
 	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	Caller        string                 `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"` // of the command that caused it
+	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"`     // since petal 0.3
+	About         *About                 `protobuf:"bytes,8,opt,name=about,proto3" json:"about,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2687,6 +2713,81 @@ func (x *Event) GetCaller() string {
 	return ""
 }
 
+func (x *Event) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Event) GetAbout() *About {
+	if x != nil {
+		return x.About
+	}
+	return nil
+}
+
+// About identifies the subject of an event or a trouble, unless that is a node or the whole cluster.
+type About struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *About) Reset() {
+	*x = About{}
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *About) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*About) ProtoMessage() {}
+
+func (x *About) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use About.ProtoReflect.Descriptor instead.
+func (*About) Descriptor() ([]byte, []int) {
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *About) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *About) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *About) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type GMap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2701,7 +2802,7 @@ type GMap struct {
 
 func (x *GMap) Reset() {
 	*x = GMap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2814,7 @@ func (x *GMap) String() string {
 func (*GMap) ProtoMessage() {}
 
 func (x *GMap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[28]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2827,7 @@ func (x *GMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMap.ProtoReflect.Descriptor instead.
 func (*GMap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GMap) GetId() uint32 {
@@ -2787,7 +2888,7 @@ type Family struct {
 
 func (x *Family) Reset() {
 	*x = Family{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2900,7 @@ func (x *Family) String() string {
 func (*Family) ProtoMessage() {}
 
 func (x *Family) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[29]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2913,7 @@ func (x *Family) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Family.ProtoReflect.Descriptor instead.
 func (*Family) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Family) GetId() uint32 {
@@ -2880,7 +2981,7 @@ type EpochNode struct {
 
 func (x *EpochNode) Reset() {
 	*x = EpochNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2892,7 +2993,7 @@ func (x *EpochNode) String() string {
 func (*EpochNode) ProtoMessage() {}
 
 func (x *EpochNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[30]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2905,7 +3006,7 @@ func (x *EpochNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochNode.ProtoReflect.Descriptor instead.
 func (*EpochNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EpochNode) GetId() uint32 {
@@ -2980,7 +3081,7 @@ type Reference struct {
 
 func (x *Reference) Reset() {
 	*x = Reference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3093,7 @@ func (x *Reference) String() string {
 func (*Reference) ProtoMessage() {}
 
 func (x *Reference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3005,7 +3106,7 @@ func (x *Reference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reference.ProtoReflect.Descriptor instead.
 func (*Reference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Reference) GetAt() uint64 {
@@ -3071,7 +3172,7 @@ type AddReference struct {
 
 func (x *AddReference) Reset() {
 	*x = AddReference{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3184,7 @@ func (x *AddReference) String() string {
 func (*AddReference) ProtoMessage() {}
 
 func (x *AddReference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[32]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3197,7 @@ func (x *AddReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReference.ProtoReflect.Descriptor instead.
 func (*AddReference) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AddReference) GetDisk() []byte {
@@ -3155,7 +3256,7 @@ type DiskSnapshot struct {
 
 func (x *DiskSnapshot) Reset() {
 	*x = DiskSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3268,7 @@ func (x *DiskSnapshot) String() string {
 func (*DiskSnapshot) ProtoMessage() {}
 
 func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[33]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3281,7 @@ func (x *DiskSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSnapshot.ProtoReflect.Descriptor instead.
 func (*DiskSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiskSnapshot) GetDisk() []byte {
@@ -3286,7 +3387,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3399,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[34]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3412,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Schedule) GetName() string {
@@ -3387,7 +3488,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3399,7 +3500,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[35]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3412,7 +3513,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Replication) GetDisks() [][]byte {
@@ -3487,7 +3588,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3499,7 +3600,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[36]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3512,7 +3613,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Replicated) GetSent() []byte {
@@ -3576,7 +3677,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3689,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[37]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3702,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Hold) GetCut() []byte {
@@ -3654,7 +3755,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3666,7 +3767,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[38]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3679,7 +3780,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Disk) GetId() []byte {
@@ -3841,7 +3942,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +3954,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[39]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3866,7 +3967,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Limits) GetIops() uint64 {
@@ -3907,7 +4008,7 @@ type DiskCopy struct {
 
 func (x *DiskCopy) Reset() {
 	*x = DiskCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +4020,7 @@ func (x *DiskCopy) String() string {
 func (*DiskCopy) ProtoMessage() {}
 
 func (x *DiskCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[40]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4033,7 @@ func (x *DiskCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskCopy.ProtoReflect.Descriptor instead.
 func (*DiskCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DiskCopy) GetOf() []byte {
@@ -4002,7 +4103,7 @@ type Lun struct {
 
 func (x *Lun) Reset() {
 	*x = Lun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4014,7 +4115,7 @@ func (x *Lun) String() string {
 func (*Lun) ProtoMessage() {}
 
 func (x *Lun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[41]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4027,7 +4128,7 @@ func (x *Lun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lun.ProtoReflect.Descriptor instead.
 func (*Lun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Lun) GetNumber() uint32 {
@@ -4065,7 +4166,7 @@ type Chap struct {
 
 func (x *Chap) Reset() {
 	*x = Chap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4178,7 @@ func (x *Chap) String() string {
 func (*Chap) ProtoMessage() {}
 
 func (x *Chap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[42]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4191,7 @@ func (x *Chap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chap.ProtoReflect.Descriptor instead.
 func (*Chap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Chap) GetUser() string {
@@ -4138,7 +4239,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4150,7 +4251,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[43]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4163,7 +4264,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Target) GetName() string {
@@ -4239,7 +4340,7 @@ type InitiatorGroup struct {
 
 func (x *InitiatorGroup) Reset() {
 	*x = InitiatorGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4251,7 +4352,7 @@ func (x *InitiatorGroup) String() string {
 func (*InitiatorGroup) ProtoMessage() {}
 
 func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[44]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4264,7 +4365,7 @@ func (x *InitiatorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitiatorGroup.ProtoReflect.Descriptor instead.
 func (*InitiatorGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *InitiatorGroup) GetName() string {
@@ -4292,7 +4393,7 @@ type ChapUser struct {
 
 func (x *ChapUser) Reset() {
 	*x = ChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4304,7 +4405,7 @@ func (x *ChapUser) String() string {
 func (*ChapUser) ProtoMessage() {}
 
 func (x *ChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[45]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4317,7 +4418,7 @@ func (x *ChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChapUser.ProtoReflect.Descriptor instead.
 func (*ChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ChapUser) GetWho() string {
@@ -4347,7 +4448,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4359,7 +4460,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[46]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4372,7 +4473,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangeGroup) GetName() string {
@@ -4416,7 +4517,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4529,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[47]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4542,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LimitTarget) GetTarget() string {
@@ -4484,7 +4585,7 @@ type MaskLun struct {
 
 func (x *MaskLun) Reset() {
 	*x = MaskLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4496,7 +4597,7 @@ func (x *MaskLun) String() string {
 func (*MaskLun) ProtoMessage() {}
 
 func (x *MaskLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[48]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4509,7 +4610,7 @@ func (x *MaskLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MaskLun.ProtoReflect.Descriptor instead.
 func (*MaskLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *MaskLun) GetTarget() string {
@@ -4551,7 +4652,7 @@ type SetChapUser struct {
 
 func (x *SetChapUser) Reset() {
 	*x = SetChapUser{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4563,7 +4664,7 @@ func (x *SetChapUser) String() string {
 func (*SetChapUser) ProtoMessage() {}
 
 func (x *SetChapUser) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[49]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +4677,7 @@ func (x *SetChapUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChapUser.ProtoReflect.Descriptor instead.
 func (*SetChapUser) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetChapUser) GetTarget() string {
@@ -4613,7 +4714,7 @@ type RenameTarget struct {
 
 func (x *RenameTarget) Reset() {
 	*x = RenameTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4625,7 +4726,7 @@ func (x *RenameTarget) String() string {
 func (*RenameTarget) ProtoMessage() {}
 
 func (x *RenameTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[50]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4638,7 +4739,7 @@ func (x *RenameTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameTarget.ProtoReflect.Descriptor instead.
 func (*RenameTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RenameTarget) GetName() string {
@@ -4686,7 +4787,7 @@ type Reseal struct {
 
 func (x *Reseal) Reset() {
 	*x = Reseal{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4799,7 @@ func (x *Reseal) String() string {
 func (*Reseal) ProtoMessage() {}
 
 func (x *Reseal) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[51]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4812,7 @@ func (x *Reseal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
 func (*Reseal) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Reseal) GetSecrets() []*Resealed {
@@ -4734,7 +4835,7 @@ type Resealed struct {
 
 func (x *Resealed) Reset() {
 	*x = Resealed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +4847,7 @@ func (x *Resealed) String() string {
 func (*Resealed) ProtoMessage() {}
 
 func (x *Resealed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +4860,7 @@ func (x *Resealed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resealed.ProtoReflect.Descriptor instead.
 func (*Resealed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Resealed) GetTarget() string {
@@ -4808,7 +4909,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4820,7 +4921,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4833,7 +4934,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Reservation) GetDisk() []byte {
@@ -4870,7 +4971,7 @@ type Retired struct {
 
 func (x *Retired) Reset() {
 	*x = Retired{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4882,7 +4983,7 @@ func (x *Retired) String() string {
 func (*Retired) ProtoMessage() {}
 
 func (x *Retired) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[54]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4895,7 +4996,7 @@ func (x *Retired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retired.ProtoReflect.Descriptor instead.
 func (*Retired) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Retired) GetTarget() string {
@@ -5003,7 +5104,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5116,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[55]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5129,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Command) GetKind() isCommand_Kind {
@@ -5862,7 +5963,7 @@ type Command_DeleteSnapshot struct {
 }
 
 type Command_FoldNode struct {
-	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=mergeEpoch,proto3,oneof"`
+	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=foldNode,proto3,oneof"`
 }
 
 type Command_AddReference struct {
@@ -6108,7 +6209,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6120,7 +6221,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[56]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6133,7 +6234,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Init) GetClusterId() []byte {
@@ -6218,7 +6319,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6331,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[57]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6344,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Start) GetServer() uint32 {
@@ -6327,7 +6428,7 @@ type SeenLink struct {
 
 func (x *SeenLink) Reset() {
 	*x = SeenLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6339,7 +6440,7 @@ func (x *SeenLink) String() string {
 func (*SeenLink) ProtoMessage() {}
 
 func (x *SeenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[58]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6352,7 +6453,7 @@ func (x *SeenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeenLink.ProtoReflect.Descriptor instead.
 func (*SeenLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SeenLink) GetGmap() uint32 {
@@ -6394,7 +6495,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6406,7 +6507,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[59]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6419,7 +6520,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Join) GetTokenHash() []byte {
@@ -6495,7 +6596,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6608,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[60]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6621,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Leave) GetName() string {
@@ -6542,7 +6643,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6655,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[61]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6668,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Confirm) GetServer() uint32 {
@@ -6608,7 +6709,7 @@ type OpenBrick struct {
 
 func (x *OpenBrick) Reset() {
 	*x = OpenBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6620,7 +6721,7 @@ func (x *OpenBrick) String() string {
 func (*OpenBrick) ProtoMessage() {}
 
 func (x *OpenBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[62]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +6734,7 @@ func (x *OpenBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenBrick.ProtoReflect.Descriptor instead.
 func (*OpenBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OpenBrick) GetServer() uint32 {
@@ -6697,7 +6798,7 @@ type DrainBrick struct {
 
 func (x *DrainBrick) Reset() {
 	*x = DrainBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6810,7 @@ func (x *DrainBrick) String() string {
 func (*DrainBrick) ProtoMessage() {}
 
 func (x *DrainBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[63]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6823,7 @@ func (x *DrainBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainBrick.ProtoReflect.Descriptor instead.
 func (*DrainBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DrainBrick) GetNode() string {
@@ -6757,7 +6858,7 @@ type RemoveBrick struct {
 
 func (x *RemoveBrick) Reset() {
 	*x = RemoveBrick{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6769,7 +6870,7 @@ func (x *RemoveBrick) String() string {
 func (*RemoveBrick) ProtoMessage() {}
 
 func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[64]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +6883,7 @@ func (x *RemoveBrick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrick.ProtoReflect.Descriptor instead.
 func (*RemoveBrick) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RemoveBrick) GetNode() string {
@@ -6815,7 +6916,7 @@ type Reopen struct {
 
 func (x *Reopen) Reset() {
 	*x = Reopen{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6827,7 +6928,7 @@ func (x *Reopen) String() string {
 func (*Reopen) ProtoMessage() {}
 
 func (x *Reopen) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[65]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6840,7 +6941,7 @@ func (x *Reopen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reopen.ProtoReflect.Descriptor instead.
 func (*Reopen) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Reopen) GetServer() uint32 {
@@ -6898,7 +6999,7 @@ type Reconfigure struct {
 
 func (x *Reconfigure) Reset() {
 	*x = Reconfigure{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7011,7 @@ func (x *Reconfigure) String() string {
 func (*Reconfigure) ProtoMessage() {}
 
 func (x *Reconfigure) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[66]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6923,7 +7024,7 @@ func (x *Reconfigure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconfigure.ProtoReflect.Descriptor instead.
 func (*Reconfigure) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Reconfigure) GetLinks() []*LinkChange {
@@ -6961,7 +7062,7 @@ type LinkChange struct {
 
 func (x *LinkChange) Reset() {
 	*x = LinkChange{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7074,7 @@ func (x *LinkChange) String() string {
 func (*LinkChange) ProtoMessage() {}
 
 func (x *LinkChange) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[67]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7087,7 @@ func (x *LinkChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkChange.ProtoReflect.Descriptor instead.
 func (*LinkChange) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LinkChange) GetGmap() uint32 {
@@ -7047,7 +7148,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7059,7 +7160,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[68]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7072,7 +7173,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Fence) GetGmap() uint32 {
@@ -7138,7 +7239,7 @@ type FenceConfirm struct {
 
 func (x *FenceConfirm) Reset() {
 	*x = FenceConfirm{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7251,7 @@ func (x *FenceConfirm) String() string {
 func (*FenceConfirm) ProtoMessage() {}
 
 func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[69]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7264,7 @@ func (x *FenceConfirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceConfirm.ProtoReflect.Descriptor instead.
 func (*FenceConfirm) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *FenceConfirm) GetGmap() uint32 {
@@ -7215,7 +7316,7 @@ type Rejoined struct {
 
 func (x *Rejoined) Reset() {
 	*x = Rejoined{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7227,7 +7328,7 @@ func (x *Rejoined) String() string {
 func (*Rejoined) ProtoMessage() {}
 
 func (x *Rejoined) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[70]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7240,7 +7341,7 @@ func (x *Rejoined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejoined.ProtoReflect.Descriptor instead.
 func (*Rejoined) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Rejoined) GetGmap() uint32 {
@@ -7293,7 +7394,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7305,7 +7406,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[71]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7318,7 +7419,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Filled) GetGmap() uint32 {
@@ -7380,7 +7481,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7392,7 +7493,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[72]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7405,7 +7506,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AddMember) GetGmap() uint32 {
@@ -7466,7 +7567,7 @@ type DropMember struct {
 
 func (x *DropMember) Reset() {
 	*x = DropMember{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7478,7 +7579,7 @@ func (x *DropMember) String() string {
 func (*DropMember) ProtoMessage() {}
 
 func (x *DropMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[73]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7491,7 +7592,7 @@ func (x *DropMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMember.ProtoReflect.Descriptor instead.
 func (*DropMember) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DropMember) GetGmap() uint32 {
@@ -7550,7 +7651,7 @@ type MoveShards struct {
 
 func (x *MoveShards) Reset() {
 	*x = MoveShards{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7562,7 +7663,7 @@ func (x *MoveShards) String() string {
 func (*MoveShards) ProtoMessage() {}
 
 func (x *MoveShards) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[74]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7575,7 +7676,7 @@ func (x *MoveShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShards.ProtoReflect.Descriptor instead.
 func (*MoveShards) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MoveShards) GetGmap() uint32 {
@@ -7629,7 +7730,7 @@ type ShardsChecked struct {
 
 func (x *ShardsChecked) Reset() {
 	*x = ShardsChecked{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7641,7 +7742,7 @@ func (x *ShardsChecked) String() string {
 func (*ShardsChecked) ProtoMessage() {}
 
 func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[75]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7654,7 +7755,7 @@ func (x *ShardsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsChecked.ProtoReflect.Descriptor instead.
 func (*ShardsChecked) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ShardsChecked) GetGmap() uint32 {
@@ -7716,7 +7817,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7728,7 +7829,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[76]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7741,7 +7842,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Freeze) GetFamily() uint32 {
@@ -7764,7 +7865,7 @@ type SetScrub struct {
 
 func (x *SetScrub) Reset() {
 	*x = SetScrub{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7877,7 @@ func (x *SetScrub) String() string {
 func (*SetScrub) ProtoMessage() {}
 
 func (x *SetScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[77]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7789,7 +7890,7 @@ func (x *SetScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScrub.ProtoReflect.Descriptor instead.
 func (*SetScrub) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SetScrub) GetEveryS() uint32 {
@@ -7841,7 +7942,7 @@ type Scrubbed struct {
 
 func (x *Scrubbed) Reset() {
 	*x = Scrubbed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7853,7 +7954,7 @@ func (x *Scrubbed) String() string {
 func (*Scrubbed) ProtoMessage() {}
 
 func (x *Scrubbed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[78]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7866,7 +7967,7 @@ func (x *Scrubbed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbed.ProtoReflect.Descriptor instead.
 func (*Scrubbed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Scrubbed) GetGmap() uint32 {
@@ -7967,7 +8068,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7979,7 +8080,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[79]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7992,7 +8093,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ScrubFinding) GetKind() ScrubFindingKind {
@@ -8048,7 +8149,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8060,7 +8161,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[80]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8174,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Drain) GetName() string {
@@ -8101,7 +8202,7 @@ type Maintain struct {
 
 func (x *Maintain) Reset() {
 	*x = Maintain{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8113,7 +8214,7 @@ func (x *Maintain) String() string {
 func (*Maintain) ProtoMessage() {}
 
 func (x *Maintain) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[81]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,7 +8227,7 @@ func (x *Maintain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintain.ProtoReflect.Descriptor instead.
 func (*Maintain) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Maintain) GetName() string {
@@ -8155,7 +8256,7 @@ type Rebalance struct {
 
 func (x *Rebalance) Reset() {
 	*x = Rebalance{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8167,7 +8268,7 @@ func (x *Rebalance) String() string {
 func (*Rebalance) ProtoMessage() {}
 
 func (x *Rebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[82]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8180,7 +8281,7 @@ func (x *Rebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebalance.ProtoReflect.Descriptor instead.
 func (*Rebalance) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Rebalance) GetOff() bool {
@@ -8220,7 +8321,7 @@ type ForceLink struct {
 
 func (x *ForceLink) Reset() {
 	*x = ForceLink{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8333,7 @@ func (x *ForceLink) String() string {
 func (*ForceLink) ProtoMessage() {}
 
 func (x *ForceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[83]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8346,7 @@ func (x *ForceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceLink.ProtoReflect.Descriptor instead.
 func (*ForceLink) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ForceLink) GetGmap() uint32 {
@@ -8301,7 +8402,7 @@ type BumpVVer struct {
 
 func (x *BumpVVer) Reset() {
 	*x = BumpVVer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8313,7 +8414,7 @@ func (x *BumpVVer) String() string {
 func (*BumpVVer) ProtoMessage() {}
 
 func (x *BumpVVer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[84]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8326,7 +8427,7 @@ func (x *BumpVVer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BumpVVer.ProtoReflect.Descriptor instead.
 func (*BumpVVer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *BumpVVer) GetDisk() []byte {
@@ -8356,7 +8457,7 @@ type CompleteBarrier struct {
 
 func (x *CompleteBarrier) Reset() {
 	*x = CompleteBarrier{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8368,7 +8469,7 @@ func (x *CompleteBarrier) String() string {
 func (*CompleteBarrier) ProtoMessage() {}
 
 func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[85]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8381,7 +8482,7 @@ func (x *CompleteBarrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteBarrier.ProtoReflect.Descriptor instead.
 func (*CompleteBarrier) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CompleteBarrier) GetDisk() []byte {
@@ -8424,7 +8525,7 @@ type BarrierAnswer struct {
 
 func (x *BarrierAnswer) Reset() {
 	*x = BarrierAnswer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8436,7 +8537,7 @@ func (x *BarrierAnswer) String() string {
 func (*BarrierAnswer) ProtoMessage() {}
 
 func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[86]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8449,7 +8550,7 @@ func (x *BarrierAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BarrierAnswer.ProtoReflect.Descriptor instead.
 func (*BarrierAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *BarrierAnswer) GetGmap() uint32 {
@@ -8491,7 +8592,7 @@ type CreateToken struct {
 
 func (x *CreateToken) Reset() {
 	*x = CreateToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8503,7 +8604,7 @@ func (x *CreateToken) String() string {
 func (*CreateToken) ProtoMessage() {}
 
 func (x *CreateToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[87]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8516,7 +8617,7 @@ func (x *CreateToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateToken.ProtoReflect.Descriptor instead.
 func (*CreateToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateToken) GetHash() []byte {
@@ -8549,7 +8650,7 @@ type DeleteToken struct {
 
 func (x *DeleteToken) Reset() {
 	*x = DeleteToken{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8561,7 +8662,7 @@ func (x *DeleteToken) String() string {
 func (*DeleteToken) ProtoMessage() {}
 
 func (x *DeleteToken) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[88]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8574,7 +8675,7 @@ func (x *DeleteToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteToken.ProtoReflect.Descriptor instead.
 func (*DeleteToken) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteToken) GetHash() []byte {
@@ -8593,7 +8694,7 @@ type RemoveAccess struct {
 
 func (x *RemoveAccess) Reset() {
 	*x = RemoveAccess{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +8706,7 @@ func (x *RemoveAccess) String() string {
 func (*RemoveAccess) ProtoMessage() {}
 
 func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[89]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8618,7 +8719,7 @@ func (x *RemoveAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAccess.ProtoReflect.Descriptor instead.
 func (*RemoveAccess) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RemoveAccess) GetName() string {
@@ -8641,7 +8742,7 @@ type SetCA struct {
 
 func (x *SetCA) Reset() {
 	*x = SetCA{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8653,7 +8754,7 @@ func (x *SetCA) String() string {
 func (*SetCA) ProtoMessage() {}
 
 func (x *SetCA) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[90]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8666,7 +8767,7 @@ func (x *SetCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCA.ProtoReflect.Descriptor instead.
 func (*SetCA) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetCA) GetCertificate() []byte {
@@ -8719,7 +8820,7 @@ type UpdateServer struct {
 
 func (x *UpdateServer) Reset() {
 	*x = UpdateServer{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8832,7 @@ func (x *UpdateServer) String() string {
 func (*UpdateServer) ProtoMessage() {}
 
 func (x *UpdateServer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[91]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8845,7 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
 func (*UpdateServer) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *UpdateServer) GetServer() uint32 {
@@ -8806,7 +8907,7 @@ type Hosts struct {
 
 func (x *Hosts) Reset() {
 	*x = Hosts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8818,7 +8919,7 @@ func (x *Hosts) String() string {
 func (*Hosts) ProtoMessage() {}
 
 func (x *Hosts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8831,7 +8932,7 @@ func (x *Hosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hosts.ProtoReflect.Descriptor instead.
 func (*Hosts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Hosts) GetNames() []string {
@@ -8854,7 +8955,7 @@ type BrickFailed struct {
 
 func (x *BrickFailed) Reset() {
 	*x = BrickFailed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8866,7 +8967,7 @@ func (x *BrickFailed) String() string {
 func (*BrickFailed) ProtoMessage() {}
 
 func (x *BrickFailed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[93]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8879,7 +8980,7 @@ func (x *BrickFailed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickFailed.ProtoReflect.Descriptor instead.
 func (*BrickFailed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BrickFailed) GetServer() uint32 {
@@ -8925,7 +9026,7 @@ type BrickSpace struct {
 
 func (x *BrickSpace) Reset() {
 	*x = BrickSpace{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8937,7 +9038,7 @@ func (x *BrickSpace) String() string {
 func (*BrickSpace) ProtoMessage() {}
 
 func (x *BrickSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[94]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9051,7 @@ func (x *BrickSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrickSpace.ProtoReflect.Descriptor instead.
 func (*BrickSpace) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *BrickSpace) GetServer() uint32 {
@@ -9002,13 +9103,15 @@ type Note struct {
 	Server        uint32                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"`
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	Lost          []*SeenLink            `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"` // links that have lost acknowledged writes for good
+	Code          string                 `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"` // petal 0.2 ignores this field and the next
+	About         *About                 `protobuf:"bytes,6,opt,name=about,proto3" json:"about,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9020,7 +9123,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[95]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9033,7 +9136,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Note) GetKind() string {
@@ -9060,6 +9163,20 @@ func (x *Note) GetText() string {
 func (x *Note) GetLost() []*SeenLink {
 	if x != nil {
 		return x.Lost
+	}
+	return nil
+}
+
+func (x *Note) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Note) GetAbout() *About {
+	if x != nil {
+		return x.About
 	}
 	return nil
 }
@@ -9094,7 +9211,7 @@ type CreateDisk struct {
 
 func (x *CreateDisk) Reset() {
 	*x = CreateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9223,7 @@ func (x *CreateDisk) String() string {
 func (*CreateDisk) ProtoMessage() {}
 
 func (x *CreateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[96]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9236,7 @@ func (x *CreateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateDisk.ProtoReflect.Descriptor instead.
 func (*CreateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CreateDisk) GetId() []byte {
@@ -9293,7 +9410,7 @@ type StepCopy struct {
 
 func (x *StepCopy) Reset() {
 	*x = StepCopy{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9422,7 @@ func (x *StepCopy) String() string {
 func (*StepCopy) ProtoMessage() {}
 
 func (x *StepCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[97]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9435,7 @@ func (x *StepCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCopy.ProtoReflect.Descriptor instead.
 func (*StepCopy) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *StepCopy) GetDisk() []byte {
@@ -9387,7 +9504,7 @@ type ReleaseHold struct {
 
 func (x *ReleaseHold) Reset() {
 	*x = ReleaseHold{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9399,7 +9516,7 @@ func (x *ReleaseHold) String() string {
 func (*ReleaseHold) ProtoMessage() {}
 
 func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[98]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9412,7 +9529,7 @@ func (x *ReleaseHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseHold.ProtoReflect.Descriptor instead.
 func (*ReleaseHold) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReleaseHold) GetCut() []byte {
@@ -9438,7 +9555,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9450,7 +9567,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[99]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9463,7 +9580,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Cut) GetCut() []byte {
@@ -9517,7 +9634,7 @@ type CutDisk struct {
 
 func (x *CutDisk) Reset() {
 	*x = CutDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9529,7 +9646,7 @@ func (x *CutDisk) String() string {
 func (*CutDisk) ProtoMessage() {}
 
 func (x *CutDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[100]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9542,7 +9659,7 @@ func (x *CutDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutDisk.ProtoReflect.Descriptor instead.
 func (*CutDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CutDisk) GetDisk() []byte {
@@ -9611,7 +9728,7 @@ type GMapVersions struct {
 
 func (x *GMapVersions) Reset() {
 	*x = GMapVersions{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9623,7 +9740,7 @@ func (x *GMapVersions) String() string {
 func (*GMapVersions) ProtoMessage() {}
 
 func (x *GMapVersions) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[101]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9636,7 +9753,7 @@ func (x *GMapVersions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GMapVersions.ProtoReflect.Descriptor instead.
 func (*GMapVersions) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *GMapVersions) GetGmap() uint32 {
@@ -9662,7 +9779,7 @@ type RemoveSchedule struct {
 
 func (x *RemoveSchedule) Reset() {
 	*x = RemoveSchedule{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9674,7 +9791,7 @@ func (x *RemoveSchedule) String() string {
 func (*RemoveSchedule) ProtoMessage() {}
 
 func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[102]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9687,7 +9804,7 @@ func (x *RemoveSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSchedule.ProtoReflect.Descriptor instead.
 func (*RemoveSchedule) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RemoveSchedule) GetName() string {
@@ -9706,7 +9823,7 @@ type RemoveReplication struct {
 
 func (x *RemoveReplication) Reset() {
 	*x = RemoveReplication{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9718,7 +9835,7 @@ func (x *RemoveReplication) String() string {
 func (*RemoveReplication) ProtoMessage() {}
 
 func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[103]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9731,7 +9848,7 @@ func (x *RemoveReplication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplication.ProtoReflect.Descriptor instead.
 func (*RemoveReplication) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RemoveReplication) GetDisk() []byte {
@@ -9753,7 +9870,7 @@ type NoteReplicated struct {
 
 func (x *NoteReplicated) Reset() {
 	*x = NoteReplicated{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9765,7 +9882,7 @@ func (x *NoteReplicated) String() string {
 func (*NoteReplicated) ProtoMessage() {}
 
 func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[104]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9778,7 +9895,7 @@ func (x *NoteReplicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteReplicated.ProtoReflect.Descriptor instead.
 func (*NoteReplicated) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *NoteReplicated) GetDisk() []byte {
@@ -9816,7 +9933,7 @@ type FoldNode struct {
 
 func (x *FoldNode) Reset() {
 	*x = FoldNode{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9828,7 +9945,7 @@ func (x *FoldNode) String() string {
 func (*FoldNode) ProtoMessage() {}
 
 func (x *FoldNode) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[105]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9841,7 +9958,7 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
 func (*FoldNode) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FoldNode) GetFamily() uint32 {
@@ -9882,7 +9999,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9894,7 +10011,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9907,7 +10024,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeleteSnapshot) GetDisk() string {
@@ -9942,7 +10059,7 @@ type UpdateDisk struct {
 
 func (x *UpdateDisk) Reset() {
 	*x = UpdateDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9954,7 +10071,7 @@ func (x *UpdateDisk) String() string {
 func (*UpdateDisk) ProtoMessage() {}
 
 func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[107]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9967,7 +10084,7 @@ func (x *UpdateDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateDisk.ProtoReflect.Descriptor instead.
 func (*UpdateDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *UpdateDisk) GetName() string {
@@ -10051,7 +10168,7 @@ type DeleteDisk struct {
 
 func (x *DeleteDisk) Reset() {
 	*x = DeleteDisk{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10063,7 +10180,7 @@ func (x *DeleteDisk) String() string {
 func (*DeleteDisk) ProtoMessage() {}
 
 func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[108]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10076,7 +10193,7 @@ func (x *DeleteDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteDisk.ProtoReflect.Descriptor instead.
 func (*DeleteDisk) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DeleteDisk) GetName() string {
@@ -10111,7 +10228,7 @@ type FamilyFreed struct {
 
 func (x *FamilyFreed) Reset() {
 	*x = FamilyFreed{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10123,7 +10240,7 @@ func (x *FamilyFreed) String() string {
 func (*FamilyFreed) ProtoMessage() {}
 
 func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[109]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10136,7 +10253,7 @@ func (x *FamilyFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FamilyFreed.ProtoReflect.Descriptor instead.
 func (*FamilyFreed) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *FamilyFreed) GetFamily() uint32 {
@@ -10169,7 +10286,7 @@ type CreateTarget struct {
 
 func (x *CreateTarget) Reset() {
 	*x = CreateTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10181,7 +10298,7 @@ func (x *CreateTarget) String() string {
 func (*CreateTarget) ProtoMessage() {}
 
 func (x *CreateTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[110]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10194,7 +10311,7 @@ func (x *CreateTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTarget.ProtoReflect.Descriptor instead.
 func (*CreateTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateTarget) GetName() string {
@@ -10214,7 +10331,7 @@ type DeleteTarget struct {
 
 func (x *DeleteTarget) Reset() {
 	*x = DeleteTarget{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10226,7 +10343,7 @@ func (x *DeleteTarget) String() string {
 func (*DeleteTarget) ProtoMessage() {}
 
 func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[111]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10239,7 +10356,7 @@ func (x *DeleteTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTarget.ProtoReflect.Descriptor instead.
 func (*DeleteTarget) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeleteTarget) GetName() string {
@@ -10273,7 +10390,7 @@ type MapLun struct {
 
 func (x *MapLun) Reset() {
 	*x = MapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10285,7 +10402,7 @@ func (x *MapLun) String() string {
 func (*MapLun) ProtoMessage() {}
 
 func (x *MapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[112]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10298,7 +10415,7 @@ func (x *MapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLun.ProtoReflect.Descriptor instead.
 func (*MapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *MapLun) GetTarget() string {
@@ -10375,7 +10492,7 @@ type UnmapLun struct {
 
 func (x *UnmapLun) Reset() {
 	*x = UnmapLun{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10387,7 +10504,7 @@ func (x *UnmapLun) String() string {
 func (*UnmapLun) ProtoMessage() {}
 
 func (x *UnmapLun) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[113]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10400,7 +10517,7 @@ func (x *UnmapLun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLun.ProtoReflect.Descriptor instead.
 func (*UnmapLun) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *UnmapLun) GetTarget() string {
@@ -10435,7 +10552,7 @@ type SetAcl struct {
 
 func (x *SetAcl) Reset() {
 	*x = SetAcl{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10447,7 +10564,7 @@ func (x *SetAcl) String() string {
 func (*SetAcl) ProtoMessage() {}
 
 func (x *SetAcl) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[114]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10460,7 +10577,7 @@ func (x *SetAcl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAcl.ProtoReflect.Descriptor instead.
 func (*SetAcl) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SetAcl) GetTarget() string {
@@ -10495,7 +10612,7 @@ type SetChap struct {
 
 func (x *SetChap) Reset() {
 	*x = SetChap{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10507,7 +10624,7 @@ func (x *SetChap) String() string {
 func (*SetChap) ProtoMessage() {}
 
 func (x *SetChap) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[115]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10520,7 +10637,7 @@ func (x *SetChap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChap.ProtoReflect.Descriptor instead.
 func (*SetChap) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SetChap) GetTarget() string {
@@ -10549,7 +10666,7 @@ type SwapReservation struct {
 
 func (x *SwapReservation) Reset() {
 	*x = SwapReservation{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10561,7 +10678,7 @@ func (x *SwapReservation) String() string {
 func (*SwapReservation) ProtoMessage() {}
 
 func (x *SwapReservation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[116]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10574,7 +10691,7 @@ func (x *SwapReservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwapReservation.ProtoReflect.Descriptor instead.
 func (*SwapReservation) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SwapReservation) GetDisk() []byte {
@@ -10628,7 +10745,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10640,7 +10757,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[117]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10653,7 +10770,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Message) GetKind() isMessage_Kind {
@@ -10842,7 +10959,7 @@ type Forgot struct {
 
 func (x *Forgot) Reset() {
 	*x = Forgot{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10854,7 +10971,7 @@ func (x *Forgot) String() string {
 func (*Forgot) ProtoMessage() {}
 
 func (x *Forgot) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[118]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10867,7 +10984,7 @@ func (x *Forgot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forgot.ProtoReflect.Descriptor instead.
 func (*Forgot) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Forgot) GetLast() uint64 {
@@ -10891,7 +11008,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10903,7 +11020,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[119]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10916,7 +11033,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Renew) GetSentNs() int64 {
@@ -10970,7 +11087,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10982,7 +11099,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[120]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10995,7 +11112,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Grant) GetSentNs() int64 {
@@ -11057,7 +11174,7 @@ type Propose struct {
 
 func (x *Propose) Reset() {
 	*x = Propose{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11186,7 @@ func (x *Propose) String() string {
 func (*Propose) ProtoMessage() {}
 
 func (x *Propose) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[121]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11199,7 @@ func (x *Propose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Propose.ProtoReflect.Descriptor instead.
 func (*Propose) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Propose) GetProposal() []byte {
@@ -11107,7 +11224,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11119,7 +11236,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[122]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11132,7 +11249,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Refused) GetSession() uint64 {
@@ -11192,7 +11309,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11204,7 +11321,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[123]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11217,7 +11334,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Piece) GetId() uint64 {
@@ -11272,7 +11389,7 @@ type PieceAck struct {
 
 func (x *PieceAck) Reset() {
 	*x = PieceAck{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11284,7 +11401,7 @@ func (x *PieceAck) String() string {
 func (*PieceAck) ProtoMessage() {}
 
 func (x *PieceAck) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[124]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11297,7 +11414,7 @@ func (x *PieceAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PieceAck.ProtoReflect.Descriptor instead.
 func (*PieceAck) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PieceAck) GetId() uint64 {
@@ -11329,7 +11446,7 @@ type Complaint struct {
 
 func (x *Complaint) Reset() {
 	*x = Complaint{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11458,7 @@ func (x *Complaint) String() string {
 func (*Complaint) ProtoMessage() {}
 
 func (x *Complaint) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[125]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11354,7 +11471,7 @@ func (x *Complaint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complaint.ProtoReflect.Descriptor instead.
 func (*Complaint) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Complaint) GetGmap() uint32 {
@@ -11409,7 +11526,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +11538,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[126]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +11551,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Release) GetIncarnation() uint64 {
@@ -11455,7 +11572,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11467,7 +11584,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[127]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11480,7 +11597,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Death) GetServer() uint32 {
@@ -11506,7 +11623,7 @@ type LimitTarget_Texts struct {
 
 func (x *LimitTarget_Texts) Reset() {
 	*x = LimitTarget_Texts{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11518,7 +11635,7 @@ func (x *LimitTarget_Texts) String() string {
 func (*LimitTarget_Texts) ProtoMessage() {}
 
 func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[128]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11531,7 +11648,7 @@ func (x *LimitTarget_Texts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Texts.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Texts) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47, 0}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48, 0}
 }
 
 func (x *LimitTarget_Texts) GetAll() []string {
@@ -11550,7 +11667,7 @@ type LimitTarget_Numbers struct {
 
 func (x *LimitTarget_Numbers) Reset() {
 	*x = LimitTarget_Numbers{}
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11562,7 +11679,7 @@ func (x *LimitTarget_Numbers) String() string {
 func (*LimitTarget_Numbers) ProtoMessage() {}
 
 func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[129]
+	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11575,7 +11692,7 @@ func (x *LimitTarget_Numbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget_Numbers.ProtoReflect.Descriptor instead.
 func (*LimitTarget_Numbers) Descriptor() ([]byte, []int) {
-	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{47, 1}
+	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{48, 1}
 }
 
 func (x *LimitTarget_Numbers) GetAll() []uint32 {
@@ -11677,13 +11794,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06server\x18\x04 \x01(\rR\x06server\x12\x18\n" +
 	"\asending\x18\x05 \x01(\bR\asending\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06failed\x18\a \x01(\tR\x06failed\"z\n" +
+	"\x06failed\x18\a \x01(\tR\x06failed\"\xd3\x01\n" +
 	"\aTrouble\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x12\n" +
-	"\x04over\x18\x05 \x01(\bR\x04over\"_\n" +
+	"\x04over\x18\x05 \x01(\bR\x04over\x12\x16\n" +
+	"\x06server\x18\x06 \x01(\rR\x06server\x12'\n" +
+	"\x05about\x18\a \x01(\v2\x11.petal.meta.AboutR\x05about\x12\x16\n" +
+	"\x06advice\x18\b \x01(\tR\x06advice\"_\n" +
 	"\x05Guard\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12*\n" +
 	"\x06target\x18\x02 \x01(\v2\x12.petal.meta.TargetR\x06target\x12\x16\n" +
@@ -11814,14 +11934,20 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\x90\x01\n" +
+	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\xcd\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x12\n" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06server\x18\x04 \x01(\rR\x06server\x12\x12\n" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x16\n" +
-	"\x06caller\x18\x06 \x01(\tR\x06caller\"\x86\x01\n" +
+	"\x06caller\x18\x06 \x01(\tR\x06caller\x12\x12\n" +
+	"\x04code\x18\a \x01(\tR\x04code\x12'\n" +
+	"\x05about\x18\b \x01(\v2\x11.petal.meta.AboutR\x05about\"?\n" +
+	"\x05About\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\x86\x01\n" +
 	"\x04GMap\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06scheme\x18\x02 \x01(\tR\x06scheme\x12\x16\n" +
@@ -12356,12 +12482,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\ffull_percent\x18\x03 \x01(\rR\vfullPercent\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
-	"\x04path\x18[ \x01(\tR\x04path\"p\n" +
+	"\x04path\x18[ \x01(\tR\x04path\"\xad\x01\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\rR\x06server\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
-	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\"\xe9\x04\n" +
+	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
+	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
+	"\x05about\x18\x06 \x01(\v2\x11.petal.meta.AboutR\x05about\"\xe9\x04\n" +
 	"\n" +
 	"CreateDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -12591,7 +12719,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
+var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(ServerKind)(0),             // 0: petal.meta.ServerKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
@@ -12625,123 +12753,124 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Token)(nil),               // 29: petal.meta.Token
 	(*Access)(nil),              // 30: petal.meta.Access
 	(*Event)(nil),               // 31: petal.meta.Event
-	(*GMap)(nil),                // 32: petal.meta.GMap
-	(*Family)(nil),              // 33: petal.meta.Family
-	(*EpochNode)(nil),           // 34: petal.meta.EpochNode
-	(*Reference)(nil),           // 35: petal.meta.Reference
-	(*AddReference)(nil),        // 36: petal.meta.AddReference
-	(*DiskSnapshot)(nil),        // 37: petal.meta.DiskSnapshot
-	(*Schedule)(nil),            // 38: petal.meta.Schedule
-	(*Replication)(nil),         // 39: petal.meta.Replication
-	(*Replicated)(nil),          // 40: petal.meta.Replicated
-	(*Hold)(nil),                // 41: petal.meta.Hold
-	(*Disk)(nil),                // 42: petal.meta.Disk
-	(*Limits)(nil),              // 43: petal.meta.Limits
-	(*DiskCopy)(nil),            // 44: petal.meta.DiskCopy
-	(*Lun)(nil),                 // 45: petal.meta.Lun
-	(*Chap)(nil),                // 46: petal.meta.Chap
-	(*Target)(nil),              // 47: petal.meta.Target
-	(*InitiatorGroup)(nil),      // 48: petal.meta.InitiatorGroup
-	(*ChapUser)(nil),            // 49: petal.meta.ChapUser
-	(*ChangeGroup)(nil),         // 50: petal.meta.ChangeGroup
-	(*LimitTarget)(nil),         // 51: petal.meta.LimitTarget
-	(*MaskLun)(nil),             // 52: petal.meta.MaskLun
-	(*SetChapUser)(nil),         // 53: petal.meta.SetChapUser
-	(*RenameTarget)(nil),        // 54: petal.meta.RenameTarget
-	(*Reseal)(nil),              // 55: petal.meta.Reseal
-	(*Resealed)(nil),            // 56: petal.meta.Resealed
-	(*Reservation)(nil),         // 57: petal.meta.Reservation
-	(*Retired)(nil),             // 58: petal.meta.Retired
-	(*Command)(nil),             // 59: petal.meta.Command
-	(*Init)(nil),                // 60: petal.meta.Init
-	(*Start)(nil),               // 61: petal.meta.Start
-	(*SeenLink)(nil),            // 62: petal.meta.SeenLink
-	(*Join)(nil),                // 63: petal.meta.Join
-	(*Leave)(nil),               // 64: petal.meta.Leave
-	(*Confirm)(nil),             // 65: petal.meta.Confirm
-	(*OpenBrick)(nil),           // 66: petal.meta.OpenBrick
-	(*DrainBrick)(nil),          // 67: petal.meta.DrainBrick
-	(*RemoveBrick)(nil),         // 68: petal.meta.RemoveBrick
-	(*Reopen)(nil),              // 69: petal.meta.Reopen
-	(*Reconfigure)(nil),         // 70: petal.meta.Reconfigure
-	(*LinkChange)(nil),          // 71: petal.meta.LinkChange
-	(*Fence)(nil),               // 72: petal.meta.Fence
-	(*FenceConfirm)(nil),        // 73: petal.meta.FenceConfirm
-	(*Rejoined)(nil),            // 74: petal.meta.Rejoined
-	(*Filled)(nil),              // 75: petal.meta.Filled
-	(*AddMember)(nil),           // 76: petal.meta.AddMember
-	(*DropMember)(nil),          // 77: petal.meta.DropMember
-	(*MoveShards)(nil),          // 78: petal.meta.MoveShards
-	(*ShardsChecked)(nil),       // 79: petal.meta.ShardsChecked
-	(*Freeze)(nil),              // 80: petal.meta.Freeze
-	(*SetScrub)(nil),            // 81: petal.meta.SetScrub
-	(*Scrubbed)(nil),            // 82: petal.meta.Scrubbed
-	(*ScrubFinding)(nil),        // 83: petal.meta.ScrubFinding
-	(*Drain)(nil),               // 84: petal.meta.Drain
-	(*Maintain)(nil),            // 85: petal.meta.Maintain
-	(*Rebalance)(nil),           // 86: petal.meta.Rebalance
-	(*ForceLink)(nil),           // 87: petal.meta.ForceLink
-	(*BumpVVer)(nil),            // 88: petal.meta.BumpVVer
-	(*CompleteBarrier)(nil),     // 89: petal.meta.CompleteBarrier
-	(*BarrierAnswer)(nil),       // 90: petal.meta.BarrierAnswer
-	(*CreateToken)(nil),         // 91: petal.meta.CreateToken
-	(*DeleteToken)(nil),         // 92: petal.meta.DeleteToken
-	(*RemoveAccess)(nil),        // 93: petal.meta.RemoveAccess
-	(*SetCA)(nil),               // 94: petal.meta.SetCA
-	(*UpdateServer)(nil),        // 95: petal.meta.UpdateServer
-	(*Hosts)(nil),               // 96: petal.meta.Hosts
-	(*BrickFailed)(nil),         // 97: petal.meta.BrickFailed
-	(*BrickSpace)(nil),          // 98: petal.meta.BrickSpace
-	(*Note)(nil),                // 99: petal.meta.Note
-	(*CreateDisk)(nil),          // 100: petal.meta.CreateDisk
-	(*StepCopy)(nil),            // 101: petal.meta.StepCopy
-	(*ReleaseHold)(nil),         // 102: petal.meta.ReleaseHold
-	(*Cut)(nil),                 // 103: petal.meta.Cut
-	(*CutDisk)(nil),             // 104: petal.meta.CutDisk
-	(*GMapVersions)(nil),        // 105: petal.meta.GMapVersions
-	(*RemoveSchedule)(nil),      // 106: petal.meta.RemoveSchedule
-	(*RemoveReplication)(nil),   // 107: petal.meta.RemoveReplication
-	(*NoteReplicated)(nil),      // 108: petal.meta.NoteReplicated
-	(*FoldNode)(nil),            // 109: petal.meta.FoldNode
-	(*DeleteSnapshot)(nil),      // 110: petal.meta.DeleteSnapshot
-	(*UpdateDisk)(nil),          // 111: petal.meta.UpdateDisk
-	(*DeleteDisk)(nil),          // 112: petal.meta.DeleteDisk
-	(*FamilyFreed)(nil),         // 113: petal.meta.FamilyFreed
-	(*CreateTarget)(nil),        // 114: petal.meta.CreateTarget
-	(*DeleteTarget)(nil),        // 115: petal.meta.DeleteTarget
-	(*MapLun)(nil),              // 116: petal.meta.MapLun
-	(*UnmapLun)(nil),            // 117: petal.meta.UnmapLun
-	(*SetAcl)(nil),              // 118: petal.meta.SetAcl
-	(*SetChap)(nil),             // 119: petal.meta.SetChap
-	(*SwapReservation)(nil),     // 120: petal.meta.SwapReservation
-	(*Message)(nil),             // 121: petal.meta.Message
-	(*Forgot)(nil),              // 122: petal.meta.Forgot
-	(*Renew)(nil),               // 123: petal.meta.Renew
-	(*Grant)(nil),               // 124: petal.meta.Grant
-	(*Propose)(nil),             // 125: petal.meta.Propose
-	(*Refused)(nil),             // 126: petal.meta.Refused
-	(*Piece)(nil),               // 127: petal.meta.Piece
-	(*PieceAck)(nil),            // 128: petal.meta.PieceAck
-	(*Complaint)(nil),           // 129: petal.meta.Complaint
-	(*Release)(nil),             // 130: petal.meta.Release
-	(*Death)(nil),               // 131: petal.meta.Death
-	(*LimitTarget_Texts)(nil),   // 132: petal.meta.LimitTarget.Texts
-	(*LimitTarget_Numbers)(nil), // 133: petal.meta.LimitTarget.Numbers
+	(*About)(nil),               // 32: petal.meta.About
+	(*GMap)(nil),                // 33: petal.meta.GMap
+	(*Family)(nil),              // 34: petal.meta.Family
+	(*EpochNode)(nil),           // 35: petal.meta.EpochNode
+	(*Reference)(nil),           // 36: petal.meta.Reference
+	(*AddReference)(nil),        // 37: petal.meta.AddReference
+	(*DiskSnapshot)(nil),        // 38: petal.meta.DiskSnapshot
+	(*Schedule)(nil),            // 39: petal.meta.Schedule
+	(*Replication)(nil),         // 40: petal.meta.Replication
+	(*Replicated)(nil),          // 41: petal.meta.Replicated
+	(*Hold)(nil),                // 42: petal.meta.Hold
+	(*Disk)(nil),                // 43: petal.meta.Disk
+	(*Limits)(nil),              // 44: petal.meta.Limits
+	(*DiskCopy)(nil),            // 45: petal.meta.DiskCopy
+	(*Lun)(nil),                 // 46: petal.meta.Lun
+	(*Chap)(nil),                // 47: petal.meta.Chap
+	(*Target)(nil),              // 48: petal.meta.Target
+	(*InitiatorGroup)(nil),      // 49: petal.meta.InitiatorGroup
+	(*ChapUser)(nil),            // 50: petal.meta.ChapUser
+	(*ChangeGroup)(nil),         // 51: petal.meta.ChangeGroup
+	(*LimitTarget)(nil),         // 52: petal.meta.LimitTarget
+	(*MaskLun)(nil),             // 53: petal.meta.MaskLun
+	(*SetChapUser)(nil),         // 54: petal.meta.SetChapUser
+	(*RenameTarget)(nil),        // 55: petal.meta.RenameTarget
+	(*Reseal)(nil),              // 56: petal.meta.Reseal
+	(*Resealed)(nil),            // 57: petal.meta.Resealed
+	(*Reservation)(nil),         // 58: petal.meta.Reservation
+	(*Retired)(nil),             // 59: petal.meta.Retired
+	(*Command)(nil),             // 60: petal.meta.Command
+	(*Init)(nil),                // 61: petal.meta.Init
+	(*Start)(nil),               // 62: petal.meta.Start
+	(*SeenLink)(nil),            // 63: petal.meta.SeenLink
+	(*Join)(nil),                // 64: petal.meta.Join
+	(*Leave)(nil),               // 65: petal.meta.Leave
+	(*Confirm)(nil),             // 66: petal.meta.Confirm
+	(*OpenBrick)(nil),           // 67: petal.meta.OpenBrick
+	(*DrainBrick)(nil),          // 68: petal.meta.DrainBrick
+	(*RemoveBrick)(nil),         // 69: petal.meta.RemoveBrick
+	(*Reopen)(nil),              // 70: petal.meta.Reopen
+	(*Reconfigure)(nil),         // 71: petal.meta.Reconfigure
+	(*LinkChange)(nil),          // 72: petal.meta.LinkChange
+	(*Fence)(nil),               // 73: petal.meta.Fence
+	(*FenceConfirm)(nil),        // 74: petal.meta.FenceConfirm
+	(*Rejoined)(nil),            // 75: petal.meta.Rejoined
+	(*Filled)(nil),              // 76: petal.meta.Filled
+	(*AddMember)(nil),           // 77: petal.meta.AddMember
+	(*DropMember)(nil),          // 78: petal.meta.DropMember
+	(*MoveShards)(nil),          // 79: petal.meta.MoveShards
+	(*ShardsChecked)(nil),       // 80: petal.meta.ShardsChecked
+	(*Freeze)(nil),              // 81: petal.meta.Freeze
+	(*SetScrub)(nil),            // 82: petal.meta.SetScrub
+	(*Scrubbed)(nil),            // 83: petal.meta.Scrubbed
+	(*ScrubFinding)(nil),        // 84: petal.meta.ScrubFinding
+	(*Drain)(nil),               // 85: petal.meta.Drain
+	(*Maintain)(nil),            // 86: petal.meta.Maintain
+	(*Rebalance)(nil),           // 87: petal.meta.Rebalance
+	(*ForceLink)(nil),           // 88: petal.meta.ForceLink
+	(*BumpVVer)(nil),            // 89: petal.meta.BumpVVer
+	(*CompleteBarrier)(nil),     // 90: petal.meta.CompleteBarrier
+	(*BarrierAnswer)(nil),       // 91: petal.meta.BarrierAnswer
+	(*CreateToken)(nil),         // 92: petal.meta.CreateToken
+	(*DeleteToken)(nil),         // 93: petal.meta.DeleteToken
+	(*RemoveAccess)(nil),        // 94: petal.meta.RemoveAccess
+	(*SetCA)(nil),               // 95: petal.meta.SetCA
+	(*UpdateServer)(nil),        // 96: petal.meta.UpdateServer
+	(*Hosts)(nil),               // 97: petal.meta.Hosts
+	(*BrickFailed)(nil),         // 98: petal.meta.BrickFailed
+	(*BrickSpace)(nil),          // 99: petal.meta.BrickSpace
+	(*Note)(nil),                // 100: petal.meta.Note
+	(*CreateDisk)(nil),          // 101: petal.meta.CreateDisk
+	(*StepCopy)(nil),            // 102: petal.meta.StepCopy
+	(*ReleaseHold)(nil),         // 103: petal.meta.ReleaseHold
+	(*Cut)(nil),                 // 104: petal.meta.Cut
+	(*CutDisk)(nil),             // 105: petal.meta.CutDisk
+	(*GMapVersions)(nil),        // 106: petal.meta.GMapVersions
+	(*RemoveSchedule)(nil),      // 107: petal.meta.RemoveSchedule
+	(*RemoveReplication)(nil),   // 108: petal.meta.RemoveReplication
+	(*NoteReplicated)(nil),      // 109: petal.meta.NoteReplicated
+	(*FoldNode)(nil),            // 110: petal.meta.FoldNode
+	(*DeleteSnapshot)(nil),      // 111: petal.meta.DeleteSnapshot
+	(*UpdateDisk)(nil),          // 112: petal.meta.UpdateDisk
+	(*DeleteDisk)(nil),          // 113: petal.meta.DeleteDisk
+	(*FamilyFreed)(nil),         // 114: petal.meta.FamilyFreed
+	(*CreateTarget)(nil),        // 115: petal.meta.CreateTarget
+	(*DeleteTarget)(nil),        // 116: petal.meta.DeleteTarget
+	(*MapLun)(nil),              // 117: petal.meta.MapLun
+	(*UnmapLun)(nil),            // 118: petal.meta.UnmapLun
+	(*SetAcl)(nil),              // 119: petal.meta.SetAcl
+	(*SetChap)(nil),             // 120: petal.meta.SetChap
+	(*SwapReservation)(nil),     // 121: petal.meta.SwapReservation
+	(*Message)(nil),             // 122: petal.meta.Message
+	(*Forgot)(nil),              // 123: petal.meta.Forgot
+	(*Renew)(nil),               // 124: petal.meta.Renew
+	(*Grant)(nil),               // 125: petal.meta.Grant
+	(*Propose)(nil),             // 126: petal.meta.Propose
+	(*Refused)(nil),             // 127: petal.meta.Refused
+	(*Piece)(nil),               // 128: petal.meta.Piece
+	(*PieceAck)(nil),            // 129: petal.meta.PieceAck
+	(*Complaint)(nil),           // 130: petal.meta.Complaint
+	(*Release)(nil),             // 131: petal.meta.Release
+	(*Death)(nil),               // 132: petal.meta.Death
+	(*LimitTarget_Texts)(nil),   // 133: petal.meta.LimitTarget.Texts
+	(*LimitTarget_Numbers)(nil), // 134: petal.meta.LimitTarget.Numbers
 }
 var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	5,   // 0: petal.meta.Record.hard:type_name -> petal.meta.Hard
 	6,   // 1: petal.meta.Record.entries:type_name -> petal.meta.LogEntry
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
-	59,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
+	60,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
 	21,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
-	32,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
-	33,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
-	42,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
-	47,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
-	46,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
-	57,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
-	58,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
+	33,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
+	34,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
+	43,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
+	48,  // 9: petal.meta.State.targets:type_name -> petal.meta.Target
+	47,  // 10: petal.meta.State.discovery:type_name -> petal.meta.Chap
+	58,  // 11: petal.meta.State.reservations:type_name -> petal.meta.Reservation
+	59,  // 12: petal.meta.State.retired:type_name -> petal.meta.Retired
 	23,  // 13: petal.meta.State.links:type_name -> petal.meta.Link
 	19,  // 14: petal.meta.State.conf:type_name -> petal.meta.Conf
 	20,  // 15: petal.meta.State.sessions:type_name -> petal.meta.Session
@@ -12750,159 +12879,162 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	17,  // 18: petal.meta.State.trust:type_name -> petal.meta.Trust
 	15,  // 19: petal.meta.State.recovered:type_name -> petal.meta.Recovered
 	16,  // 20: petal.meta.State.former:type_name -> petal.meta.Former
-	58,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
+	59,  // 21: petal.meta.State.remembered:type_name -> petal.meta.Retired
 	30,  // 22: petal.meta.State.access:type_name -> petal.meta.Access
-	48,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
-	37,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
-	41,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
-	38,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
-	39,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
+	49,  // 23: petal.meta.State.initiator_groups:type_name -> petal.meta.InitiatorGroup
+	38,  // 24: petal.meta.State.snapshots:type_name -> petal.meta.DiskSnapshot
+	42,  // 25: petal.meta.State.holds:type_name -> petal.meta.Hold
+	39,  // 26: petal.meta.State.schedules:type_name -> petal.meta.Schedule
+	40,  // 27: petal.meta.State.replications:type_name -> petal.meta.Replication
 	25,  // 28: petal.meta.State.shards:type_name -> petal.meta.Shards
 	27,  // 29: petal.meta.State.scrub:type_name -> petal.meta.Scrub
-	82,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
+	83,  // 30: petal.meta.State.scrubbed:type_name -> petal.meta.Scrubbed
 	11,  // 31: petal.meta.State.deliveries:type_name -> petal.meta.Delivery
 	12,  // 32: petal.meta.State.troubles:type_name -> petal.meta.Trouble
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
-	47,  // 34: petal.meta.Guard.target:type_name -> petal.meta.Target
-	18,  // 35: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
-	0,   // 36: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
-	22,  // 37: petal.meta.Server.further:type_name -> petal.meta.Brick
-	24,  // 38: petal.meta.Link.members:type_name -> petal.meta.LinkMember
-	26,  // 39: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
-	24,  // 40: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
-	24,  // 41: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
-	28,  // 42: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
-	34,  // 43: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	35,  // 44: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
-	35,  // 45: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
-	40,  // 46: petal.meta.Replication.now:type_name -> petal.meta.Replicated
-	44,  // 47: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
-	43,  // 48: petal.meta.Disk.limits:type_name -> petal.meta.Limits
-	45,  // 49: petal.meta.Target.luns:type_name -> petal.meta.Lun
-	46,  // 50: petal.meta.Target.chap:type_name -> petal.meta.Chap
-	49,  // 51: petal.meta.Target.users:type_name -> petal.meta.ChapUser
-	46,  // 52: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
-	132, // 53: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	133, // 54: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
-	133, // 55: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
-	49,  // 56: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	56,  // 57: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
-	56,  // 58: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
-	60,  // 59: petal.meta.Command.init:type_name -> petal.meta.Init
-	61,  // 60: petal.meta.Command.start:type_name -> petal.meta.Start
-	100, // 61: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
-	111, // 62: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
-	112, // 63: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
-	113, // 64: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
-	114, // 65: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
-	115, // 66: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
-	116, // 67: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
-	117, // 68: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
-	118, // 69: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
-	119, // 70: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
-	120, // 71: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
-	63,  // 72: petal.meta.Command.join:type_name -> petal.meta.Join
-	64,  // 73: petal.meta.Command.leave:type_name -> petal.meta.Leave
-	65,  // 74: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
-	69,  // 75: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
-	70,  // 76: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
-	72,  // 77: petal.meta.Command.fence:type_name -> petal.meta.Fence
-	73,  // 78: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
-	74,  // 79: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
-	75,  // 80: petal.meta.Command.filled:type_name -> petal.meta.Filled
-	87,  // 81: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
-	88,  // 82: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
-	89,  // 83: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
-	91,  // 84: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
-	92,  // 85: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
-	94,  // 86: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	95,  // 87: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
-	99,  // 88: petal.meta.Command.note:type_name -> petal.meta.Note
-	97,  // 89: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
-	98,  // 90: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
-	76,  // 91: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
-	77,  // 92: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
-	84,  // 93: petal.meta.Command.drain:type_name -> petal.meta.Drain
-	86,  // 94: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
-	85,  // 95: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
-	66,  // 96: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
-	67,  // 97: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
-	68,  // 98: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
-	30,  // 99: petal.meta.Command.create_access:type_name -> petal.meta.Access
-	93,  // 100: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
-	41,  // 101: petal.meta.Command.hold:type_name -> petal.meta.Hold
-	102, // 102: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
-	103, // 103: petal.meta.Command.cut:type_name -> petal.meta.Cut
-	110, // 104: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	109, // 105: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
-	36,  // 106: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
-	38,  // 107: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
-	106, // 108: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
-	39,  // 109: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
-	107, // 110: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
-	108, // 111: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
-	101, // 112: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
-	78,  // 113: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
-	79,  // 114: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
-	80,  // 115: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
-	81,  // 116: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
-	82,  // 117: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
-	50,  // 118: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
-	51,  // 119: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
-	52,  // 120: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
-	53,  // 121: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
-	54,  // 122: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	55,  // 123: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
-	11,  // 124: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
-	12,  // 125: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
-	13,  // 126: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
-	14,  // 127: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	0,   // 128: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
-	62,  // 129: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 130: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
-	62,  // 131: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
-	69,  // 132: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
-	71,  // 133: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
-	72,  // 134: petal.meta.Fence.more:type_name -> petal.meta.Fence
-	73,  // 135: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
-	74,  // 136: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
-	75,  // 137: petal.meta.Filled.more:type_name -> petal.meta.Filled
-	76,  // 138: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
-	77,  // 139: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
-	24,  // 140: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
-	78,  // 141: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
-	28,  // 142: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
-	83,  // 143: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
-	1,   // 144: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
-	90,  // 145: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 146: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	96,  // 147: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
-	62,  // 148: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
-	3,   // 149: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 150: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
-	104, // 151: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
-	105, // 152: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
-	2,   // 153: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
-	40,  // 154: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
-	43,  // 155: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
-	3,   // 156: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
-	13,  // 157: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
-	46,  // 158: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
-	123, // 159: petal.meta.Message.renew:type_name -> petal.meta.Renew
-	124, // 160: petal.meta.Message.grant:type_name -> petal.meta.Grant
-	125, // 161: petal.meta.Message.propose:type_name -> petal.meta.Propose
-	126, // 162: petal.meta.Message.refused:type_name -> petal.meta.Refused
-	127, // 163: petal.meta.Message.piece:type_name -> petal.meta.Piece
-	128, // 164: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
-	129, // 165: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
-	130, // 166: petal.meta.Message.release:type_name -> petal.meta.Release
-	131, // 167: petal.meta.Message.death:type_name -> petal.meta.Death
-	122, // 168: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
-	169, // [169:169] is the sub-list for method output_type
-	169, // [169:169] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	32,  // 34: petal.meta.Trouble.about:type_name -> petal.meta.About
+	48,  // 35: petal.meta.Guard.target:type_name -> petal.meta.Target
+	18,  // 36: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
+	0,   // 37: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
+	22,  // 38: petal.meta.Server.further:type_name -> petal.meta.Brick
+	24,  // 39: petal.meta.Link.members:type_name -> petal.meta.LinkMember
+	26,  // 40: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
+	24,  // 41: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
+	24,  // 42: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
+	28,  // 43: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
+	32,  // 44: petal.meta.Event.about:type_name -> petal.meta.About
+	35,  // 45: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
+	36,  // 46: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
+	36,  // 47: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
+	41,  // 48: petal.meta.Replication.now:type_name -> petal.meta.Replicated
+	45,  // 49: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
+	44,  // 50: petal.meta.Disk.limits:type_name -> petal.meta.Limits
+	46,  // 51: petal.meta.Target.luns:type_name -> petal.meta.Lun
+	47,  // 52: petal.meta.Target.chap:type_name -> petal.meta.Chap
+	50,  // 53: petal.meta.Target.users:type_name -> petal.meta.ChapUser
+	47,  // 54: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
+	133, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
+	134, // 56: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	134, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
+	50,  // 58: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
+	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
+	57,  // 60: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
+	61,  // 61: petal.meta.Command.init:type_name -> petal.meta.Init
+	62,  // 62: petal.meta.Command.start:type_name -> petal.meta.Start
+	101, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
+	112, // 64: petal.meta.Command.update_disk:type_name -> petal.meta.UpdateDisk
+	113, // 65: petal.meta.Command.delete_disk:type_name -> petal.meta.DeleteDisk
+	114, // 66: petal.meta.Command.family_freed:type_name -> petal.meta.FamilyFreed
+	115, // 67: petal.meta.Command.create_target:type_name -> petal.meta.CreateTarget
+	116, // 68: petal.meta.Command.delete_target:type_name -> petal.meta.DeleteTarget
+	117, // 69: petal.meta.Command.map_lun:type_name -> petal.meta.MapLun
+	118, // 70: petal.meta.Command.unmap_lun:type_name -> petal.meta.UnmapLun
+	119, // 71: petal.meta.Command.set_acl:type_name -> petal.meta.SetAcl
+	120, // 72: petal.meta.Command.set_chap:type_name -> petal.meta.SetChap
+	121, // 73: petal.meta.Command.swap_reservation:type_name -> petal.meta.SwapReservation
+	64,  // 74: petal.meta.Command.join:type_name -> petal.meta.Join
+	65,  // 75: petal.meta.Command.leave:type_name -> petal.meta.Leave
+	66,  // 76: petal.meta.Command.confirm:type_name -> petal.meta.Confirm
+	70,  // 77: petal.meta.Command.reopen:type_name -> petal.meta.Reopen
+	71,  // 78: petal.meta.Command.reconfigure:type_name -> petal.meta.Reconfigure
+	73,  // 79: petal.meta.Command.fence:type_name -> petal.meta.Fence
+	74,  // 80: petal.meta.Command.fence_confirm:type_name -> petal.meta.FenceConfirm
+	75,  // 81: petal.meta.Command.rejoined:type_name -> petal.meta.Rejoined
+	76,  // 82: petal.meta.Command.filled:type_name -> petal.meta.Filled
+	88,  // 83: petal.meta.Command.force_link:type_name -> petal.meta.ForceLink
+	89,  // 84: petal.meta.Command.bump_vver:type_name -> petal.meta.BumpVVer
+	90,  // 85: petal.meta.Command.complete_barrier:type_name -> petal.meta.CompleteBarrier
+	92,  // 86: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
+	93,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
+	95,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
+	96,  // 89: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	100, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
+	98,  // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
+	99,  // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
+	77,  // 93: petal.meta.Command.add_member:type_name -> petal.meta.AddMember
+	78,  // 94: petal.meta.Command.drop_member:type_name -> petal.meta.DropMember
+	85,  // 95: petal.meta.Command.drain:type_name -> petal.meta.Drain
+	87,  // 96: petal.meta.Command.rebalance:type_name -> petal.meta.Rebalance
+	86,  // 97: petal.meta.Command.maintain:type_name -> petal.meta.Maintain
+	67,  // 98: petal.meta.Command.open_brick:type_name -> petal.meta.OpenBrick
+	68,  // 99: petal.meta.Command.drain_brick:type_name -> petal.meta.DrainBrick
+	69,  // 100: petal.meta.Command.remove_brick:type_name -> petal.meta.RemoveBrick
+	30,  // 101: petal.meta.Command.create_access:type_name -> petal.meta.Access
+	94,  // 102: petal.meta.Command.remove_access:type_name -> petal.meta.RemoveAccess
+	42,  // 103: petal.meta.Command.hold:type_name -> petal.meta.Hold
+	103, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
+	104, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
+	111, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
+	110, // 107: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	37,  // 108: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
+	39,  // 109: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
+	107, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
+	40,  // 111: petal.meta.Command.set_replication:type_name -> petal.meta.Replication
+	108, // 112: petal.meta.Command.remove_replication:type_name -> petal.meta.RemoveReplication
+	109, // 113: petal.meta.Command.note_replicated:type_name -> petal.meta.NoteReplicated
+	102, // 114: petal.meta.Command.step_copy:type_name -> petal.meta.StepCopy
+	79,  // 115: petal.meta.Command.move_shards:type_name -> petal.meta.MoveShards
+	80,  // 116: petal.meta.Command.shards_checked:type_name -> petal.meta.ShardsChecked
+	81,  // 117: petal.meta.Command.freeze:type_name -> petal.meta.Freeze
+	82,  // 118: petal.meta.Command.set_scrub:type_name -> petal.meta.SetScrub
+	83,  // 119: petal.meta.Command.scrubbed:type_name -> petal.meta.Scrubbed
+	51,  // 120: petal.meta.Command.change_group:type_name -> petal.meta.ChangeGroup
+	52,  // 121: petal.meta.Command.limit_target:type_name -> petal.meta.LimitTarget
+	53,  // 122: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
+	54,  // 123: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
+	55,  // 124: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
+	56,  // 125: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
+	11,  // 126: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
+	12,  // 127: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
+	13,  // 128: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
+	14,  // 129: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
+	0,   // 130: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	63,  // 131: petal.meta.Start.links:type_name -> petal.meta.SeenLink
+	0,   // 132: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	63,  // 133: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
+	70,  // 134: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
+	72,  // 135: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
+	73,  // 136: petal.meta.Fence.more:type_name -> petal.meta.Fence
+	74,  // 137: petal.meta.FenceConfirm.more:type_name -> petal.meta.FenceConfirm
+	75,  // 138: petal.meta.Rejoined.more:type_name -> petal.meta.Rejoined
+	76,  // 139: petal.meta.Filled.more:type_name -> petal.meta.Filled
+	77,  // 140: petal.meta.AddMember.more:type_name -> petal.meta.AddMember
+	78,  // 141: petal.meta.DropMember.more:type_name -> petal.meta.DropMember
+	24,  // 142: petal.meta.MoveShards.to:type_name -> petal.meta.LinkMember
+	79,  // 143: petal.meta.MoveShards.more:type_name -> petal.meta.MoveShards
+	28,  // 144: petal.meta.SetScrub.window:type_name -> petal.meta.ScrubWindow
+	84,  // 145: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
+	1,   // 146: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
+	91,  // 147: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
+	18,  // 148: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
+	97,  // 149: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
+	63,  // 150: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
+	32,  // 151: petal.meta.Note.about:type_name -> petal.meta.About
+	3,   // 152: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 153: petal.meta.CreateDisk.guard:type_name -> petal.meta.Guard
+	105, // 154: petal.meta.Cut.disks:type_name -> petal.meta.CutDisk
+	106, // 155: petal.meta.Cut.versions:type_name -> petal.meta.GMapVersions
+	2,   // 156: petal.meta.CutDisk.replica:type_name -> petal.meta.ReplicaRule
+	41,  // 157: petal.meta.NoteReplicated.now:type_name -> petal.meta.Replicated
+	44,  // 158: petal.meta.UpdateDisk.limits:type_name -> petal.meta.Limits
+	3,   // 159: petal.meta.MapLun.lun_rule:type_name -> petal.meta.LunRule
+	13,  // 160: petal.meta.MapLun.guard:type_name -> petal.meta.Guard
+	47,  // 161: petal.meta.SetChap.chap:type_name -> petal.meta.Chap
+	124, // 162: petal.meta.Message.renew:type_name -> petal.meta.Renew
+	125, // 163: petal.meta.Message.grant:type_name -> petal.meta.Grant
+	126, // 164: petal.meta.Message.propose:type_name -> petal.meta.Propose
+	127, // 165: petal.meta.Message.refused:type_name -> petal.meta.Refused
+	128, // 166: petal.meta.Message.piece:type_name -> petal.meta.Piece
+	129, // 167: petal.meta.Message.piece_ack:type_name -> petal.meta.PieceAck
+	130, // 168: petal.meta.Message.complaint:type_name -> petal.meta.Complaint
+	131, // 169: petal.meta.Message.release:type_name -> petal.meta.Release
+	132, // 170: petal.meta.Message.death:type_name -> petal.meta.Death
+	123, // 171: petal.meta.Message.forgot:type_name -> petal.meta.Forgot
+	172, // [172:172] is the sub-list for method output_type
+	172, // [172:172] is the sub-list for method input_type
+	172, // [172:172] is the sub-list for extension type_name
+	172, // [172:172] is the sub-list for extension extendee
+	0,   // [0:172] is the sub-list for field type_name
 }
 
 func init() { file_cluster_meta_metapb_meta_proto_init() }
@@ -12910,8 +13042,8 @@ func file_cluster_meta_metapb_meta_proto_init() {
 	if File_cluster_meta_metapb_meta_proto != nil {
 		return
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[39].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[55].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[40].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[56].OneofWrappers = []any{
 		(*Command_Init)(nil),
 		(*Command_Start)(nil),
 		(*Command_CreateDisk)(nil),
@@ -12982,12 +13114,12 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_SetGuard)(nil),
 		(*Command_RenameSnapshot)(nil),
 	}
-	file_cluster_meta_metapb_meta_proto_msgTypes[72].OneofWrappers = []any{}
 	file_cluster_meta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[77].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[91].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[107].OneofWrappers = []any{}
-	file_cluster_meta_metapb_meta_proto_msgTypes[117].OneofWrappers = []any{
+	file_cluster_meta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[78].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[92].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{}
+	file_cluster_meta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{
 		(*Message_Raft)(nil),
 		(*Message_Renew)(nil),
 		(*Message_Grant)(nil),
@@ -13006,7 +13138,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_meta_metapb_meta_proto_rawDesc), len(file_cluster_meta_metapb_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   130,
+			NumMessages:   131,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,200 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+// MaxEvents is the number of events that the state keeps.
+const MaxEvents = 1000
+
+// Event is an entry of the cluster's event log.
+type Event struct {
+	Number uint64 // starts at 1
+	Time   time.Time
+	Kind   string    // the first part of Code
+	Code   EventCode // empty if petal 0.1 or 0.2 wrote or stored the event
+	About
+	Text   string
+	Caller string // the requester of the command that caused it (see WithCaller); may be empty
+}
+
+// EventCode identifies what happened, in the form "kind.name". A released code keeps its meaning, while the text
+// of an event may change.
+type EventCode string
+
+// The codes that other packages write or act on. The others are literals where their event is written.
+const (
+	NodeStarted         EventCode = "member.started"
+	NodeDown            EventCode = "member.down"
+	NodeUp              EventCode = "member.up"
+	NodeRemoved         EventCode = "member.removed"
+	NodeLost            EventCode = "member.lost"
+	NodeStateLost       EventCode = "member.state-lost"
+	MaintenanceBegan    EventCode = "member.maintenance-began"
+	MaintenanceEnded    EventCode = "member.maintenance-ended"
+	CutOffBegan         EventCode = "cut-off.began"
+	CutOffEnded         EventCode = "cut-off.ended"
+	ClockJumped         EventCode = "clock.jumped"
+	StartRefused        EventCode = "refused.start"
+	JoinRefused         EventCode = "refused.join"
+	LoginRefused        EventCode = "refused.login"
+	BrickFailed         EventCode = "brick.failed"
+	BrickNotOpened      EventCode = "brick.not-opened"
+	SpaceLow            EventCode = "space.low"
+	SpaceRecovered      EventCode = "space.recovered"
+	ReplicationFailed   EventCode = "snapshot.replication-failed"
+	ReplicationResumed  EventCode = "snapshot.replication-resumed"
+	ReplicationRemoved  EventCode = "snapshot.replication-removed"
+	ScrubRepaired       EventCode = "scrub.repaired"
+	ScrubRepairFailed   EventCode = "scrub.repair-failed"
+	ScrubFoundDiffering EventCode = "scrub.copies-differ"
+	ScrubFoundLoss      EventCode = "loss.scrub"
+	JournalLoss         EventCode = "loss.journal"
+	CopyLoss            EventCode = "loss.copy"
+)
+
+// Kind returns the part of the code before the dot.
+func (c EventCode) Kind() string {
+	kind, _, _ := strings.Cut(string(c), ".")
+	return kind
+}
+
+// About identifies the subject of an event or a trouble. If Type is empty, the subject is the node, or else the
+// whole cluster.
+type About struct {
+	Node placement.NodeID // the node that is affected; 0 if none is
+	Type string           // "disk", "brick", "target", "schedule", "job", ...
+	ID   string           // unique within Type; that of a disk or brick survives a rename
+	Name string           // the name at the time
+}
+
+// AboutNode returns a node as a subject.
+func AboutNode(id placement.NodeID) About { return About{Node: id} }
+
+// AboutDisk returns a disk as a subject.
+func AboutDisk(d *Disk) About { return About{Type: "disk", ID: UUID(d.ID), Name: d.Name} }
+
+// AboutBrick returns a brick as a subject.
+func AboutBrick(node placement.NodeID, number uint32, path string) About {
+	return About{Node: node, Type: "brick", ID: fmt.Sprintf("%d/%d", uint32(node), number), Name: path}
+}
+
+// AboutName returns a subject whose name is its only identifier.
+func AboutName(typ, name string) About { return About{Type: typ, ID: name, Name: name} }
+
+func (a About) encode() *metapb.About {
+	if a.Type == "" {
+		return nil
+	}
+	return &metapb.About{Type: a.Type, Id: a.ID, Name: a.Name}
+}
+
+// aboutOf truncates long fields. It must not refuse them, because petal 0.2 ignores them and accepts the command.
+func aboutOf(node uint32, p *metapb.About) About {
+	return About{Node: placement.NodeID(node), Type: short(p.GetType()), ID: short(p.GetId()), Name: short(p.GetName())}
+}
+
+// Events returns the latest events, oldest first. The caller must not modify the slice.
+func (s *State) Events() []*Event { return s.events }
+
+// Note returns the command that adds an event, unless an equal one was added within the last hour.
+func Note(code EventCode, about About, text string) *metapb.Command {
+	return Command(&metapb.Note{Kind: code.Kind(), Code: string(code), Server: uint32(about.Node), About: about.encode(), Text: text})
+}
+
+func (n *State) note(c *metapb.Note) error {
+	if len(c.Kind) > maxEventKind || c.Kind == "" || c.Text == "" {
+		return refuse(ErrInvalid, "event", "its kind or its text is missing", "")
+	}
+	n.addEventOnce(Event{Kind: c.Kind, Code: EventCode(short(c.Code)), About: aboutOf(c.Server, c.About), Text: n.eventText(c.Text)})
+	for _, l := range c.Lost {
+		n.recordLoss(linkID(l.Gmap, l.Position))
+	}
+	return nil
+}
+
+// event adds an event to the log.
+func (n *State) event(code EventCode, about About, format string, args ...any) {
+	n.addEvent(n.newEvent(code, about, format, args...))
+}
+
+// eventOnce adds an event unless an equal one was added within onceIn. Its text decides whether it is added, so a
+// change of the text needs an entry in formatsOf02.
+func (n *State) eventOnce(code EventCode, about About, format string, args ...any) {
+	n.addEventOnce(n.newEvent(code, about, format, args...))
+}
+
+// linkEvent reports a step that a node has taken in a link. In a uniform placement the node takes the same step in
+// hundreds of links, so the event is skipped if it repeats the node's latest link event.
+func (n *State) linkEvent(l *Link, node placement.NodeID, code EventCode, format string) {
+	e := n.newEvent(code, AboutNode(node), format, n.NameOf(node))
+	if !n.gmaps[l.ID.GMap].Uniform {
+		e.Text += " (" + linkThing(l.ID) + ")"
+		n.addEvent(e)
+		return
+	}
+	for _, old := range slices.Backward(n.events) {
+		if old.Kind == e.Kind && old.Node == node {
+			if old.Text == e.Text {
+				return
+			}
+			break
+		}
+	}
+	n.addEvent(e)
+}
+
+func (n *State) newEvent(code EventCode, about About, format string, args ...any) Event {
+	if !n.Supports(PlainEvents) {
+		format = cmp.Or(formatsOf02[code], format)
+	}
+	return Event{Kind: code.Kind(), Code: code, About: about, Text: n.eventText(fmt.Sprintf(format, args...))}
+}
+
+func (n *State) addEvent(e Event) {
+	n.nextEvent++
+	e.Number, e.Time, e.Caller = n.nextEvent, unixMs(n.now), n.caller
+	n.events = append(slices.Clone(n.events[max(0, len(n.events)-MaxEvents+1):]), &e)
+}
+
+// onceIn is how long a repeated event is suppressed. A service manager retries a refused start several times a minute.
+const onceIn = time.Hour
+
+func (n *State) addEventOnce(e Event) {
+	if !n.hasRecentEvent(func(old *Event) bool { return old.Kind == e.Kind && old.Text == e.Text }) {
+		n.addEvent(e)
+	}
+}
+
+// hasRecentEvent reports whether the present caller has caused a matching event within onceIn.
+func (n *State) hasRecentEvent(matches func(*Event) bool) bool {
+	since := unixMs(max(n.now-onceIn.Milliseconds(), 1))
+	return slices.ContainsFunc(n.events, func(e *Event) bool {
+		future := toMs(e.Time) >= n.now+onceIn.Milliseconds() && n.Supports(ClockChecks) // stamped by a clock that was ahead
+		return e.Caller == n.caller && e.Time.After(since) && !future && matches(e)
+	})
+}
+
+// eventText truncates a text to maxEventText bytes. Since petal 0.3 it marks the truncation.
+func (n *State) eventText(text string) string {
+	const mark = " [cut]"
+	if len(text) <= maxEventText || !n.Supports(PlainEvents) {
+		return short(text)
+	}
+	return strings.ToValidUTF8(text[:maxEventText-len(mark)], "") + mark
+}
+
+// short truncates a text to maxEventText bytes.
+func short(text string) string {
+	if len(text) > maxEventText {
+		return strings.ToValidUTF8(text[:maxEventText], "")
+	}
+	return text
+}
