@@ -212,6 +212,7 @@ func (b *openBrick) describe(x *BrickStatus) {
 	journal, capacity := b.JournalFill()
 	x.Number, x.Failed, x.ChecksumErrors = b.number, b.Failed(), b.Stats().BadBlocks
 	x.Used, x.Available, x.Total = b.Space()
+	x.StateCopyStale = b.StateCopyStale()
 	x.JournalUsed, x.JournalCapacity = uint64(journal), uint64(capacity)
 }
 

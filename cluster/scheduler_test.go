@@ -153,9 +153,9 @@ func TestWrongClockIsReported(t *testing.T) {
 			event []string
 		}{
 			{1, 4 * time.Second, nil},
-			{1, -time.Minute, []string{"the clock of node n2 differs from the other nodes: it was found 1m0s behind"}},
+			{1, -time.Minute, []string{"the clock of node n2 differs from the other nodes: it is 1m0s behind"}},
 			{1, 0, []string{"the clock of node n2 agrees"}},
-			{0, time.Hour, []string{"the clock of node n1 differs from the other nodes: it was found 1h0m0s ahead"}}, // it is the one that compares
+			{0, time.Hour, []string{"the clock of node n1 differs from the other nodes: it is 1h0m0s ahead"}}, // it is the one that compares
 		} {
 			c.nodes[step.node].ahead.Store(int64(step.ahead))
 			<-time.After(22 * time.Second)

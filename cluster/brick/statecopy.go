@@ -45,7 +45,7 @@ type stateCopy struct {
 	file   int   // that holds the newest whole state
 	end    int64 // of the records that this process wrote to it; 0: none
 
-	lagging  bool
+	lagging  atomic.Bool
 	failedAt time.Time
 	handled  atomic.Uint64 // the index that was last written, or given up
 	touching atomic.Bool   // a record of StateChanged is under way
@@ -90,7 +90,7 @@ func (b *Brick) updateStateCopy() error {
 // deleting data needs the journal.
 func (c *stateCopy) update() error {
 	index := c.source.Index()
-	if index == c.handled.Load() && (!c.lagging || c.b.o.Now().Sub(c.failedAt) < stateRetry) {
+	if index == c.handled.Load() && (!c.lagging.Load() || c.b.o.Now().Sub(c.failedAt) < stateRetry) {
 		return nil
 	}
 	err := c.write()
@@ -100,11 +100,10 @@ func (c *stateCopy) update() error {
 	if err != nil && !vfs.Full(err) {
 		return fmt.Errorf("brick: copy of the cluster state: %w", err)
 	}
-	if lagging := err != nil; lagging != c.lagging {
-		c.lagging = lagging
+	if lagging := err != nil; c.lagging.Swap(lagging) != lagging {
 		c.source.Lagging(err)
 	}
-	if c.lagging {
+	if c.lagging.Load() {
 		c.failedAt = c.b.o.Now()
 		c.handled.Store(index)
 		return c.markGap(index)
@@ -115,7 +114,7 @@ func (c *stateCopy) update() error {
 // write appends the latest changes, or writes the whole state if they are unknown or do not fit.
 // The last block of a file is kept for a gap.
 func (c *stateCopy) write() error {
-	if c.end > 0 && !c.lagging {
+	if c.end > 0 && !c.lagging.Load() {
 		r := stateRecord{kind: stateChanges, after: c.handled.Load()}
 		if r.data, r.index = c.source.Changes(r.after); r.data != nil && c.end+r.size() < c.sizes[c.file] {
 			return c.put(c.file, c.end, &r)
@@ -216,4 +215,10 @@ func (c *stateCopy) close() (err error) {
 		}
 	}
 	return err
+}
+
+// StateCopyStale reports whether the copy of the cluster state is out of date because the file system is full.
+func (b *Brick) StateCopyStale() bool {
+	c := b.stateCopy.Load()
+	return c != nil && c.lagging.Load()
 }
