@@ -9,7 +9,8 @@ import (
 )
 
 // serverHalf matches the names that package api exported for the API's server. They are not promised.
-var serverHalf = regexp.MustCompile(`^api\.(\w*Service|Handler|RemoteHandler|Authenticator|Attributor|Caller|Change|ConnContext|Listen|Warn|Excerpt|Error\.GetStatus)\b`)
+var serverHalf = regexp.MustCompile(`^api\.(\w*Service|Handler|RemoteHandler|Authenticator|Attributor|` +
+	`Caller|Change|ConnContext|Listen|Warn|Excerpt|Error\.GetStatus)\b`)
 
 // qualifiedName matches a name of the form package.Name.
 var qualifiedName = regexp.MustCompile(`\b[a-z]\w*\.[A-Z]\w*`)
