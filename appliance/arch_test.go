@@ -76,7 +76,7 @@ appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
 appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config, appliance/export, appliance/health, appliance/offline
-appliance/transfer        > cluster, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream
+appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream
 appliance/admin           > cluster, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config, appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer, appliance/web
 appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config, appliance/image, appliance/offline, appliance/stream, appliance/transfer

@@ -3,8 +3,13 @@ package appliance
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
@@ -24,7 +29,10 @@ func (a *appliance) adminHandlers() adminHandlers {
 	go trust.run(ctx)
 	a.onRelease(func() { stop(); refusals.summarize() })
 	gate := &server.Authenticator{
-		Known:   func(hash [32]byte) (api.Caller, error) { return a.callerByHash(hash, time.Now()) },
+		Known: func(hash [32]byte) (api.Caller, error) {
+			t, known := a.node.State().AccessBy(hash)
+			return callerOf(t, known, a.node.Authority(), time.Now())
+		},
 		Current: trust.check,
 		Refused: func(from netip.Addr, why string) {
 			a.metrics.Refused.Inc()
@@ -36,12 +44,6 @@ func (a *appliance) adminHandlers() adminHandlers {
 	remote := web.New(web.Config{Source: service, API: server.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
 		Log: a.log, Audit: audit})
 	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.AdminTLS()}
-}
-
-// callerByHash returns the holder of the secret with this hash.
-func (a *appliance) callerByHash(hash [32]byte, now time.Time) (api.Caller, error) {
-	t, ok := a.node.State().AccessBy(hash)
-	return callerOf(t, ok, a.node.Authority(), now)
 }
 
 func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api.Caller, error) {
@@ -57,4 +59,113 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
 	}
 	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "`petal access create` on a node makes another"}
+}
+
+// trustLeases is for how many leases a node accepts tokens without having confirmed its state.
+const trustLeases = 15
+
+// tokenTrust decides whether a node's list of access tokens is recent enough to rely on. A node
+// that is cut off does not learn of tokens that the other nodes remove. So it confirms once in each
+// lease that it knows all that the cluster has agreed on. A node that has just started has
+// confirmed nothing. A tokenTrust may be used concurrently.
+type tokenTrust struct {
+	sync   func(context.Context) error // returns nil when the node's state is current
+	quorum func() bool                 // false if sync would only wait and fail
+	lease  time.Duration
+
+	confirmed atomic.Pointer[time.Time] // when a sync began that has succeeded; compared by the monotonic clock
+}
+
+// run keeps confirming the node's state until ctx ends.
+func (t *tokenTrust) run(ctx context.Context) {
+	ticks := time.NewTicker(t.lease)
+	defer ticks.Stop()
+	for {
+		t.confirm(ctx)
+		select {
+		case <-ticks.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *tokenTrust) confirm(ctx context.Context) bool {
+	began := time.Now()
+	if !t.quorum() || t.sync(ctx) != nil {
+		return false
+	}
+	t.confirmed.Store(&began)
+	return true
+}
+
+// check returns an *api.Error if the node must not rely on its list of tokens.
+func (t *tokenTrust) check(ctx context.Context) error {
+	limit := trustLeases * t.lease
+	last := t.confirmed.Load()
+	if last != nil && time.Since(*last) < limit || t.confirm(ctx) {
+		return nil
+	}
+	since := "since it started"
+	if last != nil {
+		since = fmt.Sprintf("for more than %v", limit)
+	}
+	return &api.Error{Kind: api.Unavailable,
+		Message: "this node has had no quorum " + since + " and can't know whether the token was removed, so it accepts tokens only for its status",
+		Advice:  "ask another node, or run the command on this node itself; `petal status` shows what is wrong"}
+}
+
+// Anybody who reaches the port can send requests without a valid token, and must not fill the log
+// with them. A burst of refusalsAtOnce, and then refusalsASecond, are logged individually. The rest are
+// counted for summaryAfter, and logged as one line for each of the first addresses and one for all others.
+const (
+	refusalsAtOnce   = 100
+	refusalsASecond  = 1
+	summaryAfter     = 10 * time.Second
+	summaryAddresses = 16
+)
+
+// refusalLog logs requests without a valid token. It may be used concurrently.
+type refusalLog struct {
+	log   *slog.Logger
+	lines *rate.Limiter
+
+	mu      sync.Mutex
+	counted map[netip.Addr]int // since the last summary; the zero Addr stands for all further addresses
+}
+
+func newRefusalLog(log *slog.Logger) *refusalLog {
+	return &refusalLog{log: log, lines: rate.NewLimiter(refusalsASecond, refusalsAtOnce), counted: map[netip.Addr]int{}}
+}
+
+const refusedMessage = "a request over the network was refused"
+
+func (l *refusalLog) add(from netip.Addr, why string) {
+	if l.lines.Allow() {
+		l.log.Warn(refusedMessage, "from", from.String(), "why", why, "requests", 1)
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.counted) == 0 {
+		time.AfterFunc(summaryAfter, l.summarize)
+	}
+	if l.counted[from] == 0 && len(l.counted) >= summaryAddresses {
+		from = netip.Addr{}
+	}
+	l.counted[from]++
+}
+
+// summarize logs the requests that were only counted.
+func (l *refusalLog) summarize() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for address, n := range l.counted {
+		from := "further addresses"
+		if address.IsValid() {
+			from = address.String()
+		}
+		l.log.Warn(refusedMessage, "from", from, "why", "no valid token; too many such requests came to list them all", "requests", n)
+	}
+	clear(l.counted)
 }

@@ -1,11 +1,20 @@
 package appliance
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/logging"
 	"petal/cluster/meta"
 )
 
@@ -32,4 +41,56 @@ func TestWhoHasAToken(t *testing.T) {
 			t.Errorf("%s: %+v, %v", x.want, who, err)
 		}
 	}
+}
+
+// TestRefusalsAreAllCounted checks that a flood of requests without a token makes few lines, which
+// account for all of them, at any level of the log.
+func TestRefusalsAreAllCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out logging.Tail
+		l := newRefusalLog(logging.Audit(logging.New(config.Log{Format: "json", Level: slog.LevelError}, &out)))
+		const sent = 5000
+		for i := range sent {
+			l.add(netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), "no token")
+		}
+		<-time.After(2 * summaryAfter)
+		lines, counted := 0, 0
+		for text := range strings.Lines(out.String()) {
+			var line struct{ Requests int }
+			json.Unmarshal([]byte(text), &line)
+			lines, counted = lines+1, counted+line.Requests
+		}
+		if counted != sent || lines > refusalsAtOnce+summaryAddresses+1 {
+			t.Errorf("%d lines count %d requests", lines, counted)
+		}
+	})
+}
+
+func TestTokenTrust(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reached atomic.Bool
+		const lease = 2 * time.Second
+		trust := &tokenTrust{lease: lease, quorum: func() bool { return true }, sync: func(context.Context) error {
+			if !reached.Load() {
+				return errors.New("no quorum")
+			}
+			return nil
+		}}
+		go trust.run(t.Context())
+		want := func(when string, accepted bool) {
+			t.Helper()
+			if err := trust.check(t.Context()); (err == nil) != accepted {
+				t.Errorf("%s: %v", when, err)
+			}
+		}
+		want("after a start without quorum", false)
+		reached.Store(true)
+		want("as soon as there is a quorum", true)
+		<-time.After(time.Hour + lease/2)
+		reached.Store(false)
+		<-time.After((trustLeases - 1) * lease)
+		want("during a short outage", true)
+		<-time.After(lease)
+		want("after the stated time", false)
+	})
 }

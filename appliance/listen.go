@@ -1,12 +1,24 @@
 package appliance
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
+	"log/slog"
 	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
+	"petal/appliance/api/server"
 	"petal/appliance/config"
+	"petal/appliance/keypair"
 	"petal/target"
 )
 
@@ -49,4 +61,215 @@ func listenProblem(key, address string, err error) error {
 		err = errno
 	}
 	return config.WithHint(fmt.Errorf("%s: cannot listen on %s: %w", key, address, err), advice)
+}
+
+// adminListeners are the addresses for operators: the admin socket, and over TCP the metrics and
+// the API and the dashboard for holders of a token. Only one goroutine at a time may use them.
+type adminListeners struct {
+	socketAt string
+	socket   net.Listener
+	admin    *http.Server
+	metrics  tcpListener
+	remote   tcpListener
+	log      *slog.Logger
+
+	certificate atomic.Pointer[keypair.Certificate]
+}
+
+// tcpListener is a listener that other machines can reach.
+type tcpListener struct {
+	key       string // the key of petal.toml that sets it
+	at        string // empty if it should be closed
+	l         net.Listener
+	server    *http.Server
+	newServer func(net.Listener) (*http.Server, net.Listener) // nil while requests are not answered yet
+}
+
+// open opens the listeners. Requests are answered only after serve.
+func (d *adminListeners) open(at config.Admin) error {
+	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
+	d.certificate.Store(keypair.Load(at)) // disks are served even if it is of no use
+	if err := d.openSocket(at.Socket); err != nil {
+		return err
+	}
+	return d.moveTCP(at)
+}
+
+func (d *adminListeners) openSocket(path string) error {
+	const advice = "run the command as root: it then acts as the user whose node this is, and makes that directory for it; or change admin.socket"
+	if dir := filepath.Dir(path); os.MkdirAll(dir, 0o700) != nil {
+		return config.WithHint(fmt.Errorf("directory %s: %w", dir, os.MkdirAll(dir, 0o700)), advice)
+	}
+	l, err := server.Listen(path)
+	if errors.Is(err, fs.ErrPermission) {
+		return config.WithHint(err, advice)
+	}
+	if err == nil {
+		d.socket, d.socketAt = l, path
+	}
+	return err
+}
+
+// adminHandlers holds the handlers behind the admin listeners.
+type adminHandlers struct {
+	admin, metrics, remote http.Handler
+	tls                    *tls.Config // of remote
+}
+
+func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
+	d.log = log
+	warn := slog.NewLogLogger(log.Handler(), slog.LevelWarn)
+	d.admin = &http.Server{Handler: b.admin, ConnContext: server.ConnContext, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: scrapeLimit, ErrorLog: warn}
+	go d.admin.Serve(d.socket)
+	// The metrics are open to anyone who can reach the address. But they must not hold connections
+	// that nodes and initiators need.
+	d.metrics.newServer = func(l net.Listener) (*http.Server, net.Listener) {
+		mux := http.NewServeMux()
+		mux.Handle("GET /metrics", b.metrics)
+		return &http.Server{Handler: mux, ReadTimeout: scrapeLimit, WriteTimeout: 3 * scrapeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader,
+			ErrorLog: warn}, &limitedListener{l, make(chan struct{}, maxScrapes)}
+	}
+	d.remote.newServer = func(l net.Listener) (*http.Server, net.Listener) {
+		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit, WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader,
+			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls)) // strangers must not flood the log
+	}
+	d.metrics.serve()
+	d.remote.serve()
+}
+
+// move opens the listeners at other addresses and closes the old ones. If that fails, it returns
+// an error, and the old ones stay open.
+func (d *adminListeners) move(to config.Admin) error {
+	old := config.Admin{Socket: d.socketAt, Metrics: d.metrics.at, Listen: d.remote.at}
+	if err := d.moveTCP(to); err != nil {
+		if again := d.moveTCP(old); again != nil {
+			d.log.Error("a listener over TCP stays closed", "err", again)
+		}
+		return err
+	}
+	if to.Socket == old.Socket {
+		return nil
+	}
+	was := d.socket
+	if err := d.openSocket(to.Socket); err != nil {
+		return errors.Join(err, d.move(old))
+	}
+	go d.admin.Serve(d.socket)
+	was.Close()
+	os.Remove(old.Socket)
+	return nil
+}
+
+// moveTCP first closes all listeners whose address changes, because the new addresses may use the
+// same ports.
+func (d *adminListeners) moveTCP(to config.Admin) (err error) {
+	d.metrics.leave(to.Metrics)
+	d.remote.leave(to.Listen)
+	return errors.Join(d.metrics.open(to.Metrics), d.remote.open(to.Listen))
+}
+
+func (d *tcpListener) leave(to string) {
+	if d.at != to {
+		d.close()
+	}
+}
+
+// open opens the listener unless it is open.
+func (d *tcpListener) open(at string) error {
+	if d.at = at; at == "" || d.l != nil {
+		return nil
+	}
+	l, err := target.ListenTCP(at)
+	if err != nil {
+		return listenProblem(d.key, at, err)
+	}
+	d.l = l
+	d.serve()
+	return nil
+}
+
+func (d *tcpListener) serve() {
+	if d.l != nil && d.newServer != nil {
+		server, l := d.newServer(d.l)
+		d.server = server
+		go server.Serve(l)
+	}
+}
+
+func (d *tcpListener) close() {
+	if d.server != nil {
+		d.server.Close()
+	}
+	if d.l != nil {
+		d.l.Close()
+	}
+	d.server, d.l = nil, nil
+}
+
+func (d *adminListeners) close() {
+	d.metrics.close()
+	d.remote.close()
+	if d.admin != nil {
+		d.admin.Close()
+	}
+	if d.socket != nil {
+		d.socket.Close()
+		os.Remove(d.socketAt)
+	}
+}
+
+// The limits for connections over TCP: how long a request or silence may last, how long a change
+// may take, how many connections may be open, and how many bytes the header of a request may
+// have.
+const (
+	scrapeLimit = 10 * time.Second
+	changeLimit = 5 * time.Minute
+	maxScrapes  = 32
+	maxRemote   = 64
+	maxHeader   = 16 << 10
+)
+
+// limitedListener closes new connections while too many are open.
+type limitedListener struct {
+	net.Listener
+	free chan struct{}
+}
+
+func (l *limitedListener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		select {
+		case l.free <- struct{}{}:
+			return &countedConn{Conn: c, done: sync.OnceFunc(func() { <-l.free })}, nil
+		default:
+			c.Close()
+		}
+	}
+}
+
+type countedConn struct {
+	net.Conn
+	done func()
+}
+
+func (c *countedConn) Close() error {
+	defer c.done()
+	return c.Conn.Close()
+}
+
+// withCertificate returns a configuration that shows the operator's certificate, if there is one,
+// to browsers, and the cluster's to all others. Petal's own clients trust nothing but the cluster's
+// authority, whatever release they are of. They are told apart by not offering HTTP/2.
+func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
+	c := cluster.Clone()
+	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if own := d.certificate.Load(); own.Certificate != nil && slices.Contains(hello.SupportedProtos, "h2") {
+			return own.Certificate, nil
+		}
+		return cluster.GetCertificate(hello)
+	}
+	return c
 }

@@ -1,9 +1,15 @@
 package appliance
 
 import (
+	"crypto/tls"
+	"log/slog"
 	"net"
+	"net/http"
+	"path/filepath"
 	"testing"
 	"time"
+
+	"petal/appliance/config"
 )
 
 // TestFewConnections: beyond the bound connections are closed at once; one that
@@ -55,4 +61,61 @@ func TestFewConnections(t *testing.T) {
 	if _, open := <-accepted; open {
 		t.Error("accepts after it was closed")
 	}
+}
+
+// Metrics that could be opened neither at a new address nor again at the old one are
+// back when the configuration is read the next time.
+func TestMetricsComeBack(t *testing.T) {
+	var d adminListeners
+	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: "127.0.0.1:0"}
+	if err := d.open(at); err != nil {
+		t.Fatal(err)
+	}
+	defer d.close()
+	d.serve(adminHandlers{metrics: http.NotFoundHandler(), tls: &tls.Config{}}, slog.New(slog.DiscardHandler))
+	d.metrics.close()
+	if err := d.move(at); err != nil {
+		t.Fatal(err)
+	}
+	if d.metrics.l == nil {
+		t.Fatal("nobody listens")
+	}
+	c, err := net.Dial("tcp", d.metrics.l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}
+
+// Doors may change places; one that can't be opened leaves both where they were.
+func TestDoorsChangePlaces(t *testing.T) {
+	one, two := freeAddress(t), freeAddress(t)
+	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: one, Listen: two}
+	var d adminListeners
+	if err := d.open(at); err != nil {
+		t.Fatal(err)
+	}
+	defer d.close()
+	d.serve(adminHandlers{metrics: http.NotFoundHandler(), tls: &tls.Config{}}, slog.New(slog.DiscardHandler))
+	at.Metrics, at.Listen = two, one
+	if err := d.move(at); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.move(config.Admin{Socket: at.Socket, Metrics: one, Listen: one}); err == nil {
+		t.Error("two doors at one address")
+	}
+	if d.metrics.l.Addr().String() != two || d.remote.l.Addr().String() != one {
+		t.Errorf("the metrics are at %v, the API at %v", d.metrics.l.Addr(), d.remote.l.Addr())
+	}
+}
+
+// freeAddress returns one of this machine that nothing else uses: connections go out from 127.0.0.1.
+func freeAddress(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.77.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().String()
 }

@@ -20,7 +20,7 @@ var (
 	metricRow  = regexp.MustCompile("(?m)^\\| `(petal_\\w+)` \\| (\\w+) \\|([^|]*)\\| \\w")
 	metricName = regexp.MustCompile(`\bpetal_\w+`)
 	// These match the two ways in which the code declares metrics, and the ways in which it names labels.
-	metricDesc = regexp.MustCompile(`(\w+) += prometheus\.NewDesc\("(\w+)", "(?:[^"\\]|\\.)*", (.*), nil\)`)
+	metricDesc = regexp.MustCompile(`(\w+) += desc\("(\w+)",\s+"(?:[^"\\]|\\.)*"((?:,\s+"\w+")*)\)`)
 	metricOpts = regexp.MustCompile(`(?s)prometheus\.New([A-Z][a-z]+)(?:Vec)?\(prometheus\.\w+Opts\{Name: "(\w+)".*?\}(?:, (\w+))?\),\n`)
 	labelList  = regexp.MustCompile(`(\w+) +:?= (\[\]string\{.*\})`)
 	quotedWord = regexp.MustCompile("[\"`](\\w+)[\"`]")
@@ -53,7 +53,7 @@ func metricsInCode(t *testing.T) map[string]string {
 	}
 	for _, m := range metricDesc.FindAllStringSubmatch(code, -1) {
 		if use := regexp.MustCompile(fmt.Sprintf(`(gauge|counter)\(%s,|\(%[1]s, prometheus\.(\w+)Value|Const(Histogram)\w*\(%[1]s,`, m[1])).FindStringSubmatch(code); use != nil {
-			found[m[2]] = shapeOf(use[1]+use[2]+use[3], m[3]+lists[m[3]])
+			found[m[2]] = shapeOf(use[1]+use[2]+use[3], m[3])
 		}
 	}
 	return found

@@ -1,11 +1,15 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
+	"net/netip"
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/api/server"
 	"petal/appliance/apierr"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -77,13 +81,7 @@ const (
 )
 
 func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, error) {
-	life, uses := time.Duration(t.Seconds)*time.Second, t.Uses
-	if t.Seconds == 0 {
-		life = defaultTokenLife
-	}
-	if uses == 0 {
-		uses = 1
-	}
+	life, uses := cmp.Or(time.Duration(t.Seconds)*time.Second, defaultTokenLife), cmp.Or(t.Uses, 1)
 	if t.Seconds < 0 || t.Seconds > int64(longestTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
 		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a token for %v and %d uses", life, uses), Advice: fmt.Sprintf("at most %v and %d uses", longestTokenLife, maxTokenUses)}
 	}
@@ -96,4 +94,37 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 	}
 	a.log.Info("join token made", "expires", expires, "uses", uses)
 	return api.Token{Token: token, Expires: expires, Uses: uses}, nil
+}
+
+// audit records the caller and the outcome of each request.
+type audit struct{ *core }
+
+// Attribute makes the events of a request name its sender.
+func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
+	if from.IsValid() {
+		return meta.WithCaller(ctx, who+" from "+from.String())
+	}
+	return meta.WithCaller(ctx, who+" on "+a.conf.Node.Name)
+}
+
+// Audited logs a record of the audit. docs/api.md describes the lines.
+func (a audit) Audited(c server.Change) {
+	message, outcome := "asked for a change", "done"
+	if c.Read {
+		message = "asked to read"
+	}
+	switch {
+	case c.Err != nil:
+		outcome = c.Err.Error()
+	case c.Started:
+		outcome = "started"
+	}
+	attrs := []any{"who", c.Who, "what", c.What, slog.Any("request", slog.GroupValue(c.Request...)), "outcome", outcome, "from", c.From}
+	if c.Via != "" {
+		attrs = append(attrs, "via", c.Via)
+	}
+	if c.Bytes > 0 {
+		attrs = append(attrs, "bytes", c.Bytes)
+	}
+	a.auditLog.Info(message, attrs...)
 }

@@ -12,8 +12,10 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/appliance/health"
+	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -49,8 +51,8 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
-		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: diskScheme(state, d), Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
-		Snapshots: len(snapshots), SnapshotsLeft: snapshotsLeft(state, d), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(), Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
+		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(state.Family(d.Family)), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	if _, out.Clone = beginning(state, d); out.Clone {
 		out.From = tree().origin(state, d)
 	}
@@ -165,7 +167,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 			Advice: "see `petal cluster status`; most of the voters must be up and in touch"})
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
-		if _, err := a.checkDiskUnused(ctx, d); err != nil {
+		if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -198,7 +200,7 @@ func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) er
 	inUse := o.Force
 	if !o.Force {
 		var err error
-		if inUse, err = a.checkDiskUnused(ctx, d); err != nil {
+		if inUse, err = a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
 			return err
 		}
 	}
@@ -237,20 +239,119 @@ func limitsChange(c *api.LimitsChange) *cluster.LimitsChange {
 	return change
 }
 
-// diskScheme returns the name of a disk's scheme, which says how many copies it has.
-func diskScheme(s *meta.State, d *meta.Disk) string {
-	if f := s.Family(d.Family); f != nil {
-		if g := s.GMap(f.GMap); g != nil {
-			return g.Scheme.String()
-		}
-	}
-	return placement.Stripe.String()
-}
-
 // usage returns the space that a disk occupies, in bytes.
 func (a *core) usage(d *meta.Disk) (used uint64) {
 	if v, err := a.node.Volume(d.ID); err == nil {
 		used = v.Used()
 	}
 	return used
+}
+
+// describeCopy says how far a disk is that is being copied from another one. It is nil for all others.
+func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
+	if d.Copy == nil {
+		return nil
+	}
+	out := &api.Copy{Of: s.DiskByID(d.Copy.Of).Name, Percent: int(float64(d.Copy.At) * 100 / float64(d.Size)),
+		Replaces: d.Copy.Replaces, Pass: int(d.Copy.Pass), Waits: d.Copy.Waits}
+	if x := s.Snapshot(d.Copy.Of, d.Copy.Snapshot); x != nil && !x.ForCopy() {
+		out.Snapshot = x.Name
+	}
+	return out
+}
+
+// createDisk creates a disk. For a copy of a disk in use it first makes a snapshot, so that the new disk never exists
+// without the moment that it copies being fixed.
+func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *meta.Disk, err error) {
+	if !spec.Copy || spec.FromSnapshot != "" {
+		return a.node.CreateDisk(ctx, spec)
+	}
+	err = a.withSnapshot(ctx, spec.FromDisk, forCopy, func(snapshot string) (err error) {
+		spec.FromSnapshot = snapshot
+		made, err = a.node.CreateDisk(ctx, spec)
+		return err
+	})
+	return made, err
+}
+
+// copiedTo names the disk that is being copied from another one.
+func copiedTo(s *meta.State, d *meta.Disk) string {
+	if x := s.CopyOf(d.ID); x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// renew gives a disk data of its own, in another scheme or in the same one. It begins a copy with
+// which the disk goes on when that is whole.
+func (a disks) renew(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
+	s := a.node.State()
+	_, clone := beginning(s, d)
+	scheme := gmapOf(s, d).Scheme.String()
+	if c.Scheme != nil {
+		c.Scheme = new(a.scheme(ctx, *c.Scheme))
+	}
+	switch {
+	case c.Flatten && !clone:
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is no clone: all its data are its own", d.Name), Advice: "`petal disk list` shows of what disks were made"}
+	case c.Scheme != nil && *c.Scheme != scheme:
+		scheme = *c.Scheme
+	case !c.Flatten:
+		return nil
+	}
+	if err := a.roomForCopy(ctx, d.Name, scheme); err != nil {
+		return err
+	}
+	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]), FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
+	if err := a.changed(ctx, err); err != nil {
+		return err
+	}
+	a.log.Info("a disk gets other copies", "disk", d.Name, "scheme", scheme)
+	if s.Replication(d.ID) != nil {
+		api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this, all of it has to be sent again, to a new replica; `petal replicate list` will say so", d.Name))
+	}
+	return nil
+}
+
+// roomForCopy returns an error if the nodes have no space for a copy of a disk or snapshot.
+func (a disks) roomForCopy(ctx context.Context, from, scheme string) error {
+	disk, snapshot, _ := strings.Cut(from, "@")
+	s := a.node.State()
+	d := s.Disk(disk)
+	if d == nil {
+		return apierr.NoDisk(disk)
+	}
+	if snapshot != "" && s.Snapshot(d.ID, snapshot) == nil {
+		return apierr.NoSnapshot(disk, snapshot)
+	}
+	copies := gmapOf(s, d).Copies
+	if scheme != "" {
+		kind, err := placement.ParseScheme(scheme)
+		if err != nil {
+			return nil // the cluster refuses that
+		}
+		copies = kind.Copies()
+	}
+	free := a.freeSpace(ctx, s)
+	if a.usage(d)*uint64(copies) <= free { // with its snapshots and clones
+		return nil
+	}
+	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {
+		return err
+	}
+	return &api.Error{Kind: api.NoSpace,
+		Message: fmt.Sprintf("a copy of %s has no room: it needs more than the %s that the nodes have left", from, config.FormatSize(free)),
+		Advice:  "let another node join, give one another disk (`petal brick add`), or delete what is not needed"}
+}
+
+// freeSpace is what copies may fill of the nodes that take new data.
+func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
+	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	defer cancel()
+	space := a.node.Copying(ctx)
+	for _, v := range s.Homes(time.Now()) {
+		c := space[v.ID]
+		free += roomFor(c)
+	}
+	return free
 }

@@ -49,11 +49,7 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 }
 
 func (a groups) DeleteGroup(ctx context.Context, name string) error {
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: targetName(name), Delete: true})); err != nil {
-		return err
-	}
-	a.log.Info("group deleted", "group", name)
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: targetName(name), Delete: true}), "group deleted", "group", name)
 }
 
 // hostList is accessList for names of which those of groups must exist.

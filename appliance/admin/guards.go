@@ -13,6 +13,7 @@ import (
 	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // exportWish holds the target and the initiators that a request asks for. Without initiators and open, the disk
@@ -65,7 +66,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	}
 	spec.Guard = exportWish{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
 	if spec.Guard != nil && len(skipped) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s", source.Name, d.Name, listed(skipped)))
+		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s", source.Name, d.Name, phrase.Some(skipped)))
 	}
 	if spec.Guard != nil && g.Closed && d.Target == "" {
 		spec.Target = ""
@@ -118,27 +119,18 @@ func guardWords(g *cluster.Guard) string {
 	}
 	words := []string{"any initiator"}
 	if len(g.Initiators) > 0 {
-		words[0] = "only " + listed(firstFew(g.Initiators))
+		words[0] = "only " + phrase.And(phrase.First(3, g.Initiators))
 	}
 	if len(g.Accounts) > 0 {
 		words = append(words, "with CHAP")
 	}
 	if len(g.Subnets) > 0 {
-		words = append(words, "from "+plural(len(g.Subnets), "subnet"))
+		words = append(words, "from "+phrase.Count(len(g.Subnets), "subnet"))
 	}
 	if len(g.Nodes)+len(g.PortalGroups) > 0 {
 		words = append(words, "at some portals")
 	}
 	return strings.Join(words, ", ")
-}
-
-// firstFew shortens a list of names for a message.
-func firstFew(names []string) []string {
-	const shown = 3
-	if len(names) <= shown+1 {
-		return names
-	}
-	return append(slices.Clone(names[:shown]), fmt.Sprintf("%d more", len(names)-shown))
 }
 
 // storedRules describes the access rules of a disk that is in no target. It is empty if there are none.
@@ -178,7 +170,7 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	}
 	if len(lacks) > 0 {
 		api.Warn(ctx, fmt.Sprintf("the stored access rules of disk %s are not applied: target %s has %s; "+
-			"`petal target acl` and `petal target chap` set those", disk, target, listed(lacks)))
+			"`petal target acl` and `petal target chap` set those", disk, target, phrase.And(lacks)))
 	}
 }
 
@@ -196,6 +188,6 @@ func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 		}
 	}
 	if len(open) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", health.DisksAre(firstFew(open)), target))
+		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", health.DisksAre(phrase.First(3, open)), target))
 	}
 }

@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/apierr"
 	"petal/appliance/config"
 	"petal/appliance/health"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -114,29 +117,17 @@ func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 			return err
 		}
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Drain{Name: srv.Name, Off: !on})); err != nil {
-		return err
-	}
-	a.log.Info("drain", "node", srv.Name, "on", on)
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Drain{Name: srv.Name, Off: !on}), "drain", "node", srv.Name, "on", on)
 }
 
 // Rebalance says whether data should also move only to make shares even.
 func (a moves) Rebalance(ctx context.Context, on bool) error {
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Rebalance{Off: !on})); err != nil {
-		return err
-	}
-	a.log.Info("rebalance", "on", on)
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Rebalance{Off: !on}), "rebalance", "on", on)
 }
 
 // RebalanceNow moves data at once until the shares are even.
 func (a moves) RebalanceNow(ctx context.Context) error {
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Rebalance{Now: true})); err != nil {
-		return err
-	}
-	a.log.Info("rebalance now")
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Rebalance{Now: true}), "rebalance now")
 }
 
 // drainable returns an error if a drain could not end because the other nodes are too few or too
@@ -169,7 +160,7 @@ func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]que
 	if !known || own.Used <= free {
 		return ""
 	}
-	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), listed(nodeNames(homes)))
+	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), phrase.Some(nodeNames(homes)))
 }
 
 func nodeNames(list []*meta.Node) (out []string) {
@@ -177,19 +168,6 @@ func nodeNames(list []*meta.Node) (out []string) {
 		out = append(out, v.Name)
 	}
 	return out
-}
-
-// listed formats a list for people and shortens it if it is long.
-func listed(names []string) string {
-	const most = 8
-	switch n := len(names); {
-	case n > most:
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), n-most)
-	case n > 1:
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
-	default:
-		return strings.Join(names, "")
-	}
 }
 
 // roomFor returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
@@ -206,11 +184,7 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, srv.Name, why),
 			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: srv.Name, Brick: brick, Off: !on})); err != nil {
-		return err
-	}
-	a.log.Info("drain", "node", srv.Name, "brick", brick, "on", on)
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: srv.Name, Brick: brick, Off: !on}), "drain", "node", srv.Name, "brick", brick, "on", on)
 }
 
 // RemoveBrick removes an empty disk from a node.
@@ -219,9 +193,47 @@ func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: srv.Name, Brick: brick})); err != nil {
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: srv.Name, Brick: brick}), "brick removed", "node", srv.Name, "brick", brick)
+}
+
+// links lists and forces links, and throttles their resync.
+type links struct{ *core }
+
+func (a links) Links(context.Context) ([]api.Link, error) {
+	return health.Links(a.node.State()), nil
+}
+
+// parseLink parses the text that LinkID.String returns.
+func parseLink(s string) (placement.LinkID, bool) {
+	gmap, position, ok := strings.Cut(s, ".")
+	g, err1 := strconv.ParseUint(gmap, 10, 32)
+	p, err2 := strconv.ParseUint(position, 10, 32)
+	return placement.LinkID{GMap: uint32(g), Position: uint32(p)}, ok && err1 == nil && err2 == nil
+}
+
+func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) error {
+	s := a.node.State()
+	id, ok := parseLink(name)
+	members := s.LinkNodes(id)
+	if !ok || members == nil {
+		return apierr.NotFound("link", name, "petal link list")
+	}
+	srv, err := nodeCalled(s, f.Node)
+	if err != nil || !slices.Contains(members, srv.ID) {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q holds nothing of link %s", f.Node, name), Advice: "`petal link list` shows which nodes do"}
+	}
+	if !f.AcceptLoss {
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("taking the copy of %s for the truth loses the writes that it has not seen", f.Node), Advice: "start the nodes that are in sync, or accept the loss"}
+	}
+	if err := a.changed(ctx, a.node.ForceLink(ctx, id, srv.ID, true, meta.CallerOf(ctx))); err != nil {
 		return err
 	}
-	a.log.Info("brick removed", "node", srv.Name, "brick", brick)
+	a.log.Warn("link forced", "link", name, "node", f.Node)
+	return nil
+}
+
+func (a links) Throttle(_ context.Context, rate int64) error {
+	a.node.SetResyncRate(rate)
+	a.log.Info("resync rate", "bytes_per_second", rate)
 	return nil
 }

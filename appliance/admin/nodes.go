@@ -2,6 +2,8 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"time"
@@ -113,11 +115,7 @@ func (a nodes) RemoveNode(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Leave{Name: srv.Name})); err != nil {
-		return err
-	}
-	a.log.Info("node removed", "name", srv.Name)
-	return nil
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: srv.Name}), "node removed", "name", srv.Name)
 }
 
 func (a nodes) ReportEnd(_ context.Context, name string, incarnation uint64) error {
@@ -149,3 +147,28 @@ func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Main
 }
 
 func (a nodes) Sync(ctx context.Context) error { return apierr.From(a.node.Sync(ctx)) }
+
+// control acts on this node's process.
+type control struct{ *core }
+
+func (a control) Reload(ctx context.Context) error { return a.process.Reload(ctx) }
+
+func (a control) Cut(_ context.Context, on bool) error {
+	if a.process.Partition == nil {
+		return &api.Error{Kind: api.Invalid, Message: "this node has no connections to others that could be cut",
+			Advice: "only nodes of a cluster that talk TLS have (not cluster.plain)"}
+	}
+	a.process.Partition(on)
+	a.log.Warn("connections to other nodes", "cut", on)
+	return nil
+}
+
+// Diagnostics returns the node's configuration, its recent log and what its program is made of.
+func (a control) Diagnostics(context.Context) (api.Diagnostics, error) {
+	conf, err := json.Marshal(a.process.Config())
+	out := api.Diagnostics{Config: conf, Log: a.process.RecentLog(), Build: "petal " + a.process.Version + "\n"}
+	if build, ok := debug.ReadBuildInfo(); ok {
+		out.Build += build.String()
+	}
+	return out, err
+}

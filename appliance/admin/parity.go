@@ -13,6 +13,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -68,7 +69,7 @@ func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
 	case d == nil:
 		return nil, apierr.NoDisk(name)
 	case !gmapOf(s, d).Scheme.Seals():
-		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, diskScheme(s, d)),
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, gmapOf(s, d).Scheme),
 			Advice: fmt.Sprintf("`petal disk set %s --scheme parity` gives it parity, on three nodes or more", name)}
 	default:
 		return d, nil
@@ -136,4 +137,49 @@ func capacities(homes []*meta.Node, space map[placement.NodeID]query.CopyProgres
 		}
 	}
 	return out
+}
+
+// scheme returns the scheme of a new disk for the one that was asked for, and tells the caller what
+// there is to know about it.
+func (a *core) scheme(ctx context.Context, asked string) string {
+	name, notes := chooseScheme(a.node.State(), asked, time.Now())
+	for _, text := range notes {
+		api.Warn(ctx, text)
+	}
+	return name
+}
+
+// parityFor returns the scheme that "parity" means on so many nodes. Surviving a second loss counts
+// for more than space, once that takes less than a mirror.
+func parityFor(nodes int) placement.Scheme {
+	for _, s := range []placement.Scheme{placement.Parity(8, 2), placement.Parity(4, 2), placement.Parity(4, 1)} {
+		if s.Width() <= nodes {
+			return s
+		}
+	}
+	return placement.Parity(2, 1)
+}
+
+// chooseScheme resolves "parity", and notes where a cluster is too small for all that the scheme
+// promises. It leaves impossible schemes for the cluster to refuse.
+func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
+	nodes := len(s.Homes(now))
+	kind, _ := placement.ParseScheme(asked)
+	if asked == api.AnyParity {
+		kind = parityFor(nodes)
+	}
+	if !kind.Seals() {
+		return asked, nil
+	}
+	k, m := kind.Shards()
+	if asked == api.AnyParity {
+		notes = append(notes, fmt.Sprintf("%d nodes allow %v: sealed data takes %g times its size, and outlives the loss of %s", nodes, kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
+	}
+	if nodes == k+m {
+		notes = append(notes, fmt.Sprintf("%v needs all %d nodes: none can be drained, and the shards of a lost one are not rebuilt, until another node joins", kind, nodes))
+	}
+	if len(s.Nodes()) <= 2*m {
+		notes = append(notes, fmt.Sprintf("the data outlives the loss of %s, but the majority of the voters may not, and then nothing is served: add a witness (`petal witness`) or a node", phrase.Count(m, "node")))
+	}
+	return kind.String(), notes
 }

@@ -22,10 +22,7 @@ func (a schedules) Schedules(context.Context) ([]api.Schedule, error) {
 }
 
 func describeSchedule(s *meta.State, x *meta.Schedule, started time.Time) api.Schedule {
-	out := api.Schedule{Name: x.Name, Disks: []string{}, Every: uint64(x.Every / time.Second), Keep: api.Keep(x.Keep)}
-	for _, id := range x.Disks {
-		out.Disks = append(out.Disks, s.DiskByID(id).Name)
-	}
+	out := api.Schedule{Name: x.Name, Disks: health.DiskNames(s, x.Disks), Every: uint64(x.Every / time.Second), Keep: api.Keep(x.Keep)}
 	if last := s.LastScheduled(x); !last.IsZero() {
 		out.Last = &last
 	}
@@ -51,9 +48,5 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 }
 
 func (a schedules) DeleteSchedule(ctx context.Context, name string) error {
-	if err := a.changed(ctx, a.node.RemoveSchedule(ctx, name)); err != nil {
-		return err
-	}
-	a.log.Info("schedule deleted", "name", name)
-	return nil
+	return a.commit(ctx, a.node.RemoveSchedule(ctx, name), "schedule deleted", "name", name)
 }

@@ -2,11 +2,14 @@ package admin
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/api/server"
+	"petal/appliance/apierr"
 	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/appliance/keypair"
@@ -15,7 +18,11 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/times"
+	"petal/placement"
+	"petal/target"
 )
 
 // Config holds what the operations need.
@@ -84,9 +91,83 @@ func New(c Config) *Service {
 		log: c.Log, auditLog: logging.Audit(c.Log), process: c.Process, conf: c.Process.Config()}
 	k.notifier = notify.New(notifiedNode{status{k}}, c.Process.Times.Lease, c.Log)
 	k.api = &Service{audit{k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
-		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k}, shares{k}, snapshots{k},
+		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.changed, Cut: k.cutDisks,
-		WithSnapshot: k.withSnapshot, CheckUnused: k.checkDiskUnused, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk}
+		WithSnapshot: k.withSnapshot, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk,
+		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	return k.api
 }
+
+// core holds the parts of a node, and the steps that operations on several nouns share.
+type core struct {
+	api      *Service // for operations that use those of another noun
+	node     *cluster.Node
+	exports  *export.Exporter
+	server   *target.Server
+	monitor  *telemetry.Monitor
+	notifier *notify.Notifier
+	receiver *transfer.Receiver
+	log      *slog.Logger
+	auditLog *slog.Logger
+	process  Process
+	conf     *config.Config // as at the start; process.Config includes later reloads
+	families familyIndex
+}
+
+// changed ends a request that changed the state. On return, all nodes serve the new state to
+// hosts. A warning names the nodes that have not confirmed that in time.
+func (a *core) changed(ctx context.Context, err error) error {
+	s := a.node.State()
+	a.exports.Apply(s)
+	if err != nil {
+		return apierr.From(err)
+	}
+	silent, err := a.node.AwaitServed(ctx, s.Index())
+	if err != nil {
+		return apierr.From(err)
+	}
+	if who := nodeList(s, silent); who != "" {
+		api.Warn(ctx, fmt.Sprintf("done, but %s did not say in time that hosts find it there too: until then logins there may be put off; see `petal node list`", who))
+	}
+	return nil
+}
+
+// commit is like changed, and also logs a message if the change succeeded.
+func (a *core) commit(ctx context.Context, err error, message string, attrs ...any) error {
+	if err = a.changed(ctx, err); err == nil {
+		a.log.Info(message, attrs...)
+	}
+	return err
+}
+
+// nodeList names nodes for a message.
+func nodeList(s *meta.State, ids []placement.NodeID) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, s.NameOf(id))
+	}
+	return phrase.And(names)
+}
+
+// cutPatience is how long a cut is tried again that nodes were too slow for, or that another
+// one of the same disk was in the way of.
+const cutPatience = 5 * time.Second
+
+// cutDisks makes a cut that lasts when it returns.
+func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
+	for end := time.Now().Add(cutPatience); ; {
+		state, err := a.node.Snapshot(ctx, disks, labels)
+		passing := errors.Is(err, cluster.ErrBarrier) || errors.Is(err, meta.ErrStale) || errors.Is(err, meta.ErrNotYet)
+		if !passing || time.Now().After(end) {
+			return state, a.changed(ctx, err)
+		}
+		select {
+		case <-time.After(cutPatience / 100):
+		case <-ctx.Done():
+			return nil, apierr.From(ctx.Err())
+		}
+	}
+}
+
+func (a *core) hasQuorum() bool { return a.node.RaftStatus().Quorum }

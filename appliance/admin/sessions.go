@@ -2,14 +2,24 @@ package admin
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
+	"petal/appliance/export"
+	"petal/cluster"
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // sessions lists and ends the sessions of initiators.
-type sessions struct{ *core }
+type sessions struct {
+	*core
+	api.ActivityService
+}
 
 // Logins lists the initiators that are logged in to a target at any node. A warning names the
 // nodes that do not answer.
@@ -28,7 +38,7 @@ func (a sessions) Logins(ctx context.Context, name string) ([]api.Login, error) 
 			out = append(out, api.Login{Initiator: initiator, Node: srv.Name})
 		}
 	}
-	if who := names(s, in.Silent); who != "" {
+	if who := nodeList(s, in.Silent); who != "" {
 		api.Warn(ctx, who+" did not answer: sessions there are unknown")
 	}
 	return out, nil
@@ -47,8 +57,71 @@ func (a sessions) Sessions(ctx context.Context) ([]api.Session, error) {
 	return a.monitor.Sessions(ctx)
 }
 
-func (a sessions) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
-	return a.monitor.AllSessions(ctx)
+// The consequences of --force, for the hint of an error.
+const (
+	harmOfRemoval  = "hosts that use it then get I/O errors"
+	harmOfRollback = "a host that has it mounted then damages its file system"
+)
+
+// checkUnused returns an error if initiators are logged in to the thing at any node. targets
+// returns the targets that lead to the thing. It is called with the state that is agreed on when
+// the nodes have answered. An initiator that logs in after the check loses the thing as if it had
+// been removed with force: it is told, and gets I/O errors. cutOff says that a host has lost its
+// session without logging out. Such a host may come back with writes that it still holds.
+func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
+	count, err := a.node.CountSessions(ctx)
+	if err != nil {
+		return false, apierr.From(err)
+	}
+	s := a.node.State()
+	list := targets(s)
+	for _, at := range count.At {
+		cutOff = cutOff || slices.ContainsFunc(list, func(name string) bool { return at[export.LostHostsPrefix+name] > 0 })
+	}
+	return cutOff, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-func (a sessions) Activity(ctx context.Context) (api.Activity, error) { return a.monitor.Activity(ctx) }
+// checkDiskUnused is checkUnused for a disk.
+func (a *core) checkDiskUnused(ctx context.Context, d *meta.Disk, harm string) (cutOff bool, err error) {
+	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
+		return exportingTargets(s, d.ID)
+	})
+}
+
+// inUse returns the error for a thing that is in use, or may be.
+func inUse(servers []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
+	if len(targets) == 0 {
+		return nil
+	}
+	total := 0
+	var at, nodes, silent []string
+	for _, srv := range servers {
+		n := 0
+		for _, t := range targets {
+			n += count.At[srv.ID][t]
+		}
+		if total += n; n > 0 {
+			at, nodes = append(at, fmt.Sprintf("%d at %s", n, srv.Name)), append(nodes, srv.Name)
+		}
+		if slices.Contains(count.Silent, srv.ID) {
+			silent = append(silent, srv.Name)
+		}
+	}
+	if total == 0 && len(silent) == 0 {
+		return nil
+	}
+	var what, advice []string
+	if total > 0 {
+		used, list := "in use by "+phrase.Count(total, "session"), "`petal session list` shows them"
+		if len(servers) > 1 {
+			used, list = used+", "+strings.Join(at, ", "), "`petal session list` on "+phrase.And(nodes)+" shows them"
+		}
+		what, advice = append(what, used), append(advice, "log the initiators out first ("+list+")")
+	}
+	if len(silent) > 0 {
+		who := phrase.And(silent)
+		what, advice = append(what, "it may be in use at "+who+", of which there is no answer"), append(advice, "see with `petal node list` what is wrong with "+who)
+	}
+	return &api.Error{Kind: api.InUse, Message: thing + ": " + strings.Join(what, "; and "),
+		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
@@ -12,6 +11,7 @@ import (
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/phrase"
 )
 
 // shares shares a disk between hosts.
@@ -44,10 +44,9 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	if err == nil {
 		err = a.exportOnlyTo(ctx, state, d, at, hosts)
 	}
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.commit(ctx, err, "disk shared", "disk", name, "target", at); err != nil {
 		return api.Share{}, err
 	}
-	a.log.Info("disk shared", "disk", name, "target", at)
 	if len(state.Exports(d.ID)) == 0 {
 		warnNotApplied(ctx, state, a.node.State(), at, name)
 		a.warnMistaken(ctx, at, name)
@@ -76,7 +75,7 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	}
 	admitted := s.Initiators(t.ACL...)
 	if out := slices.DeleteFunc(s.Initiators(hosts...), func(name string) bool { return slices.Contains(admitted, name) }); len(out) > 0 {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, strings.Join(out, " and ")),
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, phrase.And(out)),
 			Advice: "add them with `petal target acl`, which also shows them the LUNs without a mask; or give the disk a target of its own"}
 	}
 	return nil

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
@@ -42,7 +42,7 @@ func (a snapshots) Snapshot(_ context.Context, disk, name string) (api.Snapshot,
 			return a.describeSnapshots(state, s)[0], nil
 		}
 	}
-	return api.Snapshot{}, apierr.NotFound("snapshot", disk+"@"+name, "petal snapshot list")
+	return api.Snapshot{}, apierr.NoSnapshot(disk, name)
 }
 
 func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) []api.Snapshot {
@@ -100,8 +100,8 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
 		made = append(made, state.Snapshot(d.ID, name))
-		if left := snapshotsLeft(state, d); left < fewSnapshots {
-			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, plural(left, "more snapshot")))
+		if left := state.SnapshotsLeft(state.Family(d.Family)); left < fewSnapshots {
+			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, phrase.Count(left, "more snapshot")))
 		}
 	}
 	return a.describeSnapshots(state, made...), nil
@@ -109,11 +109,6 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 
 // fewSnapshots is when people are told that a disk will have no more soon.
 const fewSnapshots = meta.MaxEpochs / 16
-
-// snapshotsLeft is how many snapshots and clones a disk and its clones can still have together.
-func snapshotsLeft(s *meta.State, d *meta.Disk) int {
-	return s.SnapshotsLeft(s.Family(d.Family))
-}
 
 // snapshotNow is the name of snapshots that are to have none: a prefix, the time, and a number if one of
 // the disks has a snapshot of that second.
@@ -130,11 +125,7 @@ func snapshotNow(s *meta.State, prefix string, disks []string, now time.Time) st
 }
 
 func (a snapshots) DeleteSnapshot(ctx context.Context, disk, name string) error {
-	if err := a.changed(ctx, a.node.DeleteSnapshot(ctx, disk, name)); err != nil {
-		return err
-	}
-	a.log.Info("snapshot deleted", "disk", disk, "name", name)
-	return nil
+	return a.commit(ctx, a.node.DeleteSnapshot(ctx, disk, name), "snapshot deleted", "disk", disk, "name", name)
 }
 
 func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (api.Disk, error) {
@@ -147,11 +138,7 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 		return api.Disk{}, apierr.From(err)
 	}
 	if !r.Force {
-		if _, err := a.checkDiskUnused(ctx, d); err != nil {
-			var used *api.Error
-			if errors.As(err, &used) {
-				used.Advice = strings.Replace(used.Advice, forceHarms, "a host that has it mounted then damages its file system", 1)
-			}
+		if _, err := a.checkDiskUnused(ctx, d, harmOfRollback); err != nil {
 			return api.Disk{}, err
 		}
 	}
@@ -160,4 +147,41 @@ func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (a
 	}
 	a.log.Info("disk rolled back", "disk", disk, "snapshot", r.Snapshot, "kept as", r.KeepAs, "force", r.Force)
 	return a.api.Disk(ctx, disk)
+}
+
+// The purposes of temporary snapshots. A snapshot's name begins with its purpose.
+const (
+	forCopy   = "copy"
+	forExport = "export"
+)
+
+// cleanupTimeout is how long a request waits for the deletion of its temporary snapshot.
+const cleanupTimeout = 3 * time.Second
+
+// withSnapshot makes a temporary snapshot of a disk, calls use with its name, and deletes the snapshot unless a copy is
+// reading it. If that fails, or this node dies, the cluster deletes it later (see cluster.ReserveSnapshot).
+func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(snapshot string) error) error {
+	x := cluster.ReserveSnapshot(a.node, purpose)
+	defer x.Release()
+	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: x.Name}}, []string{x.Label}); err != nil {
+		return err
+	}
+	err := use(x.Name)
+	if purpose != forCopy || err != nil {
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		_ = a.node.DeleteSnapshot(cleanup, disk, x.Name) // the cluster tries again
+	}
+	return err
+}
+
+// checkNoExport refuses to delete a disk that `petal disk export` is reading.
+func checkNoExport(s *meta.State, d *meta.Disk) error {
+	for _, x := range s.Snapshots(d.ID) {
+		if _, temporary := x.Owner(); temporary && strings.HasPrefix(x.Name, forExport) {
+			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is being written to an image", d.Name),
+				Advice: "wait until `petal disk export` has finished, or add --snapshots to delete the disk and make the export fail"}
+		}
+	}
+	return nil
 }

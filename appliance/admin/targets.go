@@ -61,10 +61,9 @@ func describeCHAP(c meta.CHAP) api.CHAP { return api.CHAP{User: c.User, MutualUs
 
 // afterChange returns the target after a change.
 func (a targets) afterChange(ctx context.Context, name, what string, err error) (api.Target, error) {
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.commit(ctx, err, "target changed", "target", name, "what", what); err != nil {
 		return api.Target{}, err
 	}
-	a.log.Info("target changed", "target", name, "what", what)
 	return a.Target(ctx, name)
 }
 
@@ -92,11 +91,7 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 			return a.changed(ctx, err)
 		}
 	}
-	if err := a.changed(ctx, a.node.DeleteTarget(ctx, name)); err != nil {
-		return err
-	}
-	a.log.Info("target deleted", "target", name, "force", force)
-	return nil
+	return a.commit(ctx, a.node.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
 // checkTargetUnused returns a target if no initiator uses it, or in any case with force. inUse
@@ -104,7 +99,7 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
 	if inUse = force; err == nil && !force {
-		inUse, err = a.checkUnused(ctx, fmt.Sprintf("target %q", name), func(*meta.State) []string { return []string{name} })
+		inUse, err = a.checkUnused(ctx, fmt.Sprintf("target %q", name), harmOfRemoval, func(*meta.State) []string { return []string{name} })
 	}
 	return t, inUse, err
 }

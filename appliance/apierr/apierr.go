@@ -57,3 +57,7 @@ func NotFound(what, name, list string) error {
 
 // NoDisk returns the error for a disk that does not exist.
 func NoDisk(name string) error { return NotFound("disk", name, "petal disk list") }
+
+func NoSnapshot(disk, name string) error {
+	return NotFound("snapshot", disk+"@"+name, "petal snapshot list")
+}

@@ -1,7 +1,6 @@
 package export
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -376,10 +375,6 @@ func (e *Exporter) applyDiscovery(state *meta.State) {
 	}
 }
 
-func chapOf(a cluster.Account) target.CHAP {
-	return target.CHAP{User: a.User, Secret: a.Secret, MutualUser: a.MutualUser, MutualSecret: a.MutualSecret}
-}
-
 func (e *Exporter) problem(thing string, p exportError) {
 	e.problems[thing] = p
 	e.log.Error("not served", "thing", thing, "err", p.why)
@@ -390,8 +385,31 @@ func (e *Exporter) Problems() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var out []string
-	for _, thing := range slices.SortedFunc(maps.Keys(e.problems), cmp.Compare) {
+	for _, thing := range slices.Sorted(maps.Keys(e.problems)) {
 		out = append(out, fmt.Sprintf("%s is not served: %s", thing, e.problems[thing].why))
 	}
 	return out
+}
+
+// watchSpace lets the units tell their initiators of thresholds that are reached. How full the
+// bricks are is agreed on, so the hosts of all nodes hear what events, logs and status say.
+func (e *Exporter) watchSpace() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	full := cluster.Fullest(e.state)
+	for _, u := range e.units {
+		if f := e.state.Family(u.disk.Family); f != nil {
+			u.WatchSpace(full[f.GMap])
+		}
+	}
+}
+
+// space is the lun.UnitConfig.Space of a disk.
+func (e *Exporter) space(id meta.ID, done func(lun.Space)) {
+	d := e.node.State().DiskByID(id)
+	if d == nil {
+		done(lun.Space{})
+		return
+	}
+	e.node.SpaceAsync(d.Family, func(s cluster.Space) { done(lun.Space(s)) })
 }

@@ -9,6 +9,7 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/query"
+	"petal/placement"
 	"petal/target"
 )
 
@@ -19,7 +20,7 @@ func (e *Exporter) Start(listeners []net.Listener) {
 	e.server.Suspend()
 	e.suspended = true
 	query.Target.Handle(e.node.Queries(), func(question []byte, reply query.Reply[[]byte]) {
-		if answer := e.answerTarget(reply.To, question); answer != nil {
+		if answer := func(from placement.NodeID, question []byte) []byte { return e.server.Answer(uint32(from), question) }(reply.To, question); answer != nil {
 			reply.Send(answer)
 		}
 	})
@@ -73,7 +74,7 @@ const retryPortals = time.Second
 //	no lease   drop sessions and close portals at once; then the rest
 //	lease      first apply the state that the lease begins with; then open the portals
 func (e *Exporter) applyState() {
-	leased := e.serves()
+	leased := serves(e.node)
 	if !leased && !e.suspended {
 		why := "no lease: the portals are closed until the cluster gives one"
 		if lost := e.node.IsolatedFrom(); len(lost) > 0 {
@@ -94,8 +95,6 @@ func (e *Exporter) applyState() {
 	}
 }
 
-func (e *Exporter) serves() bool { return serves(e.node) }
-
 // serves reports whether a node may have sessions and can serve them as well as other nodes.
 func serves(n interface {
 	Leased() bool
@@ -106,7 +105,7 @@ func serves(n interface {
 
 // portalsMissing reports whether a portal that should be open is not.
 func (e *Exporter) portalsMissing() bool {
-	return e.serves() && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
+	return serves(e.node) && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
 }
 
 // upToDate makes the target serve at least everything that any node had agreed on before the

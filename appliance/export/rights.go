@@ -3,6 +3,7 @@ package export
 import (
 	"slices"
 
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
 	"petal/target"
@@ -74,4 +75,8 @@ func PortalsOf(s *meta.State, t *meta.Target) []string {
 		}
 	}
 	return out
+}
+
+func chapOf(a cluster.Account) target.CHAP {
+	return target.CHAP{User: a.User, Secret: a.Secret, MutualUser: a.MutualUser, MutualSecret: a.MutualSecret}
 }

@@ -1,9 +1,15 @@
 package export
 
 import (
+	"context"
 	"slices"
+	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/query"
+	"petal/cluster/times"
+	"petal/placement"
+	"petal/target"
 )
 
 // LostHostsPrefix begins the entries of SessionCounts that count the hosts which a target has lost
@@ -35,3 +41,35 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	slices.Sort(out)
 	return out
 }
+
+// moving connects the target with those of the other nodes, so that they can move sessions.
+func (e *Exporter) moving(t times.Times) target.Moving {
+	stored, err := e.node.MovedSessions()
+	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.StoreMovedSessions, Patience: HostTimeout(t),
+		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
+			return query.Target.AskOne(ctx, e.node.Queries(), placement.NodeID(node), question)
+		}}
+}
+
+// watchRest makes the target send hosts away if this node is about to rest. That is not in the
+// agreed state, so it is called once a second.
+func (e *Exporter) watchRest() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.stepBack()
+}
+
+// stepBack tells the target whether this node is going to be off. The caller holds mu.
+func (e *Exporter) stepBack() {
+	if srv := e.state.Node(e.node.Self()); srv != nil {
+		e.server.StepBack(willStop(srv) || e.node.RestsSoon())
+	}
+}
+
+// willStop reports whether an administrator has said that a node is going to be off.
+func willStop(srv *meta.Node) bool { return srv.Maintenance || srv.Draining || srv.Leaving }
+
+// HostTimeout returns how long initiators must keep a command whose path is lost before they send it
+// over another path (docs/protocol.md, R13). Until then the command may still take effect: a node may
+// resend it for t.Command, and another node may accept it for t.Admission after that.
+func HostTimeout(t times.Times) time.Duration { return t.Command + t.Admission }

@@ -1,3 +1,6 @@
+// Package keypair reads the TLS certificate and key that an administrator supplies for the dashboard
+// (admin.certificate and admin.key). It accepts the formats in which vendors deliver them, and explains
+// how to convert the others. The certificates that nodes use among themselves are in cluster/peer/pki.
 package keypair
 
 import (
@@ -13,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"petal/appliance/config"
 )
@@ -179,4 +183,39 @@ func (p *keyPair) assemble() (*tls.Certificate, error) {
 		out.Certificate = append(out.Certificate, chain[i].Raw)
 	}
 	return &out, nil
+}
+
+// Certificate is the operator's certificate for browsers, or why it could not be read. Without
+// admin.certificate both are nil.
+type Certificate struct {
+	*tls.Certificate
+	err error
+}
+
+func Load(at config.Admin) *Certificate {
+	if at.Certificate == "" {
+		return &Certificate{}
+	}
+	cert, err := readKeyPair(at.Certificate, cmp.Or(at.Key, at.Certificate))
+	return &Certificate{cert, err}
+}
+
+// Check returns why the certificate could not be read or is not valid at a time, or nil.
+func (c *Certificate) Check(now time.Time) error {
+	switch {
+	case c.Certificate == nil:
+		return c.err
+	case now.After(c.Leaf.NotAfter):
+		return config.WithHint(fmt.Errorf("the certificate expired at %s", c.Leaf.NotAfter.Format(time.RFC3339)),
+			"renew it, or correct the clock of this machine")
+	case now.Before(c.Leaf.NotBefore):
+		return config.WithHint(fmt.Errorf("the certificate is not valid before %s", c.Leaf.NotBefore.Format(time.RFC3339)),
+			"wait until then, or correct the clock of this machine")
+	}
+	return nil
+}
+
+// Equal reports whether both hold the same certificate.
+func (c *Certificate) Equal(other *Certificate) bool {
+	return c.Certificate != nil && other.Certificate != nil && c.Leaf.Equal(other.Leaf)
 }

@@ -1,9 +1,13 @@
+// Package logging writes a node's log, as text or JSON. It limits the length of values, hides tokens,
+// and keeps the latest lines for `petal debug collect`.
 package logging
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"petal/appliance/api"
@@ -86,3 +90,29 @@ type anyLevel struct{ slog.Handler }
 
 // Enabled implements slog.Handler.
 func (anyLevel) Enabled(context.Context, slog.Level) bool { return true }
+
+// logTailBytes is how much of its log a node remembers, at least. It takes up to twice as much.
+const logTailBytes = 512 << 10
+
+// Tail keeps the latest lines that are written to it. It may be used concurrently.
+type Tail struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+// Write takes whole lines. It never fails.
+func (t *Tail) Write(lines []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.text = append(t.text, lines...); len(t.text) > 2*logTailBytes {
+		_, rest, _ := bytes.Cut(t.text[len(t.text)-logTailBytes:], []byte("\n"))
+		t.text = append(t.text[:0], rest...)
+	}
+	return len(lines), nil
+}
+
+func (t *Tail) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return string(t.text)
+}

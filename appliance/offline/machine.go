@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/user"
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -141,11 +143,10 @@ func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
 
 // freeForBrick returns the free space for a brick that does not exist yet.
 func freeForBrick(dir string) (uint64, bool) {
-	names, err := os.ReadDir(dir)
-	begun := slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	entries, err := contentsOf(dir)
 	there, _, _ := existing(dir)
 	var s unix.Statfs_t
-	if begun || err != nil && !errors.Is(err, fs.ErrNotExist) || unix.Statfs(there, &s) != nil {
+	if len(entries) > 0 || err != nil || unix.Statfs(there, &s) != nil {
 		return 0, false
 	}
 	return s.Bavail * uint64(s.Bsize), true
@@ -172,4 +173,73 @@ func checkFiles(conf *config.Config) (doubts, errs config.Errors) {
 		}
 	}
 	return doubts, errs
+}
+
+// contentsOf lists a directory without lost+found, which every new file system has. A missing directory is empty.
+func contentsOf(dir string) ([]fs.DirEntry, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }), err
+}
+
+// serviceUser is the user that the service runs as: see packaging/petal.service.
+const serviceUser = "petal"
+
+// ActAsOwner gives up root for the rest of the process's life, for the user whose node that
+// is: what root would write there the service could not read. Before, that user gets what
+// only root can give: the directory of the admin socket, and directories for new bricks.
+func ActAsOwner(conf *config.Config) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	owner, err := ownerOfNode(conf.Node.Dir)
+	if err != nil || owner == nil || owner.Uid == 0 || !mayWrite(conf.Node.Dir, owner) {
+		return err
+	}
+	for _, dir := range lackingOf(conf) {
+		if err := giveTo(dir, owner); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(syscall.Setgroups([]int{int(owner.Gid)}), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid))); err != nil {
+		return fmt.Errorf("acting as the owner of %s: %w", conf.Node.Dir, err)
+	}
+	return nil
+}
+
+// ownerOfNode is the user who has written a node's state, else whose directory it is; nil if
+// nobody's. If dir is the service's and not there yet, it is made for the service's user.
+func ownerOfNode(dir string) (*syscall.Stat_t, error) {
+	if owner, known := ownerOf(filepath.Join(dir, "meta")); known {
+		return owner, nil
+	}
+	if _, err := os.Stat(dir); dir == config.DefaultDir && errors.Is(err, fs.ErrNotExist) {
+		if u, err := user.Lookup(serviceUser); err == nil {
+			uid, _ := strconv.Atoi(u.Uid) // numbers on this system
+			gid, _ := strconv.Atoi(u.Gid)
+			if err := giveTo(dir, &syscall.Stat_t{Uid: uint32(uid), Gid: uint32(gid)}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	owner, _ := ownerOf(dir)
+	return owner, nil
+}
+
+// lackingOf lists the directories of a node that root is to give to its user: that of the
+// admin socket, which is gone while the service is stopped, and bricks that are missing, or
+// empty as fresh file systems are. Where a disk should be mounted and is not, nothing is given.
+func lackingOf(conf *config.Config) (dirs []string) {
+	if _, err := os.Stat(filepath.Dir(conf.Admin.Socket)); err != nil {
+		dirs = append(dirs, filepath.Dir(conf.Admin.Socket))
+	}
+	fstab, mounts := textOf("/etc/fstab"), textOf("/proc/self/mountinfo")
+	for _, b := range conf.Bricks {
+		if entries, err := contentsOf(b.Path); err == nil && len(entries) == 0 && unmounted(b.Path, fstab, mounts) == "" {
+			dirs = append(dirs, b.Path)
+		}
+	}
+	return dirs
 }

@@ -34,11 +34,10 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 			return refuse(fmt.Sprintf("it is on the same file system as brick %s, and would add no space", o.Path), "mount another disk there; --force takes it all the same")
 		}
 	}
-	names, err := os.ReadDir(b.Path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	names, err := contentsOf(b.Path)
+	if err != nil {
 		return refuse(err.Error(), "run the command as root, or as the user that runs the node")
 	}
-	names = slices.DeleteFunc(names, func(e fs.DirEntry) bool { return e.Name() == "lost+found" })
 	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) { // otherwise the node says whose brick it is
 		return refuse(fmt.Sprintf("something else is in it: %s", names[0].Name()), "name an empty directory, or one that petal can make")
 	}

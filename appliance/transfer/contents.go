@@ -34,16 +34,11 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 		return nil, apierr.NoDisk(disk)
 	}
 	c := &contents{node: node, disk: d}
-	for _, x := range []struct {
-		name string
-		at   **meta.Snapshot
-	}{{of.Snapshot, &c.snapshot}, {of.Since, &c.since}} {
-		if x.name == "" {
-			continue
-		}
-		if *x.at = state.Snapshot(d.ID, x.name); *x.at == nil {
-			return nil, apierr.NotFound("snapshot", disk+"@"+x.name, "petal snapshot list")
-		}
+	if c.snapshot = state.Snapshot(d.ID, of.Snapshot); c.snapshot == nil && of.Snapshot != "" {
+		return nil, apierr.NoSnapshot(disk, of.Snapshot)
+	}
+	if c.since = state.Snapshot(d.ID, of.Since); c.since == nil && of.Since != "" {
+		return nil, apierr.NoSnapshot(disk, of.Since)
 	}
 	var err error
 	if c.snapshot == nil {
@@ -66,7 +61,7 @@ func (c *contents) after() (placement.Epoch, error) {
 	state := c.node.State()
 	d, since := state.DiskByID(c.disk.ID), state.Snapshot(c.since.Disk, c.since.Name)
 	if d == nil || since == nil || since.Cut != c.since.Cut {
-		return 0, apierr.NotFound("snapshot", c.disk.Name+"@"+c.since.Name, "petal snapshot list")
+		return 0, apierr.NoSnapshot(c.disk.Name, c.since.Name)
 	}
 	family, at := d.Family, d.Epoch
 	if c.snapshot != nil {

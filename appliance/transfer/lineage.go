@@ -1,8 +1,11 @@
 package transfer
 
 import (
+	"context"
 	"slices"
 
+	"petal/appliance/apierr"
+	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -50,4 +53,29 @@ func before(s *meta.State, disk meta.ID, family placement.Family, epoch placemen
 func AwaitsExport(s *meta.State, d *meta.Disk) bool {
 	past := pastOf(s, d.ID)
 	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && ContentsID(past[0]) != meta.UUID(past[0].AsDisk().ID)
+}
+
+// The source of a replica may delete a snapshot and use its name again. The replica then renames its
+// older snapshot, so that one name means the same contents in both clusters and nothing is lost.
+
+// mayRename reports whether a disk renames its snapshot when it receives another one of the same name.
+func mayRename(s *meta.State, d *meta.Disk) bool {
+	return d.Replica && s.Supports(meta.SnapshotRenames)
+}
+
+// freeSnapshotName renames a snapshot of a replica that has the name of the one which arrives, but other
+// contents. The new name ends with the time at which the snapshot was made.
+func freeSnapshotName(ctx context.Context, node *cluster.Node, disk, name, contents string) error {
+	s := node.State()
+	d := s.Disk(disk)
+	if d == nil || !mayRename(s, d) {
+		return nil
+	}
+	old := s.Snapshot(d.ID, name)
+	if old == nil || ContentsID(old) == contents {
+		return nil
+	}
+	const longest = 36 // leaves room for the time and a number
+	to := s.UnusedSnapshotName(name[:min(len(name), longest)]+"-"+old.Created.UTC().Format("2006-01-02T15:04:05Z"), d.ID)
+	return apierr.From(node.RenameSnapshot(ctx, disk, name, to))
 }

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -136,14 +137,6 @@ func checkHeader(h stream.Header) error {
 	return nil
 }
 
-// snapshotName is that of the part when it is whole.
-func (in *receiving) snapshotName() string {
-	if in.h.Snapshot == "" {
-		return wholeName
-	}
-	return in.h.Snapshot
-}
-
 // taken reports whether the disk has these contents as a snapshot.
 func (in *receiving) taken() bool {
 	state := in.Node.State()
@@ -235,7 +228,7 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
 
 // finish has the disk that is asked for become what the part is.
 func (in *receiving) finish(ctx context.Context) error {
-	snapshot := in.snapshotName()
+	snapshot := cmp.Or(in.h.Snapshot, wholeName)
 	part := in.Node.State().Disk(in.part)
 	if part == nil {
 		return in.partGone()

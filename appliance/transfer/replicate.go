@@ -127,8 +127,8 @@ func (j *replicateJob) isOver(latest meta.ID) bool {
 // mayGoOn reports whether the next attempt is to send the same cut: the way there was broken, and
 // nobody has refused it.
 func (j *replicateJob) mayGoOn() bool {
-	var refused *api.Error
-	return !errors.As(j.err, &refused) || refused.Kind == api.Unreachable || refused.Kind == api.Unavailable
+	kind := errorKind(j.err)
+	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
 }
 
 // cutsOf returns the snapshots of disks that were made in a cut, or nil if one has none.
@@ -249,9 +249,8 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, there *api.Client, x 
 // replicaThere reports whether the other cluster has a replica. It refuses a disk that is none.
 func replicaThere(ctx context.Context, there *api.Client, name string) (bool, error) {
 	d, err := there.Disk(ctx, name)
-	var refused *api.Error
 	switch {
-	case errors.As(err, &refused) && refused.Kind == api.NotFound:
+	case errorKind(err) == api.NotFound:
 		return false, nil
 	case err != nil:
 		return false, err
@@ -333,8 +332,7 @@ func thinOut(ctx context.Context, there *api.Client, name string, keep int, curr
 	}
 	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" || x.Contents == current })
 	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
-		var used *api.Error
-		if err := there.DeleteSnapshot(ctx, name, x.Name); err != nil && !(errors.As(err, &used) && (used.Kind == api.InUse || used.Kind == api.NotFound)) {
+		if err := there.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
 			return err
 		}
 	}
@@ -357,4 +355,26 @@ func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replicati
 		}
 	}
 	return nil
+}
+
+// errorKind returns the kind of an error of the API, or "" for any other error.
+func errorKind(err error) api.Kind {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e.Kind
+	}
+	return ""
+}
+
+// explainUsedName replaces the hint with which a cluster of an older release refuses a snapshot whose name
+// its replica has already. It returns other errors unchanged.
+func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
+	if errorKind(err) == api.Exists {
+		for _, old := range has {
+			if old.Name == x.Name && old.Contents != ContentsID(x) {
+				return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("the other cluster has an earlier snapshot %s, and cannot rename it", old),
+					Advice: "upgrade all its nodes; until then, make a snapshot with another name here, or delete that one there"}
+			}
+		}
+	}
+	return err
 }

@@ -8,13 +8,13 @@ import (
 	"iter"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
 	"petal/appliance/stream"
 	"petal/cluster"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/volume"
 )
@@ -174,15 +174,11 @@ const (
 	streamPause    = 200 * time.Millisecond // between two attempts
 )
 
-// patiently repeats do until the timeout while it fails for a reason that may be temporary.
+// patiently repeats do until the timeout while it fails for a reason that may be temporary. An *api.Error is final.
 func patiently(ctx context.Context, timeout time.Duration, do func() error) error {
 	for end := time.Now().Add(timeout); ; {
 		err := do()
-		var lost *volume.MediumError
-		var errno syscall.Errno
-		var refused *api.Error
-		final := errors.As(err, &lost) || errors.As(err, &errno) || errors.As(err, &refused) || errors.Is(err, volume.ErrClosed)
-		if err == nil || final || time.Now().After(end) {
+		if errorKind(err) != "" || !job.Temporary(err) || time.Now().After(end) {
 			return err
 		}
 		select {

@@ -15,7 +15,7 @@ import (
 func TestInUse(t *testing.T) {
 	all := []*meta.Node{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 5, Name: "n5"}}
 	type at = map[placement.NodeID]map[string]int
-	const advice = ", or use --force: who uses it gets I/O errors"
+	const advice = ", or use --force: " + harmOfRemoval
 	for _, c := range []struct {
 		name            string
 		nodes           []*meta.Node
@@ -35,7 +35,7 @@ func TestInUse(t *testing.T) {
 			"log the initiators out first (`petal session list` on n1 shows them), and see with `petal node list` what is wrong with n5"},
 		{"removed meanwhile", all[:1], []string{"a"}, at{1: {}}, []placement.NodeID{2}, "", ""},
 	} {
-		err := inUse(c.nodes, `disk "d"`, c.targets, cluster.SessionCount{At: c.at, Silent: c.silent})
+		err := inUse(c.nodes, `disk "d"`, harmOfRemoval, c.targets, cluster.SessionCount{At: c.at, Silent: c.silent})
 		if c.problem == "" {
 			if err != nil {
 				t.Errorf("%s: %v", c.name, err)

@@ -30,7 +30,7 @@ func TestWhere(t *testing.T) {
 		{4, 1, placement.Full, "disk b, LBA 16 to 31"},
 		{placement.Family(3).DataShards(), 1 << 28, 1, "disk a, a data shard"},
 		{placement.Family(4).ParityShards(), 1 << 28, 1, "disk b, a parity shard"},
-		{7, 0, 1, "disk d or e or e or e or 2 more, LBA 0 to 7"},
+		{7, 0, 1, "disk d, e, e, e or 2 more, LBA 0 to 7"},
 		{5, 1, 1, ""}, // a block size that cannot be
 		{6, 1, 1, ""}, // a disk that nobody has noted
 		{3, 1, 0, ""},
