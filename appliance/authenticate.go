@@ -116,11 +116,11 @@ func (t *tokenTrust) check(ctx context.Context) error {
 }
 
 // Anybody who reaches the port can send requests without a valid token, and must not fill the log
-// with them. A burst of refusalsAtOnce, and then refusalsASecond, are logged individually. The rest are
+// with them. A burst of refusalBurst, and then refusalRate, are logged individually. The rest are
 // counted for summaryAfter, and logged as one line for each of the first addresses and one for all others.
 const (
-	refusalsAtOnce   = 100
-	refusalsASecond  = 1
+	refusalBurst     = 100
+	refusalRate      = 1
 	summaryAfter     = 10 * time.Second
 	summaryAddresses = 16
 )
@@ -135,7 +135,7 @@ type refusalLog struct {
 }
 
 func newRefusalLog(log *slog.Logger) *refusalLog {
-	return &refusalLog{log: log, lines: rate.NewLimiter(refusalsASecond, refusalsAtOnce), counted: map[netip.Addr]int{}}
+	return &refusalLog{log: log, lines: rate.NewLimiter(refusalRate, refusalBurst), counted: map[netip.Addr]int{}}
 }
 
 const refusedMessage = "a request over the network was refused"

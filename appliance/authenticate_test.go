@@ -18,9 +18,9 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestWhoHasAToken: one that has expired lets nobody in, nor one whose holder would believe
+// TestCallerOf: one that has expired lets nobody in, nor one whose holder would believe
 // a node that was removed.
-func TestWhoHasAToken(t *testing.T) {
+func TestCallerOf(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	authority := [32]byte{1}
 	token := meta.Access{Name: "ci", Role: "viewer", Authority: authority, Expires: now.Add(time.Second)}
@@ -60,7 +60,7 @@ func TestRefusalsAreAllCounted(t *testing.T) {
 			json.Unmarshal([]byte(text), &line)
 			lines, counted = lines+1, counted+line.Requests
 		}
-		if counted != sent || lines > refusalsAtOnce+summaryAddresses+1 {
+		if counted != sent || lines > refusalBurst+summaryAddresses+1 {
 			t.Errorf("%d lines count %d requests", lines, counted)
 		}
 	})

@@ -155,7 +155,7 @@ func TestTidyConfiguration(t *testing.T) {
 				defaults += m[1] + " = " + m[2] + "\n"
 			}
 			key := strings.Trim(table, "[]") + "." + m[1]
-			if counts := map[bool]string{true: "start", false: "reload"}[isFixed(key) || table == "[[brick]]"]; m[3] != counts {
+			if counts := map[bool]string{true: "start", false: "reload"}[needsRestart(key) || table == "[[brick]]"]; m[3] != counts {
 				t.Errorf("a change of %s counts after a %s, and not a %s", key, counts, m[3])
 			}
 		}

@@ -142,8 +142,8 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 func (d *adminListeners) move(to config.Admin) error {
 	old := config.Admin{Socket: d.socketAt, Metrics: d.metrics.at, Listen: d.remote.at}
 	if err := d.moveTCP(to); err != nil {
-		if again := d.moveTCP(old); again != nil {
-			d.log.Error("a listener over TCP stays closed", "err", again)
+		if reopenErr := d.moveTCP(old); reopenErr != nil {
+			d.log.Error("a listener over TCP stays closed", "err", reopenErr)
 		}
 		return err
 	}
@@ -163,12 +163,12 @@ func (d *adminListeners) move(to config.Admin) error {
 // moveTCP first closes all listeners whose address changes, because the new addresses may use the
 // same ports.
 func (d *adminListeners) moveTCP(to config.Admin) (err error) {
-	d.metrics.leave(to.Metrics)
-	d.remote.leave(to.Listen)
+	d.metrics.closeUnlessAt(to.Metrics)
+	d.remote.closeUnlessAt(to.Listen)
 	return errors.Join(d.metrics.open(to.Metrics), d.remote.open(to.Listen))
 }
 
-func (d *tcpListener) leave(to string) {
+func (d *tcpListener) closeUnlessAt(to string) {
 	if d.at != to {
 		d.close()
 	}

@@ -65,7 +65,7 @@ func TestFewConnections(t *testing.T) {
 
 // Metrics that could be opened neither at a new address nor again at the old one are
 // back when the configuration is read the next time.
-func TestMetricsComeBack(t *testing.T) {
+func TestMetricsListenerReopens(t *testing.T) {
 	var d adminListeners
 	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: "127.0.0.1:0"}
 	if err := d.open(at); err != nil {
@@ -88,7 +88,7 @@ func TestMetricsComeBack(t *testing.T) {
 }
 
 // Doors may change places; one that can't be opened leaves both where they were.
-func TestDoorsChangePlaces(t *testing.T) {
+func TestListenersSwapAddresses(t *testing.T) {
 	one, two := freeAddress(t), freeAddress(t)
 	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: one, Listen: two}
 	var d adminListeners

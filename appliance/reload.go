@@ -22,36 +22,36 @@ import (
 
 // Reload says how a running node is asked to read its configuration again.
 type Reload struct {
-	Asked <-chan os.Signal
-	Read  func() (*config.Config, error) // nil if there is no file to read
+	Requests <-chan os.Signal
+	Read     func() (*config.Config, error) // nil if there is no file to read
 }
 
-// fixed lists the beginnings of those keys of petal.toml that take effect only at the next start.
+// restartKeys lists the beginnings of those keys of petal.toml that take effect only at the next start.
 // All others take effect when the file is read again.
-var fixed = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
+var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
 
-// introduceAgain is how often the node retries to tell the cluster about its configuration.
-const introduceAgain = time.Second
+// introduceRetry is how often the node retries to tell the cluster about its configuration.
+const introduceRetry = time.Second
 
 // reloads reloads the configuration whenever that is requested, and tells the cluster what it
 // says about this node. It returns when ctx ends.
 func (a *appliance) reloads(ctx context.Context, r Reload) {
 	ready := a.node.Ready()
-	var again <-chan time.Time
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ready:
 			ready = nil
-		case <-again:
-		case <-r.Asked:
+		case <-retry:
+		case <-r.Requests:
 			a.reload(r.Read)
-		case told := <-a.again:
-			told <- a.reload(r.Read)
+		case result := <-a.reloadRequests:
+			result <- a.reload(r.Read)
 		}
-		if again = nil; ready == nil && a.node.Failed() == nil && !a.introduce(ctx) {
-			again = time.After(introduceAgain)
+		if retry = nil; ready == nil && a.node.Failed() == nil && !a.introduce(ctx) {
+			retry = time.After(introduceRetry)
 		}
 	}
 }
@@ -59,8 +59,8 @@ func (a *appliance) reloads(ctx context.Context, r Reload) {
 // reload reads the configuration again and applies everything that can change while the node
 // runs. If some of it can't be applied, it applies nothing.
 func (a *appliance) reload(read func() (*config.Config, error)) error {
-	tellSystemd(daemon.SdNotifyReloading)
-	defer tellSystemd(daemon.SdNotifyReady)
+	notifySystemd(daemon.SdNotifyReloading)
+	defer notifySystemd(daemon.SdNotifyReady)
 	if read == nil {
 		a.log.Warn(errNoFile.Error())
 		return errNoFile
@@ -70,7 +70,7 @@ func (a *appliance) reload(read func() (*config.Config, error)) error {
 		err = offline.CheckConfig(next, "configuration")
 	}
 	if err == nil {
-		err = a.take(next)
+		err = a.applyConfig(next)
 	}
 	if err != nil {
 		a.refuseReload(err)
@@ -78,35 +78,35 @@ func (a *appliance) reload(read func() (*config.Config, error)) error {
 	}
 	a.refused.Store(nil)
 	for _, key := range config.Changes(a.conf, next) {
-		if isFixed(key) {
-			a.log.Warn(nextStart, "key", key)
+		if needsRestart(key) {
+			a.log.Warn(needsRestartMessage, "key", key)
 		}
 	}
 	return nil
 }
 
-const nextStart = "this change of the configuration counts from the next start"
+const needsRestartMessage = "this change of the configuration counts from the next start"
 
 var errNoFile = errors.New("asked to read the configuration again, but there is no file: the node was started with --dir")
 
 // Reload reads the configuration again, as after a signal.
 func (a *appliance) Reload(ctx context.Context) error {
-	told := make(chan error, 1)
+	result := make(chan error, 1)
 	select {
-	case a.again <- told:
+	case a.reloadRequests <- result:
 	case <-a.draining:
 		return &api.Error{Kind: api.Unavailable, Message: "the node is stopping"}
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := <-told; err != nil {
+	if err := <-result; err != nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was not taken: %v", err), Advice: meta.HintOf(err)}
 	}
 	return nil
 }
 
-func isFixed(key string) bool {
-	return slices.ContainsFunc(fixed, func(f string) bool { return strings.HasPrefix(key, f) })
+func needsRestart(key string) bool {
+	return slices.ContainsFunc(restartKeys, func(f string) bool { return strings.HasPrefix(key, f) })
 }
 
 // refuseReload logs what is wrong with the configuration, one line for each problem. The status
@@ -126,9 +126,9 @@ func (a *appliance) refuseReload(err error) {
 	}
 }
 
-// take applies the parts of next that can change while the node runs. The first steps may fail,
+// applyConfig applies the parts of next that can change while the node runs. The first steps may fail,
 // and then undo the steps before them.
-func (a *appliance) take(next *config.Config) error {
+func (a *appliance) applyConfig(next *config.Config) error {
 	now := a.live.Load()
 	certificate := keypair.Load(next.Admin)
 	// A certificate that has expired while it was in use must not block other changes.
@@ -147,16 +147,16 @@ func (a *appliance) take(next *config.Config) error {
 	if next.Cluster.ResyncRate != now.Cluster.ResyncRate { // otherwise the rate set by `petal node throttle` stays
 		a.node.SetResyncRate(next.Cluster.ResyncRate)
 	}
-	a.takeBricks(next.Bricks)
+	a.applyBricks(next.Bricks)
 	a.live.Store(next)
-	changed := slices.DeleteFunc(config.Changes(now, next), isFixed)
+	changed := slices.DeleteFunc(config.Changes(now, next), needsRestart)
 	a.log.Info("the configuration was read again", "changed", strings.Join(changed, " "))
 	return nil
 }
 
-// takeBricks opens the bricks that are new or that could not be opened before. Other changes of
+// applyBricks opens the bricks that are new or that could not be opened before. Other changes of
 // bricks take effect at the next start.
-func (a *appliance) takeBricks(next []config.Brick) {
+func (a *appliance) applyBricks(next []config.Brick) {
 	now := a.live.Load().Bricks
 	first := len(now) > 0 && len(next) > 0 && now[0].Path == next[0].Path
 	var list []cluster.BrickOptions
@@ -166,11 +166,11 @@ func (a *appliance) takeBricks(next []config.Brick) {
 	if first {
 		a.node.AddBricks(list)
 	}
-	srv := a.node.State().Node(a.node.Self())
+	member := a.node.State().Node(a.node.Self())
 	for _, b := range now {
-		removed := srv != nil && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
+		removed := member != nil && !slices.ContainsFunc(member.AllBricks(), func(k meta.Brick) bool { return k.Path == b.Path })
 		if !slices.Contains(next, b) && !removed || !first {
-			a.log.Warn(nextStart, "key", "brick", "path", b.Path)
+			a.log.Warn(needsRestartMessage, "key", "brick", "path", b.Path)
 		}
 	}
 }
@@ -179,19 +179,19 @@ func (a *appliance) takeBricks(next []config.Brick) {
 // the cluster could not be reached. If the cluster refuses something, the node's status says so.
 func (a *appliance) introduce(ctx context.Context) bool {
 	conf := a.live.Load()
-	news := map[string]cluster.Introduction{
+	introductions := map[string]cluster.Introduction{
 		fmt.Sprintf("site %q and its portals", conf.Cluster.Site): {Site: &conf.Cluster.Site, Portals: export.Announce(conf.Portals)},
 		"list of hosts": {Hosts: &conf.Cluster.Hosts},
 	}
 	if conf.Node.Named {
-		news[fmt.Sprintf("name %q", conf.Node.Name)] = cluster.Introduction{Name: conf.Node.Name}
+		introductions[fmt.Sprintf("name %q", conf.Node.Name)] = cluster.Introduction{Name: conf.Node.Name}
 	}
 	var refused *string
 	if why := export.AddressProblem(conf.Portals); why != "" {
 		a.log.Warn(why)
 		refused = &why
 	}
-	for what, i := range news {
+	for what, i := range introductions {
 		err := a.node.Introduce(ctx, i)
 		if errors.Is(err, meta.ErrNoQuorum) || ctx.Err() != nil {
 			return false
@@ -202,6 +202,6 @@ func (a *appliance) introduce(ctx context.Context) bool {
 			refused = &why
 		}
 	}
-	a.unheard.Store(refused)
+	a.rejected.Store(refused)
 	return true
 }

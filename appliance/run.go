@@ -29,7 +29,7 @@ import (
 // Run runs a node until ctx ends, then drains it and returns nil. Everything that was
 // acknowledged is durable whenever the process ends. An error says why the node could not start
 // or could not stop cleanly.
-func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer) error {
+func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
 	a.log, a.logFormat = logging.NewAdjustable(conf.Log, io.MultiWriter(&a.recent, logTo))
 	defer a.release()
@@ -49,20 +49,20 @@ func Run(ctx context.Context, conf *config.Config, again Reload, logTo io.Writer
 	}
 	a.log.Info("ready", "version", Version, "node", conf.Node.Name, "pid", os.Getpid(), "admin", conf.Admin.Socket,
 		"after", time.Since(a.started).Round(time.Millisecond).String())
-	tellSystemd(daemon.SdNotifyReady)
+	notifySystemd(daemon.SdNotifyReady)
 	go feedWatchdog(ctx, func() { a.service.Status(ctx) })
 	ctx, cancel := context.WithCancel(ctx)
-	var besides sync.WaitGroup
-	besides.Go(func() { a.monitor.WatchGrowth(ctx) })
-	besides.Go(func() { a.reloads(ctx, again) })
-	besides.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
-	besides.Go(func() { a.node.WatchClocks(ctx) })
-	besides.Go(func() { a.service.Notifier.Run(ctx) })
-	defer func() { cancel(); besides.Wait() }()
+	var background sync.WaitGroup
+	background.Go(func() { a.monitor.WatchGrowth(ctx) })
+	background.Go(func() { a.reloads(ctx, reload) })
+	background.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
+	background.Go(func() { a.node.WatchClocks(ctx) })
+	background.Go(func() { a.service.Notifier.Run(ctx) })
+	defer func() { cancel(); background.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err
 	}
-	tellSystemd(daemon.SdNotifyStopping)
+	notifySystemd(daemon.SdNotifyStopping)
 	a.log.Info("stopping", "sessions", len(a.server.Sessions()))
 	return a.stop()
 }
@@ -92,7 +92,7 @@ type appliance struct {
 	started   time.Time
 
 	live      atomic.Pointer[config.Config] // the configuration that applies at present: see reload
-	unheard   atomic.Pointer[string]        // what the cluster refuses of this node's configuration, and why; nil if nothing
+	rejected  atomic.Pointer[string]        // what the cluster refuses of this node's configuration, and why; nil if nothing
 	refused   atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
 	portals   listeners                     // opened at start, and kept until they are served
 	admin     adminListeners
@@ -105,11 +105,11 @@ type appliance struct {
 	service   *admin.Service
 	partition *partition // nil if the node has no TLS connections to other nodes
 
-	names    offline.DiskNames
-	again    chan chan error // requests to read the configuration again, besides signals
-	draining chan struct{}   // closed when stopping
-	followed chan struct{}   // closed when Exporter.Follow has returned
-	undo     []func()        // the functions that release calls, last first
+	names          offline.DiskNames
+	reloadRequests chan chan error // requests to read the configuration again, besides signals
+	draining       chan struct{}   // closed when stopping
+	followed       chan struct{}   // closed when Exporter.Follow has returned
+	undo           []func()        // the functions that release calls, last first
 }
 
 // onRelease makes the node call f when it ends. Functions that are registered later are called
@@ -124,7 +124,7 @@ func (a *appliance) release() {
 
 func (a *appliance) start(ctx context.Context) error {
 	a.draining = make(chan struct{})
-	a.again = make(chan chan error)
+	a.reloadRequests = make(chan chan error)
 	a.followed = make(chan struct{})
 	a.live.Store(a.conf)
 	if err := a.bind(); err != nil {
@@ -164,7 +164,7 @@ func (a *appliance) start(ctx context.Context) error {
 func (a *appliance) process() admin.Process {
 	p := admin.Process{Version: Version, Started: a.started, Recovery: time.Since(a.started),
 		Times: offline.Times(a.conf.Time), Stopping: a.draining, Config: a.live.Load,
-		ConfigProblems: func() []*string { return []*string{a.refused.Load(), a.unheard.Load()} },
+		ConfigProblems: func() []*string { return []*string{a.refused.Load(), a.rejected.Load()} },
 		Certificate:    a.admin.certificate.Load, RecentLog: a.recent.String, Reload: a.Reload}
 	if a.partition != nil {
 		p.Partition = a.partition.set
@@ -222,7 +222,7 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		defer close(opened)
 		node, err = cluster.Open(opt)
 	}()
-	if late := awaitStart(ctx, opened, startPatience/6); late != nil { // the next start recovers as after a crash
+	if late := awaitStart(ctx, opened, startExtension/6); late != nil { // the next start recovers as after a crash
 		return late
 	}
 	a.node = node

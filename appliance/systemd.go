@@ -12,12 +12,12 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// tellSystemd tells the service manager, if there is one (sd_notify(3)).
-func tellSystemd(state string) { daemon.SdNotify(false, state) }
+// notifySystemd tells the service manager, if there is one (sd_notify(3)).
+func notifySystemd(state string) { daemon.SdNotify(false, state) }
 
-// startPatience is how much more time the node asks the service manager for while its start makes
+// startExtension is how much more time the node asks the service manager for while its start makes
 // progress.
-const startPatience = time.Minute
+const startExtension = time.Minute
 
 // awaitStart waits for a part of the start that may take long. If ctx ends first, it returns the
 // error of ctx. Meanwhile it asks the service manager for more time, at the interval each.
@@ -27,12 +27,12 @@ func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) e
 	for {
 		select {
 		case <-over:
-			tellSystemd("STATUS=")
+			notifySystemd("STATUS=")
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			tellSystemd(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=opening the bricks", startPatience.Microseconds()))
+			notifySystemd(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=opening the bricks", startExtension.Microseconds()))
 		}
 	}
 }
@@ -53,7 +53,7 @@ func feedWatchdog(ctx context.Context, alive func()) {
 			return
 		case <-tick.C:
 			alive()
-			tellSystemd(daemon.SdNotifyWatchdog)
+			notifySystemd(daemon.SdNotifyWatchdog)
 		}
 	}
 }

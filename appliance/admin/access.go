@@ -18,9 +18,9 @@ import (
 // tokens manages access tokens and join tokens.
 type tokens struct{ *core }
 
-// longestAccess limits the lifetime of a token, so that adding it to the present time can't
+// maxAccessLife limits the lifetime of a token, so that adding it to the present time can't
 // overflow.
-const longestAccess = 100 * 365 * 24 * time.Hour
+const maxAccessLife = 100 * 365 * 24 * time.Hour
 
 // AccessTokens lists the tokens that allow administering the cluster over the network.
 func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
@@ -47,11 +47,11 @@ func (a tokens) describeAccess(t meta.Access) api.Access {
 
 // CreateAccess creates such a token. On return all nodes accept it.
 func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, error) {
-	if n.Seconds < 0 || n.Seconds > int64(longestAccess/time.Second) {
+	if n.Seconds < 0 || n.Seconds > int64(maxAccessLife/time.Second) {
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token can't be valid for %d seconds", n.Seconds), Advice: "leave out the time for a token that is valid until it is removed"}
 	}
 	secret, authority, err := a.node.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
 	if a.process.Config().Admin.Listen == "" {
@@ -70,20 +70,20 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 // RemoveAccess removes a token. On return no node that has a quorum accepts it any more, and its
 // running transfers end within a second. For other nodes, see tokenTrust.
 func (a tokens) RemoveAccess(ctx context.Context, name string) error {
-	return a.changed(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
+	return a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
 }
 
 // The limits of a join token.
 const (
 	defaultTokenLife = time.Hour
-	longestTokenLife = 30 * 24 * time.Hour
+	maxTokenLife     = 30 * 24 * time.Hour
 	maxTokenUses     = 1000
 )
 
 func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, error) {
 	life, uses := cmp.Or(time.Duration(t.Seconds)*time.Second, defaultTokenLife), cmp.Or(t.Uses, 1)
-	if t.Seconds < 0 || t.Seconds > int64(longestTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
-		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a token for %v and %d uses", life, uses), Advice: fmt.Sprintf("at most %v and %d uses", longestTokenLife, maxTokenUses)}
+	if t.Seconds < 0 || t.Seconds > int64(maxTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a token for %v and %d uses", life, uses), Advice: fmt.Sprintf("at most %v and %d uses", maxTokenLife, maxTokenUses)}
 	}
 	if a.conf.Cluster.Listen == "" {
 		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes", Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and start it again"}

@@ -53,7 +53,7 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
 		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(), Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
 		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(state.Family(d.Family)), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
-	if _, out.Clone = beginning(state, d); out.Clone {
+	if _, out.Clone = cloneSource(state, d); out.Clone {
 		out.From = tree().origin(state, d)
 	}
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
@@ -89,7 +89,7 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
 	d.Scheme = a.scheme(ctx, d.Scheme)
 	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
-	err := a.fromWhat(ctx, &spec, d)
+	err := a.setSource(ctx, &spec, d)
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -103,19 +103,19 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 		return api.Disk{}, err
 	}
 	made, err := a.createDisk(ctx, spec)
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk created", "disk", d.Name, "bytes", made.Size, "target", spec.Target, "from", d.From)
 	if !d.NoExport || spec.Target != "" {
 		warnInherited(ctx, d.Name, spec.Guard)
 	}
-	a.warnMistaken(ctx, spec.Target, d.Name)
+	a.warnAboutExport(ctx, spec.Target, d.Name)
 	return a.Disk(ctx, d.Name)
 }
 
-// fromWhat says in spec of what a disk is made.
-func (a disks) fromWhat(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
+// setSource says in spec of what a disk is made.
+func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
 	if d.From == "" && !d.Copy {
 		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
 		return nil
@@ -127,15 +127,15 @@ func (a disks) fromWhat(ctx context.Context, spec *cluster.DiskSpec, d api.NewDi
 	if d.Copy {
 		spec.Copy = true
 		spec.FromDisk, spec.FromSnapshot, _ = strings.Cut(d.From, "@")
-		return a.roomForCopy(ctx, d.From, d.Scheme)
+		return a.checkCopySpace(ctx, d.From, d.Scheme)
 	}
 	spec.FromDisk, spec.FromSnapshot, err = api.ParseSnapshot(d.From)
 	return err
 }
 
-// warnMistaken warns the administrator if hosts may take a newly exported disk for another one, if
+// warnAboutExport warns the administrator if hosts may take a newly exported disk for another one, if
 // it is open to all of them, or if all of them see it in a target whose other LUNs have masks.
-func (a *core) warnMistaken(ctx context.Context, target, disk string) {
+func (a *core) warnAboutExport(ctx context.Context, target, disk string) {
 	state := a.node.State()
 	d := state.Disk(disk)
 	if d == nil {
@@ -179,10 +179,10 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		change.Name = *c.Name
 	}
 	d, err := a.node.UpdateDisk(ctx, name, change)
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.publish(ctx, err); err != nil {
 		return api.Disk{}, err
 	}
-	if err := a.renew(ctx, d, c); err != nil {
+	if err := a.rewrite(ctx, d, c); err != nil {
 		return api.Disk{}, err
 	}
 	a.log.Info("disk changed", "disk", name, "called", cmp.Or(change.Name, name))
@@ -204,7 +204,7 @@ func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) er
 			return err
 		}
 	}
-	if err := a.changed(ctx, a.node.DeleteDisk(ctx, name, inUse, o.Snapshots)); err != nil {
+	if err := a.publish(ctx, a.node.DeleteDisk(ctx, name, inUse, o.Snapshots)); err != nil {
 		return err
 	}
 	a.log.Info("disk deleted", "disk", name, "force", o.Force)
@@ -218,7 +218,7 @@ func (a *core) dropDefaultTarget(ctx context.Context, disk string) error {
 	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
 		return nil
 	}
-	return a.changed(ctx, a.node.DeleteTarget(ctx, t.Name))
+	return a.publish(ctx, a.node.DeleteTarget(ctx, t.Name))
 }
 
 func describeLimits(l meta.Limits) *api.Limits {
@@ -282,11 +282,11 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
-// renew gives a disk data of its own, in another scheme or in the same one. It begins a copy with
+// rewrite gives a disk data of its own, in another scheme or in the same one. It begins a copy with
 // which the disk goes on when that is whole.
-func (a disks) renew(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
+func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
-	_, clone := beginning(s, d)
+	_, clone := cloneSource(s, d)
 	scheme := gmapOf(s, d).Scheme.String()
 	if c.Scheme != nil {
 		c.Scheme = new(a.scheme(ctx, *c.Scheme))
@@ -299,11 +299,11 @@ func (a disks) renew(ctx context.Context, d *meta.Disk, c api.DiskChange) error 
 	case !c.Flatten:
 		return nil
 	}
-	if err := a.roomForCopy(ctx, d.Name, scheme); err != nil {
+	if err := a.checkCopySpace(ctx, d.Name, scheme); err != nil {
 		return err
 	}
 	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]), FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
-	if err := a.changed(ctx, err); err != nil {
+	if err := a.publish(ctx, err); err != nil {
 		return err
 	}
 	a.log.Info("a disk gets other copies", "disk", d.Name, "scheme", scheme)
@@ -313,8 +313,8 @@ func (a disks) renew(ctx context.Context, d *meta.Disk, c api.DiskChange) error 
 	return nil
 }
 
-// roomForCopy returns an error if the nodes have no space for a copy of a disk or snapshot.
-func (a disks) roomForCopy(ctx context.Context, from, scheme string) error {
+// checkCopySpace returns an error if the nodes have no space for a copy of a disk or snapshot.
+func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 	disk, snapshot, _ := strings.Cut(from, "@")
 	s := a.node.State()
 	d := s.Disk(disk)
@@ -346,12 +346,12 @@ func (a disks) roomForCopy(ctx context.Context, from, scheme string) error {
 
 // freeSpace is what copies may fill of the nodes that take new data.
 func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
-	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	space := a.node.Copying(ctx)
 	for _, v := range s.Homes(time.Now()) {
 		c := space[v.ID]
-		free += roomFor(c)
+		free += usableSpace(c)
 	}
 	return free
 }

@@ -122,15 +122,15 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 		}
 	}
 	for _, d := range disks {
-		if from, ok := beginning(s, d); ok && t.origin(s, d) != "" {
+		if from, ok := cloneSource(s, d); ok && t.origin(s, d) != "" {
 			t.clones[from] = append(t.clones[from], d.Name)
 		}
 	}
 	return t
 }
 
-// beginning returns where a clone has its first blocks from.
-func beginning(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
+// cloneSource returns where a clone has its first blocks from.
+func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
 	nodes := s.Family(d.Family).Nodes
 	at := slices.IndexFunc(nodes, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
 	if at < 0 || nodes[at].Parent == 0 {
@@ -142,7 +142,7 @@ func beginning(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
 // origin is the snapshot of which a disk is a clone, as DISK@NAME; empty if it is none, or
 // the snapshot is deleted, or is its own, as the first one of a disk that was received.
 func (t tree) origin(s *meta.State, d *meta.Disk) string {
-	from, _ := beginning(s, d)
+	from, _ := cloneSource(s, d)
 	if name := t.snapshots[from]; !strings.HasPrefix(name, d.Name+"@") {
 		return name
 	}

@@ -41,7 +41,7 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 	if err != nil {
 		return api.Group{}, err
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove})); err != nil {
+	if err := a.publish(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove})); err != nil {
 		return api.Group{}, err
 	}
 	a.log.Info("group changed", "group", name)

@@ -16,9 +16,9 @@ import (
 	"petal/cluster/phrase"
 )
 
-// exportWish holds the target and the initiators that a request asks for. Without initiators and open, the disk
+// exportRequest holds the target and the initiators that a request asks for. Without initiators and open, the disk
 // inherits the access rules of its source.
-type exportWish struct {
+type exportRequest struct {
 	target     string  // empty: a target of its own
 	lun        *uint16 // nil: the lowest that is free
 	initiators []string
@@ -35,7 +35,7 @@ func checkOpen(open, noExport bool, initiators []string) error {
 
 // inherits returns the access rules of the source, g, unless the wish replaces them. It warns if that
 // leaves the disk without CHAP or subnets.
-func (w exportWish) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
+func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
 	if g == nil || !w.open && len(w.initiators) == 0 {
 		return g
 	}
@@ -64,7 +64,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	if spec.Guard = g; err != nil || spec.Target == "" {
 		return apierr.From(err)
 	}
-	spec.Guard = exportWish{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
+	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
 	if spec.Guard != nil && len(skipped) > 0 {
 		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s", source.Name, d.Name, phrase.Some(skipped)))
 	}
@@ -76,7 +76,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 
 // exportDisk maps a disk that was received or taken over, unless it is in a target already. g holds the
 // access rules of its source, and may be nil. If they are Closed and apply, the disk stays unexported.
-func (a *core) exportDisk(ctx context.Context, name string, w exportWish, g *cluster.Guard) (err error) {
+func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *cluster.Guard) (err error) {
 	state := a.node.State()
 	d := state.Disk(name)
 	if d == nil || len(state.Exports(d.ID)) > 0 {
@@ -91,9 +91,9 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportWish, g *clu
 	}
 	if err == nil {
 		warnInherited(ctx, name, g)
-		a.warnMistaken(ctx, target, name)
+		a.warnAboutExport(ctx, target, name)
 	}
-	err = a.changed(ctx, err)
+	err = a.publish(ctx, err)
 	if e, ok := errors.AsType[*api.Error](err); ok {
 		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message), Advice: e.Advice + "; `petal target map` exports it"}
 	}
@@ -108,12 +108,12 @@ func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
 		api.Warn(ctx, fmt.Sprintf("disk %s is not exported, because its source has no access rules that can be used here and neither --to nor --open "+
 			"was given: `petal target share %[1]s --to INITIATOR` exports it", disk))
 	default:
-		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of its source: %s", disk, guardWords(g)))
+		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of its source: %s", disk, describeGuard(g)))
 	}
 }
 
-// guardWords describes access rules without their secrets.
-func guardWords(g *cluster.Guard) string {
+// describeGuard describes access rules without their secrets.
+func describeGuard(g *cluster.Guard) string {
 	if g.Closed {
 		return "no initiator"
 	}
@@ -145,7 +145,7 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	case g == nil:
 		return ""
 	}
-	return guardWords(g)
+	return describeGuard(g)
 }
 
 // warnNotApplied warns the administrator if a disk had stored access rules before it was mapped, and its

@@ -24,12 +24,12 @@ import (
 // moves drains nodes and bricks, and rebalances data.
 type moves struct{ *core }
 
-// copyingPatience is how long other nodes may take to report what they copy.
-const copyingPatience = time.Second
+// copyingTimeout is how long other nodes may take to report what they copy.
+const copyingTimeout = time.Second
 
 // Moves says which copies are still to be made, and how far the nodes are.
 func (a moves) Moves(ctx context.Context) (api.Moves, error) {
-	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	copying := a.node.Copying(ctx)
 	s := a.node.State()
@@ -66,7 +66,7 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query
 			w.from.Number, w.to.Number = 0, 0
 		}
 		if sums[w] == nil {
-			sums[w] = describeWay(s, w.from, w.to)
+			sums[w] = describeRoute(s, w.from, w.to)
 		}
 		if sums[w].Links++; m.Shards {
 			sums[w].Shards++
@@ -86,21 +86,21 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query
 // the smallest average: a server that is nearly empty has few links for the space it uses,
 // because it still deletes old data.
 func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
-	for m, srv := range l.Members() {
-		if size := perLink[srv]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
+	for m, member := range l.Members() {
+		if size := perLink[member]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
 			least = size
 		}
 	}
 	return least
 }
 
-func describeWay(s *meta.State, from, to placement.Brick) *api.Move {
+func describeRoute(s *meta.State, from, to placement.Brick) *api.Move {
 	m := &api.Move{To: s.NameOf(to.Server)}
 	if from.Server != 0 {
 		m.From = s.NameOf(from.Server)
 	}
-	if srv := s.Node(to.Server); srv != nil && from.Server == to.Server {
-		m.FromBrick, m.ToBrick = srv.Brick(from.Number).Path, srv.Brick(to.Number).Path
+	if member := s.Node(to.Server); member != nil && from.Server == to.Server {
+		m.FromBrick, m.ToBrick = member.Brick(from.Number).Path, member.Brick(to.Number).Path
 	}
 	return m
 }
@@ -108,16 +108,16 @@ func describeWay(s *meta.State, from, to placement.Brick) *api.Move {
 // DrainNode moves a node's data to the other nodes, or stops doing so.
 func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 	s := a.node.State()
-	srv, err := nodeCalled(s, name)
+	member, err := findNode(s, name)
 	if err != nil {
 		return err
 	}
-	if on && !srv.Draining {
-		if err := a.drainable(ctx, s, srv); err != nil {
+	if on && !member.Draining {
+		if err := a.checkDrain(ctx, s, member); err != nil {
 			return err
 		}
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.Drain{Name: srv.Name, Off: !on}), "drain", "node", srv.Name, "on", on)
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Drain{Name: member.Name, Off: !on}), "drain", "node", member.Name, "on", on)
 }
 
 // Rebalance says whether data should also move only to make shares even.
@@ -130,32 +130,32 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.Rebalance{Now: true}), "rebalance now")
 }
 
-// drainable returns an error if a drain could not end because the other nodes are too few or too
+// checkDrain returns an error if a drain could not end because the other nodes are too few or too
 // small.
-func (a moves) drainable(ctx context.Context, s *meta.State, srv *meta.Node) error {
-	homes := health.HomesWithout(s, srv, time.Now())
-	if why := health.DrainObstacle(s, srv, homes); why != "" {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
+func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
+	homes := health.HomesWithout(s, member, time.Now())
+	if why := health.DrainObstacle(s, member, homes); why != "" {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", member.Name, why),
 			Advice: "let another node join first (`petal cluster token`), or start one that is down; or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
 	}
-	ctx, cancel := context.WithTimeout(ctx, copyingPatience)
+	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
-	if why := tooSmall(srv, homes, a.node.Copying(ctx)); why != "" {
-		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q can't be drained: %s", srv.Name, why),
+	if why := spaceObstacle(member, homes, a.node.Copying(ctx)); why != "" {
+		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q can't be drained: %s", member.Name, why),
 			Advice: "give their bricks more space, let another node join first (`petal cluster token`), or delete or unmap what is not needed"}
 	}
 	return nil
 }
 
-// tooSmall says that the other nodes lack the space for a node's data. It is empty if they have
+// spaceObstacle says that the other nodes lack the space for a node's data. It is empty if they have
 // enough space, or if not all of them have reported their space.
-func tooSmall(srv *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
-	own, known := space[srv.ID]
+func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
+	own, known := space[member.ID]
 	free := uint64(0)
 	for _, h := range homes {
 		c, ok := space[h.ID]
 		known = known && ok
-		free += roomFor(c)
+		free += usableSpace(c)
 	}
 	if !known || own.Used <= free {
 		return ""
@@ -170,30 +170,30 @@ func nodeNames(list []*meta.Node) (out []string) {
 	return out
 }
 
-// roomFor returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
-func roomFor(c query.CopyProgress) uint64 { return c.Available - min(c.Available, c.Total/20) }
+// usableSpace returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
+func usableSpace(c query.CopyProgress) uint64 { return c.Available - min(c.Available, c.Total/20) }
 
 // DrainBrick moves the data of one of a node's disks to others, or stops doing so.
 func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
 	s := a.node.State()
-	srv, err := nodeCalled(s, node)
+	member, err := findNode(s, node)
 	if err != nil {
 		return err
 	}
-	if why := health.BrickDrainObstacle(s, srv, brick, time.Now()); on && why != "" {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, srv.Name, why),
+	if why := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, member.Name, why),
 			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: srv.Name, Brick: brick, Off: !on}), "drain", "node", srv.Name, "brick", brick, "on", on)
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: member.Name, Brick: brick, Off: !on}), "drain", "node", member.Name, "brick", brick, "on", on)
 }
 
 // RemoveBrick removes an empty disk from a node.
 func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error {
-	srv, err := nodeCalled(a.node.State(), node)
+	member, err := findNode(a.node.State(), node)
 	if err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: srv.Name, Brick: brick}), "brick removed", "node", srv.Name, "brick", brick)
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveBrick{Node: member.Name, Brick: brick}), "brick removed", "node", member.Name, "brick", brick)
 }
 
 // links lists and forces links, and throttles their resync.
@@ -218,14 +218,14 @@ func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) erro
 	if !ok || members == nil {
 		return apierr.NotFound("link", name, "petal link list")
 	}
-	srv, err := nodeCalled(s, f.Node)
-	if err != nil || !slices.Contains(members, srv.ID) {
+	member, err := findNode(s, f.Node)
+	if err != nil || !slices.Contains(members, member.ID) {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q holds nothing of link %s", f.Node, name), Advice: "`petal link list` shows which nodes do"}
 	}
 	if !f.AcceptLoss {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("taking the copy of %s for the truth loses the writes that it has not seen", f.Node), Advice: "start the nodes that are in sync, or accept the loss"}
 	}
-	if err := a.changed(ctx, a.node.ForceLink(ctx, id, srv.ID, true, meta.CallerOf(ctx))); err != nil {
+	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, meta.CallerOf(ctx))); err != nil {
 		return err
 	}
 	a.log.Warn("link forced", "link", name, "node", f.Node)

@@ -15,7 +15,7 @@ import (
 func TestMoves(t *testing.T) { synctest.Test(t, checkMoves) }
 
 func checkMoves(t *testing.T) {
-	agree := agreeing(t)
+	agree := stateMachine(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
 	copying := map[placement.NodeID]query.CopyProgress{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 a link
 	says := func(s *meta.State, now time.Time, from string, links int) {
@@ -56,19 +56,19 @@ func TestLinkSize(t *testing.T) {
 	}
 }
 
-// TestTooSmall: a drain needs space, as far as it is known.
-func TestTooSmall(t *testing.T) {
-	srv, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
+// TestSpaceObstacle: a drain needs space, as far as it is known.
+func TestSpaceObstacle(t *testing.T) {
+	member, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
 	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
-	if why := tooSmall(srv, others, space); why != "" {
+	if why := spaceObstacle(member, others, space); why != "" {
 		t.Errorf("100 GiB into 2 x 50: %q", why)
 	}
 	space[1] = query.CopyProgress{Used: 101 << 30}
-	if why := tooSmall(srv, others, space); why != "it holds 101GiB, and there is room for 100GiB at n2 and n3" {
+	if why := spaceObstacle(member, others, space); why != "it holds 101GiB, and there is room for 100GiB at n2 and n3" {
 		t.Errorf("101 GiB into 2 x 50: %q", why)
 	}
 	delete(space, 3)
-	if why := tooSmall(srv, others, space); why != "" {
+	if why := spaceObstacle(member, others, space); why != "" {
 		t.Errorf("one has not said: %q", why)
 	}
 }

@@ -44,30 +44,30 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	s, agreed := a.node.State(), a.node.RaftStatus()
 	conf, needed, versions := s.Conf(), health.NeededVoters(s), a.node.Versions()
 	out := []api.Node{}
-	for _, srv := range s.Nodes() {
-		n := api.Node{Bricks: bricksOf(s, srv), Full: srv.Fullest(), Draining: srv.Draining, Maintenance: srv.Maintenance, Links: len(s.PartsOf(srv.ID)), Shards: len(s.PlacesOf(srv.ID)), Needed: slices.Contains(needed, srv.Name), ID: uint32(srv.ID), Name: srv.Name, Kind: srv.Kind.String(), Site: srv.Site, State: "up", Vote: "none", Leader: srv.ID == agreed.Leader,
-			Self: srv.ID == a.node.Self(), Incarnation: srv.Incarnation, Release: srv.Release, Version: versions[srv.ID], Addresses: append([]string{}, srv.Addresses...), Portals: []string{}, Joined: srv.Joined}
-		for _, p := range srv.Portals {
+	for _, member := range s.Nodes() {
+		n := api.Node{Bricks: bricksOf(s, member), Full: member.Fullest(), Draining: member.Draining, Maintenance: member.Maintenance, Links: len(s.PartsOf(member.ID)), Shards: len(s.PlacesOf(member.ID)), Needed: slices.Contains(needed, member.Name), ID: uint32(member.ID), Name: member.Name, Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
+			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release, Version: versions[member.ID], Addresses: append([]string{}, member.Addresses...), Portals: []string{}, Joined: member.Joined}
+		for _, p := range member.Portals {
 			if address, _, ok := export.ParseAnnounced(p); ok {
 				n.Portals = append(n.Portals, address)
 			}
 		}
 		switch {
-		case srv.Leaving:
+		case member.Leaving:
 			n.State = "leaving"
-		case srv.Incarnation == 0:
+		case member.Incarnation == 0:
 			n.State = "new"
-		case !srv.Down.IsZero():
-			n.State, n.Since = "down", &srv.Down
-		case !a.isUp(srv, agreed.Quorum):
+		case !member.Down.IsZero():
+			n.State, n.Since = "down", &member.Down
+		case !a.isUp(member, agreed.Quorum):
 			n.State = "unheard"
 		default:
-			n.Silent = a.node.Silent(srv.ID)
+			n.Silent = a.node.Silent(member.ID)
 		}
 		switch {
-		case conf.Voter(srv.ID):
+		case conf.Voter(member.ID):
 			n.Vote = "voter"
-		case conf.Learner(srv.ID):
+		case conf.Learner(member.ID):
 			n.Vote = "learner"
 		}
 		out = append(out, n)
@@ -75,14 +75,14 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	return out, nil
 }
 
-func bricksOf(s *meta.State, srv *meta.Node) []api.NodeBrick {
+func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 	out := []api.NodeBrick{}
-	for _, b := range srv.AllBricks() {
-		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.PartsOn(srv.ID, b.Number)), Shards: len(s.PlacesOn(srv.ID, b.Number)), Draining: b.Draining}
+	for _, b := range member.AllBricks() {
+		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining}
 		switch {
 		case !b.Failed.IsZero():
 			x.State, x.Since = "failed", &b.Failed
-		case srv.Absent(b.Number):
+		case member.Absent(b.Number):
 			x.State = "missing"
 		}
 		out = append(out, x)
@@ -92,38 +92,38 @@ func bricksOf(s *meta.State, srv *meta.Node) []api.NodeBrick {
 
 // isUp reports whether a node is up, as far as this one can know. Without a majority the agreed
 // state is old and does not say who is up.
-func (a *core) isUp(srv *meta.Node, quorum bool) bool {
-	return quorum || srv.ID == a.node.Self() || a.node.Connected(srv.ID)
+func (a *core) isUp(member *meta.Node, quorum bool) bool {
+	return quorum || member.ID == a.node.Self() || a.node.Connected(member.ID)
 }
 
-// nodeCalled finds a member by its name. If no member has that name, it takes the text as a
+// findNode finds a member by its name. If no member has that name, it takes the text as a
 // member's number.
-func nodeCalled(s *meta.State, typed string) (*meta.Node, error) {
-	if srv := s.NodeByName(typed); srv != nil {
-		return srv, nil
+func findNode(s *meta.State, typed string) (*meta.Node, error) {
+	if member := s.NodeByName(typed); member != nil {
+		return member, nil
 	}
 	if id, err := strconv.ParseUint(typed, 10, 32); err == nil {
-		if srv := s.Node(placement.NodeID(id)); srv != nil {
-			return srv, nil
+		if member := s.Node(placement.NodeID(id)); member != nil {
+			return member, nil
 		}
 	}
 	return nil, apierr.NotFound("node", typed, "petal node list")
 }
 
 func (a nodes) RemoveNode(ctx context.Context, name string) error {
-	srv, err := nodeCalled(a.node.State(), name)
+	member, err := findNode(a.node.State(), name)
 	if err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: srv.Name}), "node removed", "name", srv.Name)
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.Leave{Name: member.Name}), "node removed", "name", member.Name)
 }
 
 func (a nodes) ReportEnd(_ context.Context, name string, incarnation uint64) error {
-	srv, err := nodeCalled(a.node.State(), name)
+	member, err := findNode(a.node.State(), name)
 	if err != nil {
 		return err
 	}
-	a.node.ReportDeath(srv.ID, incarnation)
+	a.node.ReportDeath(member.ID, incarnation)
 	a.log.Info("a supervisor reports that a node's process has ended", "name", name, "incarnation", incarnation)
 	return nil
 }
@@ -134,16 +134,16 @@ func (a nodes) Events(_ context.Context, after uint64) ([]api.Event, error) {
 
 // MaintainNode says that a node will be off for a while, or that this time is over.
 func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Maintenance, error) {
-	srv, err := nodeCalled(a.node.State(), name)
+	member, err := findNode(a.node.State(), name)
 	if err != nil {
 		return api.Maintenance{}, err
 	}
-	if err := a.changed(ctx, a.node.Submit(ctx, &metapb.Maintain{Name: srv.Name, Off: !on})); err != nil {
+	if err := a.publish(ctx, a.node.Submit(ctx, &metapb.Maintain{Name: member.Name, Off: !on})); err != nil {
 		return api.Maintenance{}, err
 	}
-	a.log.Info("maintenance", "node", srv.Name, "on", on)
+	a.log.Info("maintenance", "node", member.Name, "on", on)
 	s := a.node.State()
-	return api.Maintenance{Node: srv.Name, On: on, Stops: health.StopsWithout(s, srv), Needed: slices.Contains(health.NeededVoters(s), srv.Name)}, nil
+	return api.Maintenance{Node: member.Name, On: on, Stops: health.StopsWithout(s, member), Needed: slices.Contains(health.NeededVoters(s), member.Name)}, nil
 }
 
 func (a nodes) Sync(ctx context.Context) error { return apierr.From(a.node.Sync(ctx)) }

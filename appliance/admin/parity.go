@@ -21,9 +21,9 @@ import (
 // parity seals disks with parity, and reports usable space.
 type parity struct{ *core }
 
-// askingNodes limits how long other nodes may take to report their space. Without a majority nobody
+// queryTimeout limits how long other nodes may take to report their space. Without a majority nobody
 // learns that nodes are down, so each call would wait in vain; then they get no time at all.
-func (a *core) askingNodes(ctx context.Context) (context.Context, context.CancelFunc) {
+func (a *core) queryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !a.hasQuorum() {
 		return context.WithTimeout(ctx, 0)
 	}
@@ -37,7 +37,7 @@ func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Famil
 // nodes are asked at most once: about one family, or about all if that is 0.
 func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
-		ctx, cancel := a.askingNodes(ctx)
+		ctx, cancel := a.queryTimeout(ctx)
 		defer cancel()
 		return a.node.ParitySpace(ctx, only)
 	})
@@ -93,7 +93,7 @@ func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
 	if err != nil {
 		return api.Sealing{}, err
 	}
-	ctx, cancel := a.askingNodes(ctx)
+	ctx, cancel := a.queryTimeout(ctx)
 	defer cancel()
 	g := gmapOf(s, d)
 	out := api.Sealing{Links: g.NumLinks, Waits: health.SealingWaits(s, g.ID)}
@@ -107,7 +107,7 @@ func (a parity) Sealing(ctx context.Context, name string) (api.Sealing, error) {
 }
 
 func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
-	ctx, cancel := a.askingNodes(ctx)
+	ctx, cancel := a.queryTimeout(ctx)
 	defer cancel()
 	s := a.node.State()
 	var wg sync.WaitGroup

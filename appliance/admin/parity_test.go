@@ -22,7 +22,7 @@ func wantWords(t *testing.T, got []string, words ...string) {
 
 func TestChooseScheme(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		agree := agreeing(t)
+		agree := stateMachine(t)
 		for i, want := range []string{"2+1", "2+1", "2+1", "4+1", "4+2", "4+2", "4+2", "4+2", "8+2"} {
 			nodes := i + 2
 			s := agree(join(fmt.Sprint("n", nodes)))
@@ -43,7 +43,7 @@ func TestChooseScheme(t *testing.T) {
 func TestMovesOfShards(t *testing.T) { synctest.Test(t, movesOfShards) }
 
 func movesOfShards(t *testing.T) {
-	agree := agreeing(t)
+	agree := stateMachine(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), join("n4"), start(4), join("n5"), start(5), create("d", 1, "parity:4+1"))
 	if b := bricksOf(s, s.Node(5))[0]; b.Links != 5 || b.Shards != 5 {
 		t.Errorf("a brick with two copies and five places: %+v", b)

@@ -64,7 +64,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	if len(x.Names) == 0 {
 		x.Names = health.DiskNames(a.node.State(), x.Disks)
 	}
-	if err := a.changed(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
+	if err := a.publish(ctx, a.node.SetReplication(ctx, x, strings.TrimSpace(n.Token))); err != nil {
 		return api.Replication{}, err
 	}
 	a.log.Info("replication set", "disks", n.Disks, "to", x.To)
@@ -110,7 +110,7 @@ func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapsh
 	}
 	state := a.node.State()
 	names := health.DiskNames(state, x.Disks)
-	name := snapshotNow(state, meta.ReplicationSchedule+"-", names, time.Now())
+	name := timestampName(state, meta.ReplicationSchedule+"-", names, time.Now())
 	var cut []cluster.CutDisk
 	for _, d := range names {
 		cut = append(cut, cluster.CutDisk{Disk: d, Snapshot: name})
@@ -127,7 +127,7 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 	if err != nil {
 		return out, err
 	}
-	name := snapshotNow(a.node.State(), "yielded-", y.Disks, time.Now())
+	name := timestampName(a.node.State(), "yielded-", y.Disks, time.Now())
 	var cut []cluster.CutDisk
 	for _, d := range disks {
 		if d.Replica {
@@ -149,10 +149,10 @@ func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched,
 			return out, err
 		}
 	}
-	return a.switched(ctx, disks, name)
+	return a.describeSwitch(ctx, disks, name)
 }
 
-func (a replications) switched(ctx context.Context, disks []*meta.Disk, snapshot string) (api.Switched, error) {
+func (a replications) describeSwitch(ctx context.Context, disks []*meta.Disk, snapshot string) (api.Switched, error) {
 	out := api.Switched{Snapshot: snapshot}
 	for _, d := range disks {
 		now, err := a.api.Disk(ctx, d.Name)
@@ -202,16 +202,16 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
 	}
 	for _, d := range disks { // they are taken over, whatever fails now
-		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTaken(ctx, d, t))
+		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, t))
 	}
 	if err != nil {
 		return out, err
 	}
-	return a.switched(ctx, disks, latest[0].Name)
+	return a.describeSwitch(ctx, disks, latest[0].Name)
 }
 
-// exportTaken exports a disk that has been taken over. It is never open unless the request says so.
-func (a replications) exportTaken(ctx context.Context, d *meta.Disk, t api.Takeover) error {
+// exportTakenOver exports a disk that has been taken over. It is never open unless the request says so.
+func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.Takeover) error {
 	s := a.node.State()
 	g, _, err := a.node.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
@@ -223,11 +223,11 @@ func (a replications) exportTaken(ctx context.Context, d *meta.Disk, t api.Takeo
 	}
 	// The disk's own target may have stayed when it yielded, or an administrator may have prepared it. If that
 	// has rules of its own which contradict those of the source, they are the ones for this cluster.
-	wish := exportWish{initiators: t.Initiators, open: t.Open}
+	request := exportRequest{initiators: t.Initiators, open: t.Open}
 	own := s.Target(a.defaultTarget(d.Name))
 	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.CheckGuarded(own.Name, g) != nil {
-		wish.open = true
+		request.open = true
 		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
 	}
-	return a.exportDisk(ctx, d.Name, wish, g)
+	return a.exportDisk(ctx, d.Name, request, g)
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiators []string) (api.Target, error) {
-	t, err := targetIn(a.node.State(), name)
+	t, err := findTarget(a.node.State(), name)
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -41,7 +41,7 @@ func warnUnmasked(ctx context.Context, s *meta.State, x meta.Export) {
 
 func (a targets) LimitTarget(ctx context.Context, name string, l api.TargetLimits) (api.Target, error) {
 	state := a.node.State()
-	t, err := targetIn(state, name)
+	t, err := findTarget(state, name)
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -97,14 +97,14 @@ func parseSubnet(text string) (netip.Prefix, error) {
 }
 
 func offeringNode(s *meta.State, node string) (placement.NodeID, error) {
-	srv := s.NodeByName(node)
+	member := s.NodeByName(node)
 	switch {
-	case srv == nil:
+	case member == nil:
 		return 0, apierr.NotFound("node", node, "petal node list")
-	case srv.Kind != meta.Data:
+	case member.Kind != meta.Data:
 		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q: a witness offers no targets", node), Advice: "leave it out"}
 	}
-	return srv.ID, nil
+	return member.ID, nil
 }
 
 func checkPortalGroup(group uint16) (uint16, error) {

@@ -40,7 +40,7 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 		}
 		x.Disks = append(x.Disks, d.ID)
 	}
-	if err := a.changed(ctx, a.node.SetSchedule(ctx, x)); err != nil {
+	if err := a.publish(ctx, a.node.SetSchedule(ctx, x)); err != nil {
 		return api.Schedule{}, err
 	}
 	a.log.Info("schedule set", "name", in.Name, "disks", in.Disks, "every", x.Every)

@@ -39,7 +39,7 @@ func (a scrubs) ChangeScrub(ctx context.Context, c api.ScrubChange) (api.Scrub, 
 }
 
 func (a scrubs) setScrub(ctx context.Context, c *metapb.SetScrub) (api.Scrub, error) {
-	if err := a.changed(ctx, a.node.Submit(ctx, c)); err != nil {
+	if err := a.publish(ctx, a.node.Submit(ctx, c)); err != nil {
 		return api.Scrub{}, err
 	}
 	return a.Scrub(ctx)

@@ -16,7 +16,7 @@ import (
 func TestScrubReport(t *testing.T) { synctest.Test(t, scrubReport) }
 
 func scrubReport(t *testing.T) {
-	agree, now := agreeing(t), time.Now()
+	agree, now := stateMachine(t), time.Now()
 	s := agree(start(1), create("d", 1, "stripe"))
 	scrubProblems := func(x api.Scrub) []string {
 		return health.Problems(s, health.Facts{Scrub: x, Cluster: api.Cluster{Quorum: true, Lease: true}})

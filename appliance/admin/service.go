@@ -93,7 +93,7 @@ func New(c Config) *Service {
 	k.api = &Service{audit{k}, control{k}, disks{k}, groups{k}, links{k}, moves{k}, nodes{k},
 		parity{k}, replications{k}, schedules{k}, scrubs{k}, sessions{k, c.Monitor}, shares{k}, snapshots{k},
 		status{k}, targets{k}, tokens{k}, transfers{k}, k.notifier}
-	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.changed, Cut: k.cutDisks,
+	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
 	return k.api
@@ -115,9 +115,9 @@ type core struct {
 	families familyIndex
 }
 
-// changed ends a request that changed the state. On return, all nodes serve the new state to
+// publish ends a request that changed the state. On return, all nodes serve the new state to
 // hosts. A warning names the nodes that have not confirmed that in time.
-func (a *core) changed(ctx context.Context, err error) error {
+func (a *core) publish(ctx context.Context, err error) error {
 	s := a.node.State()
 	a.exports.Apply(s)
 	if err != nil {
@@ -135,7 +135,7 @@ func (a *core) changed(ctx context.Context, err error) error {
 
 // commit is like changed, and also logs a message if the change succeeded.
 func (a *core) commit(ctx context.Context, err error, message string, attrs ...any) error {
-	if err = a.changed(ctx, err); err == nil {
+	if err = a.publish(ctx, err); err == nil {
 		a.log.Info(message, attrs...)
 	}
 	return err
@@ -150,20 +150,20 @@ func nodeList(s *meta.State, ids []placement.NodeID) string {
 	return phrase.And(names)
 }
 
-// cutPatience is how long a cut is tried again that nodes were too slow for, or that another
+// cutTimeout is how long a cut is tried again that nodes were too slow for, or that another
 // one of the same disk was in the way of.
-const cutPatience = 5 * time.Second
+const cutTimeout = 5 * time.Second
 
 // cutDisks makes a cut that lasts when it returns.
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
-	for end := time.Now().Add(cutPatience); ; {
+	for end := time.Now().Add(cutTimeout); ; {
 		state, err := a.node.Snapshot(ctx, disks, labels)
 		passing := errors.Is(err, cluster.ErrBarrier) || errors.Is(err, meta.ErrStale) || errors.Is(err, meta.ErrNotYet)
 		if !passing || time.Now().After(end) {
-			return state, a.changed(ctx, err)
+			return state, a.publish(ctx, err)
 		}
 		select {
-		case <-time.After(cutPatience / 100):
+		case <-time.After(cutTimeout / 100):
 		case <-ctx.Done():
 			return nil, apierr.From(ctx.Err())
 		}

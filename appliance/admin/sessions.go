@@ -33,9 +33,9 @@ func (a sessions) Logins(ctx context.Context, name string) ([]api.Login, error) 
 		return nil, apierr.From(err)
 	}
 	out, s := []api.Login{}, a.node.State()
-	for _, srv := range s.Nodes() {
-		for _, initiator := range in.At[srv.ID] {
-			out = append(out, api.Login{Initiator: initiator, Node: srv.Name})
+	for _, member := range s.Nodes() {
+		for _, initiator := range in.At[member.ID] {
+			out = append(out, api.Login{Initiator: initiator, Node: member.Name})
 		}
 	}
 	if who := nodeList(s, in.Silent); who != "" {
@@ -89,22 +89,22 @@ func (a *core) checkDiskUnused(ctx context.Context, d *meta.Disk, harm string) (
 }
 
 // inUse returns the error for a thing that is in use, or may be.
-func inUse(servers []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
+func inUse(members []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
 	if len(targets) == 0 {
 		return nil
 	}
 	total := 0
 	var at, nodes, silent []string
-	for _, srv := range servers {
+	for _, member := range members {
 		n := 0
 		for _, t := range targets {
-			n += count.At[srv.ID][t]
+			n += count.At[member.ID][t]
 		}
 		if total += n; n > 0 {
-			at, nodes = append(at, fmt.Sprintf("%d at %s", n, srv.Name)), append(nodes, srv.Name)
+			at, nodes = append(at, fmt.Sprintf("%d at %s", n, member.Name)), append(nodes, member.Name)
 		}
-		if slices.Contains(count.Silent, srv.ID) {
-			silent = append(silent, srv.Name)
+		if slices.Contains(count.Silent, member.ID) {
+			silent = append(silent, member.Name)
 		}
 	}
 	if total == 0 && len(silent) == 0 {
@@ -113,7 +113,7 @@ func inUse(servers []*meta.Node, thing, harm string, targets []string, count clu
 	var what, advice []string
 	if total > 0 {
 		used, list := "in use by "+phrase.Count(total, "session"), "`petal session list` shows them"
-		if len(servers) > 1 {
+		if len(members) > 1 {
 			used, list = used+", "+strings.Join(at, ", "), "`petal session list` on "+phrase.And(nodes)+" shows them"
 		}
 		what, advice = append(what, used), append(advice, "log the initiators out first ("+list+")")

@@ -49,13 +49,13 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	}
 	if len(state.Exports(d.ID)) == 0 {
 		warnNotApplied(ctx, state, a.node.State(), at, name)
-		a.warnMistaken(ctx, at, name)
+		a.warnAboutExport(ctx, at, name)
 	}
 	return a.describeShare(ctx, name, hosts)
 }
 
-// hasOthers reports whether a target exports another disk than d.
-func hasOthers(t *meta.Target, d *meta.Disk) bool {
+// hasOtherDisks reports whether a target exports another disk than d.
+func hasOtherDisks(t *meta.Target, d *meta.Disk) bool {
 	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk != d.ID })
 }
 
@@ -70,7 +70,7 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 		return apierr.From(meta.RefuseReplica(d))
 	case len(exports) > 1:
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported at %d LUNs", thing, len(exports)), Advice: "take all but one away with `petal target unmap`; `petal disk show` lists them"}
-	case t == nil || len(t.ACL) == 0 || !hasOthers(t, d):
+	case t == nil || len(t.ACL) == 0 || !hasOtherDisks(t, d):
 		return nil
 	}
 	admitted := s.Initiators(t.ACL...)
@@ -90,7 +90,7 @@ func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, n
 		return err
 	}
 	mask := hosts
-	if !hasOthers(t, d) {
+	if !hasOtherDisks(t, d) {
 		if err := a.node.SetACL(ctx, name, hosts); err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ func (a shares) describeShare(ctx context.Context, name string, hosts []string) 
 		return api.Share{}, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: somebody has unmapped it meanwhile", name), Advice: "try again"}
 	}
 	state := a.node.State()
-	t, err := targetIn(state, d.Exports[0].Target)
+	t, err := findTarget(state, d.Exports[0].Target)
 	if err != nil {
 		return api.Share{}, err
 	}

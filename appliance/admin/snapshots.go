@@ -78,7 +78,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	state := a.node.State()
 	name := n.Name
 	if name == "" {
-		name = snapshotNow(state, "", n.Disks, time.Now())
+		name = timestampName(state, "", n.Disks, time.Now())
 	}
 	var disks []cluster.CutDisk
 	for _, d := range slices.Compact(slices.Sorted(slices.Values(n.Disks))) {
@@ -110,9 +110,9 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 // fewSnapshots is when people are told that a disk will have no more soon.
 const fewSnapshots = meta.MaxEpochs / 16
 
-// snapshotNow is the name of snapshots that are to have none: a prefix, the time, and a number if one of
+// timestampName is the name of snapshots that are to have none: a prefix, the time, and a number if one of
 // the disks has a snapshot of that second.
-func snapshotNow(s *meta.State, prefix string, disks []string, now time.Time) string {
+func timestampName(s *meta.State, prefix string, disks []string, now time.Time) string {
 	second := prefix + now.UTC().Format(time.RFC3339)
 	name := second
 	for i := 2; slices.ContainsFunc(disks, func(disk string) bool {

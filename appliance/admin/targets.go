@@ -28,7 +28,7 @@ func targetName(name string) string { return strings.ToLower(strings.TrimSpace(n
 
 func (a targets) Target(_ context.Context, name string) (api.Target, error) {
 	state := a.node.State()
-	t, err := targetIn(state, name)
+	t, err := findTarget(state, name)
 	if err != nil {
 		return api.Target{}, err
 	}
@@ -88,7 +88,7 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 	}
 	for _, l := range t.LUNs {
 		if err := a.node.UnmapLUN(ctx, name, l.Number, inUse); err != nil {
-			return a.changed(ctx, err)
+			return a.publish(ctx, err)
 		}
 	}
 	return a.commit(ctx, a.node.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
@@ -113,7 +113,7 @@ func (a targets) MapLUN(ctx context.Context, name string, lun *uint16, disk stri
 	before := a.node.State()
 	if _, err = a.node.MapLUN(ctx, name, disk, lun, mask...); err == nil {
 		warnNotApplied(ctx, before, a.node.State(), name, disk)
-		a.warnMistaken(ctx, name, disk)
+		a.warnAboutExport(ctx, name, disk)
 	}
 	return a.afterChange(ctx, name, "mapped "+disk, err)
 }
@@ -137,8 +137,8 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 	return a.afterAccessChange(ctx, name, "access list", a.node.SetACL(ctx, name, list))
 }
 
-// targetIn returns the target with a name as people type it.
-func targetIn(s *meta.State, name string) (*meta.Target, error) {
+// findTarget returns the target with a name as people type it.
+func findTarget(s *meta.State, name string) (*meta.Target, error) {
 	if t := s.Target(targetName(name)); t != nil {
 		return t, nil
 	}
@@ -154,7 +154,7 @@ func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (a
 	if err != nil {
 		return api.Target{}, err
 	}
-	t, err := targetIn(a.node.State(), name)
+	t, err := findTarget(a.node.State(), name)
 	if err != nil {
 		return api.Target{}, err
 	}

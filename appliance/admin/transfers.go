@@ -48,11 +48,11 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 	if err != nil {
 		return api.Disk{}, err
 	}
-	wish, err := a.receiveWish(ctx, ask)
+	request, err := a.requestedExport(ctx, ask)
 	if err != nil {
 		return api.Disk{}, err
 	}
-	g, err := guardIn(a.node, s.Header)
+	g, err := guardOfStream(a.node, s.Header)
 	if err != nil {
 		return api.Disk{}, err
 	}
@@ -63,16 +63,16 @@ func (a transfers) Receive(ctx context.Context, name string, ask api.Receive, fr
 		return api.Disk{}, err
 	}
 	if ask.Export && s.Header.Since == "" {
-		if err := a.exportDisk(ctx, name, wish, cmp.Or(g, a.storedGuard(name))); err != nil {
+		if err := a.exportDisk(ctx, name, request, cmp.Or(g, a.storedGuard(name))); err != nil {
 			return api.Disk{}, err
 		}
 	}
 	return a.api.Disk(ctx, name)
 }
 
-// receiveWish parses and checks the export that a request to receive a disk asks for.
-func (a transfers) receiveWish(ctx context.Context, ask api.Receive) (w exportWish, err error) {
-	w = exportWish{target: ask.Target, open: ask.Open}
+// requestedExport parses and checks the export that a request to receive a disk asks for.
+func (a transfers) requestedExport(ctx context.Context, ask api.Receive) (w exportRequest, err error) {
+	w = exportRequest{target: ask.Target, open: ask.Open}
 	if ask.LUN != "" {
 		n, err := strconv.ParseUint(ask.LUN, 10, 8)
 		if err != nil {
@@ -98,9 +98,9 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 	return g
 }
 
-// guardIn returns the access rules for the disk that a stream makes, or nil if there are none. If the
+// guardOfStream returns the access rules for the disk that a stream makes, or nil if there are none. If the
 // stream is from a snapshot of this cluster, those of its disk apply, including the CHAP accounts.
-func guardIn(node *cluster.Node, h stream.Header) (*cluster.Guard, error) {
+func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) {
 	x, s := h.Access, node.State()
 	if d := s.Disk(h.Disk); d != nil {
 		if snap := s.Snapshot(d.ID, h.Snapshot); snap != nil && meta.UUID(snap.AsDisk().ID) == h.ID && !d.Replica {

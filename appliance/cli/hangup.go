@@ -40,7 +40,7 @@ func (c *call) runNode(conf *config.Config, read func() (*config.Config, error))
 	if c.String("dir") != "" {
 		read = nil
 	}
-	return appliance.Run(ctx, conf, appliance.Reload{Asked: asked, Read: read}, c.err)
+	return appliance.Run(ctx, conf, appliance.Reload{Requests: asked, Read: read}, c.err)
 }
 
 // terminalGone reports whether standard error was a terminal that has hung up.

@@ -131,7 +131,7 @@ func (e *Exporter) Apply(state *meta.State) {
 		return
 	}
 	defer func() { e.node.Served(state.Index()) }()
-	if srv := state.Node(e.node.Self()); srv == nil || srv.Kind == meta.Witness {
+	if member := state.Node(e.node.Self()); member == nil || member.Kind == meta.Witness {
 		return // this node serves no disks
 	}
 	old, again := e.state, e.problems
@@ -141,7 +141,7 @@ func (e *Exporter) Apply(state *meta.State) {
 	e.stepBack()
 	e.setGroups(groups)
 	e.applyChanges(state, old)
-	e.applyAgain(state, again)
+	e.retryProblems(state, again)
 	e.applyDiscovery(state)
 }
 
@@ -194,8 +194,8 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 	}
 }
 
-// applyAgain tries again to serve what could not be served before.
-func (e *Exporter) applyAgain(state *meta.State, list map[string]exportError) {
+// retryProblems tries again to serve what could not be served before.
+func (e *Exporter) retryProblems(state *meta.State, list map[string]exportError) {
 	for _, p := range list {
 		if d := state.DiskByID(p.disk); d != nil {
 			e.applyDisk(d)

@@ -75,8 +75,8 @@ func TestExports(t *testing.T) {
 		if _, err := initiator.Discover(ctx, portal, initiator.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		rotten := &metapb.SetChap{Chap: &metapb.Chap{User: "u", SealedSecret: make([]byte, 48)}}
-		if _, err := e.node.Propose(ctx, &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: rotten}}); err != nil {
+		corrupt := &metapb.SetChap{Chap: &metapb.Chap{User: "u", SealedSecret: make([]byte, 48)}}
+		if _, err := e.node.Propose(ctx, &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: corrupt}}); err != nil {
 			t.Fatal(err)
 		}
 		e.Apply(e.node.State())

@@ -26,8 +26,8 @@ import (
 //
 // A node tells the others its portals as "HOST:PORT,GROUP" in the agreed state.
 
-// maxServer is the greatest number of a server that leaves enough bits for the group.
-const maxServer = 1<<12 - 1
+// maxNodeID is the greatest number of a server that leaves enough bits for the group.
+const maxNodeID = 1<<12 - 1
 
 // takeoverLeases is how many times the length of a lease it takes at most until other nodes serve in
 // place of one that has died, even if that was raft's leader.
@@ -35,7 +35,7 @@ const takeoverLeases = 3
 
 // portTag returns the tag of a portal group of a server.
 func portTag(group uint16, node placement.NodeID) uint16 {
-	return (group-1)<<12 | uint16(node)&maxServer
+	return (group-1)<<12 | uint16(node)&maxNodeID
 }
 
 // portal converts a portal of the configuration for package target.
@@ -49,9 +49,9 @@ func GroupOf(tag uint16) uint16 { return tag>>12 + 1 }
 // portOwner reports whether a target port belongs to this node, and whether its node is down or
 // has left the cluster.
 func portOwner(s *meta.State, self placement.NodeID, port uint16) (here, down bool) {
-	id := placement.NodeID(port & maxServer)
-	srv := s.Node(id)
-	return id == self, srv == nil || !srv.Down.IsZero()
+	id := placement.NodeID(port & maxNodeID)
+	member := s.Node(id)
+	return id == self, member == nil || !member.Down.IsZero()
 }
 
 // Announce returns what the other nodes are told about this node's portals. A portal that listens
@@ -113,20 +113,20 @@ func ParseAnnounced(s string) (address string, group uint16, ok bool) {
 // nodes, and the portals of the others.
 func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased bool) (groups []lun.Group, peers []target.Peer) {
 	site := ""
-	if srv := s.Node(self); srv != nil {
-		site = srv.Site
+	if member := s.Node(self); member != nil {
+		site = member.Site
 	}
-	for _, srv := range s.Nodes() {
-		if srv.Kind != meta.Data || srv.ID > maxServer {
+	for _, member := range s.Nodes() {
+		if member.Kind != meta.Data || member.ID > maxNodeID {
 			continue
 		}
-		g := lun.Group{ID: uint16(srv.ID), Down: !srv.Down.IsZero(), Hosts: s.HostsAt(srv.Site), StepsBack: willStop(srv) || s.Sidelined(srv.ID)}
+		g := lun.Group{ID: uint16(member.ID), Down: !member.Down.IsZero(), Hosts: s.HostsAt(member.Site), StepsBack: willStop(member) || s.Sidelined(member.ID)}
 		add := func(group uint16) {
-			if tag := portTag(group, srv.ID); !slices.Contains(g.Ports, tag) {
+			if tag := portTag(group, member.ID); !slices.Contains(g.Ports, tag) {
 				g.Ports = append(g.Ports, tag)
 			}
 		}
-		if srv.ID == self {
+		if member.ID == self {
 			g.Down = !leased
 			for _, p := range own {
 				add(p.Group)
@@ -135,11 +135,11 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 			groups = append(groups, g)
 			continue
 		}
-		peer := target.Peer{Node: uint32(srv.ID), Down: g.Down, Far: srv.Site != site}
-		for _, a := range srv.Portals {
+		peer := target.Peer{Node: uint32(member.ID), Down: g.Down, Far: member.Site != site}
+		for _, a := range member.Portals {
 			if address, group, ok := ParseAnnounced(a); ok {
 				add(group)
-				peer.Portals = append(peer.Portals, target.Portal{Advertise: address, TPGT: portTag(group, srv.ID)})
+				peer.Portals = append(peer.Portals, target.Portal{Advertise: address, TPGT: portTag(group, member.ID)})
 			}
 		}
 		if len(g.Ports) > 0 {

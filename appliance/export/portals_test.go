@@ -36,7 +36,7 @@ func TestAnnounce(t *testing.T) {
 // TestPortTag: no two portal groups of any two servers share a tag.
 func TestPortTag(t *testing.T) {
 	seen := map[uint16]bool{}
-	for _, server := range []uint32{1, 2, 255, 256, maxServer} {
+	for _, server := range []uint32{1, 2, 255, 256, maxNodeID} {
 		for group := uint16(1); group <= config.MaxPortalGroup; group++ {
 			tag := portTag(group, placement.NodeID(server))
 			if seen[tag] || tag == 0 {
@@ -47,16 +47,16 @@ func TestPortTag(t *testing.T) {
 	}
 }
 
-// TestWhoStepsBack: a node that lives and is in sync nowhere, as a slow one, and one that is drained.
-func TestWhoStepsBack(t *testing.T) {
+// TestStepsBack: a node that lives and is in sync nowhere, as a slow one, and one that is drained.
+func TestStepsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		agree := agreeing(t)
+		agree := stateMachine(t)
 		want := func(s *meta.State, back ...placement.NodeID) {
 			t.Helper()
-			for _, srv := range s.Nodes() {
-				groups, _ := nodePorts(s, srv.ID, []config.Portal{{Group: 1}}, true)
-				if len(groups) != 1 || groups[0].StepsBack != slices.Contains(back, srv.ID) {
-					t.Errorf("%s: %+v; those that step back should be %v", srv.Name, groups, back)
+			for _, member := range s.Nodes() {
+				groups, _ := nodePorts(s, member.ID, []config.Portal{{Group: 1}}, true)
+				if len(groups) != 1 || groups[0].StepsBack != slices.Contains(back, member.ID) {
+					t.Errorf("%s: %+v; those that step back should be %v", member.Name, groups, back)
 				}
 			}
 		}

@@ -44,7 +44,7 @@ func masks(s *meta.State, t *meta.Target) lun.Masks {
 
 // offeredAt reports whether the portal group with a tag offers a target.
 func offeredAt(t *meta.Target, tag uint16) bool {
-	return t.Offered(placement.NodeID(tag&maxServer), GroupOf(tag))
+	return t.Offered(placement.NodeID(tag&maxNodeID), GroupOf(tag))
 }
 
 // offered returns the target port groups of all nodes without the ports that do not offer the
@@ -67,9 +67,9 @@ func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 // PortalsOf returns the addresses, at all nodes, at which a target is offered.
 func PortalsOf(s *meta.State, t *meta.Target) []string {
 	out := []string{}
-	for _, srv := range s.Nodes() {
-		for _, p := range srv.Portals {
-			if address, group, ok := ParseAnnounced(p); ok && srv.Kind == meta.Data && t.Offered(srv.ID, group) {
+	for _, member := range s.Nodes() {
+		for _, p := range member.Portals {
+			if address, group, ok := ParseAnnounced(p); ok && member.Kind == meta.Data && t.Offered(member.ID, group) {
 				out = append(out, address)
 			}
 		}

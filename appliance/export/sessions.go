@@ -61,13 +61,13 @@ func (e *Exporter) watchRest() {
 
 // stepBack tells the target whether this node is going to be off. The caller holds mu.
 func (e *Exporter) stepBack() {
-	if srv := e.state.Node(e.node.Self()); srv != nil {
-		e.server.StepBack(willStop(srv) || e.node.RestsSoon())
+	if member := e.state.Node(e.node.Self()); member != nil {
+		e.server.StepBack(willStop(member) || e.node.RestsSoon())
 	}
 }
 
 // willStop reports whether an administrator has said that a node is going to be off.
-func willStop(srv *meta.Node) bool { return srv.Maintenance || srv.Draining || srv.Leaving }
+func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }
 
 // HostTimeout returns how long initiators must keep a command whose path is lost before they send it
 // over another path (docs/protocol.md, R13). Until then the command may still take effect: a node may

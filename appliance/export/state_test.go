@@ -26,8 +26,8 @@ type nobody struct{}
 
 func (nobody) Send(placement.NodeID, []byte) bool { return false }
 
-// agreeing is a lone node that agrees on whatever it is told.
-func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
+// stateMachine is a lone node that agrees on whatever it is told.
+func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
 		Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
 	if err != nil {

@@ -62,7 +62,7 @@ func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 			return
 		}
 		text := p.String()
-		if w := where(p, names); w != "" {
+		if w := describeLocation(p, names); w != "" {
 			text = w + " (" + text + ")"
 		}
 		r.Problems = append(r.Problems, text)
@@ -148,9 +148,9 @@ func readNotes(dir string) map[placement.Family][]diskNote {
 	return out
 }
 
-// where says which blocks of which disk a problem affects, in the numbering of initiators. It is
+// describeLocation says which blocks of which disk a problem affects, in the numbering of initiators. It is
 // empty if that is unknown. A shard has no LBA here: only the members of its link know what it holds.
-func where(p brick.Problem, names map[placement.Family][]diskNote) string {
+func describeLocation(p brick.Problem, names map[placement.Family][]diskNote) string {
 	family := p.Key.Family.Disks()
 	disks := names[family]
 	switch {

@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// TestWhere: a chunk and a mask of blocks in a disk's own terms.
-func TestWhere(t *testing.T) {
+// TestDescribeLocation: a chunk and a mask of blocks in a disk's own terms.
+func TestDescribeLocation(t *testing.T) {
 	dir := t.TempDir()
 	notes := `[{"disk": "a", "family": 3, "block_size": 512}, {"disk": "b", "family": 4, "block_size": 4096}, {"disk": "c", "family": 5, "block_size": 0},
 		{"disk": "d", "family": 7, "block_size": 512}` + strings.Repeat(`, {"disk": "e", "family": 7, "block_size": 512}`, 5) + "]"
@@ -36,7 +36,7 @@ func TestWhere(t *testing.T) {
 		{3, 1, 0, ""},
 	} {
 		p := brick.Problem{Key: placement.Key{Family: c.family, Chunk: c.chunk}, Blocks: c.blocks}
-		if got := where(p, names); got != c.want {
+		if got := describeLocation(p, names); got != c.want {
 			t.Errorf("chunk %d, blocks %#x of family %d: %q, want %q", c.chunk, c.blocks, c.family, got, c.want)
 		}
 	}

@@ -25,10 +25,10 @@ import (
 // are what the node expects, and whether the user that runs it (the owner of node.dir) may use them.
 // It changes nothing. The error is a config.Errors. doubts are problems that exist only if the
 // node does not run as root, while root asks.
-func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
+func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	owner, known := ownerOf(conf.Node.Dir)
-	given := lackingOf(conf)
-	doubts, errs := checkFiles(conf)
+	given := dirsToChown(conf)
+	warnings, errs := checkFiles(conf)
 	check := func(key, dir string) bool {
 		problem, advice := checkDir(dir)
 		if problem != "" {
@@ -39,7 +39,7 @@ func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
 			if slices.Contains(given, dir) {
 				advice = "`petal cluster init`, `node join` and `serve` do that if root runs them; if the service comes first, " + advice
 			}
-			doubts = append(doubts, conf.Source.Blame(key, dir, problem, advice))
+			warnings = append(warnings, conf.Source.Blame(key, dir, problem, advice))
 		} else if problem != "" {
 			errs = append(errs, conf.Source.Blame(key, dir, problem, advice))
 		}
@@ -60,9 +60,9 @@ func CheckMachine(conf *config.Config) (doubts config.Errors, err error) {
 		errs = append(errs, conf.Source.Blame("admin.socket", conf.Admin.Socket, "there is something of that name which is no socket", "choose another name"))
 	}
 	if len(errs) > 0 {
-		return doubts, errs
+		return warnings, errs
 	}
-	return doubts, nil
+	return warnings, nil
 }
 
 // ownerOf returns the user that a node runs as. known is false if the node has never run.
@@ -75,8 +75,8 @@ func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
 	return owner, known
 }
 
-// existing returns the nearest parent of dir that exists, or dir itself. It may also be a file.
-func existing(dir string) (path string, info fs.FileInfo, err error) {
+// nearestExisting returns the nearest parent of dir that exists, or dir itself. It may also be a file.
+func nearestExisting(dir string) (path string, info fs.FileInfo, err error) {
 	info, err = os.Stat(dir)
 	for errors.Is(err, fs.ErrNotExist) && dir != "/" {
 		dir = filepath.Dir(dir)
@@ -87,7 +87,7 @@ func existing(dir string) (path string, info fs.FileInfo, err error) {
 
 // checkDir says why a path can't be a directory.
 func checkDir(dir string) (problem, advice string) {
-	_, info, err := existing(dir)
+	_, info, err := nearestExisting(dir)
 	switch {
 	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // one that does not exist would be made, in memory
 		return "this is the name of a device, and no directory", "make a file system on the device, mount it, and name the directory where it is mounted"
@@ -101,20 +101,20 @@ func checkDir(dir string) (problem, advice string) {
 
 // checkAccess says why the node can't use or create a directory.
 func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice string) {
-	there, _, err := existing(dir)
-	if err != nil || !known || mayWrite(there, owner) {
+	nearest, _, err := nearestExisting(dir)
+	if err != nil || !known || mayWrite(nearest, owner) {
 		return "", ""
 	}
 	who := fmt.Sprintf("user %d, who runs the node (node.dir is theirs), ", owner.Uid)
-	for above := filepath.Dir(there); above != "/"; above = filepath.Dir(above) {
+	for above := filepath.Dir(nearest); above != "/"; above = filepath.Dir(above) {
 		if !mayAccess(above, owner, unix.X_OK) && mayAccess(filepath.Dir(above), owner, unix.X_OK) {
 			return who + "may not enter " + above, "name a directory elsewhere, or change the permissions of " + above
 		}
 	}
-	if there == dir {
+	if nearest == dir {
 		return who + "may not write there", fmt.Sprintf("as root: `chown %d:%d %s`; under systemd, root's `petal config check` says what else is needed", owner.Uid, owner.Gid, dir)
 	}
-	return who + "can't make it in " + there, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; is a disk to be mounted there?", owner.Uid, owner.Gid, dir)
+	return who + "can't make it in " + nearest, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; is a disk to be mounted there?", owner.Uid, owner.Gid, dir)
 }
 
 // mayWrite reports whether a user may create files in a directory.
@@ -144,9 +144,9 @@ func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
 // freeForBrick returns the free space for a brick that does not exist yet.
 func freeForBrick(dir string) (uint64, bool) {
 	entries, err := contentsOf(dir)
-	there, _, _ := existing(dir)
+	nearest, _, _ := nearestExisting(dir)
 	var s unix.Statfs_t
-	if len(entries) > 0 || err != nil || unix.Statfs(there, &s) != nil {
+	if len(entries) > 0 || err != nil || unix.Statfs(nearest, &s) != nil {
 		return 0, false
 	}
 	return s.Bavail * uint64(s.Bsize), true
@@ -154,7 +154,7 @@ func freeForBrick(dir string) (uint64, bool) {
 
 // checkFiles checks the files that a configuration names in the way in which the node reads them.
 // doubts are files that the caller can read, but perhaps not the owner of node.dir.
-func checkFiles(conf *config.Config) (doubts, errs config.Errors) {
+func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
 		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))
 	}
@@ -167,12 +167,12 @@ func checkFiles(conf *config.Config) (doubts, errs config.Errors) {
 		{"admin.certificate", conf.Admin.Certificate}, {"admin.key", conf.Admin.Key}, {"notify.mail_password_file", conf.Notify.MailPasswordFile},
 	} {
 		if known && f.path != "" && !mayAccess(f.path, owner, unix.R_OK) {
-			doubts = append(doubts, conf.Source.Blame(f.key, f.path,
+			warnings = append(warnings, conf.Source.Blame(f.key, f.path,
 				fmt.Sprintf("user %d, who runs the node, may not read this file, unless another of its groups allows that", owner.Uid),
 				fmt.Sprintf("as root: `chown %d %s`", owner.Uid, f.path)))
 		}
 	}
-	return doubts, errs
+	return warnings, errs
 }
 
 // contentsOf lists a directory without lost+found, which every new file system has. A missing directory is empty.
@@ -198,8 +198,8 @@ func ActAsOwner(conf *config.Config) error {
 	if err != nil || owner == nil || owner.Uid == 0 || !mayWrite(conf.Node.Dir, owner) {
 		return err
 	}
-	for _, dir := range lackingOf(conf) {
-		if err := giveTo(dir, owner); err != nil {
+	for _, dir := range dirsToChown(conf) {
+		if err := createOwned(dir, owner); err != nil {
 			return err
 		}
 	}
@@ -219,7 +219,7 @@ func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 		if u, err := user.Lookup(serviceUser); err == nil {
 			uid, _ := strconv.Atoi(u.Uid) // numbers on this system
 			gid, _ := strconv.Atoi(u.Gid)
-			if err := giveTo(dir, &syscall.Stat_t{Uid: uint32(uid), Gid: uint32(gid)}); err != nil {
+			if err := createOwned(dir, &syscall.Stat_t{Uid: uint32(uid), Gid: uint32(gid)}); err != nil {
 				return nil, err
 			}
 		}
@@ -228,14 +228,14 @@ func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	return owner, nil
 }
 
-// lackingOf lists the directories of a node that root is to give to its user: that of the
+// dirsToChown lists the directories of a node that root is to give to its user: that of the
 // admin socket, which is gone while the service is stopped, and bricks that are missing, or
 // empty as fresh file systems are. Where a disk should be mounted and is not, nothing is given.
-func lackingOf(conf *config.Config) (dirs []string) {
+func dirsToChown(conf *config.Config) (dirs []string) {
 	if _, err := os.Stat(filepath.Dir(conf.Admin.Socket)); err != nil {
 		dirs = append(dirs, filepath.Dir(conf.Admin.Socket))
 	}
-	fstab, mounts := textOf("/etc/fstab"), textOf("/proc/self/mountinfo")
+	fstab, mounts := readText("/etc/fstab"), readText("/proc/self/mountinfo")
 	for _, b := range conf.Bricks {
 		if entries, err := contentsOf(b.Path); err == nil && len(entries) == 0 && unmounted(b.Path, fstab, mounts) == "" {
 			dirs = append(dirs, b.Path)

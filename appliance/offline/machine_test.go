@@ -22,8 +22,8 @@ func TestCheckMachine(t *testing.T) {
 	if err := errors.Join(os.Mkdir(node, 0o700), os.Mkdir(brick, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if doubts, err := CheckMachine(conf); err != nil || len(doubts) > 0 {
-		t.Fatalf("where all is well: %v, %v", err, doubts)
+	if warnings, err := CheckMachine(conf); err != nil || len(warnings) > 0 {
+		t.Fatalf("where all is well: %v, %v", err, warnings)
 	}
 	root := os.Geteuid() == 0
 	if root {
@@ -34,12 +34,12 @@ func TestCheckMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doubts, err := CheckMachine(conf)
-	said := doubts
-	if !root && !errors.As(err, &said) || root && err != nil || len(said) != 1 {
-		t.Fatalf("error %v, doubts %v", err, doubts)
+	warnings, err := CheckMachine(conf)
+	reported := warnings
+	if !root && !errors.As(err, &reported) || root && err != nil || len(reported) != 1 {
+		t.Fatalf("error %v, doubts %v", err, warnings)
 	}
-	if e := said[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "can't make it in "+brick) {
+	if e := reported[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "can't make it in "+brick) {
 		t.Errorf("%+v", e)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // InitCluster makes the node of conf the first node of a cluster. The node must not be running.
 // If it has run alone, it keeps its disks.
 func InitCluster(ctx context.Context, conf *config.Config, name string, logTo io.Writer) error {
-	opt, err := setUp(conf, logTo)
+	opt, err := clusterOptions(conf, logTo)
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func InitCluster(ctx context.Context, conf *config.Config, name string, logTo io
 // JoinCluster makes the node of conf a member of the cluster that created the token. The node
 // must not be running, and must never have been in a cluster.
 func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo io.Writer) error {
-	opt, err := setUp(conf, logTo)
+	opt, err := clusterOptions(conf, logTo)
 	if err != nil {
 		return err
 	}
@@ -44,8 +44,8 @@ func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo i
 // Member reports whether the node with that directory is in a cluster with other nodes.
 func Member(dir string) bool { return cluster.Member(dir) }
 
-// setUp returns the parts of a configuration that init and join need.
-func setUp(conf *config.Config, logTo io.Writer) (cluster.Options, error) {
+// clusterOptions returns the parts of a configuration that init and join need.
+func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return cluster.Options{}, err
 	}

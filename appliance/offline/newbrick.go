@@ -26,11 +26,11 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if why, advice := checkDir(b.Path); why != "" {
 		return refuse(why, advice)
 	}
-	if at := unmounted(b.Path, textOf("/etc/fstab"), textOf("/proc/self/mountinfo")); at != "" && !force {
+	if at := unmounted(b.Path, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" && !force {
 		return refuse(fmt.Sprintf("/etc/fstab has a disk for %s, and none is mounted there", at), fmt.Sprintf("`mount %s` first; --force takes the directory as it is", at))
 	}
 	for _, o := range conf.Bricks {
-		if sameDisk(b.Path, o.Path) && !force {
+		if sameFileSystem(b.Path, o.Path) && !force {
 			return refuse(fmt.Sprintf("it is on the same file system as brick %s, and would add no space", o.Path), "mount another disk there; --force takes it all the same")
 		}
 	}
@@ -45,9 +45,9 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 		return refuse(fmt.Sprintf("only %s are free there", config.FormatSize(free)), "make room, or choose a smaller --journal")
 	}
 	owner, known := ownerOf(conf.Node.Dir)
-	there, _, _ := existing(b.Path)
-	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && !mayWrite(there, owner) {
-		if err := giveTo(b.Path, owner); err != nil {
+	nearest, _, _ := nearestExisting(b.Path)
+	if known && os.Geteuid() == 0 && owner.Uid != 0 && len(names) == 0 && !mayWrite(nearest, owner) {
+		if err := createOwned(b.Path, owner); err != nil {
 			return refuse(err.Error(), "")
 		}
 	}
@@ -57,8 +57,8 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	return nil
 }
 
-// giveTo creates a directory if it is missing, and makes a user its owner.
-func giveTo(dir string, owner *syscall.Stat_t) error {
+// createOwned creates a directory if it is missing, and makes a user its owner.
+func createOwned(dir string, owner *syscall.Stat_t) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func giveTo(dir string, owner *syscall.Stat_t) error {
 	return os.Chown(dir, int(owner.Uid), int(owner.Gid))
 }
 
-func textOf(file string) string {
+func readText(file string) string {
 	text, _ := os.ReadFile(file)
 	return string(text)
 }
@@ -94,11 +94,11 @@ func unmounted(path, fstab, mounts string) string {
 	return ""
 }
 
-// sameDisk reports whether two directories are on the same file system, or would be if they
+// sameFileSystem reports whether two directories are on the same file system, or would be if they
 // existed.
-func sameDisk(a, b string) bool {
-	_, x, errX := existing(a)
-	_, y, errY := existing(b)
+func sameFileSystem(a, b string) bool {
+	_, x, errX := nearestExisting(a)
+	_, y, errY := nearestExisting(b)
 	return errX == nil && errY == nil && x.Sys().(*syscall.Stat_t).Dev == y.Sys().(*syscall.Stat_t).Dev
 }
 

@@ -88,14 +88,14 @@ func Times(c config.Time) times.Times {
 	return t
 }
 
-// usualPatience is HostPatience for the default times.
-const usualPatience = 5 * time.Second
+// defaultHostTimeout is HostPatience for the default times.
+const defaultHostTimeout = 5 * time.Second
 
 // TimeoutNote says which setting initiators need because of a configuration's times. It is empty
 // if they need none.
 func TimeoutNote(c config.Time) string {
 	d := export.HostTimeout(Times(c))
-	if d <= usualPatience {
+	if d <= defaultHostTimeout {
 		return ""
 	}
 	return fmt.Sprintf("with these times initiators must keep commands for %v after a path is lost: open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s unless set) must be no less", d)
@@ -110,10 +110,10 @@ func fields(t *times.Times) [len(config.TimeNames)]*time.Duration {
 // cluster: that the times have the relations that the protocol needs. It also sets conf.Time to
 // the times that apply. file is the name for errors.
 func CheckConfig(conf *config.Config, file string) error {
-	said := config.Source{File: file, Lines: conf.Source.Lines}
+	source := config.Source{File: file, Lines: conf.Source.Lines}
 	t := Times(conf.Time)
 	if err := t.Check(); err != nil {
-		return config.Errors{said.Blame("time", "", err.Error(), "leave out the keys of [time] but for scale, which multiplies all of them and breaks no relation")}
+		return config.Errors{source.Blame("time", "", err.Error(), "leave out the keys of [time] but for scale, which multiplies all of them and breaks no relation")}
 	}
 	whole := Times(config.Time{Intervals: conf.Time.Intervals})
 	for i, field := range fields(&whole) {

@@ -52,7 +52,7 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo
 	if err := ActAsOwner(conf); err != nil {
 		return nil, err
 	}
-	if err := ownedByUs(stateOwner(conf)); err != nil {
+	if err := checkOwner(stateOwner(conf)); err != nil {
 		return nil, err
 	}
 	r, err := cluster.OpenRecovery(ctx, NodeOptions(conf, logging.New(conf.Log, logTo)), keep)
@@ -93,9 +93,9 @@ func stateOwner(conf *config.Config) string {
 	return state
 }
 
-// ownedByUs returns an error if the node's directory belongs to another user. In that case the
+// checkOwner returns an error if the node's directory belongs to another user. In that case the
 // node could not read the files that this process would write.
-func ownedByUs(dir string) error {
+func checkOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return config.WithHint(fmt.Errorf("there is no state of a node here: %w", err), "name the node's configuration (--config) or directory (--dir)")
@@ -187,19 +187,19 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	out = RecoverDisk{Name: d.Disk, Left: word[d.Parts[0].Copy]}
 	share := map[cluster.SurvivingCopy]int{}
 	since := map[cluster.SurvivingCopy]time.Time{}
-	var servers []string
+	var members []string
 	links := map[string][]string{} // links to be forced, by server
 	for _, p := range d.Parts {
 		share[p.Copy] += p.Buckets
 		since[p.Copy] = health.Earlier(since[p.Copy], p.Since)
 		if p.Copy == cluster.StaleCopy || p.Copy == cluster.PartialCopy {
 			if links[p.Server] == nil {
-				servers = append(servers, p.Server)
+				members = append(members, p.Server)
 			}
 			links[p.Server] = append(links[p.Server], p.Link.String())
 		}
 	}
-	for _, server := range servers {
+	for _, server := range members {
 		next = append(next, fmt.Sprintf("petal link force %s --node %s --accept-loss", strings.Join(links[server], " "), server))
 	}
 	var text []string

@@ -33,12 +33,12 @@ type Monitor struct {
 	growth growthLog
 }
 
-// reportsAtOnce bounds the questions of other nodes that this one works on. Others are asked again.
-const reportsAtOnce = 32
+// maxConcurrentReports bounds the questions of other nodes that this one works on. Others are asked again.
+const maxConcurrentReports = 32
 
 // ServeReports makes this node answer other nodes that ask for its activity or its sessions.
 func (m *Monitor) ServeReports() {
-	slots := make(chan struct{}, reportsAtOnce)
+	slots := make(chan struct{}, maxConcurrentReports)
 	reports := map[byte]func() []byte{
 		askActivity: func() []byte { return m.ownActivity().encode() },
 		askSessions: func() []byte { return m.ownSessions().encode() },
@@ -57,7 +57,7 @@ func (m *Monitor) ServeReports() {
 }
 
 func (m *Monitor) ownActivity() activityReport {
-	r := activityReport{period: m.Metrics.load.present(), sessions: len(m.Server.Sessions()), bricks: m.growth.describe(m.Node.Status().Bricks, time.Now())}
+	r := activityReport{period: m.Metrics.load.current(), sessions: len(m.Server.Sessions()), bricks: m.growth.describe(m.Node.Status().Bricks, time.Now())}
 	r.listen = reachableAt(m.Config().Admin.Listen, m.Node.State().Node(m.Node.Self()))
 	return r
 }
@@ -70,16 +70,16 @@ func (m *Monitor) ownSessions() sessionsReport {
 // reachableAt turns an address to listen on into one to connect to. A host that stands for all of
 // the machine's is replaced by the one at which other nodes or initiators find the node, or else by
 // the machine's name. srv may be nil.
-func reachableAt(listen string, srv *meta.Node) string {
+func reachableAt(listen string, member *meta.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || specific(host) {
 		return listen
 	}
 	var known []string
-	if srv != nil {
-		known = slices.Clone(srv.Addresses)
-		for _, p := range srv.Portals {
+	if member != nil {
+		known = slices.Clone(member.Addresses)
+		for _, p := range member.Portals {
 			if address, _, ok := export.ParseAnnounced(p); ok {
 				known = append(known, address)
 			}
@@ -102,14 +102,14 @@ func askAll[R any](ctx context.Context, m *Monitor, question byte, own func() R,
 	state := m.Node.State()
 	reports = map[string]R{m.NodeName(state): own()}
 	bodies := <-others
-	for _, srv := range state.Nodes() {
-		if srv.ID == m.Node.Self() {
+	for _, member := range state.Nodes() {
+		if member.ID == m.Node.Self() {
 			continue
 		}
-		if r, ok := parse(bodies[srv.ID]); ok {
-			reports[srv.Name] = r
+		if r, ok := parse(bodies[member.ID]); ok {
+			reports[member.Name] = r
 		} else {
-			silent = append(silent, srv.Name)
+			silent = append(silent, member.Name)
 		}
 	}
 	slices.Sort(silent)

@@ -82,7 +82,7 @@ func TestLoadMeter(t *testing.T) {
 			}
 		}()
 		ask := func() api.Activity {
-			return mergeActivity(map[string]activityReport{"n": {period: m.present()}}, time.Now())
+			return mergeActivity(map[string]activityReport{"n": {period: m.current()}}, time.Now())
 		}
 		for _, pause := range []time.Duration{time.Minute, 0, time.Second, time.Millisecond, 300 * time.Millisecond, 2 * time.Second, 10 * time.Second} {
 			time.Sleep(pause)
@@ -185,9 +185,9 @@ func FuzzReports(f *testing.F) {
 }
 
 func TestReachableAt(t *testing.T) {
-	srv := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
+	member := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
 	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9", ":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
-		if got := reachableAt(listen, srv); got != want {
+		if got := reachableAt(listen, member); got != want {
 			t.Errorf("%q: %q, want %q", listen, got, want)
 		}
 	}
@@ -217,7 +217,7 @@ func TestGrowth(t *testing.T) {
 		var now time.Time
 		for s := 0.0; s <= c.seconds; s += growthEvery.Seconds() {
 			now, bricks = time.Unix(1e9+int64(s), 0), []cluster.BrickStatus{{Number: 1, Used: uint64(c.used(s)), Available: total - uint64(c.used(s))}}
-			g.note(bricks, now)
+			g.sample(bricks, now)
 		}
 		text, _ := json.Marshal(g.histories())
 		restarted.read(bytes.NewReader(text), now.Add(time.Second))
@@ -241,7 +241,7 @@ func FuzzGrowthFile(f *testing.F) {
 		var g growthLog
 		now, bricks := time.Unix(100, 0), []cluster.BrickStatus{{Number: 1}}
 		g.read(strings.NewReader(text), now)
-		g.note(bricks, now)
+		g.sample(bricks, now)
 		if _, err := json.Marshal(g.describe(bricks, now)); err != nil {
 			t.Error(err)
 		}

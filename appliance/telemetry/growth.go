@@ -21,12 +21,12 @@ import (
 const growthFile = "growth.json"
 
 const (
-	growthEvery   = 30 * time.Second   // between samples of the last hour; of older ones, one an hour is kept
-	growthKept    = 7 * 24 * time.Hour // the age of the oldest
-	growthStored  = 10 * time.Minute   // between writes of growthFile
-	growthLeast   = 6                  // samples that a forecast needs
-	maxGrowthFile = 4 << 20            // bytes
-	farFuture     = 10 * 365 * 24 * time.Hour
+	growthEvery      = 30 * time.Second   // between samples of the last hour; of older ones, one an hour is kept
+	growthKept       = 7 * 24 * time.Hour // the age of the oldest
+	growthStored     = 10 * time.Minute   // between writes of growthFile
+	growthMinSamples = 6                  // samples that a forecast needs
+	maxGrowthFile    = 4 << 20            // bytes
+	farFuture        = 10 * 365 * 24 * time.Hour
 )
 
 // useSample says how many bytes of a brick were used at a time.
@@ -58,7 +58,7 @@ func (h useHistory) with(s useSample) (out useHistory) {
 // if there are too few samples. One import or deletion is no trend, so the step that is furthest
 // from the mean is left out. A step is two intervals long, since a sample may fall in its middle.
 func (h useHistory) growth() (rate, watched float64) {
-	if len(h) < growthLeast {
+	if len(h) < growthMinSamples {
 		return 0, 0
 	}
 	between := func(i, j int) (bytes, seconds float64) {
@@ -110,9 +110,9 @@ func (g *growthLog) histories() map[uint32]useHistory {
 	return g.bricks
 }
 
-// note adds a sample for each brick that serves, and forgets those that do not. While one is being
+// sample adds a sample for each brick that serves, and forgets those that do not. While one is being
 // opened it does nothing, because its number is not known yet.
-func (g *growthLog) note(bricks []cluster.BrickStatus, now time.Time) {
+func (g *growthLog) sample(bricks []cluster.BrickStatus, now time.Time) {
 	if len(bricks) == 0 || slices.ContainsFunc(bricks, func(b cluster.BrickStatus) bool { return b.Failed == cluster.ErrOpening }) {
 		return
 	}
@@ -174,7 +174,7 @@ func (m *Monitor) WatchGrowth(ctx context.Context) {
 	for {
 		select {
 		case <-sample.C:
-			m.growth.note(m.Node.Status().Bricks, time.Now())
+			m.growth.sample(m.Node.Status().Bricks, time.Now())
 		case <-save.C:
 			store()
 		case <-ctx.Done():

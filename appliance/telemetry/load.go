@@ -106,9 +106,9 @@ type loadMeter struct {
 	periods []*period // without gaps back from sampled, the latest first
 }
 
-// present returns the commands of about the last second. If nobody has asked lately, it watches
+// current returns the commands of about the last second. If nobody has asked lately, it watches
 // for shortestPeriod. The result must not be changed.
-func (m *loadMeter) present() *period {
+func (m *loadMeter) current() *period {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.sampled) > longestPeriod {

@@ -47,14 +47,14 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 		c.volume, err = node.SnapshotVolume(c.snapshot)
 	}
 	if err == nil {
-		_, err = c.after()
+		_, err = c.sinceEpoch()
 	}
 	return c, apierr.From(err)
 }
 
-// after returns the epoch node behind which changes count, or 0. A snapshot may get another node
+// sinceEpoch returns the epoch node behind which changes count, or 0. A snapshot may get another node
 // when others are deleted.
-func (c *contents) after() (placement.Epoch, error) {
+func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	if c.since == nil {
 		return 0, nil
 	}
@@ -88,7 +88,7 @@ func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range
 		for at := placement.Chunk(from / placement.ChunkSize); uint64(at)*placement.ChunkSize < size; {
 			var blocks iter.Seq[api.Range]
 			var next placement.Chunk
-			err := patiently(ctx, listTimeout, func() (err error) {
+			err := retry(ctx, listTimeout, func() (err error) {
 				blocks, next, err = c.changedBlocks(ctx, at, size)
 				return err
 			})
@@ -115,16 +115,16 @@ func (c *contents) confirmSince(ctx context.Context) error {
 	if c.since == nil {
 		return nil
 	}
-	if err := patiently(ctx, listTimeout, func() error { return c.node.Sync(ctx) }); err != nil {
+	if err := retry(ctx, listTimeout, func() error { return c.node.Sync(ctx) }); err != nil {
 		return err
 	}
-	_, err := c.after()
+	_, err := c.sinceEpoch()
 	return err
 }
 
 // changedBlocks asks once for the changed blocks from a chunk on, and returns the chunk at which to continue.
 func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size uint64) (iter.Seq[api.Range], placement.Chunk, error) {
-	after, err := c.after()
+	after, err := c.sinceEpoch()
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, 0, err
 	}
@@ -168,7 +168,7 @@ func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Conten
 		return err
 	}
 	zeros := func(r api.Range) (list []api.Range, err error) {
-		err = patiently(ctx, listTimeout, func() (err error) {
+		err = retry(ctx, listTimeout, func() (err error) {
 			list, err = c.zeros(r)
 			return err
 		})
@@ -178,7 +178,7 @@ func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Conten
 		err = inOrder(ctx, queriesAhead, c.changed(ctx, 0), zeros, func(list []api.Range) error {
 			for _, r := range list {
 				if !yield(r) {
-					return errEnough
+					return errStopped
 				}
 			}
 			return nil

@@ -9,9 +9,9 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// TestEarlierSnapshotGoesDuringListing checks that a listing of changes does not end as if it were complete when the
+// TestBaseSnapshotDeletedDuringListing checks that a listing of changes does not end as if it were complete when the
 // earlier snapshot is deleted, or replaced by one of the same name, after the last question to the nodes has begun.
-func TestEarlierSnapshotGoesDuringListing(t *testing.T) {
+func TestBaseSnapshotDeletedDuringListing(t *testing.T) {
 	node, ctx := loneNode(t), t.Context()
 	must := func(_ any, err error) {
 		t.Helper()

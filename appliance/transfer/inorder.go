@@ -6,8 +6,8 @@ import (
 	"iter"
 )
 
-// errEnough ends inOrder before its end.
-var errEnough = errors.New("enough")
+// errStopped ends inOrder before its end.
+var errStopped = errors.New("enough")
 
 // inOrder has do work on elements, up to ahead of them at a time, and gives the results to then in
 // the order of the elements. It returns the first error, after all that it has begun has ended.

@@ -15,13 +15,13 @@ import (
 // earlier snapshot does not count.
 func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	var cut []*meta.Snapshot
-	for _, first := range pastOf(s, disks[0]) {
+	for _, first := range history(s, disks[0]) {
 		if first.Internal() {
 			continue
 		}
 		cut = append(cut[:0], first)
 		for _, id := range disks[1:] {
-			past := pastOf(s, id)
+			past := history(s, id)
 			if at := slices.IndexFunc(past, func(x *meta.Snapshot) bool { return x.Cut == first.Cut }); at >= 0 {
 				cut = append(cut, past[at])
 			}
@@ -33,16 +33,16 @@ func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	return nil
 }
 
-// pastOf returns the snapshots from which a disk has become what it is, the latest first.
-func pastOf(s *meta.State, disk meta.ID) []*meta.Snapshot {
+// history returns the snapshots from which a disk has become what it is, the latest first.
+func history(s *meta.State, disk meta.ID) []*meta.Snapshot {
 	if d := s.DiskByID(disk); d != nil {
-		return before(s, disk, d.Family, d.Epoch)
+		return snapshotsUpTo(s, disk, d.Family, d.Epoch)
 	}
 	return nil // it was deleted meanwhile
 }
 
-// before returns the snapshots of a disk from which an epoch node was made, the latest first.
-func before(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*meta.Snapshot {
+// snapshotsUpTo returns the snapshots of a disk from which an epoch node was made, the latest first.
+func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*meta.Snapshot {
 	line := s.Family(family).Lineage(epoch)
 	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Epoch) })
 	slices.Reverse(all)
@@ -51,7 +51,7 @@ func before(s *meta.State, disk meta.ID, family placement.Family, epoch placemen
 
 // AwaitsExport reports whether a disk is in no target, and follows a snapshot from another cluster.
 func AwaitsExport(s *meta.State, d *meta.Disk) bool {
-	past := pastOf(s, d.ID)
+	past := history(s, d.ID)
 	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && ContentsID(past[0]) != meta.UUID(past[0].AsDisk().ID)
 }
 

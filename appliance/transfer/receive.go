@@ -52,10 +52,10 @@ type receiving struct {
 	guard *cluster.Guard // the access rules of the source; nil: it has none
 }
 
-// wholeName is the part's snapshot if the stream does not name one.
-const wholeName = "whole"
+// completeName is the part's snapshot if the stream does not name one.
+const completeName = "whole"
 
-var goodID = regexp.MustCompile(`^[0-9A-Za-z-]{1,64}$`)
+var validID = regexp.MustCompile(`^[0-9A-Za-z-]{1,64}$`)
 
 // OpenStream reads and checks the header of a stream.
 func OpenStream(from io.Reader) (*stream.Reader, error) {
@@ -73,13 +73,13 @@ func (r *Receiver) Receive(ctx context.Context, name string, ask api.Receive, gu
 	if err := in.checkReplica(); err != nil {
 		return err
 	}
-	if in.taken() && r.Node.State().Disk(in.part) == nil {
-		return in.goBack(ctx)
+	if in.alreadyReceived() && r.Node.State().Disk(in.part) == nil {
+		return in.rollBackReplica(ctx)
 	}
 	if err := in.checkDisk(ctx); err != nil {
 		return err
 	}
-	if err := in.takePart(ctx, s); err != nil {
+	if err := in.writePart(ctx, s); err != nil {
 		return err
 	}
 	if err := in.finish(ctx); err != nil {
@@ -131,14 +131,14 @@ func checkHeader(h stream.Header) error {
 			return apierr.From(err)
 		}
 	}
-	if !goodID.MatchString(h.ID) || h.Since != "" && (h.Snapshot == "" || h.Unsized || !goodID.MatchString(h.SinceID)) {
+	if !validID.MatchString(h.ID) || h.Since != "" && (h.Snapshot == "" || h.Unsized || !validID.MatchString(h.SinceID)) {
 		return &api.Error{Kind: api.Invalid, Message: "the stream does not say which contents it has", Advice: "make it with `petal snapshot send`"}
 	}
 	return nil
 }
 
-// taken reports whether the disk has these contents as a snapshot.
-func (in *receiving) taken() bool {
+// alreadyReceived reports whether the disk has these contents as a snapshot.
+func (in *receiving) alreadyReceived() bool {
 	state := in.Node.State()
 	d := state.Disk(in.name)
 	if d == nil || in.h.Snapshot == "" {
@@ -164,7 +164,7 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)
 	switch {
-	case in.taken() || in.h.Since == "" && (d == nil || in.made(state, d) && !in.isImport()):
+	case in.alreadyReceived() || in.h.Since == "" && (d == nil || in.createdFromPart(state, d) && !in.isImport()):
 		return nil
 	case in.isImport():
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or delete that disk first"}
@@ -195,8 +195,8 @@ func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
 	return nil
 }
 
-// made reports whether a disk was made of the part.
-func (in *receiving) made(state *meta.State, d *meta.Disk) bool {
+// createdFromPart reports whether a disk was made of the part.
+func (in *receiving) createdFromPart(state *meta.State, d *meta.Disk) bool {
 	part := state.Disk(in.part)
 	return part != nil && part.Family == d.Family
 }
@@ -228,7 +228,7 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
 
 // finish has the disk that is asked for become what the part is.
 func (in *receiving) finish(ctx context.Context) error {
-	snapshot := cmp.Or(in.h.Snapshot, wholeName)
+	snapshot := cmp.Or(in.h.Snapshot, completeName)
 	part := in.Node.State().Disk(in.part)
 	if part == nil {
 		return in.partGone()
@@ -244,7 +244,7 @@ func (in *receiving) finish(ctx context.Context) error {
 	if d == nil {
 		return apierr.NoDisk(in.name)
 	}
-	if in.base == nil && d.Family != part.Family && !in.taken() {
+	if in.base == nil && d.Family != part.Family && !in.alreadyReceived() {
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by something else while the data was arriving", in.name),
 			Advice: fmt.Sprintf("rename that disk and run the command again, or give up with `petal disk delete %s --snapshots`", in.part)}
 	}
@@ -273,14 +273,14 @@ func (in *receiving) finish(ctx context.Context) error {
 	return in.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
 }
 
-// goBack has a replica that has the contents as a snapshot, but holds something else, go back to that.
-func (in *receiving) goBack(ctx context.Context) error {
+// rollBackReplica has a replica that has the contents as a snapshot, but holds something else, go back to that.
+func (in *receiving) rollBackReplica(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)
 	if d == nil || !d.Replica {
 		return nil
 	}
-	if past := pastOf(state, d.ID); len(past) > 0 && ContentsID(past[0]) == in.h.ID {
+	if past := history(state, d.ID); len(past) > 0 && ContentsID(past[0]) == in.h.ID {
 		return nil
 	}
 	_, err := in.Cut(ctx, []cluster.CutDisk{{Disk: in.name, BackTo: in.h.Snapshot, Replica: cluster.NextOfReplica}}, nil)

@@ -26,15 +26,15 @@ import (
 // part has data in more chunks than that, all but the last chunksAhead of them are there.
 const chunksAhead = 512
 
-// takePart writes the stream to its part and takes the part's snapshot, unless there is one.
-func (in *receiving) takePart(ctx context.Context, s *stream.Reader) error {
+// writePart writes the stream to its part and takes the part's snapshot, unless there is one.
+func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if in.ask.Replica {
 		if err := in.DropParts(ctx, in.name, in.part); err != nil {
 			return err
 		}
 	}
 	part := in.Node.State().Disk(in.part)
-	if part != nil && !in.isImport() && (in.Node.State().Snapshot(part.ID, cmp.Or(in.h.Snapshot, wholeName)) != nil || in.taken()) {
+	if part != nil && !in.isImport() && (in.Node.State().Snapshot(part.ID, cmp.Or(in.h.Snapshot, completeName)) != nil || in.alreadyReceived()) {
 		return nil
 	}
 	part, resumed, err := in.openPart(ctx)
@@ -63,7 +63,7 @@ func (in *receiving) takePart(ctx context.Context, s *stream.Reader) error {
 	if err := in.resizePart(ctx, s.Size()); err != nil {
 		return err
 	}
-	whole := cluster.CutDisk{Disk: in.part, Snapshot: cmp.Or(in.h.Snapshot, wholeName)}
+	whole := cluster.CutDisk{Disk: in.part, Snapshot: cmp.Or(in.h.Snapshot, completeName)}
 	if id, err := hex.DecodeString(strings.ReplaceAll(in.h.Cut, "-", "")); err == nil && len(id) == len(whole.OfCut) {
 		whole.OfCut, whole.Created = meta.ID(id), in.h.Created
 	}
@@ -203,7 +203,7 @@ func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 		before, done := w.last, make(chan struct{})
 		w.last = done
 		w.all.Go(func() {
-			if err := patiently(ctx, streamPatience, func() error { return w.do(part) }); err != nil {
+			if err := retry(ctx, streamTimeout, func() error { return w.do(part) }); err != nil {
 				w.fail(err) // and nothing begins any more
 				return
 			}

@@ -43,21 +43,21 @@ type replicateJob struct {
 // How often the replicator looks, how long it pauses after a failure at first and at most, and how
 // long the other cluster may take nothing.
 const (
-	replicateLook    = time.Second
-	replicatePause   = 5 * time.Second
-	replicateLongest = 10 * time.Minute
-	replicateSilence = 5 * time.Minute
+	replicatePoll     = time.Second
+	replicatePause    = 5 * time.Second
+	replicateMaxPause = 10 * time.Minute
+	replicateTimeout  = 5 * time.Minute
 )
 
 // Replicate runs until ctx ends.
 func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
 	r := &replicator{node: node, log: log, jobs: map[meta.ID]*replicateJob{}}
-	look := time.NewTicker(replicateLook)
-	defer look.Stop()
+	ticker := time.NewTicker(replicatePoll)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-look.C:
-			r.look(ctx)
+		case <-ticker.C:
+			r.poll(ctx)
 		case <-ctx.Done():
 			for _, j := range r.jobs {
 				<-j.ended
@@ -67,8 +67,8 @@ func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
 	}
 }
 
-// look begins what is due, and ends what nobody wants any more.
-func (r *replicator) look(ctx context.Context) {
+// poll begins what is due, and ends what nobody wants any more.
+func (r *replicator) poll(ctx context.Context) {
 	state, mine := r.node.State(), r.node.Replicates()
 	for id, j := range r.jobs {
 		if x := state.Replication(id); !mine || x == nil || !j.isFor(x) {
@@ -90,11 +90,11 @@ func (r *replicator) look(ctx context.Context) {
 			continue
 		}
 		last := r.jobs[x.Disks[0]]
-		if last != nil && !last.isOver(cut[0].Cut) {
+		if last != nil && !last.isDue(cut[0].Cut) {
 			continue
 		}
 		j := &replicateJob{Replication: x, ended: make(chan struct{}), latest: cut[0].Cut}
-		if before := cutsOf(state, x.Disks, x.Sending); before != nil && (last == nil || last.mayGoOn()) {
+		if before := cutsOf(state, x.Disks, x.Sending); before != nil && (last == nil || last.canResume()) {
 			cut = before
 		}
 		r.jobs[x.Disks[0]] = j
@@ -113,9 +113,9 @@ func (j *replicateJob) isFor(x *meta.Replication) bool {
 	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) && slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
 }
 
-// isOver reports whether the job has ended and another attempt is due, as it is at once when
+// isDue reports whether the job has ended and another attempt is due, as it is at once when
 // there is a later cut.
-func (j *replicateJob) isOver(latest meta.ID) bool {
+func (j *replicateJob) isDue(latest meta.ID) bool {
 	select {
 	case <-j.ended:
 		return j.err == nil || latest != j.latest || !time.Now().Before(j.next)
@@ -124,9 +124,9 @@ func (j *replicateJob) isOver(latest meta.ID) bool {
 	}
 }
 
-// mayGoOn reports whether the next attempt is to send the same cut: the way there was broken, and
+// canResume reports whether the next attempt is to send the same cut: the way there was broken, and
 // nobody has refused it.
-func (j *replicateJob) mayGoOn() bool {
+func (j *replicateJob) canResume() bool {
 	kind := errorKind(j.err)
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
 }
@@ -163,7 +163,7 @@ func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Lo
 		if now.Since.IsZero() {
 			now.Since = time.Now()
 		}
-		pause := min(replicatePause<<min(now.Failures-1, 16), replicateLongest)
+		pause := min(replicatePause<<min(now.Failures-1, 16), replicateMaxPause)
 		j.next = time.Now().Add(pause)
 		log.Warn("not replicated; trying again", "disks", j.Names, "snapshot", cut[0].Name, "to", j.To, "pause", pause, "error", j.err)
 	}
@@ -175,37 +175,37 @@ func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Lo
 // send has the other cluster receive all snapshots of a cut, and then delete those that it need
 // not keep.
 func (j *replicateJob) send(ctx context.Context, node *cluster.Node, cut []*meta.Snapshot) error {
-	there, err := otherCluster(ctx, node, j.Replication)
+	remote, err := connect(ctx, node, j.Replication)
 	if err != nil {
 		return err
 	}
 	for i, x := range cut {
-		if err := sendSnapshot(ctx, node, there, x, j.Names[i], j.Scheme); err != nil {
+		if err := sendSnapshot(ctx, node, remote, x, j.Names[i], j.Scheme); err != nil {
 			return err
 		}
 	}
 	for i, name := range j.Names {
-		if err := thinOut(ctx, there, name, j.Keep, ContentsID(cut[i])); err != nil {
+		if err := pruneReplica(ctx, remote, name, j.Keep, ContentsID(cut[i])); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// otherCluster returns a client of the first node there that answers.
-func otherCluster(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, error) {
+// connect returns a client of the first node there that answers.
+func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, error) {
 	token, err := node.ReplicationToken(x)
 	if err != nil {
 		return nil, apierr.From(err)
 	}
 	var first error
 	for _, to := range x.To {
-		there, err := api.NewRemoteClient(to, token)
+		remote, err := api.NewRemoteClient(to, token)
 		if err != nil {
 			return nil, err
 		}
-		if _, err = there.Status(ctx); err == nil {
-			return there, nil
+		if _, err = remote.Status(ctx); err == nil {
+			return remote, nil
 		}
 		first = cmp.Or(first, err)
 	}
@@ -214,20 +214,20 @@ func otherCluster(ctx context.Context, node *cluster.Node, x *meta.Replication) 
 
 // sendSnapshot brings a replica up to a snapshot: with what has changed since the latest one that
 // it has of those before, or with all if there is no replica.
-func sendSnapshot(ctx context.Context, node *cluster.Node, there *api.Client, x *meta.Snapshot, name, scheme string) error {
+func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name, scheme string) error {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
 	if d == nil {
 		return apierr.NoDisk(name)
 	}
 	of, since := api.Contents{Snapshot: x.Name}, ""
-	found, err := replicaThere(ctx, there, name)
+	found, err := hasReplica(ctx, remote, name)
 	if err != nil {
 		return err
 	}
 	var has []api.Snapshot
 	if found {
-		if has, err = there.Snapshots(ctx, name); err != nil {
+		if has, err = remote.Snapshots(ctx, name); err != nil {
 			return err
 		}
 		base := baseOf(state, x, has)
@@ -239,16 +239,16 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, there *api.Client, x 
 			of.Since, since = base.Name, ContentsID(base)
 		}
 	}
-	from, err := there.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since})
+	from, err := remote.Reached(ctx, name, api.Reached{ID: ContentsID(x), Since: since})
 	if err != nil {
 		return err
 	}
-	return explainUsedName(pipe(ctx, node, there, d.Name, name, scheme, of, from.Offset), has, x)
+	return explainUsedName(pipe(ctx, node, remote, d.Name, name, scheme, of, from.Offset), has, x)
 }
 
-// replicaThere reports whether the other cluster has a replica. It refuses a disk that is none.
-func replicaThere(ctx context.Context, there *api.Client, name string) (bool, error) {
-	d, err := there.Disk(ctx, name)
+// hasReplica reports whether the other cluster has a replica. It refuses a disk that is none.
+func hasReplica(ctx context.Context, remote *api.Client, name string) (bool, error) {
+	d, err := remote.Disk(ctx, name)
 	switch {
 	case errorKind(err) == api.NotFound:
 		return false, nil
@@ -274,7 +274,7 @@ func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 
 // baseOf returns the latest snapshot from which another one was made and that is in a list, or nil.
 func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot {
-	for _, base := range before(s, x.Disk, x.Family, x.Epoch) {
+	for _, base := range snapshotsUpTo(s, x.Disk, x.Family, x.Epoch) {
 		if base != x && hasContents(list, base) {
 			return base
 		}
@@ -282,11 +282,11 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 	return nil
 }
 
-// errTaken ends a stream of which the other side has all that it needs.
-var errTaken error = &api.Error{Kind: api.Exists, Message: "the other cluster has it"}
+// errRemoteComplete ends a stream of which the other side has all that it needs.
+var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster has it"}
 
 // pipe sends a stream, from an offset on.
-func pipe(ctx context.Context, node *cluster.Node, there *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
+func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
@@ -296,12 +296,12 @@ func pipe(ctx context.Context, node *cluster.Node, there *api.Client, disk, name
 		failed = Send(ctx, node, disk, of, from, true, w)
 		w.CloseWithError(failed)
 	})
-	silent := time.AfterFunc(replicateSilence, func() {
-		cancel(&api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("the other cluster has taken nothing for %v", replicateSilence), Advice: "look at its nodes and at the network"})
+	silent := time.AfterFunc(replicateTimeout, func() {
+		cancel(&api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("the other cluster has taken nothing for %v", replicateTimeout), Advice: "look at its nodes and at the network"})
 	})
 	defer silent.Stop()
-	_, err := there.Receive(ctx, name, api.Receive{Replica: true, Scheme: scheme}, &movingReader{r, silent})
-	ended := cmp.Or(err, errTaken)
+	_, err := remote.Receive(ctx, name, api.Receive{Replica: true, Scheme: scheme}, &watchdogReader{r, silent})
+	ended := cmp.Or(err, errRemoteComplete)
 	r.CloseWithError(ended)
 	all.Wait()
 	if failed != nil && failed != ended {
@@ -310,29 +310,29 @@ func pipe(ctx context.Context, node *cluster.Node, there *api.Client, disk, name
 	return err
 }
 
-// movingReader puts off a timer with each read.
-type movingReader struct {
-	r      io.Reader
-	silent *time.Timer
+// watchdogReader puts off a timer with each read.
+type watchdogReader struct {
+	r     io.Reader
+	timer *time.Timer
 }
 
-func (m *movingReader) Read(b []byte) (int, error) {
-	m.silent.Reset(replicateSilence)
+func (m *watchdogReader) Read(b []byte) (int, error) {
+	m.timer.Reset(replicateTimeout)
 	return m.r.Read(b)
 }
 
-// thinOut deletes the oldest snapshots that a replica has received, until keep are left. The snapshot
+// pruneReplica deletes the oldest snapshots that a replica has received, until keep are left. The snapshot
 // with the current contents always stays, because after a rollback it is not the newest.
-func thinOut(ctx context.Context, there *api.Client, name string, keep int, current string) error {
-	ctx, cancel := context.WithTimeout(ctx, replicateSilence) // a client waits without end for a change
+func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
+	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // a client waits without end for a change
 	defer cancel()
-	all, err := there.Snapshots(ctx, name)
+	all, err := remote.Snapshots(ctx, name)
 	if err != nil {
 		return err
 	}
 	sent := slices.DeleteFunc(all, func(x api.Snapshot) bool { return x.Labels["received"] == "" || x.Contents == current })
 	for _, x := range sent[:max(0, len(sent)-(keep-1))] {
-		if err := there.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
+		if err := remote.DeleteSnapshot(ctx, name, x.Name); err != nil && errorKind(err) != api.InUse && errorKind(err) != api.NotFound {
 			return err
 		}
 	}
@@ -341,16 +341,16 @@ func thinOut(ctx context.Context, there *api.Client, name string, keep int, curr
 
 // CheckReplication finds out whether the other cluster would take anything.
 func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
-	there, err := otherCluster(ctx, node, x)
+	remote, err := connect(ctx, node, x)
 	if err != nil {
 		return err
 	}
-	if status, err := there.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
+	if status, err := remote.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
 		api.Warn(ctx, "the other cluster has nodes of an older release, so its replicas do not get the access rules of these disks: "+
 			"upgrade it, or give --to and set CHAP when you take over there")
 	}
 	for _, name := range x.Names {
-		if _, err := replicaThere(ctx, there, name); err != nil {
+		if _, err := hasReplica(ctx, remote, name); err != nil {
 			return err
 		}
 	}

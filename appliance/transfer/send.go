@@ -116,7 +116,7 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 // without a snapshot before it has no zeros.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
 	var data []byte
-	err := patiently(ctx, streamPatience, func() (err error) {
+	err := retry(ctx, streamTimeout, func() (err error) {
 		data, err = c.read(batch)
 		return err
 	})
@@ -169,13 +169,13 @@ func (c *contents) read(batch []api.Range) ([]byte, error) {
 }
 
 const (
-	streamPatience = time.Minute            // how long a stream waits for data that cannot be reached
-	listTimeout    = 10 * time.Second       // how long a listing of ranges does, which is enough for a failover
-	streamPause    = 200 * time.Millisecond // between two attempts
+	streamTimeout = time.Minute            // how long a stream waits for data that cannot be reached
+	listTimeout   = 10 * time.Second       // how long a listing of ranges does, which is enough for a failover
+	streamPause   = 200 * time.Millisecond // between two attempts
 )
 
-// patiently repeats do until the timeout while it fails for a reason that may be temporary. An *api.Error is final.
-func patiently(ctx context.Context, timeout time.Duration, do func() error) error {
+// retry repeats do until the timeout while it fails for a reason that may be temporary. An *api.Error is final.
+func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 	for end := time.Now().Add(timeout); ; {
 		err := do()
 		if errorKind(err) != "" || !job.Temporary(err) || time.Now().After(end) {
