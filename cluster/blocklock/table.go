@@ -1,21 +1,19 @@
-// Package blocklock admits conflicting writes in the order in which they came. A
-// Table is a set of queues; a request may go ahead when no earlier one in
-// its queue conflicts with it.
+// Package blocklock admits conflicting writes in arrival order. A Table is a set of queues, and a request is
+// granted when no earlier request in its queue conflicts with it.
 //
-//	shard 0   [chunk 128, 00ff] <- [chunk 128, 0f00] <- [chunk 0, ffff]
-//	           goes ahead           waits for the 1st    goes ahead
+//	shard 0   [chunk 128, 00ff] <- [chunk 128, 00f0] <- [chunk 0, ffff]
+//	           granted              waits for the 1st    granted
 //	shard 1   ...
 //
-// A request for blocks of one chunk lies in one queue. A request for a long range
-// of chunks lies in all of them. No caller waits for a second lock while it holds
-// one, and long requests enter one at a time, so there is no deadlock. Readers take
-// no locks: they see what is committed.
+// A request for blocks of one chunk enters one queue. A long request, for a range of chunks, enters all of
+// them. There is no deadlock, because no caller waits for a second lock while it holds one, and long requests
+// enter one at a time. Readers take no locks; they see committed data.
 //
-// The package is used twice. The head of a link uses it, and its order is the one
-// that counts. The node that got the commands uses it too, so that the command that
-// came first also reaches the head first, however often it is sent again.
+// Writes pass through two tables. The table at the head of a link decides their order. The table at the node
+// that received the commands ensures that the command that arrived first also reaches the head first, however
+// often it is retried.
 //
-// It starts no goroutine and reads no clock.
+// The package starts no goroutine and reads no clock.
 package blocklock
 
 import (
@@ -46,14 +44,14 @@ type Lock struct {
 	Key  placement.Key
 	Mask placement.Mask // blocks of the chunk
 
-	// Granted is called once after Acquire has returned false. The goroutine that released the
-	// conflicting request calls it, without locks of the table. It may call Release.
+	// Granted is called once if Acquire returned false. It runs in the goroutine that released the
+	// conflicting request, with no lock of the table held, and may call Release.
 	Granted func()
 
-	end        placement.Chunk // last chunk of a long request, else that of Key
+	end        placement.Chunk // last chunk of a long request; otherwise Key.Chunk
 	waiting    bool
 	prev, next *Lock
-	wake       *Lock // list of those to be granted after the shard is unlocked
+	wake       *Lock // next request to grant after the shard is unlocked
 }
 
 func (t *Table) shard(k placement.Key) *shard {
@@ -61,12 +59,11 @@ func (t *Table) shard(k placement.Key) *shard {
 	return &t.shards[h%shards]
 }
 
-// conflicts reports whether a and b may not go ahead together.
 func (a *Lock) conflicts(b *Lock) bool {
 	return a.Mask&b.Mask != 0 && a.Key.Chunk <= b.end && b.Key.Chunk <= a.end && a.Key.Family == b.Key.Family && a.Key.Node == b.Key.Node
 }
 
-// Acquire asks for l's blocks. If it returns true, they are held; otherwise Granted will be called.
+// Acquire requests l's blocks. If it returns true, they are held; otherwise Granted is called later.
 func (t *Table) Acquire(l *Lock) bool {
 	l.end = l.Key.Chunk
 	s := t.shard(l.Key)
@@ -75,7 +72,7 @@ func (t *Table) Acquire(l *Lock) bool {
 	return s.push(l)
 }
 
-// push queues l and reports whether it may go ahead.
+// push queues l and reports whether it is granted.
 func (s *shard) push(l *Lock) bool {
 	l.waiting = s.blocked(l, nil)
 	l.prev, l.next = s.last, nil
@@ -88,7 +85,7 @@ func (s *shard) push(l *Lock) bool {
 	return !l.waiting
 }
 
-// blocked reports whether a request before l, up to end, conflicts with it.
+// blocked reports whether any request before end conflicts with l. A nil end means the whole queue.
 func (s *shard) blocked(l, end *Lock) bool {
 	for x := s.first; x != end; x = x.next {
 		if x.conflicts(l) {
@@ -98,8 +95,8 @@ func (s *shard) blocked(l, end *Lock) bool {
 	return false
 }
 
-// Release gives up l's blocks and admits the requests that waited for them. The caller that made a
-// request may also release it while it waits.
+// Release releases l's blocks and grants the requests that were waiting for them. It may also be called to
+// cancel a waiting request.
 func (t *Table) Release(l *Lock) { t.shard(l.Key).release(l) }
 
 func (s *shard) release(l *Lock) {
@@ -113,7 +110,7 @@ func (s *shard) release(l *Lock) {
 	}
 }
 
-// remove takes l out of its queue and returns those that need not wait any more.
+// remove dequeues l and returns the list of requests that can be granted as a result.
 func (s *shard) remove(l *Lock) (wake *Lock) {
 	after := l.next
 	if l.prev == nil {
@@ -150,8 +147,8 @@ type Long struct {
 	granted func(*Long)
 }
 
-// AcquireLong asks for the chunks from first's to last. It calls granted once when they are held,
-// possibly before it returns, with the value for ReleaseLong.
+// AcquireLong requests the chunks from first.Chunk through last. It calls granted once when they are held,
+// possibly before it returns, with the value to pass to ReleaseLong.
 func (t *Table) AcquireLong(first placement.Key, last placement.Chunk, granted func(*Long)) {
 	l := &Long{granted: granted}
 	l.missing.Store(shards + 1)
@@ -165,7 +162,7 @@ func (t *Table) AcquireLong(first placement.Key, last placement.Chunk, granted f
 		held := s.push(p)
 		s.mu.Unlock()
 		if held {
-			l.missing.Add(-1) // the last one is got's below
+			l.missing.Add(-1) // never reaches zero here, because of the extra count that got removes below
 		}
 	}
 	t.long.Unlock()
@@ -178,7 +175,7 @@ func (l *Long) got() {
 	}
 }
 
-// ReleaseLong gives up a long request.
+// ReleaseLong releases a long request.
 func (t *Table) ReleaseLong(l *Long) {
 	for i := range l.part {
 		t.shards[i].release(&l.part[i])

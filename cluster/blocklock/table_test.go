@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// lockTwin is the slow truth: all requests in order; one may go ahead when no
-// earlier one that is still there conflicts.
+// lockTwin is the reference model. It lists all requests in order, and grants one when no earlier request
+// conflicts with it.
 type lockTwin struct {
 	order []*twinLock
 }
@@ -17,7 +17,7 @@ type lockTwin struct {
 type twinLock struct {
 	first, last placement.Chunk
 	mask        placement.Mask
-	held        bool // as the real table says
+	held        bool // according to the real table
 }
 
 func (t *lockTwin) mayHold(i int) bool {
@@ -74,8 +74,8 @@ func TestLockTableTwin(t *testing.T) {
 	}
 }
 
-// TestLockTableExcludes has goroutines that count without any other
-// synchronization than the table; the race detector and the sums watch.
+// TestLockTableExcludes checks mutual exclusion. Goroutines increment counters with no synchronization but
+// the table, and the totals and the race detector reveal any overlap.
 func TestLockTableExcludes(t *testing.T) {
 	var table Table
 	const chunks = 4

@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestCrashBetweenAborts: two records are torn, and the power fails again when recovery has undone
-// one of them. The watermarks in that abort record must not make the other one count as complete.
+// TestCrashBetweenAborts tears two records and fails the power again after recovery has undone one of them.
+// It checks that the watermarks in that abort record do not make the other record look complete.
 func TestCrashBetweenAborts(t *testing.T) {
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(17, plenty)

@@ -23,46 +23,43 @@ const (
 	filesMax       = maxExtent/extentsPerFile + 1
 )
 
-// allocator hands out the 64 KiB extents of the files in data/. An extent is in one of these
-// states:
+// allocator manages the 64 KiB extents of the files in data/. An extent is in one of four states:
 //
-//	unbacked --grow()--> free --take()--> used --free()--> resting --release()--> free
+//	unbacked --grow()--> free --take()--> used --rest()--> resting --release()--> free
 //	    ^                                                    |
 //	    '----------------------- punched --------------------'
 //
-// An unbacked extent is a hole: the file system has allocated no space for it, or its file does not
-// exist yet. A free extent has space that fallocate has allocated, so a write to it cannot fail for
-// want of space. A used extent is named by the map or by a pending record. Nothing names a resting
-// extent any more, but a crash could bring back a map that does; it becomes free when the map has
-// been flushed.
+// An unbacked extent is a hole in its file, or its file does not exist yet. A free extent has been allocated
+// with fallocate, so a write to it cannot run out of space. A used extent is referenced by the map or by a
+// pending record. A resting extent is unreferenced, but a crash could restore an older map that references
+// it; it becomes free after the next map flush.
 //
-// The states are not stored. The map names extents and keeps an inventory of them. Open marks
-// these, and those that the journal names, as used, and gives the space of all others back to the
-// file system.
+// The states are not stored. Open marks the extents that the map or the journal references as used, and
+// returns the space of all others to the file system.
 //
-// Space is reserved before a record is journalled: reserve counts against free and resting extents,
-// and the destager takes extents out of the reservation.
+// Space is reserved before a record is journalled. Reservations are counted against the free and resting
+// extents, and the destager redeems them.
 type allocator struct {
 	fs         vfs.FS
 	limit      int64 // extents this brick may hold (used, free and resting)
 	ballast    ballast
 	growMu     sync.Mutex // serializes grow and punch; taken before mu
-	punchLater bool       // open left punchUnused to punchInBackground; only open sets it
+	punchLater bool       // Open left punchUnused to punchInBackground; set only during Open
 
 	mu             sync.Mutex
-	growStep       int64 // extents to ask the file system for at once
-	refused        bool  // the file system refused even a single extent the last time
+	growStep       int64 // extents to request from the file system in one call
+	refused        bool  // the last request failed, even for a single extent
 	files          []*dataFile
 	open           openFiles
 	used           int64
 	free           int64 // backed and unused, not resting
 	reserved       int64 // for records that are not destaged yet
-	borrowed       int64 // backed out of the reserve for merges; other records leave as many free
-	leastUnclaimed int64 // since the last call of giveBack
+	borrowed       int64 // extents backed from the reserve for merges; other records must leave this many free
+	leastUnclaimed int64 // minimum of unclaimed() since the last giveBack
 	resting        []restingExtent
 	frags          fragTable
-	cursor         int         // file where the search goes on
-	dirtyFiles     []*dataFile // with pieces that the map's inventory does not have yet
+	cursor         int         // file at which the next search starts
+	dirtyFiles     []*dataFile // files with changes that are not in the map's inventory yet
 
 	usedUnknown atomic.Bool // the map has not been read yet, so it is unknown which extents are used
 	deferred    deferredScan
@@ -73,16 +70,16 @@ type restingExtent struct {
 	punch  bool
 }
 
-// dataFile is what is known about the extents of one data file of 1 GiB.
+// dataFile is the allocation state of one 1 GiB data file.
 type dataFile struct {
 	index       int
-	free        int // bits of backed &^ used
-	word        int // where the search goes on
+	free        int // number of bits in backed &^ used
+	word        int // word at which the next search starts
 	used        [fileWords]uint64
 	backed      [fileWords]uint64
-	mapped      [fileWords]uint64                  // by the map; never more than used
-	slots       [filePieces]*[pieceExtents]slotUse // of extents that are cut into slots; nil: there are none
-	dirtyPieces uint32                             // a bit for each piece that the map's inventory does not have yet
+	mapped      [fileWords]uint64                  // referenced by the map; a subset of used
+	slots       [filePieces]*[pieceExtents]slotUse // slot usage of frag extents; nil if the piece has none
+	dirtyPieces uint32                             // one bit for each piece that changed since the inventory was written
 }
 
 func dataName(i int) string { return fmt.Sprintf("data/%08x", i) }
@@ -102,13 +99,13 @@ func bit(extent uint64) (word int, mask uint64) {
 	return int(i / 64), 1 << (i % 64)
 }
 
-// claim marks an extent, which a record of chunk k in the journal names, as used. Open calls it. It
-// reports false if the extent was used already.
+// claim marks an extent as used because a journal record of chunk k references it. It is called during Open,
+// and returns false if the extent was already used.
 func (a *allocator) claim(extent uint64, k placement.Key) (bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if extent/extentsPerFile >= uint64(len(a.files)) {
-		return false, rotten("journal", "names extent %d, but there are only %d data files", extent, len(a.files))
+		return false, rotten("journal", "refers to extent %d, but there are only %d data files", extent, len(a.files))
 	}
 	if a.deferred.claims != nil {
 		if _, ok := a.deferred.claims[extent]; ok {
@@ -120,7 +117,7 @@ func (a *allocator) claim(extent uint64, k placement.Key) (bool, error) {
 	return a.markUsed(extent), nil
 }
 
-// markUsed marks an extent as used, and reports false if it was already. The lock is held.
+// markUsed marks an extent as used, and returns false if it already was. The caller holds a.mu.
 func (a *allocator) markUsed(extent uint64) bool {
 	d := a.files[extent/extentsPerFile]
 	w, m := bit(extent)
@@ -152,7 +149,7 @@ func (a *allocator) reserve(n int64) error {
 	}
 }
 
-// tryReserve sets n extents aside if that many are backed, and reports whether it did.
+// tryReserve reserves n extents if that many are backed, and reports whether it did.
 func (a *allocator) tryReserve(n int64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -164,8 +161,8 @@ func (a *allocator) tryReserve(n int64) bool {
 	return ok
 }
 
-// forceReserve sets n extents aside without a check. It is for records that got their reservation
-// before a restart.
+// forceReserve reserves n extents without checking for space. It is for records that have already been
+// accepted, for example before a restart.
 func (a *allocator) forceReserve(n int64) {
 	a.mu.Lock()
 	a.reserved += n
@@ -198,9 +195,8 @@ func (a *allocator) unclaimed() int64 {
 
 func (a *allocator) unclaimedLocked() int64 { return a.free + a.deferred.promisable - a.reserved }
 
-// take hands out a free extent. With reserved, it takes one out of an earlier reservation. ok is
-// false if no extent is free at the moment: the caller then flushes the map, which frees the
-// resting extents, or does without.
+// take returns a free extent. If reserved is true, it redeems an earlier reservation. ok is false if no
+// extent is free; the caller may then flush the map to free the resting extents.
 func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -221,7 +217,7 @@ func (a *allocator) take(reserved bool) (extent uint64, ok bool) {
 		}
 		a.cursor = (a.cursor + 1) % len(a.files)
 	}
-	panic("brick: the allocator counts free extents that are nowhere")
+	panic("brick: the allocator's count of free extents does not match its bitmaps")
 }
 
 func (d *dataFile) take() uint64 {
@@ -236,8 +232,8 @@ func (d *dataFile) take() uint64 {
 	}
 }
 
-// takeRow hands out n <= RunChunks free extents that lie in a row, or returns nil. The caller has
-// reserved as many, and gives that back afterwards.
+// takeRow returns n <= RunChunks contiguous free extents, or nil. The caller must reserve n extents before
+// the call and unreserve them afterwards.
 func (a *allocator) takeRow(n int) (row []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -267,8 +263,8 @@ func (a *allocator) rest(extent uint64, punch bool) {
 	a.mu.Unlock()
 }
 
-// freeUnmapped makes a used extent that the map never named available again. The extent counts as
-// unbacked, because it is not known whether there is space behind it.
+// freeUnmapped releases a used extent that the map never referenced. The extent becomes unbacked, because it
+// may have no space allocated.
 func (a *allocator) freeUnmapped(extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -287,8 +283,9 @@ func (a *allocator) restingCount() (extents, slots int) {
 	return len(a.resting), len(a.frags.resting)
 }
 
-// release frees the first resting extents and slots. The caller has flushed the map since they were
-// put to rest. Extents whose data was unmapped are punched, unless reservations need their space.
+// release frees the given numbers of the oldest resting extents and slots. The map must have been flushed
+// since they began to rest. Extents whose data was unmapped are punched, unless reservations need their
+// space.
 func (a *allocator) release(extents, slots int) error {
 	a.mu.Lock()
 	batch := slices.Clone(a.resting[:extents])
@@ -306,7 +303,7 @@ func (a *allocator) release(extents, slots int) error {
 	return a.punch(punch)
 }
 
-// markFree makes a used extent free, or unbacked. The lock is held.
+// markFree makes a used extent free or unbacked. The caller holds a.mu.
 func (a *allocator) markFree(extent uint64, backed bool) {
 	d := a.files[extent/extentsPerFile]
 	w, m := bit(extent)
@@ -323,8 +320,8 @@ func (a *allocator) markFree(extent uint64, backed bool) {
 	}
 }
 
-// punch gives the space of extents back to the file system, adjacent ones with one call. It
-// excludes grow, which may ask for the same range.
+// punch returns the space of extents to the file system, with one call for each contiguous range. It holds
+// growMu, because grow could allocate the same range.
 func (a *allocator) punch(extents []uint64) error {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()

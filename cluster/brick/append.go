@@ -10,52 +10,51 @@ import (
 	"petal/placement"
 )
 
-// Kind says what a Record does to its blocks.
+// Kind is the effect of a Record on its blocks.
 type Kind uint8
 
 const (
-	Write  Kind = iota // the blocks hold what Buf holds
-	Zero               // the blocks read as zeros; their space is given back where that is possible
-	Absent             // the node has nothing of the blocks, so readers go on to its parent
-	Seal               // the blocks are read from shards; their space here is given back
+	Write  Kind = iota // the blocks take the contents of Buf
+	Zero               // the blocks read as zeros; their space is freed if possible
+	Absent             // the blocks are removed from this epoch, so reads continue at its parent
+	Seal               // the blocks are read from shards; their local space is freed
 )
 
-// OpID identifies a command of an initiator. It stays the same when the command is sent again
-// (R12).
+// OpID identifies an initiator's command. It stays the same when the command is retried (R12).
 type OpID = placement.OpID
 
-// Record is one ordered write inside one chunk. The head of the chunk's bucket makes it and passes
-// it to Append and then to Commit. After that the struct may be reused.
+// Record is one ordered write within one chunk. The head of the bucket's link creates the record, and the
+// caller passes it to Append and then to Commit. After that the struct may be reused.
 //
 //	        Append                  Done(nil)             Commit
-//	idle ------------> under way ------------> prepared ------------> committed
+//	idle ------------> in flight ------------> prepared ------------> committed
 //	                       |                  durable here            readable
 //	                       '---- Done(err): the brick has failed
 //
-// A prepared record may also be undone (Abandon). A lazy record, which is one of a write-back disk,
-// may be committed before Done.
+// Abandon undoes a prepared record. A lazy record (a write to a write-back disk) may be committed before
+// Done.
 type Record struct {
 	journal.Record
 
 	Kind     Kind
 	Key      placement.Key
-	Mask     placement.Mask                   // blocks, at least one
-	Buf      *slab.Buf                        // Write: the blocks of Mask one after another; not written to until Done
+	Mask     placement.Mask                   // affected blocks, at least one
+	Buf      *slab.Buf                        // Write: the blocks of Mask, packed in order; must not be modified before Done
 	Sum      [placement.BlocksPerChunk]uint32 // Write: CRC32C of the blocks of Mask, in order
-	Seals    *placement.Seals                 // Seal: of the blocks of Mask; never changed afterwards
+	Seals    *placement.Seals                 // Seal: the seals of the blocks of Mask; must never be modified
 	Link     LinkID
 	Bucket   placement.Bucket
-	Ver, Seq uint64 // the record's stamp; zero: the record does not count for BucketProgress
+	Ver, Seq uint64 // the record's stamp; if zero, BucketProgress ignores the record
 	Op       OpID
 	Excluded placement.Members // members of the link that are out of date and lack this record (R8)
 
-	// Merge says that the record moves blocks from a node to its parent. As much space becomes free a moment
-	// later, so the record may use the brick's reserve (MergeRoom).
+	// Merge is set if the record moves blocks from an epoch to its parent. The same amount of space is freed
+	// shortly afterwards, so the record may use the brick's reserve (see MergeRoom).
 	Merge bool
 
-	// Done is called once for each record that Append took. A nil error means that the record is
-	// durable here; an error means that the brick has failed. The call comes from another goroutine
-	// than Append's (from Step in a Manual brick) and must not block. It may call Commit.
+	// Done is called once for each record that Append accepted. A nil error means that the record is durable
+	// on this brick; any other means that the brick has failed. Done runs in a different goroutine from
+	// Append (in Step for a Manual brick). It must not block, and may call Commit.
 	Done func(*Record, error)
 
 	// Owner is for the caller's use.
@@ -63,8 +62,8 @@ type Record struct {
 
 	b       *Brick
 	p       *pendingRecord
-	ownType headType     // type of a record that the brick makes itself; zero: the head of the link has ordered the record
-	parts   atomic.Int32 // how many of the two writes, journal record and extent, are not done
+	ownType headType     // type of an internal record of the brick; zero for a record ordered by the link's head
+	parts   atomic.Int32 // number of unfinished writes: the journal record and possibly the extent
 	err     atomic.Pointer[error]
 	enc     [headMax]byte
 	vec     [1][]byte
@@ -73,7 +72,7 @@ type Record struct {
 // Stamp returns the record's position in the order of its bucket.
 func (r *Record) Stamp() placement.Stamp { return placement.Stamp{Ver: r.Ver, Seq: r.Seq} }
 
-// valid reports whether the record makes sense.
+// valid reports whether the record is well-formed.
 func (r *Record) valid() bool {
 	k := r.Key
 	if r.Mask == 0 || k.Family == 0 || k.Node == 0 || k.Chunk > maxChunk || r.Bucket >= placement.Buckets || r.Done == nil {
@@ -89,15 +88,14 @@ func (r *Record) valid() bool {
 	return r.Kind == Zero || r.Kind == Absent && !root(k) || r.ownType != 0
 }
 
-// Append takes a record and makes it durable, but not yet readable; Done tells when. It takes its
-// own reference to Buf. Records of one bucket of a link must be appended in the order of their
-// stamps, one after another. Other records may be appended from any goroutine at the same time.
-// Append does not wait for the disk, except when space is nearly used up: then it looks up the map
-// and asks the file system for more.
+// Append starts to make a record durable, and calls Done when it is. The record is not readable until Commit.
+// Append takes its own reference to Buf. The records of one bucket of a link must be appended sequentially,
+// in stamp order; other records may be appended concurrently. Append waits for the drive only when space is
+// nearly exhausted, to consult the map and ask the file system for more.
 //
-// An error means that the record was not taken and has no effect. It is exactly syscall.ENOSPC if
-// the record needs space and there is none, exactly syscall.EINVAL if the record is malformed, and
-// otherwise the reason why the brick has failed.
+// If Append returns an error, the record has no effect. The error is syscall.ENOSPC if there is no space for
+// the record, syscall.EINVAL if it is malformed (neither is wrapped), and otherwise the cause of the brick's
+// failure.
 func (b *Brick) Append(r *Record) error {
 	if err := b.Failed(); err != nil {
 		return err
@@ -113,8 +111,8 @@ func (b *Brick) Append(r *Record) error {
 	return nil
 }
 
-// accept reserves space for a record and enters it into the indexes. With journalled, the record's
-// data goes through the journal even if it is a whole chunk.
+// accept reserves space for a record and adds it to the indexes. If journalled is true, the data goes through
+// the journal even if it is a whole chunk.
 func (b *Brick) accept(r *Record, journalled bool) (*pendingRecord, error) {
 	p := b.newPendingRecord(r, journalled)
 	if err := b.reserveSpace(p); err != nil {
@@ -155,8 +153,7 @@ func (b *Brick) newPendingRecord(r *Record, journalled bool) *pendingRecord {
 	return p
 }
 
-// submit hands the record to the journal and, if it has one, its extent to a
-// writer.
+// submit passes the record to the journal, and its extent, if any, to a writer.
 func (b *Brick) submit(r *Record, p *pendingRecord) {
 	b.encode(r, p)
 	if p.typ.extent() {
@@ -191,21 +188,20 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 	}
 }
 
-// scarceExtents is the slack below which a write looks up the map to see whether it needs an extent
-// at all. Above it every write reserves one.
+// scarceExtents is the slack below which a write consults the map to see whether it needs an extent. With
+// more slack, every write reserves one.
 const scarceExtents = 1024
 
-// setWatermarks puts the watermarks into a head.
 func (b *Brick) setWatermarks(h *head) {
 	h.Committed, h.Settled = b.order.watermarks()
 }
 
-// reserveSpace sets space aside for the record, so that it can always be destaged once it is
-// acknowledged, and enters it into the pending index as prepared.
+// reserveSpace reserves space so that the record can always be destaged once it is acknowledged, and adds the
+// record to the pending index as open.
 func (b *Brick) reserveSpace(p *pendingRecord) error {
 	tight := b.alloc.slack() < scarceExtents
 	if tight {
-		b.kickDestage() // a destage gives back reservations that were not needed
+		b.kickDestage() // destaging releases unneeded reservations
 	}
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
@@ -243,8 +239,7 @@ func (p *pendingRecord) mayBypassJournal() bool {
 	return p.mask == placement.Full && p.typ == typeWrite && !p.viaJournal
 }
 
-// tryReserveSpace takes or reserves an extent if it can do so without waiting. The shard's lock is
-// held.
+// tryReserveSpace takes or reserves an extent if that needs no waiting. The caller holds the shard's lock.
 func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 	if p.mayBypassJournal() {
 		e, ok := b.alloc.take(false)
@@ -261,9 +256,9 @@ func (b *Brick) tryReserveSpace(p *pendingRecord, c *pendingChunk) bool {
 	return c.reserved
 }
 
-// reserveScarceSpace reserves an extent only if the map shows that the record cannot overwrite its
-// blocks in place, and asks the file system for more space if it has to. kept says that the chunk
-// keeps the slots that the map names. It may wait for the disk. No lock is held.
+// reserveScarceSpace reserves an extent only if the map shows that the record cannot overwrite its blocks in
+// place, and asks the file system for more space if necessary. kept is true if no pending record frees the
+// chunk's slots. It may wait for the drive, and the caller holds no lock.
 func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, err error) {
 	var e entry
 	if err := b.pmap.lookup(p.key, &e); err != nil {
@@ -287,7 +282,7 @@ func (b *Brick) reserveScarceSpace(p *pendingRecord, kept bool) (reserved bool, 
 	return true, nil
 }
 
-// journalDone is called by the journal when the record is durable there or never will be.
+// journalDone is the journal's completion callback for the record.
 func (r *Record) journalDone(_ *journal.Record, err error) {
 	b, p := r.b, r.p
 	if err != nil {
@@ -300,7 +295,7 @@ func (r *Record) journalDone(_ *journal.Record, err error) {
 	r.partDone(nil)
 }
 
-// partDone ends one of the record's two writes, and ends the record if it was the last one.
+// partDone completes one of the record's writes. After the last one it calls Done.
 func (r *Record) partDone(err error) {
 	if err != nil {
 		r.err.CompareAndSwap(nil, &err)
@@ -318,10 +313,9 @@ func (r *Record) partDone(err error) {
 	r.Done(r, nil)
 }
 
-// Commit makes the record readable. Records of one bucket are committed in the order of (Ver, Seq),
-// each once, after Append has returned. A record may be committed before Done only if it is Lazy.
-// Commit does not block. Afterwards LSN may be greater than it was at Done, because the record may
-// have been relocated in the journal.
+// Commit makes the record readable. The records of one bucket must be committed once each, in stamp order,
+// after Append has returned. Only a Lazy record may be committed before Done. Commit does not block. It may
+// increase LSN, if the record was relocated in the journal after Done.
 func (b *Brick) Commit(r *Record) {
 	p := r.p
 	s := b.pending.shard(p.key)
@@ -331,16 +325,16 @@ func (b *Brick) Commit(r *Record) {
 	if l := p.LSN(); l != 0 {
 		r.LSN = l
 	}
-	if b.o.Cache != nil { // inside the lock, so that readers see both or neither
+	if b.o.Cache != nil { // under the lock, so that readers see the index and the cache change together
 		switch {
-		case p.typ == typeMarks || p.typ == typeRepair: // nothing to see
-		case p.key.Family.IsShards(): // it is cold
+		case p.typ == typeMarks || p.typ == typeRepair: // the contents do not change
+		case p.key.Family.IsShards(): // shards are cold data
 			b.o.Cache.Drop(p.key, p.mask)
 		case p.typ == typeZero && newest:
 			b.o.Cache.Put(p.key, p.mask, b.o.Pool.Zero())
 		case p.buf != nil && newest && p.typ.ordered():
 			b.o.Cache.Put(p.key, p.mask, p.buf)
-		default: // from Recovery, or it depends
+		default: // the record has no data in memory, is not the newest, or is conditional
 			b.o.Cache.Drop(p.key, p.mask)
 		}
 	}
@@ -348,12 +342,11 @@ func (b *Brick) Commit(r *Record) {
 	b.updateState(p, stateCommitted, 0)
 }
 
-// updateState adds flags to a record's state. When the record is ready, it releases memory that is
-// not needed any more: an extent can be read from the disk, and a block can be read from the
-// journal if too much memory is in use.
+// updateState adds flags to a record's state. When the record becomes ready, it releases the buffer if the
+// data can be read from an extent, or if too much memory is in use and the data can be read from the journal.
 //
-// As soon as a record is ready the destager may finish it, and the struct may become another
-// record. Therefore the change is made under the shard's lock, which the destager needs first.
+// Once a record is ready, the destager may finish it and reuse the struct. The buffer is therefore released
+// under the shard's lock, which the destager must take first.
 func (b *Brick) updateState(p *pendingRecord, flags uint32, lsn journal.LSN) {
 	if p.typ.extent() || b.pending.bytes.Load() > b.o.PendingBytes {
 		s := b.pending.shard(p.key)
@@ -368,11 +361,10 @@ func (b *Brick) updateState(p *pendingRecord, flags uint32, lsn journal.LSN) {
 	b.wakeFlushes()
 }
 
-// Abandon undoes a record that is Done and not committed. The record may come from Append or from
-// Recovery.Prepared. Afterwards the record has no effect, and no crash brings it back. done is
-// called when that is durable. It must not block, and may be called before Abandon returns if the
-// brick has failed. Records of one bucket are abandoned in reverse order, the last one first, and
-// each call follows the one before. The record may be reused after done.
+// Abandon undoes a record that is Done but not committed. The record may come from Append or from
+// Recovery.Prepared. done is called when the undo is durable; from then on the record has no effect, even
+// after a crash, and may be reused. done must not block, and may be called before Abandon returns if the
+// brick has failed. The records of one bucket must be abandoned sequentially, newest first.
 func (b *Brick) Abandon(r *Record, done func(error)) {
 	p := r.p
 	s := b.pending.shard(p.key)

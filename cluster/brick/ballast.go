@@ -10,15 +10,15 @@ import (
 	"petal/journal/vfs"
 )
 
-// ballast is a file without content that reserves space of the file system. When the file system is
-// full, whoever filled it, the map gets this space. The map has to be written so that space can be
-// given back, and so that the brick can be opened again.
+// ballast is an empty, preallocated file that reserves space for the map. It is deleted when the file system
+// is full, whatever filled it. The map must stay writable, or the brick could neither free space nor be
+// opened again.
 //
 //	         take                      release
 //	absent ---------> held: bytes > 0 ---------> absent
 //	            |                                  |
-//	            '-- there is room, looked at by ---'
-//	                every round of destage
+//	            '-- there is room again; checked --'
+//	                in every destage round
 type ballast struct {
 	fs   vfs.FS
 	size int64
@@ -27,8 +27,8 @@ type ballast struct {
 	held int64
 }
 
-// These are the name and the size of the ballast. The size is a hundredth of what the brick may
-// take, within bounds. That is ten times the size to which the map of a brick of that size grows.
+// The ballast takes 1% of the brick's capacity, within bounds. That is ten times the size that the brick's
+// map can reach.
 const (
 	ballastName  = "ballast"
 	ballastParts = 100
@@ -46,8 +46,8 @@ func (t *ballast) bytes() int64 {
 	return t.held
 }
 
-// take reserves the space unless it is reserved already, and reports whether it is reserved now. A
-// ballast file that was there before the brick was opened counts.
+// take allocates the ballast if necessary, and reports whether it is held. It reuses an existing ballast
+// file.
 func (t *ballast) take() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,7 +72,7 @@ func (t *ballast) take() bool {
 	return true
 }
 
-// release gives the space back to the file system, and reports whether there was any.
+// release deletes the ballast, and reports whether that freed any space.
 func (t *ballast) release() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,13 +99,12 @@ func (a *allocator) init(o *Options) error {
 	return nil
 }
 
-// mapShare is how many bytes the map takes for an extent: an entry takes some 100, and as much
-// again while tables are merged.
+// mapShare is the number of map bytes to allow for each extent: about 100 for the entry, and as many again
+// during compaction.
 const mapShare = 256
 
-// makeRoom makes sure that the map can be written on a full file system. It uses the ballast. If
-// that was used up or never existed, it gives back the space of a segment of the journal that holds
-// nothing.
+// makeRoom ensures that the map can be written on a full file system. If the ballast cannot be allocated, it
+// frees an empty journal segment.
 func (b *Brick) makeRoom(o journal.Options) {
 	if b.alloc.ballast.take() {
 		return
@@ -113,8 +112,8 @@ func (b *Brick) makeRoom(o journal.Options) {
 	if avail, _, err := b.o.FS.Free(); err != nil || avail >= ballastMin {
 		return
 	}
-	if shrunk, err := journal.Shrink(o); err == nil && shrunk { // else Open tells what is wrong
-		b.o.Log.Warn("the file system is full: the journal goes on with a segment less until there is room")
+	if shrunk, err := journal.Shrink(o); err == nil && shrunk { // journal.Open reports any error later
+		b.o.Log.Warn("the brick's file system is full; the journal is one segment smaller until space is freed")
 		b.alloc.ballast.take()
 	}
 }

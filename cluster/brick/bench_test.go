@@ -16,7 +16,7 @@ import (
 	"petal/placement"
 )
 
-// benchOptions are options of a brick as it is by default, without a cache.
+// benchOptions returns the default options, without a cache.
 func benchOptions(b *testing.B) Options {
 	dir := b.TempDir()
 	fsys, err := vfs.NewOS(dir)
@@ -26,10 +26,9 @@ func benchOptions(b *testing.B) Options {
 	return Options{FS: fsys, Path: dir, Pool: slab.New(512 << 20), CapacityBytes: 8 << 30}
 }
 
-// BenchmarkWrite appends and commits records of n blocks at random places of 1 or 8 GiB, 64 at a
-// time. The CPU time includes the destages that follow. The other figures are for each record, after
-// all are destaged: requests and blocks that went home, bytes that the process has written, and
-// extents that the data takes.
+// BenchmarkWrite appends and commits records of n blocks at random offsets within 1 or 8 GiB, 64 at a time.
+// The CPU time includes destaging. The other metrics are per record, after all are destaged: destage requests
+// and blocks, bytes written by the process, and extents used.
 func BenchmarkWrite(b *testing.B) {
 	for _, c := range []struct {
 		name           string
@@ -60,7 +59,7 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// written returns how many bytes this process has caused to be written to disks.
+// written returns how many bytes this process has caused to be written to drives.
 func written(b *testing.B) (n int64) {
 	text, err := os.ReadFile("/proc/self/io")
 	if err != nil {
@@ -164,8 +163,8 @@ func benchFill(b *testing.B, k *Brick, n int) {
 	}
 }
 
-// BenchmarkRead reads random 4 KiB blocks of 128 MiB, from their homes and from the cache, of a disk
-// without snapshots and of one with eight. Both were written in the same way, whole and then in parts.
+// BenchmarkRead reads random 4 KiB blocks within 128 MiB, from extents and from the cache, on a disk without
+// snapshots and on one with eight. Both disks were first written whole and then in parts.
 func BenchmarkRead(b *testing.B) {
 	const chunks = 1 << 11
 	for _, memory := range []bool{false, true} {
@@ -225,7 +224,7 @@ func benchRead(b *testing.B, k *Brick, lineage []placement.Epoch, chunks, n int)
 	wg.Wait()
 }
 
-// drainIdle waits until nothing is on its way home.
+// drainIdle waits until all records are destaged.
 func (b *Brick) drainIdle() error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -266,7 +265,7 @@ func BenchmarkRecovery(b *testing.B) {
 	}
 }
 
-// kill lets go of a brick without destaging anything.
+// kill stops a brick without destaging anything.
 func kill(b *Brick) {
 	b.failure.Store(new(error(ErrClosed))) // a brick that has failed is not drained
 	b.Close()

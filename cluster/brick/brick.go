@@ -18,60 +18,56 @@ import (
 	"petal/placement"
 )
 
-// Options are the options of a brick. FS and Pool are required, and so is Path unless MapFS is a
-// file system in memory.
+// Options configures a brick. FS and Pool are required. Path is required unless MapFS is in memory.
 type Options struct {
 	FS    vfs.FS      // the brick's directory
-	MapFS pebblefs.FS // where the map is; nil: the real file system
-	Path  string      // the brick's directory as MapFS names it; the map is in Path/map
+	MapFS pebblefs.FS // file system of the map; nil means the real one
+	Path  string      // the brick's directory within MapFS; the map is in Path/map
 	Pool  *slab.Pool
-	Cache *cache.Cache // nil: none
+	Cache *cache.Cache // optional
 
 	JournalBytes  int64 // default 1 GiB
 	SegmentBytes  int64 // default 64 MiB
-	CapacityBytes int64 // the most that the brick may take, journal and map included; 0: what the file system has, of which 2 % stay free
-	MapCacheBytes int64 // memory for what was read of the map, default 64 MiB; a thousandth of the data's size holds the whole index
-	PendingBytes  int64 // memory for committed data that is not destaged yet, default 64 MiB; data beyond that is read back from the journal
-	OpenFiles     int   // how many data files are kept open; there is one for each GiB; default an eighth of what the process may open, at most 16384
-	Readers       int   // how many reads run at a time, default 32; 64 suit NVMe, 8 suit a hard disk
-	Writers       int   // batches of extent-writes under way, default 3
+	CapacityBytes int64 // size limit, including journal and map; 0 means all of the file system except a reserve of 2%
+	MapCacheBytes int64 // the map's cache, default 64 MiB; a thousandth of the data's size holds the whole map
+	PendingBytes  int64 // memory for data awaiting destage, default 64 MiB; any excess is reread from the journal
+	OpenFiles     int   // data files (1 GiB each) to keep open; default 1/8 of the process's limit, at most 16384
+	Readers       int   // concurrent reads, default 32; use 64 for NVMe and 8 for a hard drive
+	Writers       int   // concurrent batches of extent-writes, default 3
 
-	DoneFor    time.Duration // how long the brick remembers operations that took effect (R12); default and minimum 10 s
+	DoneFor    time.Duration // how long completed operations are remembered (R12); default and minimum 10 s
 	DestageAge time.Duration // how long a committed record may wait for its destage, default 2 s
 
-	Cluster [16]byte // expected cluster; zero: any
-	Server  uint32   // expected server; zero: any
+	Cluster [16]byte // expected cluster; zero accepts any
+	Server  uint32   // expected node; zero accepts any
 
-	// HoldPrepared leaves records that are not known to be committed to the caller, as
-	// Recovery.Prepared. Without it Open commits them, which is right for the only member of a
-	// link.
+	// HoldPrepared makes Open return the records that are not known to be committed in Recovery.Prepared.
+	// Otherwise Open commits them, which is correct only for the sole member of a link.
 	HoldPrepared bool
 
-	// OnLost is called, with HoldPrepared, if the journal has lost acknowledged records. It decides
-	// whether the brick may be opened. Lost, Gaps and LostUnknown are filled in. It is called
-	// before Open changes anything because of the loss. If it returns an error, Open returns that
-	// error and leaves the brick as it was. Without OnLost the brick is opened.
+	// OnLost decides whether to open a brick whose journal has lost acknowledged records. It is used only
+	// with HoldPrepared. Open calls it with Lost, Gaps and LostUnknown filled in, before changing anything
+	// because of the loss. If OnLost returns an error, Open returns that error and leaves the brick
+	// unchanged. If OnLost is nil, the brick is opened.
 	OnLost func(*Recovery) error
 
-	// AcceptLoss opens the brick even if acknowledged writes are lost because the journal is
-	// damaged, and it is not known which blocks they were for. These blocks then hold what they
-	// held before.
+	// AcceptLoss opens the brick even if a damaged journal has lost acknowledged writes to unknown blocks.
+	// Those blocks keep their previous contents.
 	AcceptLoss bool
 
-	// Manual runs no goroutine: the owner calls Step. It is for simulation.
+	// Manual starts no goroutines; the caller drives the brick with Step. It is for simulation.
 	Manual bool
-	Now    func() time.Time // must never go back; by default it is the wall clock at the start plus the time since then
+	Now    func() time.Time // must be monotonic; the default is the wall clock at the start plus the elapsed time
 
-	// OnCheckpoint is called each time the map has been flushed. The effect of every record up to
-	// that LSN is then durable in the map, and these records may be trimmed from the journal (R11).
-	// The call comes from the destager, or from StepFlushMap. It must not block or call the brick.
+	// OnCheckpoint is called after each map flush. The effects of all records up to the given LSN are then
+	// durable in the map, and those records may be trimmed from the journal (R11). It runs in the destager or
+	// in StepFlushMap, and must not block or call the brick.
 	OnCheckpoint func(journal.LSN)
-	// OnFail is called once when the brick fails. The call may come from any goroutine, and must
-	// not block or call the brick.
+	// OnFail is called once, from any goroutine, when the brick fails. It must not block or call the brick.
 	OnFail func(error)
 	Log    *slog.Logger
 
-	fullScanMax int64 // Open reads all entries of a map of at most so many bytes; the default is the constant of this name
+	fullScanMax int64 // overrides the constant fullScanMax
 }
 
 func (o *Options) setDefaults() {
@@ -101,7 +97,7 @@ func (o *Options) setDefaults() {
 	if o.MapFS == nil {
 		o.MapFS = realMapFS{pebblefs.Default}
 	}
-	if o.Now == nil { // the wall clock may be set back, and nothing would be destaged until it has caught up
+	if o.Now == nil { // if the wall clock were set back, destaging would stop until it caught up
 		began := time.Now()
 		o.Now = func() time.Time { return began.Add(time.Since(began)) }
 	}
@@ -110,8 +106,8 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// Brick is an open brick. All methods may be called from any goroutine. A method that needs its
-// calls in a certain order says so.
+// Brick is an open brick. Its methods are safe for concurrent use, except where they document an order of
+// calls.
 type Brick struct {
 	o          Options
 	lock       interface{ Close() error }
@@ -134,28 +130,28 @@ type Brick struct {
 	reads      queue[*ReadOp]
 	lanes      readLanes
 	writes     queue[*Record]
-	writer     extentWriter // of a Manual brick
+	writer     extentWriter // used only by a Manual brick
 	prefetches sync.Pool
 	destager   destager
 	doneOps    doneOps
 
-	markerLSN atomic.Uint64 // LSN of the last record without an effect, which proves that those before it are durable
+	markerLSN atomic.Uint64 // LSN of the last record that needs no destage; it proves that all earlier records are durable
 
 	flushMu    sync.Mutex
 	flushes    []flushWait
 	flushWaits atomic.Int64
 
 	usageMu          sync.Mutex
-	usage            usage                  // of the extent area, by the map
-	dropped          map[placement.Key]bool // families and nodes (epochOf) dropped since the start; nothing of them is written to the map any more
-	missingBlocks    map[LinkID]int64       // blocks that are missing, in the map
-	markedChunks     map[memberKey]int64    // chunks with marks, in the map
-	dirtyCounts      map[countKey]int64     // counts that have changed and that the map's inventory does not have yet
-	rebuildInventory bool                   // open has to write the whole inventory again
+	usage            usage                  // space used in extents, according to the map
+	dropped          map[placement.Key]bool // families and epochs (epochOf) dropped since Open; their records never reach the map
+	missingBlocks    map[LinkID]int64       // number of missing blocks in the map
+	markedChunks     map[memberKey]int64    // number of chunks with marks in the map
+	dirtyCounts      map[countKey]int64     // changed counts that are not in the map's inventory yet
+	rebuildInventory bool                   // Open must rewrite the whole inventory
 
 	failure atomic.Pointer[error]
 	damage  damageLog
-	rotLog  rate.Sometimes // an initiator may ask for a bad block again and again
+	rotLog  rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
 	closed  atomic.Bool
 	stop    chan struct{}
 	wg      sync.WaitGroup
@@ -181,7 +177,6 @@ func (o *Options) journalOptions(uuid [16]byte) journal.Options {
 
 func (b *Brick) now() int64 { return b.o.Now().UnixNano() }
 
-// start runs the brick's goroutines.
 func (b *Brick) start() {
 	if b.o.Manual {
 		return
@@ -202,8 +197,8 @@ func (b *Brick) start() {
 	run(1, b.punchInBackground)
 }
 
-// Failed returns the reason why the brick has failed, ErrClosed after Close, and else nil. A brick
-// that has failed stays so until the process ends.
+// Failed returns the cause of the brick's failure, ErrClosed after Close, and otherwise nil. A failure is
+// permanent.
 func (b *Brick) Failed() error {
 	if e := b.failure.Load(); e != nil {
 		return *e
@@ -211,8 +206,8 @@ func (b *Brick) Failed() error {
 	return nil
 }
 
-// fail ends the brick's service for good. After a failed write or sync it is not known what the
-// disk holds, and repeating the call could report success for data that is lost.
+// fail takes the brick out of service permanently. After a failed write or sync the drive's contents are
+// unknown, and a retry could report success for data that is lost.
 func (b *Brick) fail(cause error) {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
 	if !b.failure.CompareAndSwap(nil, &err) {
@@ -220,17 +215,16 @@ func (b *Brick) fail(cause error) {
 	}
 	b.o.Log.Error("brick failed", "brick", fmt.Sprintf("%x", b.id.Brick), "cause", cause)
 	if b.journal != nil {
-		b.journal.Fail(cause) // this also ends the records that wait there for space
+		b.journal.Fail(cause) // also fails the records that are waiting for journal space
 	}
-	b.failFlushes(err)
+	b.endFlushes(err)
 	if b.o.OnFail != nil {
 		b.o.OnFail(err)
 	}
 }
 
-// Close stops the brick. It destages the committed records of the journal and flushes the map, so
-// that the next open is quick. The caller must have no Append or Read under way. A brick that has
-// failed is only released.
+// Close stops the brick. It destages all committed records and flushes the map, so that the next Open is
+// fast. No Append or Read may be in flight. If the brick has failed, Close only releases its resources.
 func (b *Brick) Close() error {
 	if !b.closed.CompareAndSwap(false, true) {
 		return ErrClosed
@@ -252,8 +246,8 @@ func (b *Brick) Close() error {
 	return errors.Join(err, b.pmap.close(), b.closeFiles())
 }
 
-// Kill releases a Manual brick without writing to its disk, as if its process had died. It ends
-// Pebble. Buffers that the brick has borrowed stay with the pool. It is for simulation.
+// Kill stops a Manual brick and its Pebble database without writing to the drive, as if the process had died.
+// It does not release the brick's buffers. It is for simulation.
 func (b *Brick) Kill() {
 	closed := error(ErrClosed)
 	b.closed.Store(true)

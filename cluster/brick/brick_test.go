@@ -126,7 +126,10 @@ func TestWriteReadReopen(t *testing.T) {
 	for _, step := range []struct {
 		mask placement.Mask
 		kind Kind
-	}{{placement.Span(3, 2), Write}, {placement.Full, Write}, {placement.Span(0, 1) | placement.Span(9, 4), Write}, {placement.Span(1, 3), Zero}, {placement.Span(2, 1), Write}} {
+	}{
+		{placement.Span(3, 2), Write}, {placement.Full, Write}, {placement.Span(0, 1) | placement.Span(9, 4), Write},
+		{placement.Span(1, 3), Zero}, {placement.Span(2, 1), Write},
+	} {
 		put(step.mask, step.kind)
 		check("after commit")
 		o.Cache.DropFamily(1)

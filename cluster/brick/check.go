@@ -16,11 +16,11 @@ import (
 	"petal/placement"
 )
 
-// Problem is something that Check found wrong.
+// Problem is a defect that Check found.
 type Problem struct {
 	Thing  string         // "super", "journal", "map", "data"
-	Key    placement.Key  // of the chunk concerned; zero: none
-	Blocks placement.Mask // of it
+	Key    placement.Key  // the affected chunk, if any
+	Blocks placement.Mask // the affected blocks of that chunk
 	Why    string
 }
 
@@ -28,24 +28,24 @@ func (p Problem) String() string {
 	if p.Key == (placement.Key{}) {
 		return fmt.Sprintf("%s: %s", p.Thing, p.Why)
 	}
-	return fmt.Sprintf("%s: family %d node %d chunk %d, blocks %#04x: %s", p.Thing, p.Key.Family, p.Key.Node, p.Key.Chunk, uint16(p.Blocks), p.Why)
+	return fmt.Sprintf("%s: family %d epoch %d chunk %d, blocks %#04x: %s", p.Thing, p.Key.Family, p.Key.Node, p.Key.Chunk, uint16(p.Blocks), p.Why)
 }
 
-// Summary says what Check has looked at.
+// Summary counts what Check examined.
 type Summary struct {
 	Identity Identity
-	Entries  int64  // of the map
-	Extents  int64  // named by entries of the map
-	Blocks   int64  // whose checksums were compared
-	Records  int64  // of the journal that are not in the map yet
-	Unnamed  uint64 // bytes of the data files that no entry names: they are free, or allocated ahead of need
+	Entries  int64  // map entries
+	Extents  int64  // extents that the map references
+	Blocks   int64  // blocks whose checksums were verified
+	Records  int64  // journal records that are not in the map yet
+	Unnamed  uint64 // bytes of the data files that the map does not reference: free or preallocated
 	Problems int64
 	Took     time.Duration
 }
 
-// Check verifies a brick that is not open: the superblock, the journal, the map and the checksum of
-// every block. It calls report for each problem, one at a time and in no particular order. It
-// changes nothing. The error says why Check could not go on.
+// Check verifies a closed brick without changing it: the superblock, the journal, the map and the checksum of
+// every block. It calls report for each problem, sequentially but in no particular order. It returns an error
+// if it could not complete the check.
 func Check(o Options, report func(Problem)) (s Summary, err error) {
 	o.setDefaults()
 	began := time.Now()
@@ -61,7 +61,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 		report(p)
 	}
 	if _, err := Peek(o.FS); errors.Is(err, ErrNoBrick) {
-		return s, err // before a lock file makes the directory look used
+		return s, err // return before the lock file makes the directory look used
 	}
 	lock, err := o.FS.Lock("lock")
 	if err != nil {
@@ -70,7 +70,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 	defer lock.Close()
 	err = c.run()
 	s.Blocks = c.blocks.Load()
-	if fe := (*FormatError)(nil); errors.As(err, &fe) && fe.Kind == ErrRotten { // the damage hides everything that would be checked after it
+	if fe := (*FormatError)(nil); errors.As(err, &fe) && fe.Kind == ErrRotten { // the damage prevents all further checks
 		c.report(Problem{Thing: fe.Thing, Why: fe.Why})
 		err = nil
 	}
@@ -78,7 +78,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 	return s, err
 }
 
-// run checks everything. It returns an error if damage keeps it from going on.
+// run performs all checks. It returns an error if damage prevents it from continuing.
 func (c *checker) run() (err error) {
 	defer recoverFatal(&err)
 	o := &c.o
@@ -107,18 +107,18 @@ func (c *checker) run() (err error) {
 	return errors.Join(c.journal(), c.entries(), c.inventory(), c.space())
 }
 
-// checker is a Check under way.
+// checker is the state of one Check.
 type checker struct {
 	o          Options
-	b          *Brick // not open; it gives access to the data files
+	b          *Brick // not open; used only for access to the data files
 	pmap       *pmap
 	sum        *Summary
 	report     func(Problem)
-	work       chan chunkEntry                  // for the readers
-	blocks     atomic.Int64                     // how many blocks the readers have compared
-	mapDamaged bool                             // something is wrong with the map
+	work       chan chunkEntry                  // entries for the readers to verify
+	blocks     atomic.Int64                     // blocks verified by the readers
+	mapDamaged bool                             // a problem was found in the map
 	inJournal  map[placement.Key]placement.Mask // blocks whose latest content is in the journal
-	gone       erased                           // what control records of the journal erase, though the map still has it
+	gone       erased                           // data that the journal's control records erase but that is still in the map
 }
 
 func (c *checker) super() error {
@@ -128,7 +128,7 @@ func (c *checker) super() error {
 	}
 	c.sum.Identity = s.Identity
 	if good < superCopies {
-		c.report(Problem{Thing: "super", Why: fmt.Sprintf("only %d of %d copies are intact and the same", good, superCopies)})
+		c.report(Problem{Thing: "super", Why: fmt.Sprintf("only %d of %d copies are intact and identical", good, superCopies)})
 	}
 	return nil
 }
@@ -152,7 +152,8 @@ func (c *checker) journal() error {
 	}
 	for _, r := range rec.Rotten {
 		if r.To > applied {
-			c.report(Problem{Thing: "journal", Why: fmt.Sprintf("records %d to %d were durable and have rotted, in %s", r.From, r.To, strings.Join(rec.Where, ", "))})
+			why := fmt.Sprintf("records %d to %d were durable but are corrupt, in %s", r.From, r.To, strings.Join(rec.Where, ", "))
+			c.report(Problem{Thing: "journal", Why: why})
 		}
 	}
 	c.b.journal = j
@@ -172,8 +173,8 @@ func (c *checker) journal() error {
 	return nil
 }
 
-// pending compares the extents that records name, newest record first, if these records are not in
-// the map yet. The data of other records is in the journal, which has compared it already.
+// pending verifies the extents of the records that are not in the map yet, newest record first. The journal
+// has already verified the data that it holds itself.
 func (c *checker) pending(log []loggedRecord) {
 	for i := range slices.Backward(log) {
 		r := &log[i]
@@ -195,7 +196,7 @@ func (c *checker) pending(log []loggedRecord) {
 	}
 }
 
-// entries reads the whole map and every block that it names.
+// entries reads the whole map and every block that it references.
 func (c *checker) entries() error {
 	it, err := c.pmap.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyData}, UpperBound: []byte{keyData + 1}})
 	if err != nil {
@@ -236,9 +237,8 @@ func (c *checker) entry(k placement.Key, e *entry) {
 	}
 }
 
-// inventory compares the map's inventory with what its entries name. It does so only if nothing
-// else is wrong with the map, and if the inventory is valid: an invalid one is never used, and may
-// say anything.
+// inventory compares the map's inventory with its entries. It skips a damaged map, and also an invalid
+// inventory, which is never used and may contain anything.
 func (c *checker) inventory() error {
 	c.b.alloc.useMapped()
 	c.sum.Extents = c.b.alloc.used
@@ -259,30 +259,27 @@ func (c *checker) inventory() error {
 	if same, err := c.b.compareInventory(); err != nil {
 		return err
 	} else if !same {
-		c.report(Problem{Thing: "map", Why: "its inventory of extents is not what its entries name"})
+		c.report(Problem{Thing: "map", Why: "the inventory of extents does not match the entries"})
 	}
 	return nil
 }
 
-// compare gives the blocks of an entry to a reader.
+// compare queues the blocks of an entry for verification.
 func (c *checker) compare(k placement.Key, e *entry) {
 	if e.Valid != 0 {
 		c.work <- chunkEntry{k, *e}
 	}
 }
 
-// chunkEntry is work for a reader.
 type chunkEntry struct {
 	key placement.Key
 	entry
 }
 
-// checkReaders is how many goroutines read at a time, so that a brick is checked as fast as its
-// disk can read.
+// checkReaders is the number of concurrent readers, enough to keep the drive busy.
 const checkReaders = 8
 
-// read is a goroutine that reads the blocks of entries and reports those that are not
-// what was written.
+// read verifies the blocks of queued entries and reports the bad ones. It runs in its own goroutine.
 func (c *checker) read() {
 	buf := c.o.Pool.Get(placement.ChunkSize)
 	defer buf.Release()
@@ -307,7 +304,7 @@ func (c *checker) read() {
 	}
 }
 
-// space sums up the bytes that no entry names.
+// space computes Summary.Unnamed.
 func (c *checker) space() error {
 	for i := range c.b.alloc.files {
 		info, err := c.o.FS.Stat(dataName(i))

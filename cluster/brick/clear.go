@@ -8,9 +8,9 @@ import (
 	"petal/journal/vfs"
 )
 
-// Clear gives up a brick with all its data. The directory may then be given to Create again, which
-// removes the remains. The brick is gone, durably, once the superblock is removed; a crash before
-// that leaves it as it was. Clear does nothing in a directory without a brick.
+// Clear abandons a brick and all its data. A later Create in the directory removes the remaining files.
+// Removing the superblock is the commit point: a crash before it leaves the brick unchanged. Clear does
+// nothing if the directory holds no brick.
 func Clear(fsys vfs.FS) error {
 	lock, err := fsys.Lock("lock")
 	if err != nil {
@@ -35,7 +35,7 @@ func Clear(fsys vfs.FS) error {
 	return nil
 }
 
-// Erase is Clear for a directory in which no brick will be created. It also frees the space of the brick's parts.
+// Erase is like Clear, but also frees the brick's space. Use it when no Create will follow.
 func Erase(o Options) error {
 	if err := Clear(o.FS); err != nil {
 		return err

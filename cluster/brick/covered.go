@@ -8,25 +8,27 @@ import (
 	"petal/placement"
 )
 
-// Over is an epoch node through which an older one is read.
+// Over is a descendant epoch through which an older epoch is read.
 type Over struct {
 	Epoch, Parent placement.Epoch
-	Read          bool // a disk or a snapshot is at it; else it has others above it
+	Read          bool // a disk or snapshot reads at this epoch; otherwise it is read only through its children
 }
 
-// Covered calls f, in order, for each chunk from that of a key to last of which the key's node has
-// blocks that are covered: nobody comes to them, since on each way there they were written or zeroed
-// again. over are all nodes on these ways, youngest first. f stops it by returning false.
+// Covered finds the covered blocks of the epoch from.Node: blocks that no reader can reach, because they were
+// overwritten or zeroed on every path to that epoch. over lists all epochs on those paths, youngest first.
+// Covered calls f for each chunk from from.Chunk to last that has such blocks, in order, until f returns
+// false.
 //
-// With others it is about the blocks that are not covered, in chunks of which the youngest node has an
-// extent or a shard of its own: if they were there, too, the older node's extent would be free.
+// If others is true, Covered reports the blocks that are not covered instead, and only in chunks for which
+// the youngest epoch has an extent or a shard. Copying those blocks to the youngest epoch would free the
+// older epoch's extent.
 //
-// Only what the map has of the younger nodes counts, so no crash uncovers a block. Blocks that are
-// missing there cover nothing, since it may turn out that they were never written. Covered takes time
-// by what one of the ways has, and may wait for the disk.
+// Only blocks that are in the map can cover others, so a crash never uncovers a block. Missing blocks cover
+// nothing, because they may turn out never to have been written. The running time is proportional to the data
+// on one path. Covered may wait for the drive.
 func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
 	epochs := make([]placement.Epoch, 0, len(over)+1)
-	var way []placement.Epoch // of the youngest, which has none above it
+	var way []placement.Epoch // path from the youngest epoch, which has no children
 	for _, o := range over {
 		epochs = append(epochs, o.Epoch)
 		if len(way) == 0 || over[slices.Index(epochs, way[len(way)-1])].Parent == o.Epoch {
@@ -39,7 +41,7 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 		if err != nil || m == 0 {
 			return true, err
 		}
-		var now Sums // some may be erased already, and not yet in the map
+		var now Sums // some blocks may have been erased by records that are not in the map yet
 		err = b.Sums(k, &now)
 		if m &= now.Valid | now.Seals.Mask | now.Missing; m == 0 || err != nil {
 			return true, err
@@ -48,8 +50,8 @@ func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, o
 	})
 }
 
-// coveredAt returns the blocks of a chunk that are covered at the last of nodes, by the map, or others.
-// The other nodes are those of over.
+// coveredAt returns the blocks that Covered reports for one chunk, according to the map. epochs lists the
+// epochs of over, followed by the examined epoch.
 func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over, others bool) (placement.Mask, error) {
 	has, extent := make([]placement.Mask, len(epochs)), false
 	err := b.pmap.lookupAlong(k, epochs, func(n placement.Epoch, e *entry) bool {
@@ -60,7 +62,7 @@ func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over
 		}
 		return true
 	})
-	above := slices.Repeat([]placement.Mask{placement.Full}, len(epochs)) // what all children cover
+	above := slices.Repeat([]placement.Mask{placement.Full}, len(epochs)) // for each epoch, the blocks that all its children cover
 	for i, o := range over {
 		if !o.Read {
 			has[i] |= above[i]
@@ -76,8 +78,8 @@ func (b *Brick) coveredAt(k placement.Key, epochs []placement.Epoch, over []Over
 	return 0, err
 }
 
-// scanEpochs calls f with the key's node for each chunk that the map has at any of some nodes, from the
-// key's chunk to last, in order, until f returns false.
+// scanEpochs calls f, in order, for each chunk from from.Chunk to last that the map has in any of the epochs,
+// until f returns false. The keys passed to f have the epoch from.Node.
 func (b *Brick) scanEpochs(from placement.Key, epochs []placement.Epoch, last placement.Chunk, f func(placement.Key) (more bool, err error)) error {
 	if err := b.pmap.beginRead(); err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 	"petal/placement"
 )
 
-// unname deletes the snapshot at a node: from now on it is read only through others.
+// unname deletes the snapshot at an epoch, which is then read only through its children.
 func (g *rig) unname(n placement.Epoch) {
 	if g.tree.unnamed == nil {
 		g.tree.unnamed, g.tree.covered = map[placement.Epoch]bool{}, map[placement.Key]placement.Mask{}
@@ -21,7 +21,7 @@ func (g *rig) unname(n placement.Epoch) {
 	g.tree.unnamed[n] = true
 }
 
-// parent returns the node that one is built upon, or 0.
+// parent returns the parent of an epoch, or 0.
 func (g *rig) parent(n placement.Epoch) placement.Epoch {
 	if l := g.lineage(n); len(l) > 1 {
 		return l[1]
@@ -29,7 +29,7 @@ func (g *rig) parent(n placement.Epoch) placement.Epoch {
 	return 0
 }
 
-// over returns the nodes through which one is read.
+// over returns the epochs through which an epoch is read.
 func (g *rig) over(epoch placement.Epoch) (all []Over) {
 	for _, n := range g.live() {
 		up := g.parent(n)
@@ -41,7 +41,7 @@ func (g *rig) over(epoch placement.Epoch) (all []Over) {
 	return all
 }
 
-// eraseCovered does what a cluster does again and again: it zeroes what nobody reads any more.
+// eraseCovered erases the blocks that no reader can reach, as a cluster does periodically.
 func (g *rig) eraseCovered() error {
 	for _, n := range g.live() {
 		over := g.over(n)
@@ -67,7 +67,7 @@ func (g *rig) eraseCovered() error {
 	return g.checkCovered()
 }
 
-// checkCovered checks that nobody comes to blocks that were erased.
+// checkCovered checks that no reader can reach an erased block.
 func (g *rig) checkCovered() error {
 	for _, reader := range g.live() {
 		if g.tree.unnamed[reader] {
@@ -88,15 +88,15 @@ func (g *rig) checkCovered() error {
 				}
 			}
 			if m != 0 {
-				return fmt.Errorf("node %d reads blocks %#x of %+v, which were erased", reader, m, k)
+				return fmt.Errorf("epoch %d reads blocks %#x of %+v, which were erased", reader, m, k)
 			}
 		}
 	}
 	return nil
 }
 
-// auditCovered deletes all snapshots and writes everything anew. Then the disk takes as much space as
-// one that never had any.
+// auditCovered deletes all snapshots and rewrites everything. It checks that the disk then uses as much space
+// as one that never had snapshots.
 func (g *rig) auditCovered() error {
 	const chunks = 6
 	for _, n := range g.live() {
@@ -117,7 +117,8 @@ func (g *rig) auditCovered() error {
 		return err
 	}
 	for c := range placement.Chunk(chunks) {
-		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: g.epoch, Chunk: c}, Bucket: placement.BucketOf(1, c)}, mask: placement.Full}); err != nil {
+		r := &Record{Key: placement.Key{Family: 1, Node: g.epoch, Chunk: c}, Bucket: placement.BucketOf(1, c)}
+		if err := g.append(&modelRecord{r: r, mask: placement.Full}); err != nil {
 			return err
 		}
 	}
@@ -138,14 +139,14 @@ func (g *rig) auditCovered() error {
 	return nil
 }
 
-// TestCoveredWhileRead: a block is written, and what it covers is erased, after a read has looked at
-// the younger node and before it looks at the older one. The read finds one of the two writes.
+// TestCoveredWhileRead overwrites a block and erases the covered copy while a read is between the younger and
+// the older epoch. It checks that the read returns one of the two writes.
 func TestCoveredWhileRead(t *testing.T) {
 	var meanwhile atomic.Pointer[func()]
 	g := newRig(1, func(o *Options) {
 		o.MapFS = errorfs.Wrap(o.MapFS, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if f := meanwhile.Load(); f != nil && op.Kind == errorfs.OpFileReadAt && bytes.Contains(debug.Stack(), []byte("findOnce(")) {
-				meanwhile.Store(nil) // pebble reads in the background, too, and has no part in this
+				meanwhile.Store(nil) // Pebble's background reads must not trigger the function again
 				(*f)()
 			}
 			return nil
@@ -168,7 +169,7 @@ func TestCoveredWhileRead(t *testing.T) {
 	if err := g.destageAll(); err != nil {
 		t.Fatal(err)
 	}
-	add(1, 1, 1, Write) // both nodes have records that are not in the map
+	add(1, 1, 1, Write) // both epochs have records that are not in the map
 	add(2, 2, 1, Write)
 	for g.b.Step() {
 	}

@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// audit checks that an idle brick has lost and promised nothing: after a drain
-// every extent is either named by the map or free.
+// audit drains the brick and checks that nothing has leaked: there are no reservations, and every extent is
+// either mapped or free.
 func (g *rig) audit() error {
 	b := g.b
 	if err := errors.Join(g.destageAll(), g.recount()); err != nil {
@@ -23,14 +23,14 @@ func (g *rig) audit() error {
 	err := b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
 		if e.Kind == kindExtent {
 			if named[e.Extent] {
-				return errors.New("an extent is named twice")
+				return errors.New("an extent is mapped twice")
 			}
 			named[e.Extent] = true
 		}
 		for i := range e.Slot {
 			if e.Kind == kindFrags && e.Valid>>i&1 != 0 {
 				if slots[e.Slot[i]] {
-					return errors.New("a slot is named twice")
+					return errors.New("a slot is mapped twice")
 				}
 				slots[e.Slot[i]] = true
 			}
@@ -45,11 +45,11 @@ func (g *rig) audit() error {
 	case a.used != int64(len(named)+len(frags)):
 		return fmt.Errorf("%d extents are used, %d named, %d hold frags", a.used, len(named), len(frags))
 	case len(a.frags.resting) != 0:
-		return errors.New("slots still rest")
+		return errors.New("slots are still resting")
 	case a.reserved != 0:
-		return errors.New("promises are left")
+		return errors.New("reservations are left")
 	case len(a.resting) != 0:
-		return errors.New("extents still rest")
+		return errors.New("extents are still resting")
 	case b.order.n != 0:
 		return errors.New("records are left in order")
 	case b.pending.bytes.Load() != 0:
@@ -66,7 +66,7 @@ func (g *rig) audit() error {
 	for e := range named {
 		w, m := bit(e)
 		if a.files[e/extentsPerFile].used[w]&m == 0 {
-			return errors.New("the map names an extent that counts as free")
+			return errors.New("the map references a free extent")
 		}
 	}
 	return nil
@@ -87,7 +87,7 @@ func (a *allocator) fragExtents() map[uint64]placement.Mask {
 	return all
 }
 
-// destageAll lets everything that was appended end, and reach the map.
+// destageAll completes and destages all appended records.
 func (g *rig) destageAll() error {
 	for range 1000 {
 		for g.b.Step() {
@@ -99,7 +99,7 @@ func (g *rig) destageAll() error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%d records do not end", len(g.open))
+	return fmt.Errorf("%d records do not complete", len(g.open))
 }
 
 // start makes the rig's brick.
@@ -112,8 +112,7 @@ func (g *rig) start() error {
 	return err
 }
 
-// runActs does random things until the power goes, and returns how many device
-// calls that took.
+// runActs performs n random actions, or fewer if the power fails.
 func (g *rig) runActs(n int) error {
 	return g.guard(func() error {
 		for range n {
@@ -129,7 +128,7 @@ func (g *rig) runActs(n int) error {
 	})
 }
 
-// TestModel: without a crash, a brick does what its model does.
+// TestModel checks that a brick behaves like its model when there is no crash.
 func TestModel(t *testing.T) {
 	for seed := range uint64(20) {
 		g := newRig(seed, nil)
@@ -150,10 +149,10 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// crashSum adds up what starts after crashes found.
+// crashSum totals the results of recoveries.
 type crashSum struct {
 	Recovery
-	believed, later int // starts that went by the map's inventory, and that read the map later
+	believed, later int // recoveries that used the inventory, and that deferred the scan of the map
 }
 
 // TestCrashAtEveryCall cuts the power at every device call of a run, and at every ninth call of
@@ -177,37 +176,36 @@ func TestCrashAtEveryCall(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("replayed %d records, verified %d extents, %d torn; the inventory was believed %d times, the map read behind %d times", sum.Replayed, sum.Verified, sum.Torn, sum.believed, sum.later)
+	t.Logf("replayed %d records, verified %d extents, %d torn; the inventory was used %d times, the scan deferred %d times",
+		sum.Replayed, sum.Verified, sum.Torn, sum.believed, sum.later)
 	if sum.believed == 0 || sum.later == 0 || sum.Replayed == 0 || sum.Torn == 0 || sum.Verified == sum.Torn {
-		t.Error("the crashes did not reach what they are for")
+		t.Error("the crashes did not exercise all recovery paths")
 	}
 }
 
-// counted is how many device calls there were. The map's own goroutines may
-// still be making some.
+// counted returns the number of device calls so far. Pebble's goroutines may still be making more.
 func (g *rig) counted() int {
 	g.crashMu.Lock()
 	defer g.crashMu.Unlock()
 	return g.calls
 }
 
-// powerless reports whether the power has gone.
+// powerless reports whether the power has failed.
 func (g *rig) powerless() bool {
 	g.crashMu.Lock()
 	defer g.crashMu.Unlock()
 	return g.crashed != nil
 }
 
-// crashAtCall has the power go at a device call, counted from here on; zero:
-// at none.
+// crashAtCall makes the power fail at the given device call, counted from now. Zero means never.
 func (g *rig) crashAtCall(at int) {
 	g.crashMu.Lock()
 	defer g.crashMu.Unlock()
 	g.calls, g.crashAt = 0, at
 }
 
-// crashLives runs a brick that loses power at the given device call, and at
-// others in its next two lives. It reports whether there was such a call.
+// crashLives runs a brick that loses power at the given device call, and again in each of the next two runs.
+// It reports whether the first run reached that call.
 func crashLives(seed uint64, acts, at int, sum *crashSum) (more bool, err error) {
 	g := newRig(seed, nil)
 	if err := g.start(); err != nil {

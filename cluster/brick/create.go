@@ -10,22 +10,21 @@ import (
 	"petal/journal/vfs"
 )
 
-// createMarker is a file whose presence means that a brick is being created. Create works in these
-// steps:
+// createMarker is a file that exists while a brick is being created. Create takes these steps:
 //
-//  1. It makes the marker.
-//  2. It makes the parts.
-//  3. It writes the superblock under another name.
-//  4. It gives the superblock its own name.
-//  5. It removes the marker.
+//  1. Create the marker.
+//  2. Create the directories, the map and the journal.
+//  3. Write the superblock under a temporary name.
+//  4. Rename the superblock.
+//  5. Remove the marker.
 //
-// A crash before step 4 leaves no brick, and a marker that allows the next Create to remove the
-// remains. A crash after step 4 leaves a brick, and its Open does step 5.
+// A crash before step 4 leaves no brick, and the marker allows the next Create to remove the leftovers. A
+// crash after step 4 leaves a brick, and Open performs step 5.
 const createMarker = "creating"
 
-// Create makes a new, empty brick. The directory must be empty, or hold the remains of an
-// interrupted Create. If it holds anything else, the error is ErrForeign, because that may be a
-// brick that has lost its superblock. The brick is durable on return.
+// Create makes a new, empty brick, which is durable on return. The directory must be empty or hold the
+// leftovers of an interrupted Create. Anything else could be a brick that has lost its superblock, so Create
+// returns ErrForeign.
 func Create(o Options, id Identity) error {
 	o.setDefaults()
 	if id.Cluster == [16]byte{} || id.Brick == [16]byte{} || id.Server == 0 {
@@ -56,12 +55,12 @@ func Create(o Options, id Identity) error {
 	return o.removeMarker()
 }
 
-// prepareDirectory makes sure that the directory may be used. It marks an empty directory, and
-// removes the remains of an interrupted Create.
+// prepareDirectory checks that the directory may be used. It creates the marker in an empty directory, or
+// removes the leftovers of an interrupted Create.
 func (o *Options) prepareDirectory() error {
 	if _, _, err := readSuper(o.FS); !errors.Is(err, ErrNoBrick) {
 		if err == nil {
-			err = &FormatError{ErrForeign, "super", "there is a brick already", "use it, or give an empty directory"}
+			err = &FormatError{ErrForeign, "super", "the directory already contains a brick", "use that brick, or specify an empty directory"}
 		}
 		return err
 	}
@@ -77,8 +76,8 @@ func (o *Options) prepareDirectory() error {
 	}
 	for _, n := range names {
 		if n != "lost+found" && n != "lock" {
-			return &FormatError{ErrForeign, "directory", fmt.Sprintf("it is not empty: it holds %q", n),
-				"give an empty directory; if this was a brick, its superblock is lost and `petal brick check` can tell more"}
+			return &FormatError{ErrForeign, "directory", fmt.Sprintf("the directory is not empty: it contains %q", n),
+				"specify an empty directory; if this was a brick, it has lost its superblock: run `petal brick check` for details"}
 		}
 	}
 	f, err := o.FS.Create(createMarker, 0)
@@ -91,7 +90,6 @@ func (o *Options) prepareDirectory() error {
 	return nil
 }
 
-// removeMarker removes the marker, if it is there.
 func (o *Options) removeMarker() error {
 	if _, err := o.FS.Stat(createMarker); err != nil {
 		return nil
@@ -135,7 +133,7 @@ func (o *Options) clearParts() error {
 	for _, dir := range []string{"data", "journal"} {
 		names, err := o.FS.List(dir)
 		if err != nil {
-			continue // not there
+			continue // the directory does not exist
 		}
 		for _, n := range names {
 			if err := o.FS.Remove(dir + "/" + n); err != nil {

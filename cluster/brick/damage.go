@@ -14,7 +14,7 @@ type damageLog struct {
 	seen map[placement.Key]time.Time
 }
 
-// damageMax bounds the chunks that are remembered one by one.
+// damageMax is the number of chunks that are tracked individually.
 const damageMax = 1024
 
 func (x *damageLog) add(k placement.Key, now time.Time) {
@@ -29,8 +29,8 @@ func (x *damageLog) add(k placement.Key, now time.Time) {
 	x.seen[k] = now
 }
 
-// Damage returns when reads last found a bad block in each chunk, since the brick was opened. If there are very
-// many such chunks, the zero key stands for the later ones.
+// Damage returns, for each chunk, when a read last found a bad block in it since Open. Chunks beyond the
+// first damageMax share the zero key.
 func (b *Brick) Damage() map[placement.Key]time.Time {
 	b.damage.mu.Lock()
 	defer b.damage.mu.Unlock()

@@ -8,26 +8,26 @@ import (
 	"petal/placement"
 )
 
-// deferredScan is the state of a brick whose map has not been read yet. To read a large map without
-// a valid inventory takes longer than hosts wait. Therefore the brick serves meanwhile, and the
-// destager reads the map before it does anything else:
+// deferredScan is the state of a brick whose map has not been scanned yet. Scanning a large map without a
+// valid inventory takes longer than hosts will wait. The brick therefore starts serving immediately, and the
+// destager scans the map before it does anything else. During the scan:
 //
-//	reads     work as always: they need the map and the journal, not the allocator
-//	writes    go to the journal, whole chunks too; space is reserved for them out of
-//	          what the file system and the limit have left
-//	extents   are neither given out nor freed, since it is unknown which are used
-//	journal   is not trimmed: if it fills up, writes wait
+//	reads     work normally, since they do not need the allocator
+//	writes    go to the journal, even whole chunks; their space is reserved from
+//	          what remains of the file system and of the brick's limit
+//	extents   are neither allocated nor freed, since it is unknown which are used
+//	journal   is not trimmed; if it fills up, writes wait
 //
-// After a crash the next open starts the same way.
+// After a crash during the scan, the next Open defers the scan again.
 type deferredScan struct {
 	promisable int64                    // extents that may still be reserved
-	claims     map[uint64]placement.Key // extents that records of the journal name, with the chunk; a zero key stands for a torn record
+	claims     map[uint64]placement.Key // extents that journal records reference, and their chunks; the zero key means a torn record
 	taken      map[uint64]bool          // extents of torn records that belong to another chunk
 }
 
 var errNotScanned = errors.New("brick: closed before its map was read")
 
-// deferScan leaves the map to be read later. Open calls it.
+// deferScan postpones the scan of the map. It is called during Open.
 func (b *Brick) deferScan() error {
 	a := &b.alloc
 	spare, err := a.spare()
@@ -52,7 +52,7 @@ func (b *Brick) deferScan() error {
 	return nil
 }
 
-// finishScan reads the map if that was deferred. The destager calls it before anything else.
+// finishScan performs a deferred scan of the map. The destager calls it before anything else.
 func (b *Brick) finishScan() error {
 	a := &b.alloc
 	if !a.usedUnknown.Load() {
@@ -90,19 +90,18 @@ func (b *Brick) finishScan() error {
 	if err := a.backReserved(false); err != nil {
 		return err
 	}
-	b.o.Log.Info("the map has been read", "took", b.o.Now().Sub(began), "extents", a.used)
+	b.o.Log.Info("finished scanning the brick's map", "took", b.o.Now().Sub(began), "extents", a.used)
 	return b.claimInventory(b.destager.marked)
 }
 
-// sameExtent checks an extent that both a record and the map name: both must use it for the same
-// chunk.
+// sameExtent checks that the map uses an extent for the same chunk as the record that also references it.
 func (b *Brick) sameExtent(k placement.Key, extent uint64) error {
 	var e entry
 	if err := b.pmap.lookup(k, &e); err != nil {
 		return err
 	}
 	if !e.in(extent) {
-		return rotten("journal", "a record of family %d chunk %d names extent %d, which something else uses", k.Family, k.Chunk, extent)
+		return rotten("journal", "has a record of family %d chunk %d that refers to extent %d, which is already in use", k.Family, k.Chunk, extent)
 	}
 	return nil
 }

@@ -14,68 +14,66 @@ import (
 	"petal/placement"
 )
 
-// destager writes committed records to their place on the disk, which is called their home. It
-// works in batches:
+// destager moves committed records from the journal to their extents and the map. It works in batches:
 //
-//  1. Choose records that are ready and old enough, and take all of a chunk together.
-//  2. Plan: for each chunk, apply the records to the map entry. Blocks that were overwritten meanwhile cost nothing.
-//  3. Write the blocks home, sorted and merged.
+//  1. Choose records that are ready and old enough, keeping the records of a chunk together.
+//  2. Plan each chunk by applying its records to its map entry. Blocks that a later record overwrites are
+//     never written.
+//  3. Write the blocks to their extents, sorted and coalesced.
 //  4. Sync the data files that were written.
 //  5. Commit one Pebble batch with the entries and the applied mark.
 //  6. Remove the records from the pending index, and put freed extents to rest.
 //
-// From time to time the destager flushes the map. Then it releases the resting extents and trims
-// the journal. This is what a crash leaves:
+// The destager periodically flushes the map, and then releases the resting extents and trims the journal. A
+// crash leaves one of these states:
 //
-//	before 4     home blocks may be torn, and the map still has their old checksums;
-//	             the records are in the journal and are read from there
+//	before 4     blocks in extents may be torn, and the map has their old checksums;
+//	             the data is read from the journal
 //	before 5 is flushed
-//	             home blocks are new, and the map is old; the records are read from
-//	             the journal
-//	later        nothing is lost; records above the mark are replayed, which changes
-//	             nothing
+//	             the blocks in extents are new, but the map is old; the data is read
+//	             from the journal
+//	later        nothing is lost; replaying the records above the mark changes nothing
 //
-// So the map never names data that is not on the disk. An extent is never reused while a crash
-// could bring back an entry that names it. And no record is trimmed before the map that replaces it
-// is durable.
+// Thus the map never references data that is not on the drive, an extent is never reused while a crash could
+// restore an entry that references it, and no record is trimmed before its effect is durable in the map.
 type destager struct {
 	kick     chan struct{}
-	batch    []*chunkPlan // the plans beyond its length are used again
+	batch    []*chunkPlan // plans beyond its length are reused
 	writes   []homeWrite
 	rereads  []absentBlocks
 	runs     []vfs.Request
-	parts    [][]byte    // of the runs
+	parts    [][]byte    // memory of the runs
 	dirty    []*openFile // the files that the runs are written to
 	marked   journal.LSN // the applied mark in the map
 	flushed  journal.LSN // the applied mark at the last map flush
 	flushAt  time.Time
 	lastNext journal.LSN // the journal's next LSN at the last call of writeMarker
 	value    []byte
-	refs     cache.Refs             // memory that cached reuses
+	refs     cache.Refs             // scratch space for cached
 	chosen   map[placement.Key]bool // the chunks of the batch
-	done     []*pendingRecord       // its records
+	done     []*pendingRecord       // the records of the batch
 
-	extentWrites uint64 // the count of them when everything was last due
-	gaveBackAt   int64  // in nanoseconds of Options.Now
+	extentWrites uint64 // value of the extent-write counter when dueAge last returned zero
+	gaveBackAt   int64  // time of the last giveBack, in nanoseconds of Options.Now
 }
 
 // Limits of a batch.
 const (
 	batchRecords  = 4096
 	batchBytes    = 16 << 20
-	writeBytesMax = 1 << 20
 	writePartsMax = 256
-	writeFilesMax = 256 // files that are written to at a time
+	writeFilesMax = 256 // files written concurrently
 )
 
-// flushMap makes the map durable. Then it releases what only a crash could have needed.
+// flushMap makes the map durable, and then releases the extents and journal records that were kept in case of
+// a crash.
 func (b *Brick) flushMap() error {
 	d := &b.destager
 	if err := b.finishScan(); err != nil {
 		return err
 	}
 	extents, slots := b.alloc.restingCount()
-	applied := b.order.finish(nil) // marker records at the end are in no batch
+	applied := b.order.finish(nil) // trailing marker records belong to no batch
 	if err := b.checkpointProgress(applied); err != nil {
 		return err
 	}
@@ -94,7 +92,7 @@ func (b *Brick) flushMap() error {
 	return nil
 }
 
-// flushAndGiveBack flushes the map, and gives back the space that nobody has needed.
+// flushAndGiveBack flushes the map and returns unneeded space to the file system.
 func (b *Brick) flushAndGiveBack() error {
 	if err := b.flushMap(); err != nil {
 		return err
@@ -102,8 +100,8 @@ func (b *Brick) flushAndGiveBack() error {
 	return b.alloc.giveBack()
 }
 
-// drain destages everything that is committed and flushes the map. If the brick is closed before
-// its map was read, drain does nothing, and the journal keeps all records.
+// drain destages all committed records and flushes the map. If the brick is closed before its map has been
+// scanned, drain does nothing and the journal keeps all records.
 func (b *Brick) drain() error {
 	if b.alloc.usedUnknown.Load() && b.stopping() {
 		return nil
@@ -119,7 +117,7 @@ func (b *Brick) drain() error {
 	}
 }
 
-// destageBatch destages records that were created up to a time, and returns how many.
+// destageBatch destages one batch of records created no later than upTo, and returns their number.
 func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	d := &b.destager
 	if err := b.finishScan(); err != nil {
@@ -160,16 +158,16 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	return n, nil
 }
 
-// chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first
-// control record, and returns that. All ready records of a chunk go together: after a crash the map
-// may have an extent-write already, and an older record must not be written over it and left there.
+// chooseChunks fills the batch with the chunks of the oldest ready records. It stops at the first control
+// record and returns it. All ready records of a chunk must go in one batch: after a crash the map may already
+// contain an extent-write, and an older record must not be left written over it.
 func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	d := &b.destager
 	if clear(d.chosen); d.chosen == nil {
 		d.chosen = map[placement.Key]bool{}
 	}
 	records, bytes := 0, 0
-	// What comes after an unfinished extent-write may be undone with it after a crash.
+	// Records that follow an unfinished extent-write may be undone with it after a crash.
 	before := journal.LSN(b.order.settled.Load()) + 1
 	b.order.ready(func(p *pendingRecord) bool {
 		if p.typ.control() {
@@ -194,8 +192,8 @@ func (b *Brick) chooseChunks(upTo int64) (control *pendingRecord) {
 	return control
 }
 
-// collect gives the plans their records. It leaves chunks to the next batch if the younger records of
-// the others have filled this one.
+// collect adds the records to the plans. If younger records of the first chunks fill the batch, the remaining
+// chunks wait for the next one.
 func (d *destager) collect(b *Brick, before journal.LSN) {
 	n, bytes := 0, 0
 	for i, p := range d.batch {
@@ -211,7 +209,7 @@ func (d *destager) collect(b *Brick, before journal.LSN) {
 		for _, r := range p.records {
 			bytes += r.dataBytes()
 		}
-		if len(p.records) > 0 { // none, if an older one is not ready yet
+		if len(p.records) > 0 { // empty if an older record of the chunk is not ready
 			d.batch[n], d.batch[i] = p, d.batch[n]
 			n++
 		}
@@ -229,7 +227,7 @@ func (d *destager) addPlan(k placement.Key) {
 	*p = chunkPlan{key: k, records: p.records[:0], bufs: p.bufs[:0], freed: p.freed[:0], slots: p.slots[:0], temp: p.temp[:0]}
 }
 
-// writeHome writes the queued blocks, sorted and merged, and syncs.
+// writeBlocks writes the queued blocks, sorted and coalesced, and syncs them.
 func (b *Brick) writeHome() error {
 	d := &b.destager
 	slices.SortFunc(d.writes, func(x, y homeWrite) int {
@@ -245,7 +243,7 @@ func (b *Brick) writeHome() error {
 		}
 		d.releaseRuns(&b.alloc.open)
 		if err != nil {
-			return fmt.Errorf("brick: write home: %w", err)
+			return fmt.Errorf("brick: destage: %w", err)
 		}
 	}
 	return nil
@@ -259,8 +257,8 @@ func (b *Brick) writeRuns() error {
 	return syncAll(b.destager.dirty)
 }
 
-// writeMany writes to extents. Even a write in place can meet a full file system or quota, if the file
-// system stores more than the data. writeMany then waits for space, as the map does.
+// writeMany writes to extents. Even an overwrite can hit a full file system or quota, if the file system
+// needs space for more than the data. writeMany then waits for space, as the map does.
 func (b *Brick) writeMany(runs []vfs.Request) error {
 	err := vfs.WriteMany(runs)
 	for vfs.Full(err) && b.awaitSpace() {
@@ -269,9 +267,9 @@ func (b *Brick) writeMany(runs []vfs.Request) error {
 	return err
 }
 
-// homeRuns turns the first of the sorted writes into runs, which are adjacent blocks that one
-// request writes. It opens the files that they go to and returns the other writes. Runs do not
-// overlap, so their order does not matter. They do not count before the sync that follows.
+// buildRuns groups the first of the sorted writes into runs of adjacent blocks, one request each, and opens
+// their files. It returns the remaining writes. Runs do not overlap and are not relied on before the sync, so
+// their order does not matter.
 func (b *Brick) homeRuns(w []homeWrite) (rest []homeWrite, err error) {
 	d := &b.destager
 	for len(w) > 0 {
@@ -289,7 +287,8 @@ func (b *Brick) homeRuns(w []homeWrite) (rest []homeWrite, err error) {
 		}
 		first := len(d.parts)
 		d.addParts(w[:n])
-		d.runs = append(d.runs, vfs.Request{File: d.dirty[len(d.dirty)-1].File, Vec: d.parts[first:len(d.parts):len(d.parts)], Off: int64(w[0].to.offset() % fileBytes)})
+		vec := d.parts[first:len(d.parts):len(d.parts)]
+		d.runs = append(d.runs, vfs.Request{File: d.dirty[len(d.dirty)-1].File, Vec: vec, Off: int64(w[0].to.offset() % fileBytes)})
 		b.stats.homeWrites.Add(1)
 		b.stats.homeBlocks.Add(uint64(n))
 		w = w[n:]
@@ -297,8 +296,8 @@ func (b *Brick) homeRuns(w []homeWrite) (rest []homeWrite, err error) {
 	return nil, nil
 }
 
-// tryFile opens a data file for a caller that has so many others open. It returns nil if the caller
-// should first put those back.
+// tryFile opens a data file for a caller that already holds the given number of other files. It returns nil
+// if the caller must release those first.
 func (b *Brick) tryFile(index, others int) (*openFile, error) {
 	if others == 0 {
 		return b.awaitFile(index, vfs.Direct)
@@ -339,8 +338,8 @@ func (d *destager) releaseRuns(x *openFiles) {
 	d.dirty, d.parts, d.runs = d.dirty[:0], d.parts[:0], d.runs[:0]
 }
 
-// applyBatch first enters the batch into the map and then takes its records out of the pending
-// index. In this order, a reader that misses a record in the index finds its effect in the map.
+// applyBatch writes the batch to the map and then removes its records from the pending index. This order
+// ensures that a reader that misses a record in the index finds its effect in the map.
 func (b *Brick) applyBatch() error {
 	d := &b.destager
 	batch := b.pmap.db.NewBatch()
@@ -387,7 +386,7 @@ func (b *Brick) applyBatch() error {
 	return nil
 }
 
-// commitDone commits the batch by which the records in done get into the map.
+// commitDone commits the batch that holds the effects of the records in done.
 func (b *Brick) commitDone(batch *pebble.Batch, done []*pendingRecord) error {
 	applied := b.order.finish(done)
 	b.doneOps.add(done, b.now())
@@ -397,8 +396,8 @@ func (b *Brick) commitDone(batch *pebble.Batch, done []*pendingRecord) error {
 	return b.commitBatch(batch, applied)
 }
 
-// commitBatch commits a batch together with the applied mark and with the changes to the map's
-// inventory. All that the batch changes must have been counted before.
+// commitBatch commits a batch together with the applied mark and the changes to the inventory. The caller
+// must already have updated the counts for the batch.
 func (b *Brick) commitBatch(batch *pebble.Batch, applied journal.LSN) error {
 	_, err := b.writeInventory(batch, 1<<62)
 	if err := errors.Join(err, b.setInventoryOwner(batch, applied), setApplied(batch, applied)); err != nil {
@@ -411,8 +410,8 @@ func (b *Brick) commitBatch(batch *pebble.Batch, applied journal.LSN) error {
 	return nil
 }
 
-// checkpointProgress writes to the map how far each bucket has come, which operations were done
-// lately, and the applied mark.
+// checkpointProgress writes each bucket's progress, the recently completed operations and the applied mark to
+// the map.
 func (b *Brick) checkpointProgress(applied journal.LSN) error {
 	batch := b.pmap.db.NewBatch()
 	defer batch.Close()
@@ -458,7 +457,7 @@ func (b *Brick) finishChunk(p *chunkPlan) {
 	}
 }
 
-// addUsage counts what a node takes more than before.
+// addUsage adds blocks, which may be negative, to the usage of an epoch.
 func (b *Brick) addUsage(epoch placement.Key, blocks int64) {
 	if blocks == 0 {
 		return

@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// Links returns the links for which BucketProgress has something to say.
+// Links returns the links for which BucketProgress reports at least one bucket.
 func (b *Brick) Links() (known []LinkID) {
 	b.progress.mu.Lock()
 	for id := range b.progress.links {
@@ -25,14 +25,14 @@ func (b *Brick) Links() (known []LinkID) {
 	})
 }
 
-// Discard erases everything that the brick has of a link: the data of these families in its
-// buckets, the marks and missing blocks of the link, and the progress of its buckets. done is
-// called when all of that is durable, which takes several destages. It must not block, and may be
-// called before Discard returns if the brick has failed. A crash may leave a part, and with it the
-// link's progress, so that Links still returns the link. Until done is called, the caller must have
-// no record or read of the link under way, and no prepared record left.
+// Discard erases everything that the brick stores for a link: the given families' data in the link's buckets,
+// the link's marks and missing blocks, and the progress of its buckets. done is called when all of this is
+// durable, which takes several destage batches. done must not block, and may be called before Discard returns
+// if the brick has failed. A crash may leave some data, but then also leaves the link's progress, so Links
+// still returns the link. Until done is called, the link must have no prepared records and no records or
+// reads in flight.
 //
-// Discard works in pieces, so that other work goes on. It may wait for the disk.
+// Discard works in pieces so that other work can continue. It may wait for the drive.
 func (b *Brick) Discard(link LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error)) {
 	x := &discardCall{b: b, link: link, set: new(bucketSet), done: done}
 	for i := range placement.Bucket(placement.Buckets) {
@@ -70,7 +70,7 @@ func (x *pendingIndex) families() map[placement.Family]bool {
 	return found
 }
 
-// discardCall is a call of Discard that is under way.
+// discardCall is the state of one Discard.
 type discardCall struct {
 	b    *Brick
 	link LinkID
@@ -78,14 +78,14 @@ type discardCall struct {
 	done func(error)
 
 	mu       sync.Mutex
-	families []placement.Family // those that may have something left
+	families []placement.Family // families that may still have data
 	inFlight int
 	failed   bool
 }
 
-const discardFamilies = 64 // how many families are erased at a time
+const discardFamilies = 64 // families erased concurrently
 
-// discardEntries is how many entries of the map one record erases. Tests change it.
+// discardEntries is the number of map entries that one record erases. Tests change it.
 var discardEntries uint64 = 1 << 13
 
 // journalNext journals the next pieces. When no family is left, it journals the last piece, which
@@ -98,7 +98,8 @@ func (x *discardCall) journalNext() {
 	x.inFlight = n
 	x.mu.Unlock()
 	for _, f := range now {
-		x.b.appendControl(head{Type: typeDiscard, Key: placement.Key{Family: f}, Link: x.link, Seq: discardEntries, Buckets: x.set}, func(err error) { x.familyDone(f, err) })
+		h := head{Type: typeDiscard, Key: placement.Key{Family: f}, Link: x.link, Seq: discardEntries, Buckets: x.set}
+		x.b.appendControl(h, func(err error) { x.familyDone(f, err) })
 	}
 	if n == 0 {
 		x.b.appendControl(head{Type: typeDiscard, Link: x.link, Buckets: x.set}, x.done)
@@ -106,7 +107,7 @@ func (x *discardCall) journalNext() {
 	x.b.kickDestage()
 }
 
-// familyDone is called when a piece of a family has ended.
+// familyDone is called when one piece of a family is complete. errStop means that more remains.
 func (x *discardCall) familyDone(f placement.Family, err error) {
 	if c := x.b.o.Cache; c != nil && err == nil {
 		c.DropFamily(f)
@@ -164,8 +165,8 @@ func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.
 	return nil
 }
 
-// next returns the first chunk of a family, from a given one on, whose bucket is in the set. It
-// returns a chunk beyond maxChunk if there is none.
+// next returns the family's first chunk at or after from whose bucket is in the set, or a chunk beyond
+// maxChunk if there is none.
 func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chunk {
 	first := placement.BucketOf(f, from)
 	for i := placement.Bucket(0); i < placement.Buckets; {
@@ -182,9 +183,9 @@ func (s *bucketSet) next(f placement.Family, from placement.Chunk) placement.Chu
 	return maxChunk + 1
 }
 
-// redoDiscards completes, at open, the discards that the journal has and the map does not. The link
-// may have come back since. It must neither read what it had before the discard nor lose the marks
-// that it has made after it. None of its records after the discard is in the map yet.
+// redoDiscards completes, during Open, the discards that are in the journal but not in the map. The link may
+// have returned to this brick since the discard. It must neither read its data from before the discard nor
+// lose the marks that it made afterwards. None of its records after the discard is in the map yet.
 func (b *Brick) redoDiscards() error {
 	var all []*pendingRecord
 	b.order.ready(func(p *pendingRecord) bool {
@@ -211,14 +212,14 @@ func (b *Brick) redoDiscards() error {
 	return nil
 }
 
-// destageDiscard erases from the map one family's part of a Discard, or the link's. It reports
-// whether there may be more of the family. At open the record counts as done only when there is no
-// more, because entries that were zeroed meanwhile may be back.
+// destageDiscard applies one record of a Discard to the map: a piece of a family, or the link's own state. It
+// reports whether the family may have more entries. During Open the record is finished only when none remain,
+// because the crash may have restored entries that had been zeroed.
 func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	f := p.key.Family
 	x := b.erase(p)
 	defer x.batch.Close()
-	for i := range b.pending.shards { // reads that are under way repeat their look-up
+	for i := range b.pending.shards { // make reads in flight repeat their lookup
 		s := &b.pending.shards[i]
 		s.mu.Lock()
 		s.destages++
@@ -238,8 +239,8 @@ func (b *Brick) destageDiscard(p *pendingRecord) (more bool, err error) {
 	return more, err
 }
 
-// buckets erases entries of a family in a set of buckets. It erases at most so many unless most is
-// 0, and reports whether there may be more.
+// buckets erases a family's entries in a set of buckets, up to most entries unless most is 0. It reports
+// whether more may remain.
 func (x *erasure) buckets(f placement.Family, set *bucketSet, most uint64) (more bool, err error) {
 	n := uint64(0)
 	var e entry
@@ -295,8 +296,7 @@ func (b *Brick) eraseLink(x *erasure, p *pendingRecord) error {
 	return nil
 }
 
-// resetProgress lets the order of a link's buckets begin again. It is called when the record of the
-// discard is durable.
+// resetProgress resets the progress of a link's buckets. It is called when the discard's record is durable.
 func (b *Brick) resetProgress(link LinkID) {
 	for _, l := range b.progress.buckets(link) {
 		b.order.mu.Lock()

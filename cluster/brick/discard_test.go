@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestDiscardInPieces: the data of a link is discarded a few entries at a time, by several records.
-// Wherever a crash interrupts that, other links lose nothing.
+// TestDiscardInPieces discards a link's data a few entries at a time. It checks that other links lose
+// nothing, wherever a crash interrupts the discard.
 func TestDiscardInPieces(t *testing.T) {
 	was := discardEntries
 	discardEntries = 3
@@ -40,7 +40,7 @@ func TestDiscardInPieces(t *testing.T) {
 		for discard(); !over; steps++ {
 			if g.runSteps(); steps == crash {
 				g.crashAndReopen(t)
-				for g.b.StepDestage(0) { // what the journal says again
+				for g.b.StepDestage(0) { // destage the replayed records
 				}
 				discard()
 				g.runSteps()
@@ -72,22 +72,22 @@ func TestDiscardInPieces(t *testing.T) {
 	}
 }
 
-// TestDiscardBetweenWrites: after a crash the map may have a write of a whole chunk whose record
-// comes after a discard that still has to be repeated. An older write to the chunk, from before
-// both, must not be written home over it, even though the discard concerns another link.
+// TestDiscardBetweenWrites crashes with a whole-chunk write in the map whose record follows a discard that
+// must be replayed. It checks that an older write to the chunk is not destaged over it, although the discard
+// concerns another link.
 func TestDiscardBetweenWrites(t *testing.T) {
 	g := startMember(t, 5)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 	first := placement.Stamp{Ver: 1, Seq: 1}
-	g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 1}, 1, first, false) // in doubt: the start looks at all that comes after it
+	g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 1}, 1, first, false) // stays in doubt, so recovery replays everything after it
 	g.put(t, k, 0x00f0, first, true)
 	g.clock = g.clock.Add(time.Minute)
-	g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 2}, 1, first, true) // too young to come home, and so is what follows
+	g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 2}, 1, first, true) // too young to be destaged, like the records after it
 	g.b.Discard(LinkID{GMap: 4}, func(b placement.Bucket) bool { return b == 3 }, []placement.Family{1}, func(error) {})
 	g.runSteps()
 	g.put(t, k, placement.Full, placement.Stamp{Ver: 1, Seq: 2}, true)
 	if !g.b.StepDestage(time.Second) {
-		t.Fatal("nothing has come home")
+		t.Fatal("nothing was destaged")
 	}
 	if err := g.b.StepFlushMap(); err != nil {
 		t.Fatal(err)

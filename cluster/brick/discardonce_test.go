@@ -6,9 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestDiscardedOnce: data that was written to a link after a discard stays, even though a crash
-// makes the journal repeat the discard. The journal still has it because a record of another link
-// stays in doubt all the time.
+// TestDiscardedOnce checks that data written to a link after a discard survives a replay of the discard. A
+// record of another link stays in doubt and keeps the discard in the journal.
 func TestDiscardedOnce(t *testing.T) {
 	for _, others := range []int{0, 3} { // chunks that take the space meanwhile
 		discardedOnce(t, others)
@@ -41,7 +40,8 @@ func discardedOnce(t *testing.T, others int) {
 	old := g.put(t, k, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, true)
 	home()
 	over := false
-	g.b.Discard(memberLink, func(b placement.Bucket) bool { return b == placement.BucketOf(1, 0) }, []placement.Family{1}, func(err error) { over = err == nil })
+	only := func(b placement.Bucket) bool { return b == placement.BucketOf(1, 0) }
+	g.b.Discard(memberLink, only, []placement.Family{1}, func(err error) { over = err == nil })
 	home()
 	old.gone = true
 	if !over {
@@ -56,7 +56,7 @@ func discardedOnce(t *testing.T, others int) {
 	g.crashAndReopen(t)
 	home()
 	home()
-	for i := range 40 { // what was free is used
+	for i := range 40 { // reuse the freed space
 		g.put(t, placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(2 + i)}, placement.Full, placement.Stamp{Ver: 2, Seq: 1}, true)
 	}
 	home()

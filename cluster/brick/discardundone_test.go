@@ -6,9 +6,8 @@ import (
 	"petal/placement"
 )
 
-// undone is a member's brick that has left its link, and come back to it, before the power
-// was cut: the map knows of none of that, or with flushed of all, but the journal says it
-// all again. What left does comes before the link leaves.
+// undone returns a brick that left its link and rejoined it before a power failure. The map has none of that,
+// or all of it if flushed is true, and the journal replays it. left runs before the discard.
 func undone(t *testing.T, flushed bool, left func(g *memberRig, k placement.Key)) (g *memberRig, old, back placement.Key) {
 	t.Helper()
 	g = startMember(t, 5)
@@ -21,7 +20,7 @@ func undone(t *testing.T, flushed bool, left func(g *memberRig, k placement.Key)
 	old = placement.Key{Family: 1, Node: 1, Chunk: 1}
 	back = placement.Key{Family: 1, Node: 1, Chunk: placement.Buckets + 1}
 	g.put(t, old, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, true)
-	g.home(t)
+	g.destageAndFlush(t)
 	left(g, old)
 	over := false
 	g.b.Discard(memberLink, func(placement.Bucket) bool { return true }, []placement.Family{1}, func(err error) { over = err == nil })
@@ -30,7 +29,7 @@ func undone(t *testing.T, flushed bool, left func(g *memberRig, k placement.Key)
 		g.b.StepDestage(0)
 	}
 	if !over {
-		t.Fatal("the discard does not end")
+		t.Fatal("the discard does not complete")
 	}
 	for _, o := range g.ops {
 		o.gone = true
@@ -39,19 +38,19 @@ func undone(t *testing.T, flushed bool, left func(g *memberRig, k placement.Key)
 	g.addMissing([]Mark{{placement.BucketOf(1, 1), old, 0x00f0}, {placement.BucketOf(1, 1), back, 0x0f00}}, placement.Stamp{Ver: 4, Seq: 7})
 	g.runSteps()
 	if g.b.StepDestage(0); flushed {
-		g.home(t)
+		g.destageAndFlush(t)
 	}
 	g.crashAndReopen(t)
 	for _, r := range g.recovery.Recent {
 		if r.Link == memberLink && r.Stamp.Ver < g.ver {
-			t.Errorf("remembered is %+v of the earlier stay", r)
+			t.Errorf("record %+v from before the discard is remembered", r)
 		}
 	}
 	return g, old, back
 }
 
-// home brings home all that can be, for good.
-func (g *memberRig) home(t testing.TB) {
+// destageAndFlush destages all that it can and flushes the map.
+func (g *memberRig) destageAndFlush(t testing.TB) {
 	t.Helper()
 	for g.b.StepDestage(0) {
 	}
@@ -60,7 +59,7 @@ func (g *memberRig) home(t testing.TB) {
 	}
 }
 
-// hasReturned checks what undone has left, up to when all of it is home again.
+// hasReturned checks the brick that undone returned, until everything is destaged again.
 func (g *memberRig) hasReturned(t *testing.T, keys ...placement.Key) {
 	t.Helper()
 	for step := 0; ; step++ {
@@ -78,8 +77,8 @@ func (g *memberRig) hasReturned(t *testing.T, keys ...placement.Key) {
 	}
 }
 
-// TestDiscardUndone: a link leaves a brick and comes back to it. It must not read what it had there
-// before, even though a crash has brought that back into the map.
+// TestDiscardUndone checks that a link that returns to a brick does not read its earlier data, even if a
+// crash has restored that data to the map.
 func TestDiscardUndone(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		g, old, back := undone(t, flushed, func(*memberRig, placement.Key) {})
@@ -87,9 +86,9 @@ func TestDiscardUndone(t *testing.T) {
 	}
 }
 
-// TestDiscardOfNothingUndone: the link had no data left when it was discarded, and the journal
-// still has the records from before. After the link has come back, the brick must know which blocks
-// it lacks, and must not remember which blocks others lacked before.
+// TestDiscardOfNothingUndone discards a link that has no data left but still has records in the journal. It
+// checks that, after the link returns, the brick knows its missing blocks and has forgotten the earlier
+// marks.
 func TestDiscardOfNothingUndone(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		g, old, back := undone(t, flushed, func(g *memberRig, k placement.Key) {
@@ -101,21 +100,20 @@ func TestDiscardOfNothingUndone(t *testing.T) {
 			g.runSteps()
 			g.b.Commit(o.r)
 			g.b.StepDestage(0)
-			g.b.DropMarks(LinkID{GMap: 4}, 1, 2, func(error) {}) // of another link, and has its turn before
+			g.b.DropMarks(LinkID{GMap: 4}, 1, 2, func(error) {}) // belongs to another link, and is destaged first
 		})
 		g.hasReturned(t, old, back)
 	}
 }
 
-// TestCheckOfADiscardUndone: Check must not report blocks as damaged that were written home before
-// a discard, or before their disk was deleted, even though a crash has brought back older
-// checksums.
+// TestCheckOfADiscardUndone checks that Check does not report blocks that were destaged before a discard or a
+// drop, even if a crash has restored their older checksums.
 func TestCheckOfADiscardUndone(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		g := startMember(t, 5)
 		k := placement.Key{Family: 1, Node: 1, Chunk: 1}
 		g.put(t, k, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, true)
-		g.home(t)
+		g.destageAndFlush(t)
 		g.put(t, k, 0x00f0, placement.Stamp{Ver: 1, Seq: 2}, true)
 		g.b.StepDestage(0)
 		if deleted {

@@ -1,35 +1,34 @@
-// Package brick keeps the data of one disk: a journal for what has just been
-// written, extents of 64 KiB for where it lives, and a map that says which
-// extent holds which chunk and what the checksum of each 4 KiB block is. A
-// chunk with a few blocks has slots of 4 KiB in shared extents (frags.go).
+// Package brick stores the data of one drive. New writes go to a journal. Later they are destaged to extents
+// of 64 KiB. A map records which extent holds each chunk, and the checksum of each 4 KiB block. A chunk with
+// only a few blocks uses 4 KiB slots in shared extents instead (frags.go).
 //
 //	Append ---> journal -----------------> Done: durable, still invisible
-//	   |  (whole chunks: data straight
+//	   |  (whole chunks: data goes directly
 //	   |   to a fresh extent, in parallel)
 //	Commit ---> pending index, cache ----> Read sees it
 //	                  |
 //	               destage, after 2 s or when the journal fills:
-//	                  data to its extent, sync, entry to the map
+//	                  write data to its extent, sync, update the map
 //	                  |
 //	               map flush ------------> journal trimmed, freed extents reused
 //
 // A brick is a directory:
 //
 //	super      identity, incarnation, links, router; four copies   super.go
-//	lock       held while it is open
-//	journal/   package journal; the heads of its records           head.go
-//	map/       Pebble without its own log; keys and values         value.go
+//	lock       held while the brick is open
+//	journal/   see package journal; the headers of its records     header.go
+//	map/       Pebble without a write-ahead log; keys and values   value.go
 //	data/      files of 1 GiB, 16384 extents each                  alloc.go
-//	ballast    space that the map gets when there is no other      ballast.go
+//	ballast    space for the map when the file system is full      ballast.go
 //
-// A brick does not order records and does not agree on anything with other bricks. Its users
-// decide in which order records come, when they are committed, and what to do when a block is bad.
-// A brick promises four things. A record that is Done survives every crash completely. A committed
-// record is never undone. A read returns what was written last, or a MediumError that names the
-// block. And data that was acknowledged always finds its space.
+// A brick neither orders records nor talks to other bricks. Its caller decides the order of records, when
+// they are committed, and what to do about a bad block. A brick guarantees that:
 //
-// Package vfs says what is assumed of the disk. The files that write something say what a crash
-// leaves of it: super.go, destage.go, recover.go, alloc.go.
+//   - a record that is Done survives any crash intact;
+//   - a committed record is never undone;
+//   - a read returns the data last written, or a MediumError that names the block;
+//   - there is always space to destage acknowledged data.
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// Package vfs lists the assumptions about the drive. super.go, destage.go, replay.go and alloc.go describe
+// what a crash leaves of the data that they write. Rules R1 to R14 are in docs/protocol.md.
 package brick

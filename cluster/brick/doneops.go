@@ -13,12 +13,11 @@ type DoneOp struct {
 	Op   OpID
 }
 
-// doneOps are the operations of recently destaged records. An operation may be sent again for some
-// seconds (R12, R13), even after a crash of all nodes that remember it. By then its record may have
-// left the journal. Therefore each flush of the map, after which the journal is trimmed, stores
-// them:
+// doneOps remembers the operations of recently destaged records. An operation may be retried for several
+// seconds (R12, R13), even after all nodes that remember it have crashed, and by then its record may have
+// been trimmed. Each map flush therefore stores the list before the journal is trimmed:
 //
-//	"mdone-ops" -> count of { gmap u32, position u32, coordinator u32, incarnation u32, number u64 }, little-endian
+//	"mdone-ops" -> array of { gmap u32, position u32, coordinator u32, incarnation u32, number u64 }, little-endian
 //
 // Only the destager uses doneOps.
 type doneOps struct {
@@ -33,7 +32,7 @@ type homeOp struct {
 }
 
 const (
-	// doneOpsFor is how long an operation may be sent again, unless the owner sets a longer time.
+	// doneOpsFor is how long an operation may be retried, unless Options.DoneFor is longer.
 	doneOpsFor  = 10 * time.Second
 	doneOpsMax  = 1 << 18
 	doneOpBytes = 24
@@ -80,15 +79,15 @@ func (d *doneOps) save(batch *pebble.Batch, now int64) error {
 	return batch.Set(keyDoneOps, v, nil)
 }
 
-// load reads the stored list. It is not known how old these operations are, so their time begins
-// again.
+// load reads the stored list. The age of the operations is unknown, so it restarts at zero.
 func (d *doneOps) load(m *pmap, now int64) (ops []DoneOp, err error) {
 	err = m.scanRaw(keyDoneOps, append(keyDoneOps[:len(keyDoneOps):len(keyDoneOps)], 0), func(_, v []byte) error {
 		if len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsMax {
-			return rotten("map", "has a list of operations of %d bytes", len(v))
+			return rotten("map", "has a list of operations with an invalid length of %d bytes", len(v))
 		}
 		for le := binary.LittleEndian; len(v) > 0; v = v[doneOpBytes:] {
-			x := DoneOp{LinkID{GMap: le.Uint32(v), Position: le.Uint32(v[4:])}, OpID{Coordinator: le.Uint32(v[8:]), Incarnation: le.Uint32(v[12:]), Number: le.Uint64(v[16:])}}
+			link := LinkID{GMap: le.Uint32(v), Position: le.Uint32(v[4:])}
+			x := DoneOp{link, OpID{Coordinator: le.Uint32(v[8:]), Incarnation: le.Uint32(v[12:]), Number: le.Uint64(v[16:])}}
 			ops = append(ops, x)
 			d.list = append(d.list, homeOp{x, now})
 		}

@@ -6,8 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestCommittedAfterDrop: records of a family may be prepared when the family is dropped, or may
-// arrive later. When they are committed, they leave nothing.
+// TestCommittedAfterDrop checks that records leave no data if they are committed after their family was
+// dropped, whether they were prepared before the drop or arrived later.
 func TestCommittedAfterDrop(t *testing.T) {
 	g := newRig(21, nil)
 	if err := g.start(); err != nil {

@@ -6,24 +6,23 @@ import (
 	"petal/placement"
 )
 
-// History tells which records of a bucket were ever committed: for each version of the link it has
-// the number of the last one. All records before that one in its version were committed, too. All
-// other records that a member may hold were never committed. So a member that has been away learns
-// which of its last records count (R9).
+// History identifies the records of a bucket that were ever committed. For each version of the link it holds
+// the stamp of the last committed record. The earlier records of that version were committed too, and any
+// other record that a member may hold never was. A returning member uses the history to learn which of its
+// last records are valid (R9).
 //
-// Members agree on the history as far as both know it, because a record that is committed is
-// committed everywhere. So any two histories of a bucket can be joined, in any order and any number
-// of times.
+// A committed record is committed on all members, so histories agree wherever they overlap. Any histories of
+// a bucket can therefore be joined, in any order and any number of times.
 type History struct {
 	From uint64            // nothing is known of versions below this one
 	Ends []placement.Stamp // the last committed record of each version, ascending
 }
 
-// historyEnds is how many versions a history keeps.
+// historyEnds is the number of versions that a history keeps.
 const historyEnds = 32
 
-// Common returns the greatest record of the history that is not after s. It returns false if that
-// is not known.
+// Common returns the last committed record that is not after s. It returns false if the history does not
+// reach back that far.
 func (h *History) Common(s placement.Stamp) (placement.Stamp, bool) {
 	for i := len(h.Ends) - 1; i >= 0; i-- {
 		switch e := h.Ends[i]; {
@@ -36,8 +35,8 @@ func (h *History) Common(s placement.Stamp) (placement.Stamp, bool) {
 	return placement.Stamp{}, h.From == 0
 }
 
-// add enters a committed record. It reports whether the history has changed, other than by a
-// greater number in its last version.
+// add adds a committed record. It reports whether the history changed in any way other than by advancing
+// within its last version.
 func (h *History) add(s placement.Stamp) (news bool) {
 	if s.Ver < h.From || s == (placement.Stamp{}) {
 		return false
@@ -58,7 +57,7 @@ func (h *History) add(s placement.Stamp) (news bool) {
 	return true
 }
 
-// begin forgets the versions below one.
+// begin forgets the versions below from.
 func (h *History) begin(from uint64) (news bool) {
 	if from <= h.From {
 		return false
@@ -74,8 +73,8 @@ func (h *History) begin(from uint64) (news bool) {
 
 func (h *History) clone() History { return History{h.From, slices.Clone(h.Ends)} }
 
-// History returns what is known of a bucket's history: the records that are committed and durable
-// here, and what AddHistory has added.
+// History returns a bucket's known history: the records that are committed and durable on this brick, joined
+// with the histories passed to AddHistory.
 func (b *Brick) History(link LinkID, bucket placement.Bucket) History {
 	l := b.progress.find(link, bucket)
 	if l == nil {
@@ -86,8 +85,8 @@ func (b *Brick) History(link LinkID, bucket placement.Bucket) History {
 	return l.history.clone()
 }
 
-// AddHistory joins another member's history of a bucket to the one that is known here. It is
-// durable as soon as any record is durable that is appended later.
+// AddHistory joins another member's history of a bucket with the local one. The result is durable once any
+// record appended later is durable.
 func (b *Brick) AddHistory(link LinkID, bucket placement.Bucket, h History) {
 	h.Ends = h.Ends[max(0, len(h.Ends)-historyEnds):]
 	for _, s := range h.Ends {

@@ -49,8 +49,8 @@ func TestHistoryCommon(t *testing.T) {
 	}
 }
 
-// TestHistoryStays: a bucket's history survives crash, destage, flush and another crash, until the
-// link is discarded. It has what was committed here and what another member has told.
+// TestHistoryStays checks that a bucket's history survives crashes, destaging and flushes until the link is
+// discarded, and includes both local commits and another member's history.
 func TestHistoryStays(t *testing.T) {
 	g := startMember(t, 4)
 	bucket := placement.BucketOf(1, 9)
@@ -87,7 +87,7 @@ func TestHistoryStays(t *testing.T) {
 	write(3, 2, false)
 	check("at once", 0, ends(1, 2, 3, 1))
 	g.crashAndReopen(t)
-	for _, r := range g.recovery.Prepared { // a crash leaves all of this life in doubt
+	for _, r := range g.recovery.Prepared { // a crash leaves all records of this run in doubt
 		if r.Stamp() != (placement.Stamp{Ver: 3, Seq: 2}) {
 			g.b.Commit(r)
 		}
@@ -100,20 +100,20 @@ func TestHistoryStays(t *testing.T) {
 	for _, r := range g.recovery.Prepared {
 		g.b.Commit(r)
 	}
-	check("told, after a crash", 0, ends(1, 2, 2, 5, 3, 2))
+	check("added, after a crash", 0, ends(1, 2, 2, 5, 3, 2))
 	flush()
 	g.crashAndReopen(t)
-	check("at home, after a crash", 0, ends(1, 2, 2, 5, 3, 2))
+	check("destaged, after a crash", 0, ends(1, 2, 2, 5, 3, 2))
 	g.b.AddHistory(memberLink, bucket, History{From: 2, Ends: ends(2, 5, 3, 2)})
 	g.runSteps()
-	check("told less", 2, ends(2, 5, 3, 2))
+	check("added a shorter history", 2, ends(2, 5, 3, 2))
 	over := false
 	g.b.AddMissing(memberLink, bucket, nil, placement.Stamp{Ver: 4, Seq: 4}, func(err error) { over = err == nil })
 	g.runSteps()
 	flush()
 	g.crashAndReopen(t)
-	if check("cut, after a crash", 2, ends(2, 5, 3, 2, 4, 4)); !over {
-		t.Error("the cut does not end")
+	if check("sync point, after a crash", 2, ends(2, 5, 3, 2, 4, 4)); !over {
+		t.Error("the sync point does not complete")
 	}
 	g.b.Discard(memberLink, func(placement.Bucket) bool { return true }, []placement.Family{1}, func(error) {})
 	for range 3 {
@@ -139,7 +139,7 @@ func TestHistoryFromOldFormat(t *testing.T) {
 	}
 	for _, n := range []int{0, 8, 15, 17, 32, 24 + 16*historyEnds + 16} {
 		if m.parse(make([]byte, n)) {
-			t.Errorf("%d bytes are a last", n)
+			t.Errorf("a progress value of %d bytes is accepted", n)
 		}
 	}
 }

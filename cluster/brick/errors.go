@@ -10,28 +10,26 @@ import (
 	"petal/placement"
 )
 
-// These are the errors of a brick. Test for them with errors.Is. The concrete error names the thing
-// that is concerned, and mostly has a Hint.
+// Test for these errors with errors.Is. The concrete error names the affected object and usually has a Hint.
 var (
-	ErrFailed  = errors.New("brick: failed earlier; it takes no more work")
+	ErrFailed  = errors.New("brick: failed earlier and is out of service")
 	ErrClosed  = errors.New("brick: closed")
 	ErrNewer   = errors.New("written by a newer version")
 	ErrRotten  = errors.New("damaged")
 	ErrForeign = errors.New("belongs to someone else")
 	ErrNoBrick = errors.New("no brick here")
 
-	// ErrBlocksMissing means that a read has met blocks that this copy lacks. ReadOp.Missing names
-	// them.
-	ErrBlocksMissing = errors.New("brick: blocks are missing here; another copy has them")
+	// ErrBlocksMissing means that this copy lacks some blocks of a read. ReadOp.Missing lists them.
+	ErrBlocksMissing = errors.New("brick: blocks are missing from this copy and must be read from another")
 
-	// ErrBlocksSealed means that a read has met blocks that are read from shards. ReadOp.Seals names them.
-	ErrBlocksSealed = errors.New("brick: blocks are sealed; shards have them")
+	// ErrBlocksSealed means that some blocks of a read are stored in shards. ReadOp.Seals lists them.
+	ErrBlocksSealed = errors.New("brick: blocks are sealed and must be read from shards")
 )
 
-// FormatError says what is wrong with something that was read from the disk. errors.Is finds one of
-// ErrNewer, ErrRotten, ErrForeign and ErrNoBrick in it.
+// FormatError describes a defect in something that was read from the drive. It wraps ErrNewer, ErrRotten,
+// ErrForeign or ErrNoBrick.
 type FormatError struct {
-	Kind  error  // one of the four
+	Kind  error  // one of those four errors
 	Thing string // what was read, such as "super"
 	Why   string
 	hint  string
@@ -40,11 +38,15 @@ type FormatError struct {
 func (e *FormatError) Error() string { return fmt.Sprintf("brick: %s: %v: %s", e.Thing, e.Kind, e.Why) }
 func (e *FormatError) Unwrap() error { return e.Kind }
 
-// Hint says what an operator can do about the error.
+// Hint returns advice for the administrator.
 func (e *FormatError) Hint() string { return e.hint }
 
-// HintReplace says what to do if a brick is so damaged that it cannot be opened.
-const HintReplace = "where the disks are mirrored, put an empty directory in the brick's place: it is filled from the others (`petal serve --accept-loss` takes it); else restore the node from a backup. `petal brick check` shows how far the damage goes"
+// hintRefill is the advice for any damaged brick whose data has other copies.
+const hintRefill = "if the disks are mirrored, replace the brick with an empty directory and run `petal serve --accept-loss`: " +
+	"petal refills the brick from the other copies; "
+
+// HintReplace is the advice for a brick that is too damaged to be opened.
+const HintReplace = hintRefill + "otherwise restore the node from a backup. `petal brick check` shows the extent of the damage"
 
 func rotten(thing, format string, a ...any) error {
 	return &FormatError{ErrRotten, thing, thing + " " + fmt.Sprintf(format, a...), HintReplace}
@@ -61,18 +63,19 @@ func journalError(err error) error {
 	return fmt.Errorf("brick: %w", err)
 }
 
-// HintLoss says what to do if a brick is damaged but can be opened nevertheless.
-const HintLoss = "where the disks are mirrored, put an empty directory in the brick's place: it is filled from the others (`petal serve --accept-loss` takes it); else restore them from a backup, or `petal serve --accept-loss` serves what those blocks held before"
+// HintLoss is the advice for a damaged brick that can still be opened.
+const HintLoss = hintRefill + "otherwise restore the disks from a backup, " +
+	"or run `petal serve --accept-loss` on this brick to serve the previous contents of the affected blocks"
 
 func newer(thing string, found, known int) error {
-	return &FormatError{ErrNewer, thing, fmt.Sprintf("%s has format %d, this petal knows up to %d", thing, found, known),
+	return &FormatError{ErrNewer, thing, fmt.Sprintf("%s has format %d, but this version of petal supports only formats up to %d", thing, found, known),
 		"upgrade petal on this node; the data is untouched"}
 }
 
-// MediumError says that blocks of a chunk cannot be read: their checksums do not match what was
-// written, or the disk refuses to read them. Other blocks of the chunk are not affected.
+// MediumError reports blocks of a chunk that cannot be read, because of a checksum mismatch or a read error.
+// The other blocks of the chunk are not affected.
 type MediumError struct {
-	Key    placement.Key // chunk, and the node that was asked for
+	Key    placement.Key // the chunk, and the epoch at which it was read
 	Blocks placement.Mask
 	Cause  error // the read error, or nil for a checksum mismatch
 }
@@ -82,7 +85,7 @@ func (e *MediumError) Error() string {
 	if e.Cause != nil {
 		why = e.Cause.Error()
 	}
-	return fmt.Sprintf("brick: medium error in family %d node %d chunk %d, %d blocks (mask %#04x): %s",
+	return fmt.Sprintf("brick: medium error in family %d epoch %d chunk %d, %d blocks (mask %#04x): %s",
 		e.Key.Family, e.Key.Node, e.Key.Chunk, bits.OnesCount16(uint16(e.Blocks)), uint16(e.Blocks), why)
 }
 

@@ -13,12 +13,10 @@ import (
 
 func blocks(m placement.Mask) int { return bits.OnesCount16(uint16(m)) }
 
-// appendOwn journals a record that the brick makes itself and that has no data. It calls then when
-// the record is durable or never will be.
+// appendOwn journals an internal record without data. It calls then when the record is durable or has failed.
 func (b *Brick) appendOwn(h head, then func(error)) { b.journalOwn(h, then, nil) }
 
-// appendControl does the same for a control record, but calls then when the record has been
-// destaged.
+// appendControl journals a control record. It calls then when the record has been destaged or has failed.
 func (b *Brick) appendControl(h head, then func(error)) {
 	b.journalOwn(h, func(err error) {
 		if err != nil {
@@ -74,7 +72,7 @@ func (b *Brick) newControlRecord(h *head) *pendingRecord {
 	return p
 }
 
-// applyOwn applies at once the effects of the brick's own records that do not wait for a destage.
+// applyOwn applies those effects of an internal record that do not wait for destaging.
 func (b *Brick) applyOwn(h *head) {
 	switch {
 	case h.Type == typeSyncPoint:
@@ -90,10 +88,9 @@ func (b *Brick) applyOwn(h *head) {
 	}
 }
 
-// writeMarker is called regularly by the destager. If nothing has been appended since the last
-// call, it journals one marker: a record without an effect, which proves that the records before it
-// are durable and complete. Without such a proof, recovery takes a damaged last record for one that
-// was torn.
+// writeMarker journals a marker if nothing was appended since the destager's previous call. A marker has no
+// effect, but proves that the records before it are durable and complete. Without that proof, recovery would
+// mistake a corrupt last record for a torn one.
 func (b *Brick) writeMarker() {
 	d := &b.destager
 	next := b.journal.Next()
@@ -107,14 +104,13 @@ func (b *Brick) writeMarker() {
 // MarkerWritten reports whether the journal proves that all its records are durable.
 func (b *Brick) MarkerWritten() bool { return uint64(b.journal.Next()-1) <= b.markerLSN.Load() }
 
-// DropFamily erases everything of a family, at all its nodes. done is called when that is durable;
-// the space becomes free a little later. The caller must have no read of the family under way, and
-// must never use its number again. Records of the family may still be prepared, or arrive late from
-// a head that does not know of the drop. They end as other records do and leave nothing, unless the
-// brick is opened again in between.
+// DropFamily erases all epochs of a family. done is called when the drop is durable; the space is freed
+// shortly afterwards. No read of the family may be in flight, and its number must never be reused. Records of
+// the family may still be prepared, or arrive late from a head that does not know of the drop. They complete
+// normally and leave no data, unless the brick is reopened in between.
 func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 	if f == 0 {
-		done(errors.New("brick: family 0 is none"))
+		done(errors.New("brick: 0 is not a valid family"))
 		return
 	}
 	if b.o.Cache != nil {
@@ -126,18 +122,17 @@ func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 	})
 }
 
-// isDropped reports whether a chunk's family or node was dropped since the brick was opened.
+// isDropped reports whether a chunk's family or epoch was dropped since the brick was opened.
 func (b *Brick) isDropped(k placement.Key) bool {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
 	return len(b.dropped) > 0 && (b.dropped[placement.Key{Family: k.Family}] || b.dropped[epochOf(k)])
 }
 
-// epochOf returns the part of a key that stands for all chunks of its node, or for all of its family
-// if it names no node.
+// epochOf returns the key that represents all chunks of k's epoch, or the whole family if k's epoch is 0.
 func epochOf(k placement.Key) placement.Key { return placement.Key{Family: k.Family, Node: k.Node} }
 
-// destageControl destages a control record in a batch of its own.
+// destageControl destages a control record in a separate batch.
 func (b *Brick) destageControl(p *pendingRecord) error {
 	var link LinkID
 	switch p.typ {
@@ -155,7 +150,7 @@ func (b *Brick) destageControl(p *pendingRecord) error {
 		p.onDestaged(err)
 	case typeDropEpoch:
 		err := b.destageDropEpoch(p)
-		if err == nil && p.onDestaged != nil { // nil, if a crash came between
+		if err == nil && p.onDestaged != nil { // the callback is nil for a replayed record
 			p.onDestaged(nil)
 		}
 		return err
@@ -168,7 +163,7 @@ func (b *Brick) destageControl(p *pendingRecord) error {
 	return nil
 }
 
-// erasure is a batch that takes entries out of the map.
+// erasure is a batch that removes entries from the map.
 type erasure struct {
 	b       *Brick
 	batch   *pebble.Batch
@@ -176,13 +171,16 @@ type erasure struct {
 	slots   []slot
 	seen    map[uint64]bool // the extents in rest
 	done    []*pendingRecord
-	freed   map[placement.Key]int64 // blocks, by epochOf
+	freed   map[placement.Key]int64 // freed blocks, keyed by epochOf
 	marks   map[memberKey]int64
 	missing map[LinkID]int64
 }
 
 func (b *Brick) erase(control *pendingRecord) *erasure {
-	return &erasure{b: b, batch: b.pmap.db.NewBatch(), seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, done: []*pendingRecord{control}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{}}
+	return &erasure{
+		b: b, batch: b.pmap.db.NewBatch(), done: []*pendingRecord{control},
+		seen: map[uint64]bool{}, freed: map[placement.Key]int64{}, marks: map[memberKey]int64{}, missing: map[LinkID]int64{},
+	}
 }
 
 // entries erases the entries of a family.
@@ -195,7 +193,7 @@ func (x *erasure) entries(f placement.Family) error {
 	return errors.Join(x.batch.DeleteRange(lo, hi, nil), x.batch.DeleteRange(listed, keyAfter(listed), nil))
 }
 
-// entry frees the places that a chunk's entry names.
+// entry frees the extent or slots of a chunk's entry.
 func (x *erasure) entry(k placement.Key, e *entry) {
 	if e.Kind == kindExtent {
 		x.extent(e.Extent)
@@ -215,7 +213,7 @@ func (x *erasure) extent(e uint64) {
 	}
 }
 
-// stale erases what the stale index has of some chunks.
+// stale erases the stale index's entries for the chunks that of selects.
 func (x *erasure) stale(of func(placement.Key) bool) error {
 	return errors.Join(x.staleUnder(keyMissing, missingKeySize, of), x.staleUnder(keyMarks, marksKeySize, of))
 }
@@ -223,7 +221,7 @@ func (x *erasure) stale(of func(placement.Key) bool) error {
 func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool) error {
 	return x.b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 		if len(k) != size {
-			return rotten("map", "has a note %x", k)
+			return rotten("map", "has a malformed stale index key %x", k)
 		}
 		key, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 		if err != nil || !of(key) {
@@ -259,7 +257,7 @@ func (x *erasure) apply() error {
 	return nil
 }
 
-// destageDrop takes a family out of the map, in a batch of its own.
+// destageDrop removes a family from the map, in a separate batch.
 func (b *Brick) destageDrop(drop *pendingRecord) error {
 	f := drop.key.Family
 	x := b.erase(drop)

@@ -10,11 +10,11 @@ import (
 	"petal/placement"
 )
 
-// target is the memory into which the blocks of a chunk are read. Each part begins with its block
-// and may go on with those that follow in memory.
+// target is the memory into which the blocks of a chunk are read. Element i starts with block i, and may
+// extend over the following blocks if they are contiguous in memory.
 type target [placement.BlocksPerChunk][]byte
 
-// set has n blocks from i on read into buf, one after another.
+// set directs n blocks, starting at block i, into buf.
 func (t *target) set(i, n int, buf []byte) {
 	for k := range n {
 		t[i+k] = buf[k*placement.BlockSize:]
@@ -28,9 +28,9 @@ func (t *target) adjacent(i int) bool {
 	return i+1 < len(t) && len(t[i]) > placement.BlockSize && len(t[i+1]) > 0 && &t[i][placement.BlockSize] == &t[i+1][0]
 }
 
-// fetch reads blocks that are in extents or segments, and returns which of them are not what was
-// written. Blocks that lie side by side take one request. A chunk of slots, or one that was written
-// in part since a snapshot, takes several: these are under way at the same time.
+// fetch reads blocks from extents or journal segments, and returns those that are unreadable or fail their
+// checksums. Adjacent blocks share one request. A chunk that is stored in slots, or was partly overwritten
+// after a snapshot, needs several requests, which run concurrently.
 func (b *Brick) fetch(at *places, want placement.Mask, to *target) (bad placement.Mask, cause error) {
 	done := b.readTogether(at, want, to)
 	for want != 0 {
@@ -67,7 +67,7 @@ func (at *places) firstRun(m placement.Mask, to *target) placement.Mask {
 	return placement.Span(i, n)
 }
 
-// readRun reads a run and does not verify what it reads.
+// readRun reads a run without verifying it.
 func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
 	i := bits.TrailingZeros16(uint16(run))
 	p, dst := &at[i], to[i][:blocks(run)*placement.BlockSize]
@@ -76,12 +76,12 @@ func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
 		return b.journal.ReadBlocks(p.pos, p.rank, dst)
 	}
 	if b.alloc.file(p.slot.extent()) == nil {
-		return rotten("map", "names extent %d, which is nowhere", p.slot.extent())
+		return rotten("map", "refers to extent %d, which does not exist", p.slot.extent())
 	}
 	return b.readExtents(p.slot, dst)
 }
 
-// readExtents reads from a slot on, within one file.
+// readExtents fills dst, starting at a slot. The range must lie within one file.
 func (b *Brick) readExtents(at slot, dst []byte) error {
 	f, err := b.awaitFile(int(at.extent()/extentsPerFile), vfs.Direct)
 	if err != nil {
@@ -91,7 +91,7 @@ func (b *Brick) readExtents(at slot, dst []byte) error {
 	return b.lanes.read(f.File, dst, int64(at.offset()%fileBytes))
 }
 
-// gather is the memory of readTogether.
+// gather is the scratch space of readTogether.
 type gather struct {
 	requests [placement.BlocksPerChunk]vfs.Request
 	parts    [placement.BlocksPerChunk][1][]byte
@@ -100,8 +100,8 @@ type gather struct {
 
 var gathers = sync.Pool{New: func() any { return new(gather) }}
 
-// readTogether reads the runs that are in extents, if there are several, and returns the blocks that
-// it has read. What fails is left to readRun, which also waits for files.
+// readTogether reads the runs that are in extents concurrently, if there are several, and returns the blocks
+// that it read. It leaves failed runs to readRun, which can also wait for a file.
 func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done placement.Mask) {
 	if at.firstRun(want, to) == want {
 		return 0
@@ -153,7 +153,6 @@ func (p *place) follows(q *place) bool {
 	return p.slot == q.slot+1 && p.slot.extent() == q.slot.extent()
 }
 
-// blockSum returns the checksum of a block.
 func blockSum(b []byte) uint32 {
 	slab.Preload(b)
 	return crc32.Checksum(b, castagnoli)

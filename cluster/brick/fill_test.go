@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestReserveHolds fills a brick, unmaps everything and fills it again, a few times. The file
-// system leaves a part allocated when it refuses an allocation that is too large. The reserve for
-// the map and the journal must stay free all the time.
+// TestReserveHolds repeatedly fills a brick and unmaps everything, on a file system that leaves a refused
+// allocation partly allocated. It checks that the reserve for the map and the journal always stays free.
 func TestReserveHolds(t *testing.T) {
 	const size = 100 << 20
 	plain := func(o *Options) { o.CapacityBytes = 0 }
@@ -33,7 +32,8 @@ func TestReserveHolds(t *testing.T) {
 		for _, kind := range []Kind{Write, Zero} {
 			last := 0
 			for c := range placement.Chunk(chunks) {
-				err := g.append(&modelRecord{r: &Record{Kind: kind, Key: placement.Key{Family: 1, Node: 1, Chunk: c}}, mask: map[Kind]placement.Mask{Write: 1, Zero: placement.Full}[kind]})
+				r := &Record{Kind: kind, Key: placement.Key{Family: 1, Node: 1, Chunk: c}}
+				err := g.append(&modelRecord{r: r, mask: map[Kind]placement.Mask{Write: 1, Zero: placement.Full}[kind]})
 				if err == syscall.ENOSPC {
 					break
 				} else if err != nil {
@@ -59,9 +59,8 @@ func TestReserveHolds(t *testing.T) {
 	}
 }
 
-// TestAllocateRefused: if the file system refuses space because of a quota, or open files are
-// exhausted, writes fail as on a full disk. Reads and overwrites still work, and new writes work
-// again when the file system does.
+// TestAllocateRefused checks that a quota or a lack of file descriptors fails writes as a full drive does.
+// Reads and overwrites still work, and new writes succeed once the file system recovers.
 func TestAllocateRefused(t *testing.T) {
 	for _, plan := range []string{"allocate data/* fail EDQUOT", "create data/* fail EMFILE", "allocate data/* fail ENOSPC\ncreate journal/* fail EDQUOT"} {
 		var disk *vfs.Fault
@@ -111,8 +110,8 @@ func TestAllocateRefused(t *testing.T) {
 	}
 }
 
-// TestOpensOnFullFileSystem: a brick has no ballast, and others have filled the file system. The
-// brick opens with the space of a segment of its journal, and works with the remaining segments.
+// TestOpensOnFullFileSystem checks that a brick without ballast opens on a full file system by giving up a
+// journal segment, and works with the remaining segments.
 func TestOpensOnFullFileSystem(t *testing.T) {
 	plain := func(o *Options) { o.CapacityBytes, o.JournalBytes, o.SegmentBytes = 0, 16<<20, 4<<20 }
 	g := newRig(34, plain)
@@ -191,8 +190,8 @@ func TestOpensOnFullFileSystem(t *testing.T) {
 	}
 }
 
-// TestCapacityCountsAll: a full brick uses nearly all of its configured capacity and no more, with
-// the journal and the ballast included.
+// TestCapacityCountsAll checks that a full brick, including its journal and ballast, uses nearly all of its
+// configured capacity and no more.
 func TestCapacityCountsAll(t *testing.T) {
 	const capacity = 24 << 20
 	g := newRig(35, func(o *Options) { o.CapacityBytes, o.JournalBytes, o.SegmentBytes = capacity, 4<<20, 1<<20 })
@@ -219,7 +218,7 @@ func TestCapacityCountsAll(t *testing.T) {
 	}
 }
 
-// TestFreeing: Freeing is true from when blocks are zeroed until their space is free.
+// TestFreeing checks that Freeing is true from when blocks are zeroed until their space is free.
 func TestFreeing(t *testing.T) {
 	g := newRig(36, func(o *Options) { o.CapacityBytes = o.capacityFor(4) })
 	if err := g.start(); err != nil {

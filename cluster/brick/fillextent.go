@@ -6,21 +6,21 @@ import (
 	"petal/placement"
 )
 
-// fillExtent takes a fill of a whole chunk and writes its data straight to a fresh extent, as an
-// extent-write does, so that the data is written only once. It reports false if the fill has to go
-// through the journal.
+// fillExtent accepts a fill of a whole chunk and writes the data directly to a fresh extent, like an
+// extent-write, so that the data is written only once. It returns false if the fill must go through the
+// journal.
 //
-// Other fills are conditional, because data that was written meanwhile must stay. This one needs no
-// condition, because at its place in the journal the whole chunk is missing:
+// Other fills are conditional, because they must not replace newer data. This one is unconditional, because
+// the whole chunk is missing at its position in the journal:
 //
-//	before it   the chunk has no open record; the committed ones and the map together
-//	            yield missing blocks only, and no discard is under way
-//	meanwhile   no other record of the chunk gets a place in the journal, because the
-//	            shard's lock is held from that check until the fill has its place
-//	after it    what is written is newer and hides the fill, whichever is durable first
+//	before it   the chunk has no open record, the committed records and the map show
+//	            only missing blocks, and no discard is in progress
+//	meanwhile   no other record of the chunk can enter the journal, because the shard's
+//	            lock is held from that check until the fill is appended
+//	after it    any write is newer and hides the fill, whichever is durable first
 //
-// If a crash leaves the fill's record but not its whole extent, recovery undoes the fill for the
-// blocks that were not written. They are missing as before.
+// If a crash preserves the fill's record but only part of its extent, recovery undoes the fill for the
+// unwritten blocks, which are then missing again.
 func (b *Brick) fillExtent(r *Record) bool {
 	began, none := b.discards.idle(r.Link)
 	if !none {
@@ -32,9 +32,9 @@ func (b *Brick) fillExtent(r *Record) bool {
 	s.mu.Unlock()
 	var e entry
 	if !missing || b.pmap.lookup(r.Key, &e) != nil {
-		return false // a write may be under way to its home; if the lookup failed, the destager will meet the error
+		return false // a write may be in the middle of its destage; the destager reports a failed lookup
 	}
-	b.discards.RLock() // a discard that begins now gets a place in the journal behind this fill
+	b.discards.RLock() // a discard that begins now enters the journal after this fill
 	defer b.discards.RUnlock()
 	if b.discards.began != began || !b.appendExtent(r, s, moves, e.Missing) {
 		return false
@@ -43,9 +43,8 @@ func (b *Brick) fillExtent(r *Record) bool {
 	return true
 }
 
-// discards counts the discards that are under way, by link. A discard counts from before it has a
-// place in the journal until the map has its effect. Link 0 stands for whole families that are
-// dropped.
+// discards counts the discards in progress for each link, from before they enter the journal until their
+// effect is in the map. The zero link counts drops of whole families.
 type discards struct {
 	sync.RWMutex
 	began  uint64
@@ -72,15 +71,15 @@ func (x *discards) end(link LinkID) {
 	}
 }
 
-// idle reports whether no discard of a link is under way, and how many discards have begun so far.
+// idle returns the number of discards begun so far, and whether the link has none in progress.
 func (x *discards) idle(link LinkID) (began uint64, none bool) {
 	x.RLock()
 	defer x.RUnlock()
 	return x.began, x.active[link]+x.active[LinkID{}] == 0
 }
 
-// appendExtent is the part of fillExtent that needs the shard's lock. missing is what the map says,
-// and destages is how many destages the shard had begun before the map was asked.
+// appendExtent is the part of fillExtent that needs the shard's lock. missing comes from the map, and moves
+// is the shard's destage count from before that lookup.
 func (b *Brick) appendExtent(r *Record, s *pendingShard, moves uint64, missing placement.Mask) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,9 +102,9 @@ func (b *Brick) appendExtent(r *Record, s *pendingShard, moves uint64, missing p
 	return true
 }
 
-// allMissing reports whether every block of the chunk is missing, and stays missing when the open
-// records end. below is what the map says is missing. c is nil if the index does not have the
-// chunk. The shard's lock is held.
+// allMissing reports whether the chunk has no open records and all its blocks are missing. below holds the
+// blocks that are missing according to the map. c is nil if the chunk is not in the index. The caller holds
+// the shard's lock.
 func (c *pendingChunk) allMissing(below placement.Mask) bool {
 	if c == nil {
 		return below == placement.Full

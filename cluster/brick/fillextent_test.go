@@ -17,8 +17,7 @@ import (
 	"petal/placement"
 )
 
-// refillWhole makes a chunk missing, lets that be durable, and appends a fill of all
-// of it.
+// refillWhole durably marks a chunk as missing and appends a fill of the whole chunk.
 func (g *memberRig) refillWhole(t testing.TB, k placement.Key) *memberOp {
 	t.Helper()
 	g.addMissing([]Mark{{placement.BucketOf(k.Family, k.Chunk), k, placement.Full}}, placement.Stamp{})
@@ -29,9 +28,8 @@ func (g *memberRig) refillWhole(t testing.TB, k placement.Key) *memberOp {
 	return g.ops[len(g.ops)-1]
 }
 
-// TestFillIsWrittenOnce: the data of a fill of a whole chunk is written to the disk once, and the
-// journal gets only its checksums. That holds even while marks and another link are being
-// discarded.
+// TestFillIsWrittenOnce checks that a whole-chunk fill writes its data once and journals only checksums, even
+// while marks and another link are being discarded.
 func TestFillIsWrittenOnce(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
@@ -51,9 +49,8 @@ func TestFillIsWrittenOnce(t *testing.T) {
 	}
 }
 
-// TestTornFill: the power fails when the journal has the record of a fill and nothing is in its
-// extent. The chunk is missing as before, except for what was written meanwhile, and can be filled
-// again.
+// TestTornFill fails the power after a fill is journalled but before its extent is written. It checks that
+// the chunk is missing again, except for blocks written meanwhile, and can be refilled.
 func TestTornFill(t *testing.T) {
 	for _, written := range []placement.Mask{0, 0x00f0, placement.Full} {
 		g := startMember(t, 3)
@@ -102,9 +99,8 @@ func TestTornFill(t *testing.T) {
 	}
 }
 
-// TestTornFillUnderDoubt: records in doubt above a fill do not tell whether its extent is complete.
-// When they are abandoned, the chunk is missing if the fill was torn, and otherwise has the fill's
-// data.
+// TestTornFillUnderDoubt checks that records in doubt do not hide a torn fill. After they are abandoned, the
+// chunk is missing if the fill was torn, and otherwise has the fill's data.
 func TestTornFillUnderDoubt(t *testing.T) {
 	for _, torn := range []bool{true, false} {
 		g := startMember(t, 3)
@@ -134,16 +130,16 @@ func TestTornFillUnderDoubt(t *testing.T) {
 	}
 }
 
-// TestTornWriteOverFill: the power fails while a write is being written home over the data of a
-// fill. The journal does not say yet that either was complete. The fill's other blocks stay,
-// because the member that they came from may have given them up.
+// TestTornWriteOverFill fails the power while a write is being destaged over a fill, before the journal shows
+// either as complete. It checks that the fill's other blocks are kept, because their source may have
+// discarded them.
 func TestTornWriteOverFill(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 	o := g.refillWhole(t, k)
 	w := g.put(t, k, 0x00f0, placement.Stamp{Ver: 1, Seq: 1}, true)
 	if !o.done {
-		t.Fatal("the fill does not end")
+		t.Fatal("the fill does not complete")
 	}
 	at := int64(slot(o.r.p.extent<<4 | 5).offset())
 	g.crash()
@@ -169,13 +165,13 @@ func TestTornWriteOverFill(t *testing.T) {
 		if err := g.verify(k); err != nil {
 			t.Fatal(err)
 		}
-		g.home(t)
+		g.destageAndFlush(t)
 	}
 }
 
-// TestWriteDuringFill: a write arrives while a fill checks whether the whole chunk is missing. The
-// write must stay. Either its record comes after the fill in the journal, or the fill becomes
-// conditional. The test uses the brick's clock to act in between.
+// TestWriteDuringFill checks that a write survives if it arrives while a fill is checking that the whole
+// chunk is missing. Either the write follows the fill in the journal, or the fill becomes conditional. The
+// test uses the brick's clock to act at that moment.
 func TestWriteDuringFill(t *testing.T) {
 	o := realOptions(t)
 	var during atomic.Pointer[func()]
@@ -194,7 +190,8 @@ func TestWriteDuringFill(t *testing.T) {
 	for c := range placement.Chunk(len(want)) {
 		k := placement.Key{Family: 1, Node: 1, Chunk: c}
 		done := make(chan error, 1) // AddMissing may call back before it returns
-		b.AddMissing(memberLink, placement.BucketOf(1, c), []Mark{{placement.BucketOf(1, c), k, placement.Full}}, placement.Stamp{}, func(err error) { done <- err })
+		bucket := placement.BucketOf(1, c)
+		b.AddMissing(memberLink, bucket, []Mark{{bucket, k, placement.Full}}, placement.Stamp{}, func(err error) { done <- err })
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
@@ -230,12 +227,12 @@ func TestWriteDuringFill(t *testing.T) {
 	}
 }
 
-// TestWriteGoesHomeDuringFill: a write is destaged while a fill of the whole chunk looks into the
-// map to see whether everything is missing. The write must stay.
-func TestWriteGoesHomeDuringFill(t *testing.T) {
+// TestDestageDuringFill checks that a write survives if it is destaged while a whole-chunk fill is reading
+// the map.
+func TestDestageDuringFill(t *testing.T) {
 	o := realOptions(t)
 	o.Manual, o.Cache = true, nil
-	var looking atomic.Pointer[func()] // Pebble has goroutines of its own that read
+	var looking atomic.Pointer[func()] // Pebble also reads in the background
 	o.MapFS = errorfs.Wrap(pebblefs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileReadAt && looking.Load() != nil && bytes.Contains(debug.Stack(), []byte("fillExtent(")) {
 			(*looking.Swap(nil))()
@@ -252,7 +249,7 @@ func TestWriteGoesHomeDuringFill(t *testing.T) {
 		t.Fatal(err)
 	}
 	b = reopen(t, o)
-	defer b.pmap.cache.Reserve(1 << 40)() // of which nothing is cached
+	defer b.pmap.cache.Reserve(1 << 40)() // keep the tables out of the cache
 
 	rng := rand.New(rand.NewPCG(1, 2))
 	w, f := record(b, rng, k, 1<<5, Write), record(b, rng, k, placement.Full, Write)
@@ -286,7 +283,7 @@ func TestWriteGoesHomeDuringFill(t *testing.T) {
 	}
 	var at places
 	if _, err := b.findAt(k, placement.Full, &at); err != nil || at[5].sum != w.Sum[0] || at[4].sum != f.Sum[4] {
-		t.Errorf("what was written or what was filled is not there: %v", err)
+		t.Errorf("the written or the filled data is lost: %v", err)
 	}
 	at.release()
 	d.batch[0].release()
@@ -295,8 +292,8 @@ func TestWriteGoesHomeDuringFill(t *testing.T) {
 	f.Buf.Release()
 }
 
-// TestFillBehindADiscard: a fill of a chunk that is being discarded is too late. It must bring
-// nothing back, whether the discard's record or its batch is under way.
+// TestFillBehindADiscard checks that a fill of a chunk that is being discarded restores nothing, whether the
+// discard's record or its batch is in flight.
 func TestFillBehindADiscard(t *testing.T) {
 	for _, journalled := range []bool{false, true} {
 		g := startMember(t, 3)

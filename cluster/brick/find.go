@@ -6,17 +6,16 @@ import (
 	"petal/placement"
 )
 
-// find fills in where the blocks of op are. At each node of the lineage it looks first at the
-// pending records and then at the map. Nodes without pending records share one look into the map.
+// find locates the blocks of op. At each epoch of the lineage it searches the pending records and then the
+// map. Epochs without pending records share one map lookup.
 //
-// The two look-ups at a node must show the same moment. Otherwise, if a record were committed and
-// destaged in between, some of its blocks could be seen and others not. The destager increments the
-// shard's count of destages before it changes the map. So if that count is unchanged, nothing was
-// missed.
+// The two lookups at an epoch must be consistent. Otherwise a reader could see only some blocks of a record
+// that was committed and destaged between them. The destager increments the shard's destage count before it
+// changes the map, so an unchanged count proves that nothing was missed.
 //
-// Each node is looked at a moment after the younger one. In between a block may be written at the
-// younger one and then be erased from the older one, where it is covered from then on. So a block of
-// an older node that reads as zeros counts only if it did so the time before.
+// Each epoch is searched slightly later than its child. In between, a block may be written at the child and
+// then erased from the parent, where it has become covered. A block that reads as zeros at an older epoch is
+// therefore trusted only if two consecutive searches agree.
 func (b *Brick) find(op *ReadOp, at *places) error {
 	if err := b.findOnce(op, at); err != nil || len(op.Lineage) == 1 {
 		return err
@@ -34,7 +33,6 @@ func (b *Brick) find(op *ReadOp, at *places) error {
 	}
 }
 
-// findOnce looks once.
 func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 	all := placement.Span(op.First, op.Count)
 	want := all
@@ -54,7 +52,7 @@ func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 		at.found(key.Node, want&^left)
 		want = left
 		if busy--; busy == 0 && want != 0 && len(rest) > 0 {
-			busy = b.pending.busy(key, rest) // a merge may have moved blocks to an older node meanwhile
+			busy = b.pending.busy(key, rest) // a merge may have moved blocks to an older epoch meanwhile
 		}
 	}
 	if want != 0 && len(rest) > 0 {
@@ -72,15 +70,15 @@ func (b *Brick) findOnce(op *ReadOp, at *places) (err error) {
 	return nil
 }
 
-// found sets the node of some blocks.
+// found records the epoch at which the blocks of m were found.
 func (at *places) found(epoch placement.Epoch, m placement.Mask) {
 	for ; m != 0; m &= m - 1 {
 		at[bits.TrailingZeros16(uint16(m))].epoch = epoch
 	}
 }
 
-// busy returns how many nodes of a lineage have to be looked at to find all committed records of a
-// chunk that are in the index.
+// busy returns the length of the shortest prefix of lineage that includes every epoch at which the chunk has
+// committed records in the index.
 func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) {
 	s := x.shard(k)
 	s.mu.Lock()
@@ -94,9 +92,9 @@ func (x *pendingIndex) busy(k placement.Key, lineage []placement.Epoch) (n int) 
 	return n
 }
 
-// findInMap looks up blocks at nodes that have no pending records, or had none a moment ago. What
-// was committed since is found whole or not at all, because each record belongs to one node. It
-// returns the blocks that are at none of the nodes.
+// findInMap looks up blocks at epochs that had no pending records a moment ago, and returns the blocks that
+// none of them has. A record that was committed since then is seen entirely or not at all, because it belongs
+// to a single epoch.
 func (b *Brick) findInMap(k placement.Key, lineage []placement.Epoch, want placement.Mask, at *places) (placement.Mask, error) {
 	err := b.pmap.lookupAlong(k, lineage, func(epoch placement.Epoch, e *entry) (more bool) {
 		var none *overlay
@@ -118,7 +116,7 @@ func (at *places) ofKind(k placeKind) (m placement.Mask) {
 	return m
 }
 
-// findAt looks at one node. It returns the blocks that have to be looked up at older nodes.
+// findAt searches one epoch, and returns the blocks that must be looked up at older epochs.
 func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
 	s := b.pending.shard(key)
 	for {
@@ -143,8 +141,8 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 	}
 }
 
-// find looks into the pending records of a chunk. It returns the blocks that have to be looked up
-// in the map, the blocks that are absent at this node, and the overlay for the map's entry.
+// find searches the pending records of a chunk. It returns the blocks to look up in the map, the blocks that
+// are absent at this epoch, the overlay for the map's entry, and the shard's destage count.
 func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, moves uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +171,7 @@ func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) 
 	return want, gone, above, s.destages
 }
 
-// place returns where block i of a pending record is. The shard's lock is held.
+// place returns the location of block i of a pending record. The caller holds the shard's lock.
 func (p *pendingRecord) place(i int) place {
 	switch p.typ {
 	case typeZero, typeFillZero, typeFillAbsent, typeErase:

@@ -6,9 +6,8 @@ type flushWait struct {
 	done func(error)
 }
 
-// Flush calls done when everything that was appended before is durable, lazy records included, or
-// with the reason why it never will be. done may be called before Flush returns, and must not
-// block.
+// Flush calls done when all records appended so far, including lazy ones, are durable or have failed. done
+// may be called before Flush returns, and must not block.
 func (b *Brick) Flush(done func(error)) {
 	if err := b.Failed(); err != nil {
 		done(err)
@@ -26,21 +25,19 @@ func (b *Brick) Flush(done func(error)) {
 		b.flushWaits.Add(1)
 		b.flushMu.Unlock()
 		b.wakeFlushes()
-		if err := b.Failed(); err != nil { // the brick may have failed just before the flush was in the list
+		if err := b.Failed(); err != nil { // the brick may have failed just before the flush was added to the list
 			b.endFlushes(err)
 		}
 	})
 }
 
-// wakeFlushes ends the flushes that have nothing left to wait for.
+// wakeFlushes completes the flushes whose extent-writes have all finished.
 func (b *Brick) wakeFlushes() {
 	if b.flushWaits.Load() == 0 {
 		return
 	}
 	b.endFlushes(nil)
 }
-
-func (b *Brick) failFlushes(err error) { b.endFlushes(err) }
 
 func (b *Brick) endFlushes(err error) {
 	var over []flushWait
@@ -62,7 +59,7 @@ func (b *Brick) endFlushes(err error) {
 	}
 }
 
-// Touch journals a record without an effect. It calls done when the record is durable, or with the
-// reason why it never will be. The time that this takes tells how healthy the disk is. done may be
-// called before Touch returns if the brick has failed, and must not block.
+// Touch journals a record without an effect, and calls done when the record is durable or has failed. The
+// latency indicates the drive's health. done must not block, and may be called before Touch returns if the
+// brick has failed.
 func (b *Brick) Touch(done func(error)) { b.appendOwn(head{Type: typeMarker}, done) }

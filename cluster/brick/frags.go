@@ -6,31 +6,30 @@ import (
 	"petal/placement"
 )
 
-// Frag extents are cut into sixteen slots of 4 KiB, for chunks of which a node of the epoch tree has
-// only a few blocks. Without them a random 4 KiB write would take sixteen times its size. Like
-// extents, slots rest before they are reused.
+// A frag extent is divided into sixteen 4 KiB slots, which store chunks that have only a few blocks in an
+// epoch. Without slots, a random 4 KiB write would take sixteen times its size. Like extents, slots rest
+// before they are reused.
 //
-//	unused extent --openFrags()--> open for one node --(all slots taken)--> closed
+//	unused extent --openFrags()--> open for one epoch --(all slots taken)--> closed
 //	     ^                            |         ^                             |
 //	     '------(no slot taken)-------+---------+----(some slots are free)----'
 //
-// Each node has at most one open extent, from which it takes its slots in order. So the blocks of a
-// batch lie side by side, and an extent mostly has slots of one node and becomes free with it.
+// Each epoch has at most one open extent, and takes its slots in order. The blocks of a batch are therefore
+// adjacent, and an extent usually belongs to a single epoch and is freed with it.
 
-// slotUse says which slots of an extent are taken.
+// slotUse records which slots of an extent are taken.
 type slotUse struct {
-	mapped placement.Mask // by the map
-	used   placement.Mask // by the map or by what is on its way there, or they rest
+	mapped placement.Mask // referenced by the map
+	used   placement.Mask // mapped, about to be mapped, or resting
 	listed bool           // the extent is in fragTable.gaps
 }
 
-// fragTable is what the allocator knows of frag extents beside slotUse. The allocator's lock guards
-// it.
+// fragTable indexes the frag extents. It is guarded by the allocator's lock.
 type fragTable struct {
-	open    map[placement.Key]uint64 // a node's open extent
-	opener  map[uint64]placement.Key // the reverse
-	roomy   []uint64                 // extents in which slots for another chunk became free; some are used otherwise by now
-	gaps    []uint64                 // the same for extents in which any slot became free
+	open    map[placement.Key]uint64 // each epoch's open extent
+	opener  map[uint64]placement.Key // inverse of open
+	roomy   []uint64                 // extents that regained room for a chunk's slots; entries may be out of date
+	gaps    []uint64                 // extents in which any slot became free; entries may be out of date
 	resting []slot
 }
 
@@ -41,7 +40,7 @@ func (t *fragTable) setOpen(epoch placement.Key, extent uint64) {
 	t.open[epoch], t.opener[extent] = extent, epoch
 }
 
-// close ends the time in which an extent is open, if it is.
+// close closes an extent if it is open.
 func (t *fragTable) close(extent uint64) {
 	if epoch, ok := t.opener[extent]; ok {
 		delete(t.opener, extent)
@@ -49,12 +48,11 @@ func (t *fragTable) close(extent uint64) {
 	}
 }
 
-// roomy reports whether there are slots for another chunk among others.
+// roomy reports whether the extent is in use but has room for the slots of another chunk.
 func (u *slotUse) roomy() bool {
 	return u.used != 0 && blocks(u.used) <= placement.BlocksPerChunk-fragsMax
 }
 
-// slotsOf returns what is known of an extent's slots.
 func (d *dataFile) slotsOf(extent uint64) *slotUse {
 	i := extent % extentsPerFile
 	piece := &d.slots[i/pieceExtents]
@@ -68,7 +66,7 @@ func (a *allocator) slotsOf(extent uint64) *slotUse {
 	return a.files[extent/extentsPerFile].slotsOf(extent)
 }
 
-// takeSlot takes the next slot for a node. ok is false if that needs one more extent.
+// takeSlot takes the next slot for an epoch. ok is false if the epoch needs a new extent.
 func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -93,7 +91,7 @@ func (a *allocator) takeSlot(epoch placement.Key) (s slot, ok bool) {
 }
 
 // takeGap takes a free slot in any extent that is not open. A merge frees slots all over the brick, and needs
-// no further space if it uses each of them again.
+// no extra space if it reuses them.
 func (a *allocator) takeGap() (s slot, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -111,22 +109,22 @@ func (a *allocator) takeGap() (s slot, ok bool) {
 	return 0, false
 }
 
-// openFrags turns an extent that was taken into a node's open frag extent.
+// openFrags makes a newly taken extent the epoch's open frag extent.
 func (a *allocator) openFrags(epoch placement.Key, extent uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.frags.setOpen(epoch, extent)
 }
 
-// restSlot puts a used slot away until release.
+// restSlot keeps a used slot from being reused until release.
 func (a *allocator) restSlot(s slot) {
 	a.mu.Lock()
 	a.frags.resting = append(a.frags.resting, s)
 	a.mu.Unlock()
 }
 
-// releaseSlots frees the first n resting slots. With its last slot it frees the extent, too. The
-// lock is held.
+// releaseSlots frees the first n resting slots, and any extent whose last slot that was. The caller holds
+// a.mu.
 func (a *allocator) releaseSlots(n int) {
 	t := &a.frags
 	for _, s := range t.resting[:n] {

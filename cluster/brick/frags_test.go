@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestFrags: after a snapshot, random 4 KiB writes take little more space than their size. When a
-// chunk has more than a few blocks, it moves to an extent of its own, and its slots are reused.
+// TestFrags checks that random 4 KiB writes after a snapshot take little more space than their size, and that
+// a chunk with more than a few blocks moves to an extent and frees its slots.
 func TestFrags(t *testing.T) {
 	g := newRig(13, nil)
 	if err := g.start(); err != nil {
@@ -60,9 +60,9 @@ func TestFrags(t *testing.T) {
 	used("after a crash", 7, 44<<12+4*extentSize)
 }
 
-// TestFragsOfNodes: nodes have slots in extents of their own, which become free with them, and the
-// blocks of a record lie side by side.
-func TestFragsOfNodes(t *testing.T) {
+// TestFragsOfEpochs checks that each epoch has its own frag extents, which are freed with it, and that the
+// blocks of a record are adjacent.
+func TestFragsOfEpochs(t *testing.T) {
 	g := newRig(13, nil)
 	if err := g.start(); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestFragsOfNodes(t *testing.T) {
 	epochs := map[uint64]placement.Epoch{}
 	err := g.b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, e *entry) error {
 		if x := e.Slot[3].extent(); epochs[x] != 0 && epochs[x] != k.Node {
-			t.Errorf("extent %d has slots of nodes %d and %d", x, epochs[x], k.Node)
+			t.Errorf("extent %d has slots of epochs %d and %d", x, epochs[x], k.Node)
 		} else {
 			epochs[x] = k.Node
 		}
@@ -95,8 +95,8 @@ func TestFragsOfNodes(t *testing.T) {
 	}
 }
 
-// TestFullOfFrags: on a full brick, blocks in slots are overwritten in place, also right after others
-// of their chunk were zeroed. Those have lost their space.
+// TestFullOfFrags checks that a full brick overwrites blocks in slots in place, even just after other blocks
+// of the chunk were zeroed. The zeroed blocks have lost their space.
 func TestFullOfFrags(t *testing.T) {
 	g := newRig(14, func(o *Options) { o.CapacityBytes = o.capacityFor(8) })
 	if err := g.start(); err != nil {
@@ -138,8 +138,8 @@ func TestFullOfFrags(t *testing.T) {
 	}
 }
 
-// TestGiveBack: thin writes reserve a whole extent each. What they did not need goes back to the file
-// system when nobody has needed it from one flush of the map to the next.
+// TestGiveBack checks that the extents that small writes reserve but do not need are returned to the file
+// system if they stay unused between two map flushes.
 func TestGiveBack(t *testing.T) {
 	g := newRig(15, func(o *Options) { o.CapacityBytes = 0 })
 	if err := g.start(); err != nil {

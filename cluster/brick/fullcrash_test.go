@@ -8,9 +8,9 @@ import (
 	"petal/placement"
 )
 
-// TestFullFileSystemAfterCrash: the file system is full up to the reserve, and the last chunks are
-// acknowledged but only in the journal. After a crash it must still be possible to destage them,
-// and the brick must have as much space as before.
+// TestFullFileSystemAfterCrash crashes on a file system that is full up to the reserve, with the last
+// acknowledged chunks only in the journal. It checks that they can be destaged and that the brick has as much
+// space as before.
 func TestFullFileSystemAfterCrash(t *testing.T) {
 	const left = 20
 	g := newRig(12, func(o *Options) { o.CapacityBytes = 0 })
@@ -40,7 +40,8 @@ func TestFullFileSystemAfterCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	for c := range left { // give some back, and take them again in the journal only
-		if err := g.append(&modelRecord{r: &Record{Kind: Zero, Key: placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(c)}}, mask: placement.Full}); err != nil {
+		r := &Record{Kind: Zero, Key: placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(c)}}
+		if err := g.append(&modelRecord{r: r, mask: placement.Full}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -60,7 +61,7 @@ func TestFullFileSystemAfterCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := g.destageAll(); err != nil {
-		t.Fatalf("acknowledged records do not find their way home: %v", err)
+		t.Fatalf("acknowledged records cannot be destaged: %v", err)
 	}
 	for c := range left {
 		if err := g.verify(1, placement.Chunk(total+c)); err != nil {

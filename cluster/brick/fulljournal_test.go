@@ -6,9 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestOpenWithFullJournal: when the power fails the journal is full to its last block, and has
-// extent-writes that never completed. Open has to abort these. It must not wait for space that only
-// a destage after Open can free.
+// TestOpenWithFullJournal checks that Open aborts torn extent-writes in a completely full journal without
+// waiting for space, which only a later destage can free.
 func TestOpenWithFullJournal(t *testing.T) {
 	g := newRig(17, nil)
 	if err := g.start(); err != nil {

@@ -11,17 +11,16 @@ import (
 	"petal/journal/vfs"
 )
 
-// The allocator grows by asking the file system to allocate space for extents. It first takes
-// extents of the files that exist, which were punched or never used, and then those of a new file.
-// An unbacked extent takes no space (punchUnused). So it is known beforehand how much space the
-// allocator will take when it grows, and it never takes the reserve.
+// The allocator grows by asking the file system to allocate space for extents. It first fills the holes in
+// existing files, and then adds a file. An unbacked extent takes no space (see punchUnused), so the allocator
+// knows in advance how much space growing will take, and never uses the file system's reserve by accident.
 
-// ampleBytes is the space that the file system must have left for growAhead to take more in place of
-// resting extents. Others may need it, and the journal.
+// ampleBytes is the free space above which growAhead allocates new extents instead of counting on resting
+// ones. Below it, the journal or other users of the file system may need the space.
 const ampleBytes = 8 << 30
 
-// growAhead keeps some extents free ahead of need, and reserves the map's ballast. Resting extents do
-// not count while space is ample: they would need a flush of the map.
+// growAhead preallocates free extents and the ballast. While space is ample it ignores resting extents,
+// because using them would take a map flush.
 func (a *allocator) growAhead() error {
 	a.ballast.take()
 	for a.unclaimed() < 2*stepExtents {
@@ -40,11 +39,11 @@ func (a *allocator) growAhead() error {
 	return nil
 }
 
-// giveBackMost is how many extents giveBack returns at a time, because the destager waits for it.
+// giveBackMost limits the extents that one giveBack returns, because the destager waits for it.
 const giveBackMost = 16 * stepExtents
 
-// giveBack returns free extents to the file system of which nobody had need since the last call. Each
-// chunk that is written reserves an extent, and then many take only a slot.
+// giveBack returns to the file system the free extents that have not been needed since the last call. They
+// accumulate because every written chunk reserves an extent, but many then take only a slot.
 func (a *allocator) giveBack() error {
 	surplus := a.surplus()
 	a.mu.Lock()
@@ -59,7 +58,7 @@ func (a *allocator) giveBack() error {
 	return a.punch(extents)
 }
 
-// surplus returns how many extents giveBack would return. Less than a step is not worth it.
+// surplus returns the number of extents worth giving back: zero if it is less than one step.
 func (a *allocator) surplus() int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,7 +68,7 @@ func (a *allocator) surplus() int64 {
 	return 0
 }
 
-// takeLast appends free extents from the end of the file, until there are most.
+// takeLast appends free extents from the end of the file until the slice has most elements.
 func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	for w := fileWords - 1; w >= 0; w-- {
 		for m := d.backed[w] &^ d.used[w]; m != 0 && len(extents) < most; m = d.backed[w] &^ d.used[w] {
@@ -82,13 +81,13 @@ func (d *dataFile) takeLast(extents []uint64, most int) []uint64 {
 	return extents
 }
 
-// punchNowBelow is how much space the file system must have left for punchUnused to run later, in
-// the background. Punching may take the disk tens of seconds, and hosts wait for the start.
+// punchNowBelow is the free space below which Open runs punchUnused itself. Otherwise it runs in the
+// background, because punching can take tens of seconds while hosts wait.
 const punchNowBelow = 1 << 30
 
-// backReserved backs the extents that were reserved before a restart. They had their space then, so
-// neither the limit nor the reserve of the file system is checked. If canWait is true, punchUnused
-// may run later, in the background.
+// backReserved backs the extents that were reserved before a restart. They had space then, so it checks
+// neither the limit nor the file system's reserve. If canWait is true, punchUnused may be left to the
+// background.
 func (a *allocator) backReserved(canWait bool) error {
 	if a.usedUnknown.Load() {
 		return nil // it is not known which extents could be punched or backed
@@ -110,8 +109,7 @@ func (a *allocator) backReserved(canWait bool) error {
 	return a.growAhead()
 }
 
-// punchInBackground is a goroutine that runs punchUnused while the brick serves, if open has left
-// that to it.
+// punchInBackground runs punchUnused while the brick serves, if Open postponed it.
 func (b *Brick) punchInBackground() {
 	if !b.alloc.punchLater {
 		return
@@ -121,9 +119,9 @@ func (b *Brick) punchInBackground() {
 	}
 }
 
-// punchUnused gives back the space of extents that were free, or reserved and not used, before the
-// brick was opened. It ends early when stop returns true. The map has all extents that are used,
-// and a crash now brings back no map that names others.
+// punchUnused frees the space of the extents that were allocated but unused before Open. It returns early
+// when stop returns true. This is safe because all used extents are known, and a crash cannot restore a map
+// that references others.
 func (a *allocator) punchUnused(stop func() bool) error {
 	a.mu.Lock()
 	files := slices.Clone(a.files)
@@ -155,7 +153,7 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 	}
 	a.mu.Unlock()
 	if taken < int64(backed+1)*extentSize {
-		return nil // the difference is blocks of the file system's own, which mostly take less than an extent
+		return nil // the difference is file system metadata, which is usually smaller than an extent
 	}
 	size, err := f.Size()
 	if err != nil {
@@ -172,9 +170,9 @@ func (a *allocator) punchUnusedIn(d *dataFile, f vfs.File, stop func() bool) err
 	return f.Sync()
 }
 
-// grow backs up to one step of extents, unless want extents can be reserved already. It returns
-// false if it cannot, because the limit is reached or the file system is full. If polite is true,
-// it also leaves the reserve of the file system alone.
+// grow backs up to one step of extents, unless want extents can already be reserved. It returns false if the
+// limit is reached or the file system is full. If polite is false, it ignores the limit and the file system's
+// reserve.
 func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	if a.usedUnknown.Load() {
 		return false, nil
@@ -195,8 +193,7 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	} else {
 		room = min(room, spare/extentSize)
 	}
-	// A quota may be reached long before the file system is full. Then the least is
-	// asked for, until that is there.
+	// A quota may be reached long before the file system is full, so halve the request until it succeeds.
 	for n := min(room, a.growStep); n > 0; n /= 2 {
 		got, err := a.growRun(n)
 		if got > 0 && polite {
@@ -211,8 +208,7 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 	return false, nil
 }
 
-// setGrowStep sets how many extents to ask for the next time, and whether the file system has
-// refused even one.
+// setGrowStep sets the size of the next request, and whether the file system refused even one extent.
 func (a *allocator) setGrowStep(next int64, dry bool) {
 	a.mu.Lock()
 	a.growStep, a.refused = next, dry
@@ -229,8 +225,7 @@ func (a *allocator) spare() (int64, error) {
 	return int64(avail) - (int64(total/reserveParts) - a.ballast.bytes()), nil
 }
 
-// allocateFor has the file system allocate space for a file of the journal, out of what data may
-// take.
+// allocateFor allocates space for a journal file from the space that is available for data.
 func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()
@@ -240,8 +235,8 @@ func (a *allocator) allocateFor(f vfs.File, bytes int64) error {
 	return f.Allocate(0, bytes, false)
 }
 
-// reserveParts is the divisor that gives the reserve: the part of the file system that data leaves
-// to the map and the journal. The ballast is in the reserve.
+// reserveParts determines the reserve: data leaves 1/reserveParts of the file system to the map and the
+// journal. The ballast is part of the reserve.
 const reserveParts = 50
 
 // growRun backs up to n adjacent extents. They are in the first file that has unbacked ones, or in
@@ -273,8 +268,8 @@ func (a *allocator) growRun(n int64) (got int64, err error) {
 	return 0, nil
 }
 
-// allocate has the file system allocate the space of extents. If the error is vfs.Full, the extents
-// are as unbacked as they were.
+// allocate asks the file system for the space of a range of extents. If the file system is full, the extents
+// that were unbacked stay unbacked.
 func (a *allocator) allocate(d *dataFile, from, end int) error {
 	f, err := a.open.get(d.index, vfs.Direct)
 	if err != nil {
@@ -290,8 +285,8 @@ func (a *allocator) allocate(d *dataFile, from, end int) error {
 	return err
 }
 
-// hole finds the first unbacked extent from a given one on. It returns the range from there to the
-// end of its aligned window, shortened so that it has at most n unbacked extents.
+// hole finds the first unbacked extent at or after at. It returns the range from there to the next multiple
+// of stepExtents, shortened to contain at most n unbacked extents.
 func (d *dataFile) hole(at int, n int64) (from, end int) {
 	for ; at < extentsPerFile; at = (at/64 + 1) * 64 {
 		m := ^(d.backed[at/64] | d.used[at/64]) >> (at % 64) << (at % 64)
@@ -310,8 +305,8 @@ func (d *dataFile) hole(at int, n int64) (from, end int) {
 	return 0, 0
 }
 
-// punchUnbacked punches the unbacked extents of a range, adjacent ones with one call. growMu is
-// held, or no other goroutine uses the allocator yet.
+// punchUnbacked punches the unbacked extents of a range, with one call for each contiguous run. The caller
+// holds growMu or is the allocator's only user.
 func (a *allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error {
 	for {
 		a.mu.Lock()
@@ -337,8 +332,7 @@ func (a *allocator) punchUnbacked(d *dataFile, f vfs.File, from, end int) error 
 // isBacked reports whether the file system has allocated space for an extent.
 func (d *dataFile) isBacked(i int) bool { return (d.backed[i/64]|d.used[i/64])>>(i%64)&1 != 0 }
 
-// markBacked makes the unbacked extents of a range free and returns how many
-// those were.
+// markBacked makes the unbacked extents of a range free, and returns their number.
 func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -353,7 +347,7 @@ func (a *allocator) markBacked(d *dataFile, from, end int) (got int64) {
 	return got
 }
 
-// addFile makes one more data file. It reports false if that is not possible now.
+// addFile creates another data file. It returns false if there is no room for one.
 func (a *allocator) addFile() (bool, error) {
 	a.mu.Lock()
 	i := len(a.files)

@@ -8,35 +8,34 @@ import (
 	"petal/placement"
 )
 
-// A record head is what the brick puts into the opaque head of a journal
-// record. Little-endian, fixed offsets; frozen.
+// The brick stores a record header in the opaque Head field of each journal record. The format is
+// little-endian and frozen.
 //
-//	 0  version  u8    4 of typeErase; 3 from typeFillExtent on; else 2. A release refuses what is newer than it knows
-//	 1  type     u8    headType
-//	 2  mask     u16   blocks of the chunk that the record is about; typeAbort: of a typeFillExtent, 0: all
-//	 4  family   u32
-//	 8  node     u32
-//	12  bucket   u16
-//	14  flags    u16   1: relocated, see origin; a reader refuses flags that it does not know
-//	16  chunk    u64
-//	24  ver      u64   version of the link under which the record was made
-//	32  seq      u64   number of the record within (bucket, ver), without gaps; typeDiscard: of so many entries at most, 0: of all
-//	40  op       u32 coordinator, u32 incarnation, u64 number
-//	56  excluded u64   members (bit per place in the link) that lack this record (R8)
+//	 0  version   u8   4 for typeErase, 3 from typeFillExtent on, otherwise 2; a reader rejects unknown versions
+//	 1  type      u8   recordType
+//	 2  mask      u16  affected blocks of the chunk; typeAbort: the void blocks of a typeFillExtent, or 0 for all
+//	 4  family    u32
+//	 8  epoch     u32
+//	12  bucket    u16
+//	14  flags     u16  1: relocated, see origin; a reader rejects unknown flags
+//	16  chunk     u64
+//	24  ver       u64  version of the link under which the record was made
+//	32  seq       u64  number of the record within (bucket, ver), without gaps; typeDiscard: entries to erase, or 0 for all
+//	40  op        u32 coordinator, u32 incarnation, u64 number
+//	56  excluded  u64  members (one bit for each slot of the link) that lack this record (R8)
 //	64  committed u64  every record up to this LSN was committed when this one was appended
-//	72  settled  u64   the extents of all records up to this LSN were complete
-//	80  target   u64   typeExtent, typeFillExtent: extent number (40 bits); typeAbort: LSN that is void; typeHistory: a version;
-//	                   typeDropEpoch: the last chunk; else 0
-//	88  gmap     u32   the link: gmap, and position on its ring
-//	92  position u32
-//	96  crc      16 x u32, typeExtent and typeFillExtent only
-//	    buckets  512   typeDiscard only: bit per bucket
+//	72  settled   u64  the extents of all records up to this LSN were complete
+//	80  target    u64  typeExtent, typeFillExtent: extent number (40 bits); typeAbort: the void LSN;
+//	                   typeHistory: a version; typeDropEpoch: the last chunk; otherwise 0
+//	88  gmap      u32  the link: gmap, and position on its ring
+//	92  position  u32
+//	96  crc       16 x u32, typeExtent and typeFillExtent only
+//	    buckets   512  typeDiscard only: one bit for each bucket
 //	    seals          typeSeal and typeFillSeal only: see placement.Seals
-//	    origin   u64   relocated only: LSN of the record whose place this copy takes
+//	    origin    u64  relocated only: LSN of the record that this copy replaces
 //
-// Version 1 ended at 88, and only typeExtent, Write, Zero, Abort, Drop and Stamp
-// were known. It was written by nodes that stood alone: its link is position 0 of
-// gmap 1, and all that was durable was committed.
+// Version 1 ends at offset 88 and has only the types write, extent, zero, abort, drop and marker. Standalone
+// nodes wrote it, so its link is position 0 of gmap 1 and every durable record is committed.
 const (
 	headVersion = 4 // the newest version
 	headSize    = 96
@@ -46,47 +45,47 @@ const (
 	flagRelocated = 1
 )
 
-// linkOf1 is the link of records of version 1.
+// linkOfV1 is the link of version 1 records.
 var linkOf1 = LinkID{GMap: 1, Position: 0}
 
-// headType says what a record does. The numbers are on the disk.
+// recordType is the effect of a journal record. The numbers are stored on the drive.
 type headType uint8
 
 const (
-	typeWrite      headType = 1 // blocks of mask; their data follows in the journal
-	typeExtent     headType = 2 // a whole chunk; its data lies in the extent named by target
-	typeZero       headType = 3 // blocks of mask read as zeros from here on (UNMAP, WRITE SAME of zeros)
-	typeAbort      headType = 4 // the record with LSN target never happened
-	typeDrop       headType = 5 // everything of the family is gone
+	typeWrite      headType = 1 // write the blocks of mask; the data follows in the journal
+	typeExtent     headType = 2 // write a whole chunk; the data is in the extent target
+	typeZero       headType = 3 // the blocks of mask read as zeros (UNMAP, WRITE SAME of zeros)
+	typeAbort      headType = 4 // the record with LSN target is void
+	typeDrop       headType = 5 // erase the whole family
 	typeConfig     headType = 6 // reserved: a link's configuration
-	typeMarks      headType = 7 // members excluded lack blocks of mask (R8); nothing is written
+	typeMarks      headType = 7 // the excluded members lack the blocks of mask (R8); no data changes
 	typeCheckpoint headType = 8 // reserved: what a peer has checkpointed
-	typeMarker     headType = 9 // nothing but its watermarks
+	typeMarker     headType = 9 // carries only the watermarks
 
-	typeMissing    headType = 10 // this copy lacks blocks of mask from here on; another has them (R9)
-	typeFill       headType = 11 // as typeWrite, but only for blocks that are missing at this point
-	typeFillZero   headType = 12 // the same, of zeros
-	typeFillAbsent headType = 13 // the same: nothing was ever written there at this node
-	typeRepair     headType = 14 // as typeWrite, but only for blocks whose checksum is the same already
-	typeDropMarks  headType = 15 // marks of members excluded that were made under a version below ver are void
-	typeDiscard    headType = 16 // everything of the family in the buckets that follow is gone; family 0: the link's order
-	typeSyncPoint  headType = 17 // ver, seq is the last of the bucket, whatever came before
-	typeHistory    headType = 18 // ver, seq is the last of ver in the bucket; of versions below target nothing is known
+	typeMissing    headType = 10 // this copy lacks the blocks of mask, and another has them (R9)
+	typeFill       headType = 11 // like typeWrite, but only for blocks that are missing at this point
+	typeFillZero   headType = 12 // like typeFill, with zeros
+	typeFillAbsent headType = 13 // like typeFill, for blocks that were never written in this epoch
+	typeRepair     headType = 14 // like typeWrite, but only for blocks that already have the same checksum
+	typeDropMarks  headType = 15 // the excluded members' marks from versions below ver are void
+	typeDiscard    headType = 16 // erase the family's data in the buckets; family 0: the link's marks and progress
+	typeSyncPoint  headType = 17 // (ver, seq) is the bucket's last stamp, regardless of earlier records
+	typeHistory    headType = 18 // (ver, seq) is the bucket's last stamp in ver; versions below target are unknown
 
-	typeFillExtent headType = 19 // as typeExtent, of the brick's own: the whole chunk was missing at this point
-	typeDropEpoch  headType = 20 // everything at the node is gone; the map loses its chunks from chunk to target
-	typeSeal       headType = 21 // blocks of mask are read from shards from here on
-	typeFillSeal   headType = 22 // the same, but only for blocks that are missing at this point
+	typeFillExtent headType = 19 // like typeExtent, but internal: the whole chunk was missing at this point
+	typeDropEpoch  headType = 20 // drop the epoch, and erase its entries from chunk to target
+	typeSeal       headType = 21 // the blocks of mask are read from shards
+	typeFillSeal   headType = 22 // like typeSeal, but only for blocks that are missing at this point
 
-	typeErase headType = 23 // the node has nothing of the blocks of mask from here on, so readers go on to its parent
+	typeErase headType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
 )
 
 var headTypeNames = [...]string{
 	typeWrite: "write", typeExtent: "extent-write", typeZero: "zero", typeAbort: "abort",
 	typeDrop: "drop", typeConfig: "config", typeMarks: "marks", typeCheckpoint: "checkpoint", typeMarker: "stamp",
-	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill with nothing",
+	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill as absent",
 	typeRepair: "repair", typeDropMarks: "unmark", typeDiscard: "discard", typeSyncPoint: "cut", typeHistory: "history",
-	typeFillExtent: "extent-fill", typeDropEpoch: "node drop", typeSeal: "seal", typeFillSeal: "fill with seals",
+	typeFillExtent: "extent-fill", typeDropEpoch: "epoch drop", typeSeal: "seal", typeFillSeal: "fill with seals",
 	typeErase: "erase",
 }
 
@@ -97,7 +96,7 @@ func (t headType) String() string {
 	return fmt.Sprintf("type %d", uint8(t))
 }
 
-// version returns the version that heads of such records have.
+// version returns the header version that is written for this type.
 func (t headType) version() byte {
 	if t == typeErase {
 		return 4
@@ -108,21 +107,19 @@ func (t headType) version() byte {
 	return 2
 }
 
-// extent reports whether the data of such a record is in an extent that the record names.
+// extent reports whether the record's data is in an extent instead of the journal.
 func (t headType) extent() bool { return t == typeExtent || t == typeFillExtent }
 
-// ordered reports whether the head of a link puts such records in order. They are first prepared
-// and then committed by the caller. All other types are internal to the brick and take effect as
-// soon as they are durable.
+// ordered reports whether the head of a link orders records of this type. They are prepared first, and the
+// caller commits them. All other types are internal to the brick and take effect as soon as they are durable.
 func (t headType) ordered() bool { return t == typeWrite || t == typeExtent || t.frees() }
 
-// frees reports whether such records may give space back.
+// frees reports whether the record may free space.
 func (t headType) frees() bool { return t == typeZero || t == typeSeal || t == typeErase }
 
-// seals reports whether such records have seals.
 func (t headType) seals() bool { return t == typeSeal || t == typeFillSeal }
 
-// kind returns what an ordered record of this type was appended as.
+// kind returns the Kind with which an ordered record of this type was appended.
 func (t headType) kind() Kind {
 	switch t {
 	case typeZero:
@@ -143,16 +140,16 @@ func (t headType) stores() bool {
 // data reports whether the record's blocks follow it in the journal.
 func (t headType) data() bool { return t == typeWrite || t == typeFill || t == typeRepair }
 
-// hides reports whether such a record hides everything below it.
+// hides reports whether the record unconditionally replaces older contents of its blocks.
 func (t headType) hides() bool { return t.ordered() || t == typeMissing || t == typeFillExtent }
 
-// control reports whether such records concern more than one chunk. The destager destages each of
-// them alone, after all records before it.
+// control reports whether the record affects more than one chunk. Each control record is destaged alone,
+// after all earlier records.
 func (t headType) control() bool {
 	return t == typeDrop || t == typeDropMarks || t == typeDiscard || t == typeDropEpoch
 }
 
-// head is a decoded record head.
+// header is a decoded record header.
 type head struct {
 	Type      headType
 	Mask      placement.Mask
@@ -169,11 +166,10 @@ type head struct {
 	Sum       [placement.BlocksPerChunk]uint32 // typeExtent, typeFillExtent
 	Buckets   *bucketSet                       // typeDiscard only
 	Seals     *placement.Seals                 // typeSeal, typeFillSeal
-	Origin    journal.LSN                      // zero: not relocated
-	alone     bool                             // has version 1
+	Origin    journal.LSN                      // zero unless relocated
+	alone     bool                             // the header has version 1
 }
 
-// stamp returns the record's position in the order of its bucket.
 func (h *head) stamp() placement.Stamp { return placement.Stamp{Ver: h.Ver, Seq: h.Seq} }
 
 // sums returns the checksums of the blocks of mask, in order.
@@ -186,13 +182,12 @@ func (h *head) sums() (s []uint32) {
 	return s
 }
 
-// bucketSet is a set of buckets.
 type bucketSet [placement.Buckets / 8]byte
 
 func (s *bucketSet) has(b placement.Bucket) bool { return s[b/8]>>(b%8)&1 != 0 }
 func (s *bucketSet) add(b placement.Bucket)      { s[b/8] |= 1 << (b % 8) }
 
-// append encodes h behind b.
+// append appends the encoding of h to b.
 func (h *head) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, h.Type.version(), byte(h.Type))
@@ -233,11 +228,11 @@ func (h *head) append(b []byte) []byte {
 	return b
 }
 
-// parseHead decodes a record head. An unknown version or flag is ErrNewer. Anything else that does
-// not fit is ErrRotten.
+// parseHeader decodes a record header. It returns ErrNewer for an unknown version or type, and ErrRotten for
+// any other defect.
 func parseHead(b []byte, h *head) error {
 	if len(b) < headSize1 {
-		return rotten("record head", "of %d bytes is shorter than %d", len(b), headSize1)
+		return rotten("record header", "of %d bytes is shorter than %d", len(b), headSize1)
 	}
 	le := binary.LittleEndian
 	size := headSize
@@ -246,20 +241,20 @@ func parseHead(b []byte, h *head) error {
 		size = headSize1
 	case 2, 3, headVersion:
 		if len(b) < headSize {
-			return rotten("record head", "of %d bytes is shorter than %d", len(b), headSize)
+			return rotten("record header", "of %d bytes is shorter than %d", len(b), headSize)
 		}
 	default:
-		return newer("record head", int(b[0]), headVersion)
+		return newer("record header", int(b[0]), headVersion)
 	}
 	if t := headType(b[1]); b[0] != 1 && b[0] != t.version() {
-		return rotten("record head", "of type %s has version %d", t, b[0])
+		return rotten("record header", "of type %s has version %d", t, b[0])
 	}
 	flags := le.Uint16(b[14:])
 	if flags > flagRelocated || flags != 0 && b[0] == 1 {
-		return rotten("record head", "has unknown flags %#x", flags)
+		return rotten("record header", "has unknown flags %#x", flags)
 	}
 	if x := le.Uint64(b[56:]); x > 1<<8-1 {
-		return rotten("record head", "excludes members %#x", x)
+		return rotten("record header", "excludes members %#x", x)
 	}
 	*h = head{
 		Type: headType(b[1]),
@@ -285,7 +280,7 @@ func parseHead(b []byte, h *head) error {
 	}
 	if b = b[size:]; flags&flagRelocated != 0 {
 		if len(b) < 8 || le.Uint64(b[len(b)-8:]) == 0 || !h.Type.ordered() {
-			return rotten("record head", "of type %s stands for no other", h.Type)
+			return rotten("record header", "of type %s is relocated but has no valid origin", h.Type)
 		}
 		h.Origin = journal.LSN(le.Uint64(b[len(b)-8:]))
 		b = b[:len(b)-8]
@@ -309,68 +304,68 @@ func (h *head) parseRest(b []byte) error {
 	}
 	switch {
 	case len(b) != want:
-		return rotten("record head", "of type %s has %d bytes more than the fixed ones, not %d", h.Type, len(b), want)
+		return rotten("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
 	case h.alone && h.Type > typeMarker:
-		return rotten("record head", "of type %s has version 1", h.Type)
+		return rotten("record header", "of type %s has version 1", h.Type)
 	case h.Type.extent():
 		for i := range h.Sum {
 			h.Sum[i] = binary.LittleEndian.Uint32(b[4*i:])
 		}
 	case h.Type == typeDiscard:
-		set := bucketSet(b) // a copy: b is the reader's
+		set := bucketSet(b) // copied, because b belongs to the journal's reader
 		h.Buckets = &set
 	case h.Type.seals():
 		if h.Seals = new(placement.Seals); !h.Seals.Parse(b) || h.Seals.Mask != h.Mask {
-			return rotten("record head", "has seals that make no sense")
+			return rotten("record header", "has invalid seals")
 		}
 	}
 	return nil
 }
 
-// check refuses what no brick ever writes, so that the code that uses the head need not check
-// again.
+// check rejects field values that no brick writes, so that users of the header need not validate it.
 func (h *head) check() error {
 	switch h.Type {
-	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair, typeFillExtent, typeSeal, typeFillSeal, typeErase:
+	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair,
+		typeFillExtent, typeSeal, typeFillSeal, typeErase:
 		if h.Mask == 0 || h.Key.Family == 0 || h.Key.Node == 0 {
-			return rotten("record head", "of type %s names nothing: family %d node %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
+			return rotten("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
 		}
 		if h.Key.Chunk > maxChunk || h.Bucket >= placement.Buckets {
-			return rotten("record head", "names chunk %d of bucket %d", h.Key.Chunk, h.Bucket)
+			return rotten("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
 		}
 		if h.Type == typeMarks && h.Excluded == 0 {
-			return rotten("record head", "marks blocks of nobody")
+			return rotten("record header", "has marks for no member")
 		}
 		if h.Type.extent() && (h.Mask != placement.Full || h.Target > maxExtent) {
-			return rotten("record head", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
+			return rotten("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
 		}
 		if !h.Type.extent() && h.Target != 0 {
-			return rotten("record head", "of type %s has target %d", h.Type, h.Target)
+			return rotten("record header", "of type %s has target %d", h.Type, h.Target)
 		}
 	case typeAbort:
 		if h.Target == 0 {
-			return rotten("record head", "of an abort names no record")
+			return rotten("record header", "of an abort names no record")
 		}
-	case typeDiscard: // of family 0: the order of the link
+	case typeDiscard: // family 0 is valid and means the link's own state
 	case typeDrop:
 		if h.Key.Family == 0 {
-			return rotten("record head", "of type %s names no family", h.Type)
+			return rotten("record header", "of type %s names no family", h.Type)
 		}
 	case typeDropEpoch:
 		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
-			return rotten("record head", "of type %s names family %d node %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
+			return rotten("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}
 	case typeDropMarks:
 		if h.Bucket != 0 || h.Excluded == 0 {
-			return rotten("record head", "takes back marks of members %#x in bucket %d", h.Excluded, h.Bucket)
+			return rotten("record header", "is an invalid drop of the marks of members %#x in bucket %d", h.Excluded, h.Bucket)
 		}
 	case typeSyncPoint, typeHistory:
 		if h.Bucket >= placement.Buckets || h.stamp() == (placement.Stamp{}) {
-			return rotten("record head", "cuts bucket %d at %v", h.Bucket, h.stamp())
+			return rotten("record header", "is out of range: bucket %d, stamp %v", h.Bucket, h.stamp())
 		}
 	case typeMarker:
 	default:
-		return newer("record head", int(h.Type), int(typeErase))
+		return newer("record header", int(h.Type), int(typeErase))
 	}
 	return nil
 }

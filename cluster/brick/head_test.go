@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// headCases are one head of each type that is written.
-func headCases() []head {
+// headerCases returns one header of each type that is written.
+func headerCases() []head {
 	k := placement.Key{Family: 0x01020304, Node: 0x05060708, Chunk: 0x090a0b0c0d0e}
 	op := OpID{Coordinator: 0x11121314, Incarnation: 0x15161718, Number: 0x191a1b1c1d1e1f20}
 	h := head{Type: typeWrite, Mask: 0x8001, Key: k, Bucket: 0x0fff, Ver: 21, Seq: 22, Op: op, Excluded: 23, Committed: 24, Settled: 25,
@@ -50,8 +50,8 @@ func headCases() []head {
 		{Type: typeDiscard, Key: placement.Key{Family: 9}, Link: h.Link, Buckets: &bucketSet{7: 1, 511: 0x80}}}, local...)
 }
 
-func TestHeadRoundTrip(t *testing.T) {
-	for _, h := range headCases() {
+func TestHeaderRoundTrip(t *testing.T) {
+	for _, h := range headerCases() {
 		b := h.append(nil)
 		var got head
 		if err := parseHead(b, &got); err != nil {
@@ -68,9 +68,9 @@ func TestHeadRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHeadBytes compares the format with bytes that are on users' disks.
-func TestHeadBytes(t *testing.T) {
-	h := headCases()[0]
+// TestHeaderBytes compares the encoding with bytes that released versions wrote.
+func TestHeaderBytes(t *testing.T) {
+	h := headerCases()[0]
 	const want = "02010180" + "04030201" + "08070605" + "ff0f" + "0000" + "0e0d0c0b0a090000" +
 		"1500000000000000" + "1600000000000000" + "14131211" + "18171615" + "201f1e1d1c1b1a19" +
 		"1700000000000000" + "1800000000000000" + "1900000000000000" + "0000000000000000" +
@@ -80,10 +80,10 @@ func TestHeadBytes(t *testing.T) {
 	}
 }
 
-// TestHeadOfVersion1: records of version 1, which single nodes have written, are read as records of
+// TestHeaderOfVersion1 checks that version 1 records, which standalone nodes wrote, are read as records of
 // the first link.
-func TestHeadOfVersion1(t *testing.T) {
-	for _, h := range headCases()[:6] {
+func TestHeaderOfVersion1(t *testing.T) {
+	for _, h := range headerCases()[:6] {
 		b := h.append(nil)
 		b = append(b[:headSize1:headSize1], b[headSize:]...)
 		b[0] = 1
@@ -104,9 +104,9 @@ func TestHeadOfVersion1(t *testing.T) {
 	}
 }
 
-func TestHeadRefuses(t *testing.T) {
-	good := headCases()[0].append(nil)
-	extent := headCases()[2].append(nil)
+func TestHeaderRefuses(t *testing.T) {
+	good := headerCases()[0].append(nil)
+	extent := headerCases()[2].append(nil)
 	for _, c := range []struct {
 		name string
 		base []byte
@@ -120,7 +120,7 @@ func TestHeadRefuses(t *testing.T) {
 		{"reserved type", good, 1, byte(typeConfig), ErrNewer},
 		{"member beyond the end", good, 57, 1, ErrRotten},
 		{"unknown flag", good, 14, 2, ErrRotten},
-		{"carried from nowhere", good, 14, 1, ErrRotten},
+		{"relocated without an origin", good, 14, 1, ErrRotten},
 		{"no such bucket", good, 13, 0xff, ErrRotten},
 		{"chunk beyond the end", good, 23, 1, ErrRotten},
 		{"target of a write", good, 80, 1, ErrRotten},
@@ -134,7 +134,7 @@ func TestHeadRefuses(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}
-	for _, zero := range [][2]int{{2, 4}, {4, 8}, {8, 12}} { // mask, family, node
+	for _, zero := range [][2]int{{2, 4}, {4, 8}, {8, 12}} { // mask, family, epoch
 		b := bytes.Clone(good)
 		clear(b[zero[0]:zero[1]])
 		var h head
@@ -144,9 +144,9 @@ func TestHeadRefuses(t *testing.T) {
 	}
 }
 
-// FuzzHead: a head that can be parsed encodes to the same bytes.
-func FuzzHead(f *testing.F) {
-	for _, h := range headCases() {
+// FuzzHeader checks that a header that parses encodes to the same bytes.
+func FuzzHeader(f *testing.F) {
+	for _, h := range headerCases() {
 		f.Add(h.append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestRelocatedIsNotReplayed: a record was relocated and destaged. Replay must not apply it over a
-// later record that is below the applied mark.
+// TestRelocatedIsNotReplayed checks that replay does not apply a relocated, destaged record over a later
+// record that is below the applied mark.
 func TestRelocatedIsNotReplayed(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
@@ -46,8 +46,8 @@ func TestRelocatedIsNotReplayed(t *testing.T) {
 	}
 }
 
-// TestRelocatedReplayedInOrder: if replay repeats a record that came before the relocated one, it
-// must repeat the relocated one, too.
+// TestRelocatedReplayedInOrder checks that replay repeats a relocated record if it repeats an earlier record
+// of the chunk.
 func TestRelocatedReplayedInOrder(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
@@ -85,8 +85,8 @@ func TestRelocatedReplayedInOrder(t *testing.T) {
 	}
 }
 
-// TestAbandonedIsNotRelocated: a record whose abort is being written is not relocated, because the
-// copy would outlive the abort.
+// TestAbandonedIsNotRelocated checks that a record is not relocated while its abort is being written, because
+// the copy would outlive the abort.
 func TestAbandonedIsNotRelocated(t *testing.T) {
 	g := startMember(t, 3)
 	p := g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 7}, 1, placement.Stamp{Ver: 1, Seq: 1}, false)
@@ -104,8 +104,8 @@ func TestAbandonedIsNotRelocated(t *testing.T) {
 	}
 }
 
-// TestAbandonedAboveExtentWrite: records in doubt cover all of an acknowledged extent-write. When
-// they are abandoned, the extent-write is still there.
+// TestAbandonedAboveExtentWrite checks that an acknowledged extent-write survives when records in doubt that
+// cover all of it are abandoned.
 func TestAbandonedAboveExtentWrite(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
@@ -138,9 +138,9 @@ func TestAbandonedAboveExtentWrite(t *testing.T) {
 	}
 }
 
-// TestTornBelowSyncPoint: an extent-write is torn in blocks that a later record has written. That
-// record is undone, because it comes after another torn one. So it was never written home, and
-// cannot be the reason why the extent does not match.
+// TestTornBelowSyncPoint tears an extent-write in blocks that a later record also wrote. The later record is
+// undone because it follows another torn one, so it was never destaged. The test checks that recovery does
+// not accept it as the cause of the mismatch.
 func TestTornBelowSyncPoint(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}

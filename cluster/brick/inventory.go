@@ -15,24 +15,22 @@ import (
 	"petal/placement"
 )
 
-// The map keeps an inventory of the extents that its entries name, so that a start need not read
-// all entries. Every batch that changes entries changes the inventory, too. Therefore the two
-// agree, whatever a crash leaves of the map.
+// The map contains an inventory of the extents that its entries reference, so that Open need not read every
+// entry. Each batch updates the entries and the inventory together, so they agree after any crash.
 //
-//	'x' | piece u32, big-endian   a piece is 512 extents: a bit for each that is named, u64 x 8;
-//	                              then of each that is cut into slots, ascending: place in the piece u16, slots named u16
-//	'n' | prefix, then whose      i64, what is not zero: blocks that an epoch node takes ('d' | family u32 | node u32),
-//	                              that a link misses here ('i' | gmap u32 | position u32), chunks with marks of a member ('s' | .. | member u8)
-//	"minventory2"                 opening u64 of the journal, applied u64: who has kept it last
+//	'x' | piece u32, big-endian   a piece covers 512 extents: u64 x 8, one bit for each referenced extent;
+//	                              then for each frag extent, ascending: index in the piece u16, referenced slots u16
+//	'n' | prefix | owner          i64, a nonzero count: blocks that an epoch uses ('d' | family u32 | epoch u32),
+//	                              missing blocks of a link ('i' | gmap u32 | position u32), chunks with marks for a member ('s' | .. | member u8)
+//	"minventory2"                 the journal's opening number u64 and the applied mark u64 at the last update
 //
-// A petal that does not know the inventory leaves it as it was. But it opens the journal, and the
-// inventory then lacks the number of that opening. So the inventory is valid only if it was last
-// written under the journal's previous opening, and if the applied mark is where it was then.
-// Otherwise all entries are read and the inventory is written again. That happens after an upgrade,
-// and after a start that was interrupted.
+// A version of petal that predates the inventory does not update it, but does increment the journal's opening
+// number. The inventory is therefore valid only if it was last written during the journal's previous opening
+// and the applied mark has not moved since. Otherwise, as after an upgrade or an interrupted start, all
+// entries are read and the inventory is rewritten.
 //
-// The entries of a map of up to fullScanMax bytes are read in any case, which takes less than a
-// second. So damage is found before anything is served.
+// A map of up to fullScanMax bytes is always read in full. That takes less than a second, and finds damage
+// before any data is served.
 const (
 	keyPiece = 'x'
 	keyCount = 'n'
@@ -42,7 +40,7 @@ const (
 	filePieces   = extentsPerFile / pieceExtents // 32
 
 	fullScanMax    = 256 << 20
-	inventoryBatch = 4096 // pieces in a batch when the inventory is written again
+	inventoryBatch = 4096 // pieces in each batch when the inventory is rewritten
 )
 
 var keyInventory = []byte("minventory2")
@@ -50,7 +48,7 @@ var keyInventory = []byte("minventory2")
 // countKey identifies a count of the inventory.
 type countKey struct {
 	prefix byte          // prefix of the keys that are counted
-	epoch  placement.Key // by epochOf
+	epoch  placement.Key // see epochOf
 	space  memberKey
 }
 
@@ -86,10 +84,10 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 			return c, n, nil
 		}
 	}
-	return c, 0, rotten("map", "counts %x as %x", k, v)
+	return c, 0, rotten("map", "has a malformed count: key %x, value %x", k, v)
 }
 
-// replaceMapped is called when one entry of the map replaces another.
+// replaceMapped updates the inventory when the entry is replaces the entry was.
 func (a *allocator) replaceMapped(was, is *entry) {
 	if was.sameHome(is) {
 		return
@@ -100,7 +98,7 @@ func (a *allocator) replaceMapped(was, is *entry) {
 	a.setMapped(is, true)
 }
 
-// setMapped records whether the map names the places of an entry. The lock is held.
+// setMapped records whether the map references the extent or slots of e. The caller holds a.mu.
 func (a *allocator) setMapped(e *entry, yes bool) {
 	switch e.Kind {
 	case kindExtent:
@@ -112,7 +110,7 @@ func (a *allocator) setMapped(e *entry, yes bool) {
 	}
 }
 
-// unmap records that the map names these extents and slots no more.
+// unmap records that the map has stopped referencing the extents and slots.
 func (a *allocator) unmap(extents []restingExtent, slots []slot) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -152,8 +150,7 @@ func (a *allocator) setSlotMapped(s slot, yes bool) {
 	d.dirtyPieces |= 1 << (s.extent() % extentsPerFile / pieceExtents)
 }
 
-// appendPiece encodes a piece of a file. It appends nothing if the map names no extent of the
-// piece.
+// appendPiece encodes a piece of a file. It appends nothing if the map references no extent in the piece.
 func (d *dataFile) appendPiece(v []byte, piece int) []byte {
 	words := d.mapped[piece*pieceWords:][:pieceWords]
 	if *(*[pieceWords]uint64)(words) == [pieceWords]uint64{} {
@@ -178,11 +175,11 @@ func (d *dataFile) appendPiece(v []byte, piece int) []byte {
 func (a *allocator) readPiece(k, v []byte) error {
 	le := binary.LittleEndian
 	if len(k) != 5 || len(v) < pieceWords*8 || len(v)%4 != 0 {
-		return rotten("map", "has a piece %x of its inventory with %d bytes", k, len(v))
+		return rotten("map", "has a malformed inventory piece %x of %d bytes", k, len(v))
 	}
 	piece := int(binary.BigEndian.Uint32(k[1:]))
 	if piece/filePieces >= len(a.files) {
-		return rotten("map", "names extents from %d on, but there are only %d data files", uint64(piece)*pieceExtents, len(a.files))
+		return rotten("map", "refers to extents starting at %d, but there are only %d data files", uint64(piece)*pieceExtents, len(a.files))
 	}
 	d, first := a.files[piece/filePieces], piece%filePieces*pieceExtents
 	for i := range pieceWords {
@@ -191,19 +188,19 @@ func (a *allocator) readPiece(k, v []byte) error {
 	for v = v[pieceWords*8:]; len(v) > 0; v = v[4:] {
 		x, m := int(le.Uint16(v)), placement.Mask(le.Uint16(v[2:]))
 		if x >= pieceExtents || m == 0 || d.mapped[(first+x)/64]>>(x%64)&1 == 0 {
-			return rotten("map", "has an inventory with slots %#x of extent %d, which is not used", m, x)
+			return rotten("map", "has an inventory that lists slots %#x of the unused extent %d", m, x)
 		}
 		d.slotsOf(uint64(first + x)).mapped = m
 	}
 	return nil
 }
 
-// readEntry records what an entry names, at open. It may run in several goroutines at once.
+// readEntry marks the extent or slots of an entry as mapped, during Open. It is safe for concurrent use.
 func (a *allocator) readEntry(k placement.Key, e *entry) error {
 	for m := e.Valid; m != 0; m &= m - 1 {
 		at := e.place(bits.TrailingZeros16(uint16(m)))
 		if at.extent()/extentsPerFile >= uint64(len(a.files)) {
-			return rotten("map", "names extent %d, but there are only %d data files", at.extent(), len(a.files))
+			return rotten("map", "refers to extent %d, but there are only %d data files", at.extent(), len(a.files))
 		}
 		d := a.files[at.extent()/extentsPerFile]
 		w, extent := bit(at.extent())
@@ -220,13 +217,13 @@ func (a *allocator) readEntry(k placement.Key, e *entry) error {
 			a.mu.Unlock()
 		}
 		if twice {
-			return rotten("map", "names extent %d twice, the second time for family %d chunk %d", at.extent(), k.Family, k.Chunk)
+			return rotten("map", "refers to extent %d twice, the second time for family %d chunk %d", at.extent(), k.Family, k.Chunk)
 		}
 	}
 	return nil
 }
 
-// useMapped marks the extents that the map names as used, and no others, at open.
+// useMapped marks exactly the mapped extents as used, during Open.
 func (a *allocator) useMapped() {
 	for _, d := range a.files {
 		d.used, d.backed = d.mapped, d.mapped
@@ -247,8 +244,8 @@ func (a *allocator) useMapped() {
 	}
 }
 
-// writeInventory puts the changes of the inventory into a batch, at most so many pieces. It reports
-// whether that was all.
+// writeInventory adds the inventory's changes to a batch. It stops after the file in which it reaches most
+// pieces, and reports whether it wrote all changes.
 func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err error) {
 	a := &b.alloc
 	a.mu.Lock()
@@ -280,8 +277,8 @@ func (b *Brick) writeInventory(batch *pebble.Batch, most int) (all bool, err err
 	return len(a.dirtyFiles) == 0, err
 }
 
-// setInventoryOwner writes into a batch under which opening of the journal the inventory was last
-// changed.
+// setInventoryOwner adds the journal's opening number and the applied mark to a batch. inventoryValid
+// compares them at the next Open.
 func (b *Brick) setInventoryOwner(batch *pebble.Batch, applied journal.LSN) error {
 	opening := b.journal.Opening()
 	if opening == 0 {
@@ -321,7 +318,7 @@ func (b *Brick) loadInventory(applied journal.LSN, rec *Recovery) error {
 	if err == nil && kept && !large {
 		if kept, err = b.compareInventory(); !kept && err == nil {
 			b.rebuildInventory, rec.InventoryWrong = true, true
-			b.o.Log.Error("the map's inventory differs from its entries, and is made anew")
+			b.o.Log.Error("the map's inventory does not match its entries; rebuilding it")
 		}
 	}
 	b.alloc.useMapped()
@@ -441,7 +438,7 @@ func (b *Brick) loadCounts() error {
 	})
 }
 
-// markAllDirty has all pieces written again that name any extent.
+// markAllDirty schedules every nonempty piece to be rewritten.
 func (a *allocator) markAllDirty() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -457,8 +454,8 @@ func (a *allocator) markAllDirty() {
 	}
 }
 
-// claimInventory makes the inventory belong to this opening of the journal, before anything in the
-// map changes. An invalid inventory is written again, or deleted if the map has not been read yet.
+// claimInventory stamps the inventory with the current opening of the journal, before anything else in the
+// map changes. It rewrites an invalid inventory, or leaves it invalid if the map has not been scanned yet.
 func (b *Brick) claimInventory(applied journal.LSN) error {
 	commit := func(f func(*pebble.Batch) error) error {
 		batch := b.pmap.db.NewBatch()
@@ -476,7 +473,9 @@ func (b *Brick) claimInventory(applied journal.LSN) error {
 		b.alloc.markAllDirty()
 		b.dirtyCounts = b.counts()
 		err := commit(func(batch *pebble.Batch) error {
-			return errors.Join(batch.Delete(keyInventory, nil), batch.DeleteRange([]byte{keyPiece}, []byte{keyPiece + 1}, nil), batch.DeleteRange([]byte{keyCount}, []byte{keyCount + 1}, nil))
+			return errors.Join(batch.Delete(keyInventory, nil),
+				batch.DeleteRange([]byte{keyPiece}, []byte{keyPiece + 1}, nil),
+				batch.DeleteRange([]byte{keyCount}, []byte{keyCount + 1}, nil))
 		})
 		for all := false; !all && err == nil; {
 			err = commit(func(batch *pebble.Batch) (err error) {
@@ -491,10 +490,10 @@ func (b *Brick) claimInventory(applied journal.LSN) error {
 	if err := commit(func(batch *pebble.Batch) error { return b.setInventoryOwner(batch, applied) }); err != nil {
 		return mapError(err)
 	}
-	if b.o.Manual { // the owner decides when to flush
+	if b.o.Manual { // the caller decides when to flush
 		return nil
 	}
-	// The flush may have to wait for a full file system, so nothing waits for the flush.
+	// Do not wait for the flush, which can block on a full file system.
 	_, err := b.pmap.db.AsyncFlush()
 	return err
 }

@@ -23,8 +23,8 @@ import (
 	"petal/placement"
 )
 
-// reread reads what the entries of a brick's map name.
-func reread(b *Brick) (*Brick, error) {
+// scanEntries computes the inventory from the entries of a brick's map.
+func scanEntries(b *Brick) (*Brick, error) {
 	c := &Brick{o: b.o, pmap: b.pmap, usage: usage{}, missingBlocks: map[LinkID]int64{}, markedChunks: map[memberKey]int64{}}
 	for i := range b.alloc.files {
 		c.alloc.files = append(c.alloc.files, &dataFile{index: i})
@@ -32,21 +32,20 @@ func reread(b *Brick) (*Brick, error) {
 	return c, errors.Join(c.readEntries(), c.countStale())
 }
 
-// recount checks that the map's inventory is what its entries name, and that the
-// allocator goes by it.
+// recount checks that the inventory and the allocator agree with the map's entries.
 func (g *rig) recount() error {
 	if g.b.alloc.usedUnknown.Load() {
-		return nil // it is to be read
+		return nil // the scan is still deferred
 	}
-	c, err := reread(g.b)
+	c, err := scanEntries(g.b)
 	if err := errors.Join(err, g.b.compareLists()); err != nil {
 		return err
 	}
 	if same, err := c.compareInventory(); err != nil || !same {
-		return errors.Join(err, errors.New("the map's inventory is not what its entries name"))
+		return errors.Join(err, errors.New("the map's inventory does not match its entries"))
 	}
 	if !maps.Equal(g.b.usage, c.usage) {
-		return fmt.Errorf("the nodes take %v blocks, and are counted with %v", c.usage, g.b.usage)
+		return fmt.Errorf("the epochs take %v blocks, and are counted with %v", c.usage, g.b.usage)
 	}
 	for i, d := range g.b.alloc.files {
 		if d.mapped != c.alloc.files[i].mapped {
@@ -96,8 +95,8 @@ func (g *rig) crashAndReopen() (*Recovery, error) {
 	return rec, err
 }
 
-// TestInventoryOfAnOlderPetal: a release that does not know the inventory has opened the brick in
-// between and has changed the map. The journal or the applied mark must show that.
+// TestInventoryOfAnOlderPetal checks that the inventory is not trusted after a version that predates it has
+// changed the map. The journal's opening number or the applied mark reveals the change.
 func TestInventoryOfAnOlderPetal(t *testing.T) {
 	t.Run("opening", func(t *testing.T) { olderPetal(t, true) })
 	t.Run("mark", func(t *testing.T) { olderPetal(t, false) })
@@ -122,7 +121,7 @@ func olderPetal(t *testing.T, opens bool) {
 		t.Fatal(err)
 	}
 	if !opens {
-		v, c, err := m.db.Get(keyInventory) // what it left is before where the map is now
+		v, c, err := m.db.Get(keyInventory) // make the inventory older than the map
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,13 +141,13 @@ func olderPetal(t *testing.T, opens bool) {
 		t.Fatal(err)
 	}
 	if rec, err := g.crashAndReopen(); err != nil || !rec.ScanDeferred {
-		t.Errorf("an inventory that another has not kept is believed: %v", err)
+		t.Errorf("an outdated inventory is trusted: %v", err)
 	}
 	g.b.Kill()
 }
 
-// TestDamagedInventory: a byte of the map's files changes while the brick is closed. The brick then
-// does not open, or it knows as well as before which extents are used.
+// TestDamagedInventory changes a byte of the map's files while the brick is closed. It checks that the brick
+// either fails to open or still knows which extents are used.
 func TestDamagedInventory(t *testing.T) {
 	g, _ := busy(t, 1)
 	whole := g.peb
@@ -196,7 +195,7 @@ func TestDamagedInventory(t *testing.T) {
 	}
 	t.Logf("%d refused, %d opened", refused, opened)
 	if refused == 0 || opened == 0 {
-		t.Error("the damage did not reach what it is for")
+		t.Error("the damage did not produce both outcomes")
 	}
 }
 
@@ -222,7 +221,7 @@ func flip(t *testing.T, fs *pebblefs.MemFS, name string, at int64) {
 // inventory again.
 func TestCrashWhileInventoryIsRenewed(t *testing.T) {
 	g, change := busy(t, 1)
-	j, _, err := journal.Open(g.o.journalOptions(testID.Brick)) // by somebody else
+	j, _, err := journal.Open(g.o.journalOptions(testID.Brick)) // as an older version would
 	if err := errors.Join(err, j.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -246,8 +245,8 @@ func TestCrashWhileInventoryIsRenewed(t *testing.T) {
 	}
 }
 
-// TestWritesWhileTheMapIsRead: a brick serves before it knows which extents are used. Everything
-// that is written meanwhile is destaged, and overwrites no other data.
+// TestWritesWhileTheMapIsRead checks that writes during a deferred scan are destaged and overwrite no other
+// data.
 func TestWritesWhileTheMapIsRead(t *testing.T) {
 	pool := slab.New(64 << 20)
 	o := Options{FS: vfs.NewMemory(1 << 30), MapFS: pebblefs.NewMem(), Path: "brick", Pool: pool, Cache: cache.New(pool, 1<<20),
@@ -278,7 +277,7 @@ func TestWritesWhileTheMapIsRead(t *testing.T) {
 		if err := b.Close(); err != nil {
 			t.Fatal(err)
 		}
-		j, _, err := journal.Open(o.journalOptions(testID.Brick)) // by somebody else
+		j, _, err := journal.Open(o.journalOptions(testID.Brick)) // as an older version would
 		if err := errors.Join(err, j.Close()); err != nil {
 			t.Fatal(err)
 		}

@@ -9,15 +9,14 @@ import (
 	"petal/placement"
 )
 
-// Sums says what one node of a chunk holds, so that copies can be compared.
+// Sums describes the contents of a chunk in one epoch, for comparing copies.
 type Sums struct {
-	Valid, Zero, Missing placement.Mask                   // disjoint; blocks in none of them, and not sealed, were never written at this node
+	Valid, Zero, Missing placement.Mask                   // disjoint; any other block is sealed or was never written in this epoch
 	Sum                  [placement.BlocksPerChunk]uint32 // CRC32C of each valid block
-	Seals                placement.Seals                  // other blocks than these
+	Seals                placement.Seals                  // disjoint from the three masks
 }
 
-// Sums sets dst to what is committed of a chunk at one node. It reads no data. It may wait for the
-// disk.
+// Sums sets dst to the committed state of a chunk in one epoch. It reads no data, but may wait for the drive.
 func (b *Brick) Sums(k placement.Key, dst *Sums) error {
 	var at places
 	absent, err := b.findAt(k, placement.Full, &at)
@@ -29,7 +28,7 @@ func (b *Brick) Sums(k placement.Key, dst *Sums) error {
 	return nil
 }
 
-// sums returns what was found of all blocks at one node.
+// sums converts the places of a whole chunk in one epoch to Sums.
 func (at *places) sums(absent placement.Mask) Sums {
 	s := Sums{Missing: at.ofKind(placeMissing), Zero: at.ofKind(placeZero) &^ absent}
 	at.seals(&s.Seals)
@@ -40,11 +39,10 @@ func (at *places) sums(absent placement.Mask) Sums {
 	return s
 }
 
-// Keys appends to dst the chunks of a family in a bucket, at each node, for which the brick has
-// anything: data, zeros or missing blocks, in the map or committed and not destaged yet. They
-// ascend by chunk, then by node from new to old. They begin after from, or at the beginning if from
-// is zero, and end when dst is full. If dst is not full, there are no more. Keys may wait for the
-// disk.
+// Keys appends to dst the keys of a family in a bucket that have data, zeros or missing blocks in the map, or
+// committed records in the pending index. The keys are sorted by chunk and then by epoch, newest first. They
+// start after from, or at the beginning if from is zero, and end when dst is full; if dst is not full, there
+// are no more. Keys may wait for the drive.
 func (b *Brick) Keys(f placement.Family, bucket placement.Bucket, from placement.Key, dst []placement.Key) ([]placement.Key, error) {
 	next := func(c placement.Chunk) placement.Chunk { return bucketChunk(f, bucket, c) }
 	err := b.walk(f, next, from, cap(dst)-len(dst), func(k placement.Key, _ *pebble.Iterator) error {
@@ -54,16 +52,17 @@ func (b *Brick) Keys(f placement.Family, bucket placement.Bucket, from placement
 	return dst, err
 }
 
-// Listed is a chunk at one node, and what it holds there.
+// Listed describes a chunk in one epoch.
 type Listed struct {
 	Key placement.Key
 	Sums
-	Takes   int  // blocks of space; of a chunk with pending records, the least that it will take
-	Pending bool // it has such records
+	Takes   int  // space used, in blocks; a lower bound if Pending is set
+	Pending bool // the chunk has records that are not destaged yet
 }
 
-// List is Keys for any set of chunks, and also says what each holds, as of the call or later. That may
-// be nothing any more. next returns the first chunk of the set from a given one on, or NoChunk.
+// List is like Keys for an arbitrary set of chunks, and also returns the state of each chunk as of the call
+// or later. A listed chunk may have become empty. next returns the set's first chunk at or after its
+// argument, or NoChunk.
 func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int) (list []Listed, err error) {
 	err = b.walk(f, next, from, most, func(k placement.Key, it *pebble.Iterator) error {
 		list = append(list, Listed{Key: k, Pending: it == nil})
@@ -88,12 +87,13 @@ func (b *Brick) List(f placement.Family, next func(placement.Chunk) placement.Ch
 	return list, err
 }
 
-// NoChunk is beyond all chunks.
+// NoChunk is greater than any valid chunk.
 const NoChunk = maxChunk + 1
 
-// walk calls visit for the first keys after from, at most so many, that the map or the pending index
-// has in a set of chunks. The iterator stands at the key's entry, or is nil if the key has pending records.
-func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int, visit func(placement.Key, *pebble.Iterator) error) error {
+// walk calls visit for up to most keys after from that the map or the pending index has in a set of chunks.
+// The iterator is positioned at the key's entry, or is nil if the key has pending records.
+func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Chunk, from placement.Key, most int,
+	visit func(placement.Key, *pebble.Iterator) error) error {
 	waiting := b.pending.keys(f, next, from)
 	lo, hi := familyBounds(f)
 	if err := b.pmap.beginRead(); err != nil {
@@ -137,7 +137,7 @@ func (b *Brick) walk(f placement.Family, next func(placement.Chunk) placement.Ch
 	return err
 }
 
-// bucketChunk returns the first chunk of a bucket from a given chunk on.
+// bucketChunk returns the bucket's first chunk at or after from.
 func bucketChunk(f placement.Family, bucket placement.Bucket, from placement.Chunk) placement.Chunk {
 	return from + placement.Chunk((bucket+placement.Buckets-placement.BucketOf(f, from))%placement.Buckets)
 }
@@ -159,8 +159,7 @@ func (x *pendingIndex) keys(f placement.Family, next func(placement.Chunk) place
 	return found
 }
 
-// Families appends to dst the families for which the brick has anything, in the map or not destaged
-// yet, ascending.
+// Families appends to dst, in ascending order, the families that have map entries or pending records.
 func (b *Brick) Families(dst []placement.Family) ([]placement.Family, error) {
 	first := len(dst)
 	for f := range b.pending.families() {

@@ -8,18 +8,18 @@ import (
 	"petal/journal/vfs"
 )
 
-// readLanes lets reads of extents share system calls. A read that finds a free lane goes to the disk
-// alone. The others gather, and the next lane that is free takes all of them at once. So a few threads
-// wait for the disk, not one for each read, which would cost more than the read itself.
+// readLanes batches extent reads into shared system calls. A read that finds a free lane runs alone. Other
+// reads queue up, and the next free lane submits them all together. Only a few threads then wait for the
+// drive; one thread for each read would cost more than the read itself.
 //
-// The reads of a batch end together, so a bad sector holds up others. Therefore a read waits for a lane
-// only for a moment, and once one has waited in vain or has failed, all go alone for a while.
+// The reads of a batch complete together, so one bad sector delays the others. A read therefore waits only
+// briefly for a lane, and after a timeout or an error all reads bypass the lanes for a while.
 type readLanes struct {
 	mu       sync.Mutex
 	busy     int
-	waiting  []*laneRead // only while all lanes are busy
+	waiting  []*laneRead // empty unless all lanes are busy
 	spare    []*laneRead
-	closed   time.Time     // until when the lanes are not used; zero: they are
+	closed   time.Time     // reads bypass the lanes until this time
 	patience time.Duration // how long a read waits for a lane
 }
 
@@ -36,18 +36,18 @@ type laneRead struct {
 	turn    chan laneTurn
 	timer   *time.Timer
 
-	// These are the memory of a read that leads.
+	// Scratch space for when this read leads a batch.
 	batch    []*laneRead
 	requests []vfs.Request
 }
 
-// laneTurn is what a waiting read is told.
+// laneTurn is the message that wakes a waiting read.
 type laneTurn uint8
 
 const (
-	laneLead  laneTurn = iota // it has a lane, and takes the others along
-	laneDone                  // its data is there
-	laneAlone                 // it has to read by itself: it has got no lane, or some read of its batch has failed
+	laneLead  laneTurn = iota // the read has a lane, and submits the other waiting reads too
+	laneDone                  // the data has been read
+	laneAlone                 // the read must run by itself, because it timed out or its batch failed
 )
 
 // read fills dst. It is safe for concurrent use.
@@ -116,7 +116,7 @@ func (l *readLanes) await(r *laneRead) (turn laneTurn) {
 	return turn
 }
 
-// dismiss tells a read to go alone, unless it has a lane by now.
+// dismiss makes a read run by itself, unless it has left the queue meanwhile.
 func (l *readLanes) dismiss(r *laneRead) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,7 +126,7 @@ func (l *readLanes) dismiss(r *laneRead) {
 	}
 }
 
-// lead carries out r and all reads that wait, and gives up its lane.
+// lead performs r and all waiting reads, and releases the lane.
 func (l *readLanes) lead(r *laneRead) laneTurn {
 	l.mu.Lock()
 	r.batch, l.waiting = l.waiting, r.batch[:0]

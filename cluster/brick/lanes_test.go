@@ -10,7 +10,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// gatedFile has at each offset its lowest byte. Reads wait for open.
+// gatedFile returns the low byte of the offset as data. Reads wait for open.
 type gatedFile struct {
 	vfs.File
 	open chan struct{}
@@ -22,8 +22,8 @@ func (f *gatedFile) ReadAt(p []byte, off int64) (int, error) {
 	return 1, nil
 }
 
-// underWay returns how many reads have a lane or wait for one.
-func (l *readLanes) underWay() int {
+// inFlight returns the number of reads that have a lane or wait for one.
+func (l *readLanes) inFlight() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.busy + len(l.waiting)
@@ -31,13 +31,13 @@ func (l *readLanes) underWay() int {
 
 // start begins a read in a goroutine, and returns when it has a lane or waits for one.
 func (l *readLanes) start(all *sync.WaitGroup, read func()) {
-	before := l.underWay()
-	for all.Go(read); l.underWay() == before; {
+	before := l.inFlight()
+	for all.Go(read); l.inFlight() == before; {
 		runtime.Gosched()
 	}
 }
 
-// occupy takes all lanes with reads that hang until the function is called which it returns.
+// occupy fills all lanes with reads that hang until release is called.
 func (l *readLanes) occupy(all *sync.WaitGroup) (release func()) {
 	f := &gatedFile{open: make(chan struct{})}
 	for range lanes {
@@ -46,7 +46,8 @@ func (l *readLanes) occupy(all *sync.WaitGroup) (release func()) {
 	return func() { close(f.open) }
 }
 
-// TestReadsShareLanes: each gets its own block of a real file, and only one beyond the end gets an error.
+// TestReadsShareLanes checks that each batched read gets its own block of a real file, and that only a read
+// beyond the end fails.
 func TestReadsShareLanes(t *testing.T) {
 	const reads = 20
 	f, err := realOptions(t).FS.Create("f", vfs.Direct)
@@ -73,8 +74,8 @@ func TestReadsShareLanes(t *testing.T) {
 			})
 		}
 		release()
-		if all.Wait(); l.underWay() != 0 || l.closed.IsZero() != (last < reads) {
-			t.Errorf("up to block %d: %d lanes are left busy, closed until %v", last, l.underWay(), l.closed)
+		if all.Wait(); l.inFlight() != 0 || l.closed.IsZero() != (last < reads) {
+			t.Errorf("up to block %d: %d lanes are left busy, closed until %v", last, l.inFlight(), l.closed)
 		}
 	}
 }
@@ -87,8 +88,8 @@ func TestReadsPassThoseThatHang(t *testing.T) {
 	close(f.open)
 	for off := range int64(3) {
 		var got [1]byte
-		if err := l.read(f, got[:], off+1); err != nil || got[0] != byte(off+1) || l.underWay() != lanes {
-			t.Fatalf("read %d: %d, %v; %d under way", off, got[0], err, l.underWay())
+		if err := l.read(f, got[:], off+1); err != nil || got[0] != byte(off+1) || l.inFlight() != lanes {
+			t.Fatalf("read %d: %d, %v; %d under way", off, got[0], err, l.inFlight())
 		}
 	}
 }

@@ -18,9 +18,9 @@ import (
 	"petal/placement"
 )
 
-// The large map: a brick as it is after years of writes, made in a minute. 10 TB of
-// chunks, at extents in no order, take 13 GB of map; data files are holes, and the
-// checksums are those of zeros, so that everything can be read.
+// These flags describe a large synthetic brick, as after years of writes, that takes a minute to build. 10 TB
+// of chunks in randomly ordered extents need a map of 13 GB. The data files are holes and the checksums are
+// those of zeros, so everything is readable.
 var (
 	terabytes = flag.Float64("terabytes", 0.02, "data of the brick that BenchmarkLargeMap makes")
 	largeDir  = flag.String("largedir", "", "where it is kept, and taken from the next time")
@@ -116,7 +116,7 @@ func BenchmarkLargeMap(b *testing.B) {
 			}
 			b.ReportMetric(rec.Took.Seconds(), "s/open")
 			if rec.ScanDeferred && b.Name() != "BenchmarkLargeMap/first" {
-				b.Error("the map's inventory does not count")
+				b.Error("the map's inventory was not used")
 			}
 			b.StopTimer()
 			end(k)

@@ -6,8 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestTornBeforeALazyWrite: two writes to a bucket were readable before they were durable. The
-// first is torn, and the second is undone with it. The second must not have been written home.
+// TestTornBeforeALazyWrite commits two writes to a bucket before they are durable and tears the first. It
+// checks that the second, which is undone with it, was not destaged.
 func TestTornBeforeALazyWrite(t *testing.T) {
 	plenty := func(o *Options) { o.CapacityBytes, o.HoldPrepared = 256<<20, true }
 	g := newRig(17, plenty)

@@ -10,14 +10,14 @@ import (
 	"petal/placement"
 )
 
-// bucketID identifies a bucket of a link in Go maps.
+// bucketID identifies a bucket of a link.
 type bucketID struct {
 	link   LinkID
 	bucket placement.Bucket
 }
 
-// limits has, for buckets, the stamp of the first record that was torn or lost. The progress of the
-// bucket must stay below it.
+// limits holds the stamp of the first torn or lost record of each affected bucket. The bucket's progress must
+// stay below that stamp.
 type limits struct {
 	at      map[bucketID]placement.Stamp
 	givenUp map[bucketID]*GivenUp // buckets whose lost records are given up
@@ -40,8 +40,8 @@ func (x *limits) beyond(id bucketID, s placement.Stamp) bool {
 	return ok && s != (placement.Stamp{}) && !s.Before(at)
 }
 
-// apply sets the progress of the buckets back to before their limits, in the map too. Otherwise the
-// next start would take the buckets for complete, when the journal no longer shows the gap.
+// apply rolls the buckets' progress back to before their limits, in the map too. Otherwise a later Open would
+// consider the buckets complete once the gap had been trimmed from the journal.
 func (x *limits) apply(b *Brick) {
 	for id, at := range x.at {
 		l := b.progress.get(id.link, id.bucket)
@@ -62,8 +62,8 @@ func (x *limits) apply(b *Brick) {
 	}
 }
 
-// undoBehindTorn marks records in doubt as void if a torn or lost record of their bucket comes
-// before them. It returns them with the torn ones.
+// undoBehindTorn voids the records in doubt that follow a torn or lost record of their bucket, and appends
+// them to torn.
 func (b *Brick) undoBehindTorn(log []loggedRecord, torn []*loggedRecord, x *limits) []*loggedRecord {
 	if !b.o.HoldPrepared {
 		return torn
@@ -83,11 +83,11 @@ func (b *Brick) undoBehindTorn(log []loggedRecord, torn []*loggedRecord, x *limi
 	return torn
 }
 
-// findLost finds the acknowledged records of which not even the head is left. What they wrote is
-// lost, and it is not known which blocks that were. The brick must not serve the older data that it
-// has in their place, unless another member of the link or the operator answers for it.
+// findLost finds the acknowledged records whose headers are lost, so that it is unknown which blocks they
+// wrote. The brick must not serve the older contents of those blocks unless another member of the link can
+// restore them or the administrator accepts the loss.
 //
-// A record whose head is intact does not count as lost: its blocks are known, and reading them is a
+// A record with an intact header is not lost in this sense: its blocks are known, and reading them returns a
 // medium error.
 func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []loggedRecord, x *limits, rec *Recovery) error {
 	known := make(map[journal.LSN]bool, len(log))
@@ -112,7 +112,8 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		return nil
 	}
 	rec.LostIn = jr.Where
-	b.o.Log.Error("acknowledged writes are lost: their records have rotted in the journal", "records", count, "ranges", rec.Lost, "in", jr.Where, "gone", jr.Gone, "accepted", b.o.AcceptLoss)
+	b.o.Log.Error("acknowledged writes are lost because their journal records are corrupt",
+		"records", count, "ranges", rec.Lost, "in", jr.Where, "gone", jr.Gone, "accepted", b.o.AcceptLoss)
 	if b.o.HoldPrepared {
 		rec.LostUnknown = max(0, count-b.findGaps(log, rec)) + len(jr.Gone)
 		if ask := b.o.OnLost; ask != nil {
@@ -127,13 +128,14 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 		return nil
 	}
 	return &FormatError{ErrRotten, "journal",
-		fmt.Sprintf("%d acknowledged writes have rotted in the journal before they reached their place on the brick (records %d to %d, in %s), and it is not known which blocks they were for", count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
+		fmt.Sprintf("%d acknowledged writes to unknown blocks are lost because the journal is corrupt (records %d to %d, in %s)",
+			count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
 		HintLoss}
 }
 
-// findGaps finds the stamps that lost records must have had. It uses that the numbers of a version
-// begin with 1 and have no gaps, and that the map knows the last record of a bucket, which may be
-// after those that the journal still has. It returns how many records that are at least.
+// findGaps deduces the stamps of lost records, and returns a lower bound on their number. It relies on two
+// facts: the sequence numbers of a version start at 1 and have no gaps, and the map knows each bucket's last
+// record, which may be later than those left in the journal.
 func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	seen := map[bucketID]placement.Stamp{}
 	gap := func(id bucketID, from, to placement.Stamp) {
@@ -152,7 +154,7 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 		h := &log[i].head
 		s := h.stamp()
 		if !h.Type.ordered() && h.Type != typeSyncPoint || s == (placement.Stamp{}) || log[i].superseded || log[i].home && h.Origin != 0 {
-			continue // a relocated record does not tell which records were beside its old place
+			continue // a relocated record reveals nothing about its original neighbours
 		}
 		id := bucketID{h.Link, h.Bucket}
 		was, ok := seen[id]
@@ -175,8 +177,8 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	return count
 }
 
-// limitGaps limits the buckets that have gaps. If the lost records of a bucket are given up, its
-// limit is later: it is the first record in doubt after the last one that all other members lack.
+// limitGaps sets the limits of the buckets that have gaps. If a bucket's lost records are given up, its limit
+// is later: the first record in doubt after the last record that all other members lack.
 func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 	links := map[LinkID]*GivenUp{}
 	for i := range rec.GivenUp {
@@ -222,8 +224,8 @@ func (r *loggedRecord) inDoubt() bool {
 	return r.head.Type.ordered() && r.head.stamp() != (placement.Stamp{}) && !r.void && !r.committed && !r.home
 }
 
-// commitGivenUp marks the records in doubt that are left as committed, in buckets whose lost
-// records are given up.
+// commitGivenUp marks the remaining records in doubt as committed, in the buckets whose lost records are
+// given up.
 func (x *limits) commitGivenUp(log []loggedRecord) {
 	for i := range log {
 		if h := &log[i].head; x.givenUp[bucketID{h.Link, h.Bucket}] != nil && log[i].inDoubt() {
@@ -232,15 +234,15 @@ func (x *limits) commitGivenUp(log []loggedRecord) {
 	}
 }
 
-// closeGaps enters a sync point for these buckets into their progress, and into the journal for the
-// next start.
+// closeGaps sets a sync point in each bucket whose lost records are given up, and journals it for the next
+// Open.
 func (b *Brick) closeGaps(x *limits) {
 	var all []head
 	for id, g := range x.givenUp {
 		all = append(all, head{Type: typeSyncPoint, Link: id.link, Bucket: id.bucket, Ver: g.Ver, Seq: 1})
 	}
 	slices.SortFunc(all, func(x, y head) int {
-		return cmp.Or(cmp.Compare(x.Link.GMap, y.Link.GMap), cmp.Compare(x.Link.Position, y.Link.Position), cmp.Compare(x.Bucket, y.Bucket))
+		return cmp.Or(compareLinks(x.Link, y.Link), cmp.Compare(x.Bucket, y.Bucket))
 	})
 	for i := range all {
 		b.applyOwn(&all[i])

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// rot damages the heads of records in the journal between two lives. Each must
-// have been a group of its own.
-func (g *memberRig) rot(t *testing.T, ops ...*memberOp) {
+// corruptHeaders damages the headers of journal records while the brick is down. Each record must be alone in
+// its group.
+func (g *memberRig) corruptHeaders(t *testing.T, ops ...*memberOp) {
 	t.Helper()
 	g.crash()
 	for _, o := range ops {
@@ -18,8 +18,8 @@ func (g *memberRig) rot(t *testing.T, ops ...*memberOp) {
 	}
 }
 
-// TestLostStamps: the heads of some records have rotted. Their stamps are found from neighbouring
-// records where there are any, and the bucket's progress does not reach beyond them.
+// TestLostStamps corrupts record headers. It checks that their stamps are deduced from neighbouring records
+// where possible, and that the bucket's progress stops before them.
 func TestLostStamps(t *testing.T) {
 	gap := func(first, last placement.Stamp) []Gap {
 		return []Gap{{memberLink, placement.BucketOf(1, 0), first, last}}
@@ -27,11 +27,11 @@ func TestLostStamps(t *testing.T) {
 	stamp := func(ver, seq uint64) placement.Stamp { return placement.Stamp{Ver: ver, Seq: seq} }
 	for _, c := range []struct {
 		name     string
-		rotten   []int // of nine records: of bucket 0, of another, and again
+		rotten   []int // indexes among nine records that alternate between bucket 0 and another
 		gaps     []Gap
 		unknown  int
 		prepared int
-		durable  placement.Stamp // what bucket 0 claims
+		durable  placement.Stamp // expected progress of bucket 0
 	}{
 		{"between two", []int{2}, gap(stamp(1, 2), stamp(1, 2)), 0, 5, stamp(1, 1)},
 		{"nothing before it", []int{0}, gap(stamp(1, 1), stamp(1, 1)), 0, 4, stamp(0, 0)},
@@ -48,17 +48,18 @@ func TestLostStamps(t *testing.T) {
 					ops = append(ops, g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 1}, 1<<i, stamp(1, uint64(i)+1), false))
 				}
 			}
-			g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 2}, 1, stamp(1, 1), true) // says that all before are durable
+			g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 2}, 1, stamp(1, 1), true) // proves that all earlier records are durable
 			var rotten []*memberOp
 			for _, i := range c.rotten {
 				rotten = append(rotten, ops[i])
 			}
-			g.rot(t, rotten...)
+			g.corruptHeaders(t, rotten...)
 			if err := g.reopen(hold); err != nil {
 				t.Fatal(err)
 			}
 			rec := g.recovery
-			if len(rec.Gaps) != len(c.gaps) || len(c.gaps) > 0 && rec.Gaps[0] != c.gaps[0] || rec.LostUnknown != c.unknown || len(rec.Prepared) != c.prepared+1 {
+			wrongGaps := len(rec.Gaps) != len(c.gaps) || len(c.gaps) > 0 && rec.Gaps[0] != c.gaps[0]
+			if wrongGaps || rec.LostUnknown != c.unknown || len(rec.Prepared) != c.prepared+1 {
 				t.Errorf("gaps %v, unknown %d, %d prepared", rec.Gaps, rec.LostUnknown, len(rec.Prepared)-1)
 			}
 			if l := g.last(placement.BucketOf(1, 0)); l.Durable != c.durable {
@@ -68,9 +69,9 @@ func TestLostStamps(t *testing.T) {
 	}
 }
 
-// TestGivenUp: records of a bucket are lost and given up. Later records stay if this member has
-// acknowledged them alone, and are undone if others may have them. No member that joins later can
-// have the bucket's last record.
+// TestGivenUp gives up a bucket's lost records. It checks that later records are kept if this member alone
+// acknowledged them and undone if others may have them, and that no other member can have the bucket's last
+// stamp.
 func TestGivenUp(t *testing.T) {
 	lonely := placement.Members(0).With(1)
 	bucket := placement.BucketOf(1, 0)
@@ -108,7 +109,7 @@ func TestGivenUp(t *testing.T) {
 			if !c.unknown {
 				lost = ops[c.lost]
 			}
-			g.rot(t, lost)
+			g.corruptHeaders(t, lost)
 			give := func(o *Options) {
 				hold(o)
 				o.OnLost = func(rec *Recovery) error {
@@ -157,7 +158,7 @@ func TestGivenUp(t *testing.T) {
 			if err := g.b.StepFlushMap(); err != nil {
 				t.Fatal(err)
 			}
-			g.crashAndReopen(t) // nobody is asked any more
+			g.crashAndReopen(t) // OnLost is not called again
 			if len(g.recovery.Lost) != 0 {
 				t.Fatal("the loss is not behind the map")
 			}

@@ -18,12 +18,12 @@ import (
 	"petal/placement"
 )
 
-// pmap is the physical map. It is a Pebble database without a log of its own, because the journal
-// is the log. After a crash it holds the effect of the first batches that were committed, up to
-// some point. Each batch sets the applied mark, so the mark tells up to which.
+// pmap is the physical map. It is a Pebble database without a write-ahead log, because the journal serves as
+// its log. After a crash it holds a prefix of the committed batches, and the applied mark identifies the last
+// of them.
 //
-// Three rules keep this true: every batch sets the mark; a flush comes before journal.Trim; and
-// nothing is ever ingested, because that would break the order.
+// Three rules keep this true: every batch sets the mark; a flush precedes journal.Trim; and no table is ever
+// ingested, because that would break the order.
 type pmap struct {
 	db           *pebble.DB
 	cache        *pebble.Cache
@@ -31,22 +31,22 @@ type pmap struct {
 	lookups      lookups
 	pebbleErrors pebbleErrors
 
-	readers atomic.Int64 // how many calls are reading it
+	readers atomic.Int64 // calls that are reading the map
 	closed  atomic.Bool
-	idle    chan struct{} // receives when the last reader has ended after closed was set
+	idle    chan struct{} // signalled when the last reader leaves after closed was set
 }
 
-// mapFormat is the format of the files in map/. To raise it is a format change of the brick,
-// because an older petal then refuses the map.
+// mapFormat is the format of the files in map/. Raising it changes the brick's format, because older versions
+// of petal then reject the map.
 const mapFormat = pebble.FormatFlushableIngest
 
-// memTable is how much of the map is gathered in memory before it is written. Pebble takes this
-// memory, and that of a table that is being written, out of its cache.
+// memTable is the size of Pebble's memtable. Pebble charges the active memtable, and one that is being
+// flushed, to its cache.
 const memTable = 8 << 20
 
-// openMap opens the map, and creates it unless it is opened read only. A map that may be damaged is
-// opened read only. Otherwise Pebble would take what it cannot read for absent, remove files that
-// it does not know, and try for ever to merge damaged tables in goroutines of its own.
+// openMap opens the map, and creates it unless readOnly is set. A map that may be damaged must be opened
+// read-only. Otherwise Pebble would treat unreadable data as absent, delete files that it does not recognize,
+// and retry the compaction of damaged tables forever.
 func (o *Options) openMap(fsys pebblefs.FS, readOnly bool) (*pmap, error) {
 	return openMap(fsys, o.mapDir(), readOnly, o.MapCacheBytes+2*memTable, o.OpenFiles/4, o.Log)
 }
@@ -73,9 +73,9 @@ func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int
 		LBaseMaxBytes:               64 << 20,
 		MaxOpenFiles:                files,
 		Logger:                      &m.pebbleErrors,
-		DisableTableStats:           readOnly, // it reads tables in a goroutine of its own
+		DisableTableStats:           readOnly, // statistics read tables in a background goroutine
 		EventListener: &pebble.EventListener{BackgroundError: m.pebbleErrors.background,
-			DataCorruption: func(pebble.DataCorruptionInfo) {}, // the reader gets the error; Pebble's default is to end the process
+			DataCorruption: func(pebble.DataCorruptionInfo) {}, // the reader gets the error; by default Pebble would exit the process
 		},
 	}
 	for i := range o.Levels {
@@ -92,8 +92,8 @@ func openMap(fsys pebblefs.FS, dir string, readOnly bool, cache int64, files int
 	return m, nil
 }
 
-// start opens Pebble. When Pebble gives up, it ends the goroutine that it runs in, so it gets one
-// of its own. A map that is opened read only needs none, because there Pebble's end is a panic.
+// start opens Pebble in a separate goroutine, because a fatal error ends the calling goroutine (see Fatalf).
+// A read-only map needs none, because there a fatal error is a panic.
 func (m *pmap) start(dir string, o *pebble.Options) (err error) {
 	if o.ReadOnly {
 		m.db, err = pebble.Open(dir, o)
@@ -111,8 +111,8 @@ func (m *pmap) start(dir string, o *pebble.Options) (err error) {
 	return err
 }
 
-// beginRead makes close wait until endRead. A brick may be taken out of a running node and closed
-// while others still use it: from then on they get ErrClosed.
+// beginRead makes close wait until endRead. A brick may be removed from a running node and closed while it
+// still has users; they get ErrClosed from then on.
 func (m *pmap) beginRead() error {
 	if m.readers.Add(1); m.closed.Load() {
 		m.endRead()
@@ -130,8 +130,8 @@ func (m *pmap) endRead() {
 	}
 }
 
-// close closes the map. If Pebble has given up, the map is left as it is, because some of Pebble's
-// goroutines have ended with locks held.
+// close closes the map. After a fatal Pebble error it does nothing, because some of Pebble's goroutines have
+// exited with locks held.
 func (m *pmap) close() error {
 	if m.pebbleErrors.gaveUp() {
 		return nil
@@ -165,7 +165,7 @@ func (m *pmap) loadLSN(key []byte) (journal.LSN, error) {
 	}
 	defer c.Close()
 	if len(v) != 8 {
-		return 0, rotten("map", "has a mark %q of %d bytes", key, len(v))
+		return 0, rotten("map", "has a malformed LSN %q of %d bytes", key, len(v))
 	}
 	return journal.LSN(binary.LittleEndian.Uint64(v)), nil
 }
@@ -202,8 +202,8 @@ func (m *pmap) lookup(k placement.Key, e *entry) error {
 	return nil
 }
 
-// lookupAlong calls f with the entries of a chunk at the nodes of a lineage, newest first, until f
-// returns false. The entries of a chunk are adjacent, so one seek finds all of them.
+// lookupAlong calls f with a chunk's entries at the epochs of a lineage, newest first, until f returns false.
+// The entries of a chunk are adjacent, so one seek finds them all.
 func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(placement.Epoch, *entry) bool) error {
 	if err := m.beginRead(); err != nil {
 		return err
@@ -230,7 +230,7 @@ func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(pl
 			lineage = lineage[1:]
 		}
 		if lineage[0] != at.Node {
-			continue // of another branch
+			continue // the entry belongs to another branch
 		}
 		v, err := it.ValueAndErr()
 		if err != nil {
@@ -251,6 +251,21 @@ func (m *pmap) lookupAlong(k placement.Key, lineage []placement.Epoch, f func(pl
 
 // scan calls f for each entry of the keys in [lo, hi), in order.
 func (m *pmap) scan(lo, hi []byte, f func(placement.Key, *entry) error) error {
+	var e entry
+	return m.scanRaw(lo, hi, func(key, v []byte) error {
+		k, err := parseKey(key)
+		if err != nil {
+			return err
+		}
+		if err := parseEntry(v, &e); err != nil {
+			return fmt.Errorf("entry of family %d chunk %d epoch %d: %w", k.Family, k.Chunk, k.Node, err)
+		}
+		return f(k, &e)
+	})
+}
+
+// scanRaw calls f for each key in [lo, hi), in order. Key and value are valid during the call only.
+func (m *pmap) scanRaw(lo, hi []byte, f func(k, v []byte) error) error {
 	if err := m.beginRead(); err != nil {
 		return err
 	}
@@ -260,20 +275,12 @@ func (m *pmap) scan(lo, hi []byte, f func(placement.Key, *entry) error) error {
 		return mapError(err)
 	}
 	defer it.Close()
-	var e entry
 	for it.First(); it.Valid(); it.Next() {
-		k, err := parseKey(it.Key())
-		if err != nil {
-			return err
-		}
 		v, err := it.ValueAndErr()
 		if err != nil {
 			return mapError(err)
 		}
-		if err := parseEntry(v, &e); err != nil {
-			return fmt.Errorf("entry of family %d chunk %d node %d: %w", k.Family, k.Chunk, k.Node, err)
-		}
-		if err := f(k, &e); err != nil {
+		if err := f(it.Key(), v); err != nil {
 			return err
 		}
 	}
@@ -283,7 +290,7 @@ func (m *pmap) scan(lo, hi []byte, f func(placement.Key, *entry) error) error {
 	return nil
 }
 
-// split returns keys that divide the map's entries into so many parts of about the same size.
+// split returns keys that divide the map's entries into the given number of roughly equal parts.
 func (m *pmap) split(parts int) (at [][]byte) {
 	levels, err := m.db.SSTables()
 	if err != nil {
@@ -304,9 +311,9 @@ func (m *pmap) split(parts int) (at [][]byte) {
 	return at
 }
 
-// hotEntries is a direct-mapped cache of decoded entries, which also remembers absent ones. put
-// gets the generation that the shard had before the map was read, and does nothing if the shard was
-// written since. So the cache never holds what the map no longer says.
+// hotEntries is a direct-mapped cache of decoded entries, including absent ones. put takes the generation
+// that the shard had before the map was read, and does nothing if the shard has been written since. The cache
+// therefore never holds an outdated entry.
 type hotEntries struct {
 	shards [hotShards]hotShard
 }
@@ -368,7 +375,6 @@ func (h *hotEntries) set(k placement.Key, e *entry) {
 	}
 }
 
-// clear forgets everything.
 func (h *hotEntries) clear() {
 	for i := range h.shards {
 		s := &h.shards[i]

@@ -9,8 +9,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// realMapFS is the machine's file system. Its tables are read and synced as data are, so that a map which
-// waits for the disk does not hold up the node.
+// realMapFS is the machine's file system. It reads and syncs the map's tables through package vfs, like data
+// files, so that a map that waits for the drive does not stall the node.
 type realMapFS struct{ pebblefs.FS }
 
 type realMapFile struct {
@@ -40,27 +40,26 @@ func borrowed(f pebblefs.File, name string, err error) (pebblefs.File, error) {
 func (f realMapFile) ReadAt(p []byte, off int64) (int, error) { return f.own.ReadAt(p, off) }
 func (f realMapFile) SyncData() error                         { return f.own.Sync() }
 
-// retryFS is the map's file system while a brick is open. An operation that fails for want of space
-// or open files is repeated until it succeeds: Pebble gives up if it cannot write its manifest, and
-// the brick cannot work without the map. First the ballast is released. After that somebody has to
-// make room.
+// retryFS is the map's file system while a brick is open. It retries any operation that fails for lack of
+// space or file descriptors, because Pebble cannot recover from a failed write of its manifest and the brick
+// cannot work without the map. It first releases the ballast; after that it waits until space is freed.
 type retryFS struct {
 	pebblefs.FS
-	await func() bool // waits until another try is worthwhile; false: it never will be
+	await func() bool // waits before a retry; returns false to give up
 }
 
-// retryingMapFS wraps the map's file system. While the brick is being opened, operations fail at
-// once instead of waiting.
+// retryingMapFS wraps the map's file system. While the brick is being opened, operations fail instead of
+// waiting.
 func (b *Brick) retryingMapFS() pebblefs.FS {
 	return retryFS{b.o.MapFS, b.awaitSpace}
 }
 
-// awaitSpace is called when an operation has failed for want of space. It waits until another try
-// is worthwhile, and reports false if it never will be.
+// awaitSpace is called when an operation has failed for lack of space. It waits until a retry is worthwhile,
+// or returns false if the caller should give up.
 func (b *Brick) awaitSpace() bool { return b.alloc.ballast.release() || b.pause() }
 
-// pause waits a moment, in which others may free something. It reports false if the caller must not
-// wait, because the brick is being opened or closed.
+// pause sleeps briefly so that resources can be freed. It returns false without sleeping while the brick is
+// being opened or closed.
 func (b *Brick) pause() bool {
 	if !b.mapOpen.Load() || b.stopping() {
 		return false

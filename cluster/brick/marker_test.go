@@ -6,8 +6,7 @@ import (
 	"petal/placement"
 )
 
-// TestIdleWritesOneMarker: an idle brick writes one marker for its last records, and then
-// writes nothing more.
+// TestIdleWritesOneMarker checks that an idle brick writes one marker and then nothing more.
 func TestIdleWritesOneMarker(t *testing.T) {
 	g := newRig(4, nil)
 	if err := g.start(); err != nil {

@@ -6,34 +6,31 @@ import (
 	"petal/placement"
 )
 
-// AddMarks records that members of a link lack blocks, in addition to what records say that exclude
-// these members (R8). The marks belong to a version of the link, see DropMarks. done is called when
-// they are durable, or with the reason why they never will be. It may be called before AddMarks
-// returns if the brick has failed or there are no marks, and must not block. AddMarks panics if
-// there are more than MarksMax marks.
+// AddMarks records that members of a link lack blocks, in addition to the marks made by records that exclude
+// those members (R8). The marks belong to version ver of the link; see DropMarks. done is called when they
+// are durable or have failed. It must not block, and may be called before AddMarks returns if the brick has
+// failed or marks is empty. AddMarks panics if there are more than MarksMax marks.
 func (b *Brick) AddMarks(link LinkID, members placement.Members, marks []Mark, ver uint64, done func(error)) {
 	b.appendStale(typeMarks, link, members, marks, ver, nil, done)
 }
 
-// Marks appends to dst the blocks of a bucket that a member of a link lacks. These are the marks
-// that were made by records that exclude the member and by AddMarks, and that were not dropped.
-// They ascend by family, chunk, and node from new to old. They begin after the key from, or at the
-// beginning if it is zero, and end when dst is full. If dst is not full, there are no more. Marks
-// may wait for the disk.
+// Marks appends to dst the blocks of a bucket that member m of a link lacks: the marks from AddMarks and from
+// records that exclude m, unless they were dropped. They are sorted by family, chunk and epoch, newest epoch
+// first. They start after from, or at the beginning if from is zero, and end when dst is full; if dst is not
+// full, there are no more. Marks may wait for the drive.
 //
-// Marks of prepared records are included. Therefore a caller that copies blocks to the member must
-// wait until these records are committed (Conflict).
+// The marks of prepared records are included, so a caller that copies the blocks to the member must wait
+// until those records are committed (see Conflict).
 func (b *Brick) Marks(link LinkID, m placement.Member, bucket placement.Bucket, from placement.Key, dst []Mark) ([]Mark, error) {
-	// Look into the index before the map, because a destage moves records from the index to the map.
+	// Read the index before the map, because destaging moves records from the index to the map.
 	space := memberKey{link, m}
 	pending := b.progress.pendingStale(b.progress.get(link, bucket), m, false, from)
 	return b.mergeStale(dst, bucket, marksPrefix(space, bucket), b.progress.voidAt(space), from, pending)
 }
 
-// DropMarks erases all marks of a member that were made under a lower version of the link than ver.
-// Under ver the member has been in sync, and knows the blocks that it lacks as missing blocks of
-// its own. Marks of later versions stay, whenever they are made. done is called when that is
-// durable, as in AddMarks.
+// DropMarks erases the member's marks from versions of the link below ver. The member was in sync under ver,
+// so it tracks the blocks that it still lacks as missing blocks. Marks from ver and later are kept, whenever
+// they are made. done is called as in AddMarks.
 func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func(error)) {
 	h := head{Type: typeDropMarks, Link: link, Ver: ver, Excluded: placement.Members(0).With(m)}
 	b.appendOwn(h, func(err error) {
@@ -42,8 +39,8 @@ func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func
 	})
 }
 
-// MarkCount returns in how many chunks a member has marks. Until all records are destaged the
-// result may be too high. It is never too low.
+// MarkCount returns the number of chunks with marks for a member. The result may be too high until all
+// records are destaged, but is never too low.
 func (b *Brick) MarkCount(link LinkID, m placement.Member) (n int64) {
 	space := memberKey{link, m}
 	b.progress.mu.Lock()
@@ -66,7 +63,7 @@ func (b *Brick) MarkCount(link LinkID, m placement.Member) (n int64) {
 	return n + b.markedChunks[space]
 }
 
-// destageDropMarks takes marks out of the map, in a batch of its own.
+// destageDropMarks removes marks from the map, in a separate batch.
 func (b *Brick) destageDropMarks(p *pendingRecord) error {
 	batch := b.pmap.db.NewBatch()
 	defer batch.Close()
@@ -80,7 +77,7 @@ func (b *Brick) destageDropMarks(p *pendingRecord) error {
 		prefix := space.key(keyMarks)
 		err := b.pmap.scanRaw(prefix, keyAfter(prefix), func(k, v []byte) error {
 			if len(k) != marksKeySize {
-				return rotten("map", "has a note %x", k)
+				return rotten("map", "has a malformed stale index key %x", k)
 			}
 			_, _, ver, err := parseStale(k[marksKeySize-chunkSuffixSize:], v)
 			if err != nil || ver >= void {

@@ -26,7 +26,7 @@ func (g *memberRig) put(t testing.TB, k placement.Key, m placement.Mask, s place
 	o.r.Buf.Release()
 	g.runSteps()
 	if !o.done {
-		t.Fatal("a write does not end")
+		t.Fatal("a write does not complete")
 	}
 	if commit {
 		o.committed = true
@@ -44,7 +44,7 @@ func (g *memberRig) last(b placement.Bucket) (l Progress) {
 	return l
 }
 
-// crashAndReopen takes the power away and opens the brick.
+// crashAndReopen fails the power and reopens the brick.
 func (g *memberRig) crashAndReopen(t testing.TB) {
 	t.Helper()
 	g.crash()
@@ -61,8 +61,8 @@ func startMember(t testing.TB, seed uint64) *memberRig {
 	return g
 }
 
-// TestSyncPoint: a bucket's sync point survives a crash, both in the journal and in the map.
-// Records up to it are no longer in doubt, and those after it still are.
+// TestSyncPoint checks that a sync point survives a crash, both in the journal and in the map, and that only
+// the records after it remain in doubt.
 func TestSyncPoint(t *testing.T) {
 	for _, flush := range []bool{false, true} {
 		g := startMember(t, 3)
@@ -75,11 +75,11 @@ func TestSyncPoint(t *testing.T) {
 		g.b.AddMissing(memberLink, 1, []Mark{{5, placement.Key{Family: 1, Node: 1, Chunk: placement.Buckets + 9}, 0xf}}, placement.Stamp{}, func(error) {})
 		g.b.AddMissing(memberLink, bucket, nil, cut, func(err error) { over = err == nil })
 		if g.last(bucket).Committed == cut {
-			t.Error("the cut is in force before it is durable")
+			t.Error("the sync point is in effect before it is durable")
 		}
 		g.runSteps()
 		if !over || g.last(bucket) != (Progress{cut, cut}) {
-			t.Fatalf("after the cut: %+v", g.last(bucket))
+			t.Fatalf("after the sync point: %+v", g.last(bucket))
 		}
 		behind := g.put(t, k, 4, placement.Stamp{Ver: 4, Seq: 8}, false)
 		if flush {
@@ -106,8 +106,7 @@ func TestSyncPoint(t *testing.T) {
 	}
 }
 
-// TestCloseInDoubt: a brick that is closed with records in doubt releases their memory, and has the
-// records when it is opened again.
+// TestCloseInDoubt checks that Close releases the memory of records in doubt, and that Open finds them again.
 func TestCloseInDoubt(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
@@ -128,8 +127,8 @@ func TestCloseInDoubt(t *testing.T) {
 	b.Kill()
 }
 
-// TestDropMarks: marks belong to the version under which they were made. A late drop leaves the
-// marks that were made since, both in the journal and in the map.
+// TestDropMarks checks that a late drop keeps the marks of later versions, both in the journal and in the
+// map.
 func TestDropMarks(t *testing.T) {
 	g := startMember(t, 3)
 	bucket := placement.BucketOf(1, 9)
@@ -177,7 +176,7 @@ func TestDropMarks(t *testing.T) {
 	g.b.DropMarks(memberLink, 1, 2, func(err error) { over = err == nil })
 	g.runSteps()
 	if !over {
-		t.Fatal("it does not end")
+		t.Fatal("it does not complete")
 	}
 	want := []placement.Chunk{placement.Buckets + 9, 3*placement.Buckets + 9}
 	check("at once", want...)
@@ -187,16 +186,16 @@ func TestDropMarks(t *testing.T) {
 		g.b.Commit(r)
 	}
 	home()
-	check("at home", want...)
+	check("destaged", want...)
 	g.crashAndReopen(t)
-	check("at home, after a crash", want...)
+	check("destaged, after a crash", want...)
 	if n := g.b.MarkCount(memberLink, 1); n != 2 {
 		t.Errorf("%d marks counted", n)
 	}
 }
 
-// TestConflict: from Append until it is committed or abandoned, a record conflicts with its own
-// blocks only. It does so at its node and at the nodes below that.
+// TestConflict checks that an open record conflicts only with its own blocks, in its epoch and that epoch's
+// descendants.
 func TestConflict(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 2, Chunk: 9}
@@ -216,7 +215,7 @@ func TestConflict(t *testing.T) {
 	g.runSteps()
 	check("durable", []placement.Epoch{3, 2, 1}, 0x0810, true)
 	check("other blocks", []placement.Epoch{2, 1}, 0xf00f, false)
-	check("another node", []placement.Epoch{1}, placement.Full, false)
+	check("another epoch", []placement.Epoch{1}, placement.Full, false)
 	p := g.put(t, k, 0x1000, placement.Stamp{Ver: 1, Seq: 2}, false)
 	g.b.Abandon(p.r, func(error) {})
 	g.runSteps()
@@ -230,8 +229,8 @@ func TestConflict(t *testing.T) {
 	check("a fill", []placement.Epoch{2}, placement.Full, false)
 }
 
-// TestCheckpoint: records that OnCheckpoint reports are in the map for good, so that the brick
-// would have them even without a journal. Records in doubt are not reported.
+// TestCheckpoint checks that the records that OnCheckpoint reports are durable in the map, and that it does
+// not report records in doubt.
 func TestCheckpoint(t *testing.T) {
 	var told []journal.LSN
 	g := startMember(t, 3)
@@ -248,17 +247,17 @@ func TestCheckpoint(t *testing.T) {
 	}
 	flush()
 	if len(told) != 1 || told[0] < a.r.LSN || told[0] >= b.r.LSN {
-		t.Fatalf("told %v, want at least %d and less than %d", told, a.r.LSN, b.r.LSN)
+		t.Fatalf("reported %v, want at least %d and less than %d", told, a.r.LSN, b.r.LSN)
 	}
 	g.b.Commit(b.r)
 	flush()
 	if len(told) != 2 || told[1] < b.r.LSN {
-		t.Fatalf("told %v, want at least %d", told, b.r.LSN)
+		t.Fatalf("reported %v, want at least %d", told, b.r.LSN)
 	}
 }
 
-// TestDiscard: a discard removes the data of a link's buckets, with marks, missing blocks and
-// progress, for good. Other buckets are not touched, and the space is free.
+// TestDiscard checks that a discard permanently removes a link's data, marks, missing blocks and progress,
+// frees their space, and leaves other buckets alone.
 func TestDiscard(t *testing.T) {
 	g := startMember(t, 3)
 	at := func(c placement.Chunk) placement.Key { return placement.Key{Family: 1, Node: 1, Chunk: c} }
@@ -267,7 +266,8 @@ func TestDiscard(t *testing.T) {
 	for i := range 6 {
 		n := i % 2
 		seq[n]++
-		g.put(t, at(placement.Chunk(n+placement.Buckets*(i/4))), []placement.Mask{placement.Full, 0x30, 0xc000}[i/2], placement.Stamp{Ver: 1, Seq: seq[n]}, true)
+		mask := []placement.Mask{placement.Full, 0x30, 0xc000}[i/2]
+		g.put(t, at(placement.Chunk(n+placement.Buckets*(i/4))), mask, placement.Stamp{Ver: 1, Seq: seq[n]}, true)
 		if i == 3 {
 			g.b.StepDestage(0)
 		}
@@ -303,17 +303,17 @@ func TestDiscard(t *testing.T) {
 		}
 	}
 	if over {
-		t.Fatal("done before it is so")
+		t.Fatal("done was called before the discard was complete")
 	}
 	for range 5 {
 		g.b.StepDestage(0)
 		g.runSteps()
 	}
 	if !over {
-		t.Fatal("discard does not end")
+		t.Fatal("discard does not complete")
 	}
 	check("at once")
-	g.crashAndReopen(t) // nothing was flushed: the journal says it all again
+	g.crashAndReopen(t) // nothing was flushed, so everything is replayed
 	for range 5 {
 		g.b.StepDestage(0)
 		g.runSteps()
@@ -326,8 +326,8 @@ func TestDiscard(t *testing.T) {
 	check("after a flush")
 }
 
-// TestRepair: a block has rotted at home or in the journal. A repair makes it readable again for
-// good. A repair with other content does nothing.
+// TestRepair checks that a repair permanently restores a block that is corrupt in its extent or in the
+// journal, and that a repair with different contents has no effect.
 func TestRepair(t *testing.T) {
 	for _, home := range []bool{true, false} {
 		g := startMember(t, 3)
@@ -383,8 +383,8 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// TestRottenData: Recovery names a record whose head is intact and whose data has rotted.
-func TestRottenData(t *testing.T) {
+// TestCorruptData checks that Recovery lists a record with an intact header and corrupt data.
+func TestCorruptData(t *testing.T) {
 	g := startMember(t, 3)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 	o := g.put(t, k, 0x0ff0, placement.Stamp{Ver: 1, Seq: 1}, true)
@@ -397,12 +397,12 @@ func TestRottenData(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := g.recovery.Rotten; len(r) != 1 || r[0].Stamp != o.stamp || r[0].Key != k || r[0].Mask != o.mask || r[0].Link != memberLink {
-		t.Errorf("rotten is %+v", r)
+		t.Errorf("Recovery.Corrupt is %+v", r)
 	}
 }
 
-// TestDiskDeterministic: two runs with the same seed on a Disk, crashes included, send the same
-// requests to the disk in the same order, and leave the same bytes.
+// TestDiskDeterministic checks that two runs with the same seed, including crashes, send the same requests in
+// the same order and leave the same bytes.
 func TestDiskDeterministic(t *testing.T) {
 	run := func(seed uint64) string {
 		g := newMemberRig(seed)
@@ -410,7 +410,8 @@ func TestDiskDeterministic(t *testing.T) {
 		disk := NewDisk(1 << 30)
 		for life := range 4 {
 			pool := slab.New(64 << 20)
-			g.o = Options{Pool: pool, Cache: cache.New(pool, 1<<20), HoldPrepared: true, Now: g.o.Now, JournalBytes: 1 << 20, SegmentBytes: 128 << 10, CapacityBytes: 16 << 20, PendingBytes: 64 << 10}
+			g.o = Options{Pool: pool, Cache: cache.New(pool, 1<<20), HoldPrepared: true, Now: g.o.Now,
+				JournalBytes: 1 << 20, SegmentBytes: 128 << 10, CapacityBytes: 16 << 20, PendingBytes: 64 << 10}
 			disk.Use(&g.o)
 			disk.FS.OnOp(func(o vfs.Op) { fmt.Fprintln(h, o) })
 			if life == 0 {

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// TestMemberModel: without a crash, a brick of a link's member does what its model does.
+// TestMemberModel checks that a link member's brick behaves like its model when there is no crash.
 func TestMemberModel(t *testing.T) {
 	var sum memberStats
 	for seed := range uint64(30) {
@@ -32,7 +32,7 @@ func TestMemberModel(t *testing.T) {
 	}
 	t.Logf("%+v", sum)
 	if sum.abandoned == 0 || sum.fills == 0 || sum.extents == 0 || sum.missing == 0 || sum.repairs == 0 || sum.left == 0 || sum.dropped == 0 {
-		t.Error("the model did not reach what it is for")
+		t.Error("the model did not exercise all cases")
 	}
 }
 
@@ -62,8 +62,7 @@ func (g *memberRig) verifyAll() error {
 	return g.verifyStale()
 }
 
-// verifyProgress checks how far each bucket is said to have come, in a life without
-// a crash.
+// verifyProgress checks each bucket's reported progress in a run without a crash.
 func (g *memberRig) verifyProgress() (err error) {
 	now := map[placement.Bucket]Progress{}
 	g.b.BucketProgress(memberLink, func(b placement.Bucket, l Progress) { now[b] = l })
@@ -84,8 +83,8 @@ func (g *memberRig) verifyProgress() (err error) {
 	return err
 }
 
-// restart opens the brick on what a crash has left, checks what it says of it,
-// decides about what is in doubt, and checks what the chunks hold then.
+// restart reopens the brick after a crash, checks the Recovery, resolves the records in doubt, and checks the
+// chunks.
 func (g *memberRig) restart() error {
 	c := g.remains()
 	if err := g.reopen(hold); err != nil {
@@ -97,7 +96,7 @@ func (g *memberRig) restart() error {
 	g.rewind()
 	for _, o := range g.ops {
 		if _, dropped := g.tree.erased[o.key.Node]; dropped && !o.typ.ordered() && !o.done {
-			o.gone = true // nobody can tell
+			o.gone = true // its outcome is unknown
 		}
 	}
 	g.stats.torn += g.recovery.Torn
@@ -147,8 +146,7 @@ func (g *memberRig) restart() error {
 	return g.verifyStale()
 }
 
-// survivors finds out which records of the link's order there still are, and
-// returns those in doubt.
+// survivors determines which ordered records survived, and returns those in doubt.
 func (g *memberRig) survivors() (prepared []*memberOp, err error) {
 	rec := g.recovery
 	progress := map[placement.Bucket]Progress{}
@@ -164,7 +162,8 @@ func (g *memberRig) survivors() (prepared []*memberOp, err error) {
 			l := progress[b]
 			known := !l.Committed.Before(o.stamp)
 			switch {
-			case doubt && (o.abortAcked || r.Key != o.key || r.Mask != o.mask || r.Stamp() != o.stamp || r.Excluded != o.excl || r.Link != memberLink || r.Bucket != b):
+			case doubt && (o.abortAcked || r.Key != o.key || r.Mask != o.mask || r.Stamp() != o.stamp ||
+				r.Excluded != o.excl || r.Link != memberLink || r.Bucket != b):
 				err = fmt.Errorf("in doubt is %+v, want %+v", r, o)
 			case doubt && known:
 				err = fmt.Errorf("%v of bucket %d is in doubt and committed: %+v", o.stamp, b, l)
@@ -231,16 +230,15 @@ func (g *memberRig) readPrepared(prepared []*memberOp) error {
 	return nil
 }
 
-// above reports whether a later record in doubt, or a fill, wrote that to a block
-// of a record in doubt whose data lay in its extent.
+// above reports whether a later record in doubt, or a fill, wrote id to block i of the extent-write o.
 func (g *memberRig) above(o *memberOp, i int, id uint64) bool {
 	return o.mask == placement.Full && slices.ContainsFunc(g.ops[o.n:], func(x *memberOp) bool {
 		return x.key == o.key && x.mask>>i&1 != 0 && x.set[i] == id && !x.gone
 	})
 }
 
-// discardPrepared does what an excluded member does with its tail (R9). What others have
-// written there, or committed, is missing then; else it is as it was before.
+// discardPrepared abandons the prepared records, as an excluded member does with its tail (R9). Blocks that
+// other members wrote or committed become missing; the rest return to their earlier contents.
 func (g *memberRig) discardPrepared(prepared []*memberOp) {
 	for _, o := range prepared {
 		if o.agreed || g.rng.IntN(2) == 0 {
@@ -254,9 +252,8 @@ func (g *memberRig) discardPrepared(prepared []*memberOp) {
 	}
 }
 
-// identifyOwn finds out how many of the brick's own records there still are of
-// those that were under way when the power went: a chunk's first few, but for fills
-// that were torn.
+// identifyOwn determines which of a chunk's internal records that were in flight at the power failure
+// survived. The survivors are a prefix of them, except for torn fills.
 func (g *memberRig) identifyOwn(k placement.Key) error {
 	var unknown []*memberOp
 	for _, o := range g.ops {
@@ -268,8 +265,8 @@ func (g *memberRig) identifyOwn(k placement.Key) error {
 	if err != nil {
 		return err
 	}
-	for _, o := range unknown { // of a fill that went to an extent some blocks may be there
-		with := g.foldOf(k, func(x *memberOp) bool { return x.seen() || x == o })
+	for _, o := range unknown { // an extent-fill may survive in part
+		with := g.contentsOf(k, func(x *memberOp) bool { return x.seen() || x == o })
 		for i := range got {
 			if o.extent && got[i] != with[i] {
 				o.mask &^= 1 << i
@@ -279,7 +276,7 @@ func (g *memberRig) identifyOwn(k placement.Key) error {
 	var want state
 	for n := 0; n <= len(unknown); n++ {
 		for _, left := range subsets(unknown[:n]) {
-			want = g.foldOf(k, func(o *memberOp) bool { return o.seen() || slices.Contains(left, o) })
+			want = g.contentsOf(k, func(o *memberOp) bool { return o.seen() || slices.Contains(left, o) })
 			if !same(k, got, want) {
 				continue
 			}
@@ -298,8 +295,7 @@ func (g *memberRig) identifyOwn(k placement.Key) error {
 	return fmt.Errorf("%+v holds\n%v after the crash, want\n%v or less (%d unknown)", k, got, want, len(unknown))
 }
 
-// subsets returns what may be left of ops that the journal has: fills that went to
-// extents may be torn, each by itself.
+// subsets returns the possible survivors of journalled ops. Each extent-fill may be torn independently.
 func subsets(ops []*memberOp) [][]*memberOp {
 	all := [][]*memberOp{nil}
 	for _, o := range ops {
@@ -338,7 +334,7 @@ func TestMemberCrashAtEveryCall(t *testing.T) {
 	}
 	t.Logf("%+v", sum)
 	if sum.prepared == 0 || sum.torn == 0 || sum.tornFills == 0 || sum.abandoned == 0 {
-		t.Error("the crashes did not reach what they are for")
+		t.Error("the crashes did not exercise all recovery paths")
 	}
 }
 

@@ -11,29 +11,27 @@ import (
 	"petal/placement"
 )
 
-// memberRig is a brick as a member of a link uses it, with its slow twin: a list
-// of everything that was ever appended, in the order of the journal. What a
-// chunk holds, which blocks are missing and who lacks what follow from the list
-// alone.
+// memberRig drives a brick as a link member does. Its model is the list of all appended records in journal
+// order, from which the contents of chunks, the missing blocks and the marks are derived.
 type memberRig struct {
 	*rig
-	mu    sync.Mutex // of what a crash looks at
+	mu    sync.Mutex // guards the state that a crash captures
 	ops   []*memberOp
 	ver   uint64
 	seq   map[placement.Bucket]uint64 // of the newest record
 	drops map[placement.Member]uint64 // marks of lower versions are dropped
-	maybe map[placement.Member]uint64 // or may be
-	kept  map[placement.Member]uint64 // drops, when the power went
-	next  uint64                      // content
+	maybe map[placement.Member]uint64 // the same, including drops that may not be durable
+	kept  map[placement.Member]uint64 // drops at the time of the power failure
+	next  uint64                      // number of the next block's contents
 	stats memberStats
 
-	leaving, left bool // the link is being discarded; and when the power went
+	leaving, left bool // the link is being discarded; the same at the time of the power failure
 }
 
 type memberStats struct {
 	prepared, abandoned, committed, fills, missing, torn, repairs, left int
 	extents, tornFills                                                  int // fills that went to extents
-	dropped                                                             int // nodes
+	dropped                                                             int // dropped epochs
 }
 
 var memberLink = LinkID{GMap: 3, Position: 1}
@@ -41,7 +39,7 @@ var memberLink = LinkID{GMap: 3, Position: 1}
 // memberOp is one record. Its number is its place in the list, from 1.
 type memberOp struct {
 	n      int
-	typ    headType // typeExtent and typeWrite are not told apart
+	typ    headType // typeExtent is recorded as typeWrite
 	key    placement.Key
 	bucket placement.Bucket
 	mask   placement.Mask
@@ -51,14 +49,14 @@ type memberOp struct {
 	r      *Record
 
 	done, committed, aborting, aborted bool
-	acked                              bool // done when the power went
+	acked                              bool // done before the power failed
 	abortAcked                         bool
 	gone                               bool // it never happened
-	agreed                             bool // it was committed in an earlier life
+	agreed                             bool // committed before an earlier restart
 	extent                             bool // a fill that went to an extent: it may be torn
 }
 
-// What a block may hold beside the number of its content.
+// Special values of a block, besides the number of its contents.
 const (
 	lacking    = absent - 1
 	sealedFrom = 1 << 40 // from here on the number is a seal
@@ -67,7 +65,8 @@ const (
 func isSealed(id uint64) bool { return id >= sealedFrom && id < lacking }
 
 func newMemberRig(seed uint64) *memberRig {
-	g := &memberRig{rig: newRig(seed, hold), ver: 1, seq: map[placement.Bucket]uint64{}, drops: map[placement.Member]uint64{}, maybe: map[placement.Member]uint64{}, next: 1}
+	g := &memberRig{rig: newRig(seed, hold), ver: 1, next: 1,
+		seq: map[placement.Bucket]uint64{}, drops: map[placement.Member]uint64{}, maybe: map[placement.Member]uint64{}}
 	g.before = func() {
 		g.mu.Lock()
 		for _, o := range g.ops {
@@ -94,7 +93,7 @@ func (g *memberRig) mask() placement.Mask {
 	return placement.Span(first, 1+g.rng.IntN(min(6, 16-first)))
 }
 
-// enter puts an op at the end of the list. What it says must be journalled next.
+// enter appends an op to the list. Its record must be the next to be journalled.
 func (g *memberRig) enter(o *memberOp) *memberOp {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -118,7 +117,8 @@ func (g *memberRig) isDone(o *memberOp) {
 
 // record makes the record of an op, with content.
 func (g *memberRig) record(o *memberOp) *Record {
-	r := &Record{Key: o.key, Mask: o.mask, Link: memberLink, Bucket: o.bucket, Op: OpID{Number: uint64(o.n)}, Excluded: o.excl, Ver: o.stamp.Ver, Seq: o.stamp.Seq}
+	r := &Record{Key: o.key, Mask: o.mask, Link: memberLink, Bucket: o.bucket,
+		Op: OpID{Number: uint64(o.n)}, Excluded: o.excl, Ver: o.stamp.Ver, Seq: o.stamp.Seq}
 	switch o.typ {
 	case typeZero, typeFillZero:
 		r.Kind = Zero
@@ -198,9 +198,8 @@ func (g *memberRig) commit() {
 	}
 }
 
-// abandon undoes the records of a bucket that are not committed, the last first,
-// as a member does that was excluded: what they wrote is missing, if it matters.
-// All must be done.
+// abandon undoes a bucket's uncommitted records, newest first, as an excluded member does, and marks their
+// blocks as missing where necessary. All the records must be done.
 func (g *memberRig) abandon(bucket placement.Bucket) {
 	var tail []*memberOp
 	for _, o := range g.ops {
@@ -229,7 +228,7 @@ func (g *memberRig) abandon(bucket placement.Bucket) {
 	clear(g.seq)
 }
 
-// addMissing says that blocks are missing, all of one bucket.
+// addMissing marks blocks of one bucket as missing.
 func (g *memberRig) addMissing(marks []Mark, last placement.Stamp) {
 	var ops []*memberOp
 	for _, m := range marks {
@@ -249,7 +248,7 @@ func (g *memberRig) addMissing(marks []Mark, last placement.Stamp) {
 	})
 }
 
-// local appends a record of the brick's own.
+// local appends an internal record.
 func (g *memberRig) local(typ headType) error { return g.localAt(typ, g.key(), g.mask()) }
 
 func (g *memberRig) localAt(typ headType, k placement.Key, m placement.Mask) error {
@@ -270,8 +269,8 @@ func (g *memberRig) localAt(typ headType, k placement.Key, m placement.Mask) err
 		})
 		return nil
 	case typeRepair:
-		o.set = g.fold(o.key, true)
-		for i := range o.set { // only what is there, and now and then something else
+		o.set = g.contents(o.key, true)
+		for i := range o.set { // mostly the current contents, occasionally different ones
 			if o.set[i] == 0 || o.set[i] >= sealedFrom {
 				o.mask &^= 1 << i
 			} else if g.rng.IntN(4) == 0 {
@@ -305,14 +304,14 @@ func (g *memberRig) localAt(typ headType, k placement.Key, m placement.Mask) err
 	return nil
 }
 
-// refill brings a whole chunk that is missing, once nothing of it is under way. It may
-// be so already, in the map or in the journal.
+// refill fills a whole missing chunk once it has no records in flight. The chunk may already be missing in
+// the map or in the journal.
 func (g *memberRig) refill() error {
 	k := g.key()
 	if slices.ContainsFunc(g.ops, func(o *memberOp) bool { return o.key == k && !o.gone && !o.seen() && o.typ != typeMarks }) {
 		return nil
 	}
-	for _, id := range g.fold(k, true) {
+	for _, id := range g.contents(k, true) {
 		if id != lacking {
 			return g.localAt(typeMissing, k, placement.Full)
 		}
@@ -320,9 +319,8 @@ func (g *memberRig) refill() error {
 	return g.localAt(typeFill, k, placement.Full)
 }
 
-// rewind takes back what the test's goroutine was told after the power had gone, in
-// one of Pebble's goroutines: it may have been within a device call of its own,
-// which then came too late for the disk that is left.
+// rewind forgets the completions that the test's goroutine saw after the power failed in one of Pebble's
+// goroutines. The test may have been inside a device call that came too late for the crashed drive.
 func (g *memberRig) rewind() {
 	g.drops, g.leaving = g.kept, g.left
 	for _, o := range g.ops {
@@ -335,7 +333,7 @@ func (g *memberRig) rewind() {
 	}
 }
 
-// seen reports whether an op shows.
+// seen reports whether an op is visible to readers.
 func (o *memberOp) seen() bool {
 	if o.gone || o.typ.ordered() && !o.committed {
 		return false
@@ -343,12 +341,13 @@ func (o *memberOp) seen() bool {
 	return o.done
 }
 
-// fold is what a chunk at one node comes to: what shows of it, or all of it.
-func (g *memberRig) fold(k placement.Key, shown bool) state {
-	return g.foldOf(k, func(o *memberOp) bool { return !o.gone && (!shown || o.seen()) })
+// contents computes a chunk's state in one epoch, from the visible ops if shown is true and otherwise from
+// all.
+func (g *memberRig) contents(k placement.Key, shown bool) state {
+	return g.contentsOf(k, func(o *memberOp) bool { return !o.gone && (!shown || o.seen()) })
 }
 
-func (g *memberRig) foldOf(k placement.Key, with func(*memberOp) bool) state {
+func (g *memberRig) contentsOf(k placement.Key, with func(*memberOp) bool) state {
 	var s state
 	for i := range s {
 		s[i] = absent
@@ -374,7 +373,7 @@ func (g *memberRig) foldOf(k placement.Key, with func(*memberOp) bool) state {
 	return s
 }
 
-// keys are all keys that ops are about.
+// keys returns the keys of all ops.
 func (g *memberRig) keys() []placement.Key {
 	all := map[placement.Key]bool{}
 	for _, o := range g.ops {
@@ -385,10 +384,11 @@ func (g *memberRig) keys() []placement.Key {
 	return slices.SortedFunc(maps.Keys(all), placement.CompareKeys)
 }
 
-// at reads a chunk at one node from the brick.
+// at reads a chunk in one epoch from the brick.
 func (g *memberRig) at(k placement.Key) (s state, err error) {
 	over := false
-	op := &ReadOp{Family: k.Family, Lineage: []placement.Epoch{k.Node}, Chunk: k.Chunk, Count: placement.BlocksPerChunk, Raw: true, Done: func(*ReadOp) { over = true }}
+	op := &ReadOp{Family: k.Family, Lineage: []placement.Epoch{k.Node}, Chunk: k.Chunk,
+		Count: placement.BlocksPerChunk, Raw: true, Done: func(*ReadOp) { over = true }}
 	return s, g.finish(op, &over, func() error { return g.readInto(op, &s) })
 }
 
@@ -398,7 +398,7 @@ func (g *memberRig) finish(op *ReadOp, over *bool, f func() error) error {
 	}
 	for !*over {
 		if !g.b.StepRead() {
-			return fmt.Errorf("a read does not end")
+			return fmt.Errorf("a read does not complete")
 		}
 	}
 	defer op.Bufs.Release()
@@ -463,7 +463,7 @@ func (g *memberRig) inOrder(f func(placement.Bucket, []*memberOp)) {
 	}
 }
 
-// act does one random thing.
+// memberAct performs one random action.
 func (g *memberRig) memberAct() error {
 	g.clock = g.clock.Add(100 * time.Millisecond)
 	switch x := g.rng.IntN(100); {
@@ -512,7 +512,7 @@ func (g *memberRig) memberAct() error {
 	return g.b.Failed()
 }
 
-// quiet lets everything end and be committed.
+// quiet completes and commits all records.
 func (g *memberRig) quiet() bool {
 	for range 100 {
 		g.runSteps()
@@ -529,7 +529,7 @@ func (g *memberRig) quiet() bool {
 	return false
 }
 
-// dropEpoch goes back to what was before the latest snapshot, whatever is under way.
+// dropEpoch rolls back to before the latest snapshot, even with records in flight.
 func (g *memberRig) dropEpoch() error {
 	g.stats.dropped++
 	g.epoch++
@@ -541,8 +541,7 @@ func (g *memberRig) runSteps() {
 	}
 }
 
-// leaveLink has the link leave the brick and come back to it, with nothing. No record
-// is under way.
+// leaveLink discards the link and starts it again empty. No record may be in flight.
 func (g *memberRig) leaveLink() error {
 	g.mu.Lock()
 	g.leaving = true
@@ -551,7 +550,7 @@ func (g *memberRig) leaveLink() error {
 	g.b.Discard(memberLink, func(placement.Bucket) bool { return true }, []placement.Family{1}, func(err error) { over = err == nil })
 	for n := 0; !over; n++ {
 		if err := g.b.Failed(); err != nil || n == 1000 {
-			return fmt.Errorf("a discard does not end: %v", err)
+			return fmt.Errorf("a discard does not complete: %v", err)
 		}
 		g.runSteps()
 		if g.b.StepDestage(0); n > 20 { // the journal may be full

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// verify checks one chunk, read as clients do, and read bare; and its sums.
+// verify checks one chunk with a normal read and a Raw read, and checks its sums.
 func (g *memberRig) verify(k placement.Key) error {
-	want := g.fold(k, true)
+	want := g.contents(k, true)
 	got, err := g.at(k)
 	if err != nil || !same(k, got, want) {
 		return fmt.Errorf("%+v holds\n%v, want\n%v (%v)", k, got, want, err)
@@ -16,7 +16,7 @@ func (g *memberRig) verify(k placement.Key) error {
 	lineage := g.lineage(k.Node)
 	var states []state
 	for _, n := range lineage {
-		states = append(states, g.fold(placement.Key{Family: 1, Node: n, Chunk: k.Chunk}, true))
+		states = append(states, g.contents(placement.Key{Family: 1, Node: n, Chunk: k.Chunk}, true))
 	}
 	want = view(states)
 	for i := range want {
@@ -43,7 +43,7 @@ func (g *memberRig) verifySums(k placement.Key) error {
 		return err
 	}
 	b := make([]byte, placement.BlockSize)
-	for i, id := range g.fold(k, true) {
+	for i, id := range g.contents(k, true) {
 		valid, zero, missing := sums.Valid>>i&1 != 0, sums.Zero>>i&1 != 0, sums.Missing>>i&1 != 0
 		ok := false
 		switch id {
@@ -70,7 +70,7 @@ func (g *memberRig) verifyStale() error {
 	missing := map[placement.Key]placement.Mask{}
 	present := map[placement.Key]bool{}
 	for _, k := range g.keys() {
-		for i, id := range g.fold(k, true) {
+		for i, id := range g.contents(k, true) {
 			if id == lacking {
 				missing[k] |= 1 << i
 			}
@@ -128,7 +128,7 @@ func (g *memberRig) verifyStale() error {
 	return g.verifyMarks()
 }
 
-// verifyMarks checks that all marks are there, and none that nobody made.
+// verifyMarks checks that the brick has all expected marks and no others.
 func (g *memberRig) verifyMarks() error {
 	for m := range placement.Member(2) {
 		live := map[placement.Key]placement.Mask{}

@@ -6,10 +6,10 @@ import (
 	"petal/placement"
 )
 
-// A merge moves blocks from an epoch node to its parent: it writes them there, and then erases them at the
-// node. So it needs a little space for a moment, also on a brick that is full. It borrows that space beyond
-// the brick's capacity, and out of the part of the file system that data leaves free. Other records cannot
-// use borrowed extents, so they are there for the next step of the merge.
+// A merge moves blocks from an epoch to its parent: it writes them to the parent and then erases them from
+// the epoch. It therefore needs a little temporary space, even on a full brick. It borrows that space beyond
+// the brick's capacity, from the file system's reserve. Other records cannot use borrowed extents, so they
+// remain available for the next step of the merge.
 
 // Bounds of borrowing, in extents.
 const (
@@ -17,8 +17,8 @@ const (
 	borrowStep = 1 << 20 / extentSize
 )
 
-// MergeRoom returns how many bytes records with Merge can take when there is no space for others. The call
-// is cheap and does not wait for the disk.
+// MergeRoom returns the number of bytes available to records with Merge when there is no space for other
+// records. It is cheap and does not wait for the drive.
 func (b *Brick) MergeRoom() uint64 {
 	a := &b.alloc
 	more := a.borrowable()
@@ -27,7 +27,8 @@ func (b *Brick) MergeRoom() uint64 {
 	return uint64(max(0, min(a.slackLocked(), 0)+a.borrowed+more)) * extentSize
 }
 
-// borrowable returns how many more extents may be borrowed. The map keeps the last of the file system.
+// borrowable returns how many more extents may be borrowed. The last free space of the file system is left
+// for the map.
 func (a *allocator) borrowable() int64 {
 	avail, _, err := a.fs.Free()
 	if err != nil {
@@ -41,8 +42,8 @@ func (a *allocator) borrowable() int64 {
 	return max(0, min(borrowMax-a.borrowed, (int64(avail)-2*ballastMin)/extentSize))
 }
 
-// borrow sets an extent aside for a merge after reserve has found none. It returns syscall.ENOSPC if no more
-// can be borrowed.
+// borrow reserves an extent for a merge after reserve has failed. It returns syscall.ENOSPC if no more can be
+// borrowed.
 func (a *allocator) borrow() error {
 	a.growMu.Lock()
 	defer a.growMu.Unlock()
@@ -77,17 +78,18 @@ func (a *allocator) addBorrowed(n int64) {
 	a.borrowed += n
 }
 
-// repay ends all borrowing. It is called when the brick has grown within its limits, which shows that the
-// borrowed extents are within them, too. growMu is held.
+// repay cancels all borrowing. It is called when the brick has grown within its limits, which shows that the
+// borrowed extents are within them too. The caller holds growMu.
 func (a *allocator) repay() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.borrowed = 0
 }
 
-// mergesIntoSlots reports whether a chunk that would get an extent takes slots instead, because a merge has
-// written it and the brick is crowded. The blocks may come from slots, and an extent would take several times
-// their space. alone says that the plan has all records of the chunk; if not, the others get a new reservation.
+// mergesIntoSlots reports whether a chunk that would normally get an extent takes slots instead, because a
+// merge wrote it and the brick is nearly full. The blocks may have come from slots, and an extent would take
+// several times their space. alone is true if the plan has all records of the chunk; otherwise the remaining
+// records get a new reservation.
 func (b *Brick) mergesIntoSlots(p *chunkPlan, alone bool) bool {
 	if !p.records[0].merge || p.after.Valid == placement.Full {
 		return false

@@ -25,8 +25,8 @@ func (g *rig) prepare(t *testing.T, n placement.Epoch, block int, kind Kind) *mo
 	return r
 }
 
-// TestMergedWhileRead moves a block from node 2 to node 1 while a read is looking at node 3. The read must not
-// find the older data that node 1 has in the map.
+// TestMergedWhileRead moves a block from epoch 2 to epoch 1 while a read is searching epoch 3. It checks that
+// the read does not return epoch 1's older data from the map.
 func TestMergedWhileRead(t *testing.T) {
 	var meanwhile atomic.Pointer[func()]
 	g := newRig(1, func(o *Options) {
@@ -51,7 +51,7 @@ func TestMergedWhileRead(t *testing.T) {
 	if err := g.b.StepFlushMap(); err != nil {
 		t.Fatal(err)
 	}
-	g.b.Commit(g.prepare(t, 2, 1, Write).r) // node 2 has a record that is not in the map, and node 1 has none
+	g.b.Commit(g.prepare(t, 2, 1, Write).r) // epoch 2 has a pending record, and epoch 1 has none
 	written, erased := g.prepare(t, 1, 5, Write), g.prepare(t, 2, 5, Absent)
 	g.o.Cache.DropFamily(1)
 	if err := g.b.pmap.close(); err != nil {
@@ -76,7 +76,7 @@ func TestMergedWhileRead(t *testing.T) {
 	}
 }
 
-// TestEraseWaitsForTheParent checks that the map has a moved block at one of the two nodes at all times, also
+// TestEraseWaitsForTheParent checks that the map has a moved block at one of the two epochs at all times, also
 // when the write to the parent cannot be destaged yet.
 func TestEraseWaitsForTheParent(t *testing.T) {
 	g := newRig(1, func(*Options) {})

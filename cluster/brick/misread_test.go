@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// TestTransientMisread: a block does not match its checksum when it is read once, and does when it
-// is read again. It was being overwritten, or was damaged on the way. It is not lost.
+// TestTransientMisread checks that a block that fails its checksum once, but not when it is reread, is not
+// reported as bad.
 func TestTransientMisread(t *testing.T) {
 	var fault *vfs.Fault
 	g := newRig(7, func(o *Options) {

@@ -8,19 +8,19 @@ import (
 	"petal/placement"
 )
 
-// AddMissing records that this copy lacks blocks of a bucket and that another member of the link
-// has them (R9). Whatever the brick has of them is hidden, and reading them is ErrBlocksMissing,
-// until AppendFill brings them or a record writes them that is appended later. Records that were
-// appended before stay hidden even if they are committed later.
+// AddMissing records that this copy lacks blocks of a bucket that another member of the link has (R9). Any
+// local contents of the blocks are hidden, and reads return ErrBlocksMissing until AppendFill supplies the
+// blocks or a later record overwrites them. Records appended before the call stay hidden even if they are
+// committed later.
 //
-// If last is not zero, it becomes the bucket's sync point: everything up to that stamp counts as
-// committed (BucketProgress). With the marks of this call and of earlier ones, the copy knows which
-// of it is here and which is missing. After a crash no record up to the sync point is in doubt.
-// Records that are appended later must have greater stamps.
+// If last is not zero, it becomes the bucket's sync point: every record up to that stamp is considered
+// committed (see BucketProgress), and its blocks are either present or recorded as missing by this call or an
+// earlier one. After a crash no record up to the sync point is in doubt. Later records must have greater
+// stamps.
 //
-// done is called when all that is durable and in force, or with the reason why it never will be. It
-// may be called before AddMissing returns if the brick has failed, and must not block. AddMissing
-// panics if there are more than MarksMax marks.
+// done is called when all of this is durable and in effect, or has failed. It must not block, and may be
+// called before AddMissing returns if the brick has failed. AddMissing panics if there are more than MarksMax
+// marks.
 func (b *Brick) AddMissing(link LinkID, bucket placement.Bucket, marks []Mark, last placement.Stamp, done func(error)) {
 	marks = slices.Clone(marks)
 	for i := range marks {
@@ -36,8 +36,8 @@ func (b *Brick) AddMissing(link LinkID, bucket placement.Bucket, marks []Mark, l
 	})
 }
 
-// dropCached removes the families of these blocks from the cache, which may have the blocks for
-// younger nodes, too.
+// dropCached drops the blocks' whole families from the cache, because the blocks may also be cached for
+// younger epochs.
 func (b *Brick) dropCached(marks []Mark) {
 	var last placement.Family
 	for _, m := range marks {
@@ -48,14 +48,12 @@ func (b *Brick) dropCached(marks []Mark) {
 	}
 }
 
-// AppendFill takes a record that brings blocks which are missing here. It is like Append, with
-// these differences:
+// AppendFill appends a record that supplies missing blocks. It differs from Append as follows:
 //
-//   - it counts for a block only if that is missing at the fill's place in the
-//     journal, prepared records before it included: what was written meanwhile
-//     is newer, and stays
-//   - Kind may be Absent: nothing was ever written there at this node
-//   - it has no stamp and needs no Commit: at Done(nil) it is in force.
+//   - The record affects only the blocks that are missing at its position in the journal, taking earlier
+//     prepared records into account. Blocks that were written meanwhile are newer and are kept.
+//   - Kind may be Absent, which means that the blocks were never written in this epoch.
+//   - The record has no stamp and needs no Commit; it is in effect at Done(nil).
 //
 // The caller must drop a fill if its data was requested before the latest AddMissing of its blocks.
 func (b *Brick) AppendFill(r *Record) error {
@@ -70,10 +68,9 @@ func (b *Brick) AppendFill(r *Record) error {
 	return b.appendConditional(r, typeFillAbsent)
 }
 
-// AppendRepair takes a record that brings blocks again which are here but cannot be read
-// (docs/storage.md, Checksums). It is like AppendFill, but the record takes effect only for blocks
-// whose stored checksum is that of the new data. So it never changes what a block holds, only where
-// it is read from. Kind must be Write.
+// AppendRepair appends a record that replaces unreadable blocks (docs/storage.md, Checksums). It is like
+// AppendFill, but affects only the blocks whose stored checksum matches the new data. It therefore never
+// changes a block's contents, only where they are read from. Kind must be Write.
 func (b *Brick) AppendRepair(r *Record) error {
 	if r.Kind != Write {
 		return syscall.EINVAL
@@ -99,10 +96,9 @@ func (b *Brick) appendConditional(r *Record, typ headType) error {
 	return nil
 }
 
-// Missing appends to dst the blocks of a link that are missing here. They ascend by bucket, and
-// within a bucket as Marks does. They begin after from, whose Mask does not matter, or at the
-// beginning if from is zero. The result is exact for committed records: if there is none, nothing
-// is missing any more. Missing may wait for the disk.
+// Missing appends to dst the blocks of a link that this copy lacks, sorted by bucket and then as in Marks.
+// They start after from, whose Mask is ignored, or at the beginning if from is zero. The result is exact for
+// committed records: if it is empty, nothing is missing. Missing may wait for the drive.
 func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 	after := from.Key
 	for bucket := from.Bucket; ; {
@@ -123,8 +119,8 @@ func (b *Brick) Missing(link LinkID, from Mark, dst []Mark) ([]Mark, error) {
 	}
 }
 
-// missingIn does the work of Missing for one bucket. The stale index names chunks that may have
-// missing blocks, and each is looked up.
+// missingIn implements Missing for one bucket. The stale index lists the chunks that may have missing blocks,
+// and each of them is looked up.
 func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.Key, pending []Mark, dst []Mark) ([]Mark, error) {
 	candidates := make([]Mark, 0, 256)
 	for {
@@ -156,7 +152,7 @@ func (b *Brick) missingIn(link LinkID, bucket placement.Bucket, after placement.
 	}
 }
 
-// missingAt returns which blocks of a chunk at one node are missing.
+// missingAt returns the missing blocks of a chunk in one epoch.
 func (b *Brick) missingAt(k placement.Key) (placement.Mask, error) {
 	var at places
 	if _, err := b.findAt(k, placement.Full, &at); err != nil {
@@ -167,8 +163,7 @@ func (b *Brick) missingAt(k placement.Key) (placement.Mask, error) {
 	return at.ofKind(placeMissing), nil
 }
 
-// nextMissingBucket returns the first bucket of a link, from a given one on, that may have missing
-// blocks.
+// nextMissingBucket returns the link's first bucket at or after from that may have missing blocks.
 func (b *Brick) nextMissingBucket(link LinkID, from placement.Bucket) (next placement.Bucket, ok bool, err error) {
 	if from >= placement.Buckets {
 		return 0, false, nil
@@ -187,8 +182,7 @@ func (b *Brick) nextMissingBucket(link LinkID, from placement.Bucket) (next plac
 	return next, ok, err
 }
 
-// nextMissing returns the first bucket, from a given one on, that has pending records of missing
-// blocks.
+// nextMissing returns the first bucket at or after from that has pending typeMissing records.
 func (x *progressTable) nextMissing(link LinkID, from placement.Bucket) (placement.Bucket, bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -211,9 +205,8 @@ func (x *progressTable) find(link LinkID, bucket placement.Bucket) *bucketProgre
 	return nil
 }
 
-// MissingCount returns how many blocks of a link are missing here: those that were missing when the
-// map was last changed, and those that were reported since. It serves to show progress; only
-// Missing is exact.
+// MissingCount estimates the number of missing blocks of a link, as the count in the map plus the blocks
+// reported since. It is meant for showing progress; only Missing is exact.
 func (b *Brick) MissingCount(link LinkID) (n int64) {
 	b.usageMu.Lock()
 	n = b.missingBlocks[link]
@@ -235,9 +228,9 @@ func (b *Brick) MissingCount(link LinkID) (n int64) {
 	return n
 }
 
-// Conflict reports whether an open record of a link's order touches one of these blocks at any node
-// of the lineage (R4). A record is open from Append until it is committed or abandoned. Conflict is
-// fast, because it reads neither the disk nor the map.
+// Conflict reports whether an open, ordered record touches any block of m at any epoch of the lineage (R4). A
+// record is open from Append until it is committed or abandoned. Conflict is fast, because it reads neither
+// the drive nor the map.
 func (b *Brick) Conflict(f placement.Family, lineage []placement.Epoch, c placement.Chunk, m placement.Mask) bool {
 	k := placement.Key{Family: f, Chunk: c}
 	for _, k.Node = range lineage {

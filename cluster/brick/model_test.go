@@ -20,42 +20,40 @@ import (
 	"petal/placement"
 )
 
-// model is the slow twin of a brick: what each chunk may hold. A block's
-// content is made from a number, so that any block that is read back says which
-// write it is from, or that it is from none.
+// model is a simple reference implementation that tracks what each chunk may hold. A block's contents are
+// generated from a number, so any block that is read back identifies the write that produced it.
 type model struct {
 	mu     sync.Mutex
 	chunks map[placement.Key]*modelChunk
 	next   uint64 // number of the next block written
 }
 
-// state is a chunk's content: a number for each block, zero for zeros, absent
-// for blocks that were never touched at this node.
+// state is a chunk's contents: for each block its number, 0 for zeros, or absent if it was never written in
+// this epoch.
 type state [placement.BlocksPerChunk]uint64
 
 const absent = 1<<64 - 1
 
-// modelChunk is a chunk at one node: a base that is certain, and what was done
-// to it since.
+// modelChunk is a chunk in one epoch: a known base state and the records since.
 type modelChunk struct {
 	base    state
 	records []*modelRecord
-	acked   int // of records: done and committed
-	seen    int // of records: committed
+	acked   int // number of records that are done and committed
+	seen    int // number of records that are committed
 }
 
 type modelRecord struct {
 	r     *Record
 	mask  placement.Mask
 	set   state // of the blocks of mask
-	whole bool  // may go to an extent, and so be lost without those behind it
+	whole bool  // may be an extent-write, which can be lost while later records survive
 	done  bool
 }
 
 func newModel() *model { return &model{chunks: map[placement.Key]*modelChunk{}, next: 1} }
 
-// chunk finds the model of a chunk. The power may go in one of Pebble's
-// goroutines, which looks through all of them: hence the lock.
+// chunk returns the model of a chunk. It locks because a power failure in one of Pebble's goroutines reads
+// all chunks.
 func (m *model) chunk(k placement.Key) *modelChunk {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,7 +90,7 @@ func identify(b []byte) (id uint64, ok bool) {
 	return id, true
 }
 
-// apply does a record to a state.
+// apply applies a record to a state.
 func (r *modelRecord) apply(s *state) {
 	for i := range s {
 		if r.mask>>i&1 != 0 {
@@ -101,7 +99,7 @@ func (r *modelRecord) apply(s *state) {
 	}
 }
 
-// view is the chunk as seen along a lineage, from the given state at each node.
+// view is the chunk as seen along a lineage, from the given state at each epoch.
 func view(states []state) (v state) {
 	for i := range v {
 		for _, s := range states {
@@ -123,9 +121,8 @@ func (c *modelChunk) committed() state {
 	return s
 }
 
-// possible lists the states that a crash may leave when so many records were
-// acknowledged and so many issued: those acknowledged, then in order any
-// number of the others, any extent-write among them left out.
+// possible lists the states that a crash may leave: all acknowledged records, followed by any prefix of the
+// other issued ones, in which any extent-write may be lost.
 func (c *modelChunk) possible(acked, issued int) []state {
 	s := c.base
 	for _, r := range c.records[:acked] {
@@ -148,8 +145,8 @@ func (c *modelChunk) possible(acked, issued int) []state {
 	return all
 }
 
-// rig is a brick on a disk that can crash, with its model. Everything runs in
-// the test's goroutine but Pebble's own work.
+// rig is a brick on a drive that can crash, with its model. Everything except Pebble's background work runs
+// in the test's goroutine.
 type rig struct {
 	rng   *rand.Rand
 	model *model
@@ -171,10 +168,10 @@ type rig struct {
 	seed     uint64
 	recovery *Recovery
 
-	before, after func() // around taking what a crash leaves; the gate is held
+	before, after func() // called before and after the crash state is captured; the gate is held
 }
 
-// crash is what is left of a rig.
+// crash is the state that survives a power failure.
 type crash struct {
 	mem    *vfs.Memory
 	peb    *pebblefs.MemFS
@@ -208,7 +205,7 @@ func (g *rig) options(change func(*Options)) {
 	if g.seed%2 == 1 { // else space is always tight
 		g.o.CapacityBytes = 256 << 20
 	}
-	if g.seed%4 > 1 { // the map counts as large: its inventory is believed, or it is read behind
+	if g.seed%4 > 1 { // treat the map as large, so that its inventory is used or its scan deferred
 		g.o.fullScanMax = 1
 	}
 	if change != nil {
@@ -216,8 +213,8 @@ func (g *rig) options(change func(*Options)) {
 	}
 }
 
-// call counts a device call and crashes at the chosen one. The test's own
-// goroutine stops right there; Pebble's goes on, to no effect on the crash.
+// call counts a device call and crashes at the chosen one. The test's goroutine stops immediately; Pebble's
+// goroutines continue, but cannot affect the captured state.
 func (g *rig) call(own bool) {
 	g.crashMu.Lock()
 	g.calls++
@@ -231,15 +228,14 @@ func (g *rig) call(own bool) {
 	}
 }
 
-// crash takes the power away here.
+// crash fails the power now.
 func (g *rig) crash() {
 	g.crashMu.Lock()
 	defer g.crashMu.Unlock()
 	g.powerOff()
 }
 
-// powerOff takes what a crash leaves, while nothing more of the brick's own can
-// reach the disk. The gate is held.
+// powerOff captures the crash state while the brick cannot write to the drive. The gate is held.
 func (g *rig) powerOff() {
 	c := &crash{acked: map[placement.Key]int{}, issued: map[placement.Key]int{}}
 	g.model.mu.Lock()
@@ -248,9 +244,9 @@ func (g *rig) powerOff() {
 		c.acked[k] = m.acked
 	}
 	g.model.mu.Unlock()
-	// If Pebble's goroutine is where the power goes, the test's own goes on up to
-	// its next device call, which the disk may keep. So: what is acknowledged
-	// before, the disk, the map, which follows it, and what is issued last.
+	// If the power fails in a Pebble goroutine, the test's goroutine continues until its next device call,
+	// which the drive may keep. The order of capture therefore matters: the acknowledged records, the drive,
+	// the map, and last the issued records.
 	if g.before != nil {
 		g.before()
 	}
@@ -268,7 +264,7 @@ func (g *rig) powerOff() {
 	g.crashed = c
 }
 
-// guard runs f until it ends or the power goes.
+// guard runs f until it returns or the power fails.
 func (g *rig) guard(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -283,7 +279,7 @@ func (g *rig) guard(f func() error) (err error) {
 // issue appends a random record.
 func (g *rig) issue() error {
 	k := placement.Key{Family: 1, Node: g.epoch, Chunk: placement.Chunk(g.rng.IntN(6))}
-	if g.epoch > 1 && g.rng.IntN(8) == 0 { // after a snapshot, a member may get to know late of what was written before
+	if g.epoch > 1 && g.rng.IntN(8) == 0 { // a member may receive a write from before the snapshot late
 		k.Node = placement.Epoch(1 + g.rng.IntN(int(g.epoch)))
 	}
 	r := &modelRecord{r: &Record{Key: k, Bucket: placement.BucketOf(1, k.Chunk)}}
@@ -371,14 +367,14 @@ func (g *rig) commitDone() {
 	g.open = kept
 }
 
-// read reads part of a chunk at a node and returns what it holds.
+// read reads part of a chunk at an epoch and returns what it holds.
 func (g *rig) read(n placement.Epoch, c placement.Chunk, first, count int) (ids []uint64, err error) {
 	over := false
 	op := &ReadOp{Family: 1, Lineage: g.lineage(n), Chunk: c, First: first, Count: count, Done: func(*ReadOp) { over = true }}
 	g.b.Read(op)
 	for !over {
 		if !g.b.Step() {
-			return nil, fmt.Errorf("a read does not end")
+			return nil, fmt.Errorf("a read does not complete")
 		}
 	}
 	defer op.Bufs.Release()
@@ -389,7 +385,7 @@ func (g *rig) read(n placement.Epoch, c placement.Chunk, first, count int) (ids 
 		for i := range r.Len / placement.BlockSize {
 			id, ok := identify(block(r.Bytes(), i))
 			if !ok {
-				return nil, fmt.Errorf("chunk %d at node %d: block %d is nothing that was ever written", c, n, first+len(ids))
+				return nil, fmt.Errorf("chunk %d at epoch %d: block %d is nothing that was ever written", c, n, first+len(ids))
 			}
 			ids = append(ids, id)
 		}
@@ -397,7 +393,7 @@ func (g *rig) read(n placement.Epoch, c placement.Chunk, first, count int) (ids 
 	return ids, nil
 }
 
-// verify checks a chunk at a node against the model.
+// verify checks a chunk at an epoch against the model.
 func (g *rig) verify(n placement.Epoch, c placement.Chunk) error {
 	first := g.rng.IntN(16)
 	count := 1 + g.rng.IntN(16-first)
@@ -412,7 +408,7 @@ func (g *rig) verify(n placement.Epoch, c placement.Chunk) error {
 	want := view(states)
 	for i, id := range got {
 		if id != want[first+i] {
-			return fmt.Errorf("chunk %d at node %d: block %d holds write %d, want %d", c, n, first+i, id, want[first+i])
+			return fmt.Errorf("chunk %d at epoch %d: block %d holds write %d, want %d", c, n, first+i, id, want[first+i])
 		}
 	}
 	return nil
@@ -452,7 +448,7 @@ func (g *rig) act() error {
 			return err
 		}
 		if !over {
-			return fmt.Errorf("flush does not end")
+			return fmt.Errorf("flush does not complete")
 		}
 	}
 	return g.b.Failed()
@@ -465,8 +461,8 @@ func (g *rig) remains() *crash {
 	return g.crashed
 }
 
-// restart opens the brick on what the crash has left, and checks that each
-// chunk holds what it may; that is then certain.
+// restart reopens the brick after a crash and checks that each chunk is in a possible state, which becomes
+// its new base.
 func (g *rig) restart(change func(*Options)) error {
 	c := g.remains()
 	if err := g.reopen(change); err != nil {
@@ -526,7 +522,7 @@ func (g *rig) identifyState(k placement.Key, m *modelChunk, possible []state) er
 		got[i] = e[i]
 	}
 	for _, s := range possible {
-		if k.Node == 1 { // there absent and zero are the same
+		if k.Node == 1 { // absent and zero are the same in the first epoch
 			for i := range s {
 				if s[i] == absent {
 					s[i] = 0
@@ -541,7 +537,7 @@ func (g *rig) identifyState(k placement.Key, m *modelChunk, possible []state) er
 	return fmt.Errorf("%+v holds\n%v, which is none of\n%v", k, got, possible)
 }
 
-// entryAt reads a chunk at one node only: absent blocks show.
+// entryAt reads a chunk in a single epoch, so that absent blocks are visible.
 func (g *rig) entryAt(k placement.Key) (s state, mask placement.Mask, err error) {
 	var op ReadOp
 	op.Family, op.Lineage, op.Chunk, op.Count = k.Family, []placement.Epoch{k.Node}, k.Chunk, placement.BlocksPerChunk

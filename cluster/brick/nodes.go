@@ -11,11 +11,11 @@ import (
 	"petal/placement"
 )
 
-// The map lists the chunks of each epoch node but the first, so that what a node has is found
-// without a look at the rest of its family. A disk without snapshots has only the first node, and
-// no list. An entry's key is listed by the batch that makes the entry, and goes with it.
+// The map lists the chunks of every epoch except the first, so that an epoch's chunks can be found without
+// scanning its whole family. A disk without snapshots has only the first epoch and needs no list. The batch
+// that creates or deletes an entry also updates the list.
 //
-//	'e' | family u32 | node u32 | chunk u64   big-endian -> nothing
+//	'e' | family u32 | epoch u32 | chunk u64   big-endian -> empty value
 const (
 	keyEpoch     = 'e'
 	epochKeySize = 1 + 4 + 4 + 8
@@ -30,7 +30,7 @@ func appendEpochKey(b []byte, k placement.Key) []byte {
 
 func parseEpochKey(b []byte) (k placement.Key, err error) {
 	if len(b) != epochKeySize {
-		return k, rotten("map", "lists a chunk %x", b)
+		return k, rotten("map", "has a malformed epoch key %x", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
@@ -38,7 +38,8 @@ func parseEpochKey(b []byte) (k placement.Key, err error) {
 	return k, nil
 }
 
-// listEntry has a batch change the list of a node's chunks when an entry comes or goes.
+// listEntry updates the epoch's list of chunks in a batch. was and is are true if the entry exists before and
+// after the batch.
 func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	switch {
 	case root(k) || was == is:
@@ -49,8 +50,8 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 	return batch.Delete(appendEpochKey(nil, k), nil)
 }
 
-// Epochs appends to dst the epoch nodes of a family, ascending and without the first, for which the
-// brick has anything in the map or not destaged yet.
+// Epochs appends to dst, in ascending order, the epochs of a family that have map entries or committed
+// records. It omits the first epoch.
 func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.Epoch, error) {
 	first := len(dst)
 	dst = b.pending.epochs(f, dst)
@@ -80,7 +81,7 @@ func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.E
 	return append(dst[:first], slices.Compact(found)...), nil
 }
 
-// epochs appends to dst the nodes of a family, but the first, that have committed records.
+// epochs appends to dst the family's epochs, except the first, that have committed records.
 func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []placement.Epoch {
 	for i := range x.shards {
 		s := &x.shards[i]
@@ -95,29 +96,28 @@ func (x *pendingIndex) epochs(f placement.Family, dst []placement.Epoch) []place
 	return dst
 }
 
-// dropEpochEntries is how many entries of the map one record of DropEpoch erases. Tests change it.
+// dropEpochEntries is the number of map entries that one record of DropEpoch erases. Tests change it.
 var dropEpochEntries = 1 << 13
 
-// DropEpoch erases everything of an epoch node, which must not be the first of its family: that goes
-// with the family. done is called when all of it is erased, which takes several destages, and that
-// is durable. It must not block, and may be called before DropEpoch returns if the brick has failed.
-// A crash may leave a part; then DropEpoch has to be called again. No read may need the node any
-// more, and its number must never be used again. Its records may be prepared, or come late, as with
-// DropFamily.
+// DropEpoch erases an epoch other than the family's first, which only DropFamily erases. done is called when
+// the whole epoch is durably erased, which takes several destage batches. done must not block, and may be
+// called before DropEpoch returns if the brick has failed. A crash may leave part of the epoch; the caller
+// must then call DropEpoch again. No read may need the epoch any more, and its number must never be reused.
+// Its records may still be prepared or arrive late, as with DropFamily.
 //
-// DropEpoch works in pieces, so that other work goes on. It does not wait for the disk.
+// DropEpoch works in pieces so that other work can continue. It does not wait for the drive.
 func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(error)) {
 	if f == 0 || epoch == 0 || root(placement.Key{Family: f, Node: epoch}) {
-		done(fmt.Errorf("brick: node %d of family %d cannot be dropped by itself", epoch, f))
+		done(fmt.Errorf("brick: epoch %d of family %d cannot be dropped by itself", epoch, f))
 		return
 	}
-	b.dropChunks(placement.Key{Family: f, Node: epoch}, 0, done) // the destager finds out about the others
+	b.dropChunks(placement.Key{Family: f, Node: epoch}, 0, done) // the destager determines the later pieces
 }
 
-// dropChunks erases what a node has from one chunk to another, both included, and then the rest.
+// dropChunks erases an epoch's chunks from from.Chunk through last, and then continues with the next piece.
 //
-// A piece is a range of chunks and not a number of entries. A crash may bring entries back that were
-// gone when the piece was made, and the piece then erases these, too.
+// A piece is a range of chunks rather than a number of entries, so that after a crash it also erases restored
+// entries that did not exist when the piece was defined.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
 	b.appendControl(head{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
 		if err != nil || last == maxChunk {
@@ -135,7 +135,7 @@ func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(e
 	b.kickDestage()
 }
 
-// endOfPiece returns the chunk up to which one record erases a node.
+// endOfPiece returns the last chunk of the piece that starts at from.
 func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error) {
 	last, n := maxChunk, 0
 	err = b.scanEpoch(from, maxChunk, func(k placement.Key) error {
@@ -151,8 +151,7 @@ func (b *Brick) endOfPiece(from placement.Key) (last placement.Chunk, err error)
 	return last, err
 }
 
-// scanEpoch calls f for each chunk that the map has at a node, from one chunk to another, both
-// included, in order.
+// scanEpoch calls f, in order, for each of the epoch's chunks in the map from from.Chunk through last.
 func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(placement.Key) error) error {
 	hi := from
 	hi.Chunk = last + 1
@@ -165,8 +164,8 @@ func (b *Brick) scanEpoch(from placement.Key, last placement.Chunk, f func(place
 	})
 }
 
-// destageDropEpoch erases a piece of a node from the map. The node's records that are still in the
-// pending index end as others do: since the node is known to be dropped, they leave nothing.
+// destageDropEpoch erases one piece of an epoch from the map. The epoch's records that are still in the
+// pending index are destaged normally, but leave no data because the epoch is known to be dropped.
 func (b *Brick) destageDropEpoch(p *pendingRecord) error {
 	x := b.erase(p)
 	defer x.batch.Close()

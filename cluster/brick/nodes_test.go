@@ -11,17 +11,17 @@ import (
 	"petal/placement"
 )
 
-// epochTree is the tree of the rig's epoch nodes. Nodes have numbers up to that to which
-// writes go, and a node's parent is the one before it, if nothing else is said.
+// epochTree is the rig's tree of epochs, numbered up to the one that receives writes. By default an epoch's
+// parent is the previous one.
 type epochTree struct {
 	grows   bool // act changes the tree
 	parents map[placement.Epoch]placement.Epoch
-	erased  map[placement.Epoch]bool         // the dropped nodes, and whether the brick has said that it is done; under model.mu
+	erased  map[placement.Epoch]bool         // dropped epochs, and whether the drop has completed; under model.mu
 	unnamed map[placement.Epoch]bool         // read only through others
-	covered map[placement.Key]placement.Mask // blocks of these that were erased
+	covered map[placement.Key]placement.Mask // erased blocks of the unnamed epochs
 }
 
-// live returns the nodes that are not dropped, ascending.
+// live returns the epochs that are not dropped, ascending.
 func (g *rig) live() (all []placement.Epoch) {
 	for n := placement.Epoch(1); n <= g.epoch; n++ {
 		if _, dropped := g.tree.erased[n]; !dropped {
@@ -31,13 +31,13 @@ func (g *rig) live() (all []placement.Epoch) {
 	return all
 }
 
-// anyEpoch returns a node that is read.
+// anyEpoch returns a readable epoch.
 func (g *rig) anyEpoch() placement.Epoch {
 	all := slices.DeleteFunc(g.live(), func(n placement.Epoch) bool { return g.tree.unnamed[n] })
 	return all[g.rng.IntN(len(all))]
 }
 
-// lineage returns a node and its ancestors that are not dropped.
+// lineage returns an epoch and its ancestors that are not dropped.
 func (g *rig) lineage(n placement.Epoch) (l []placement.Epoch) {
 	for n > 0 {
 		if _, dropped := g.tree.erased[n]; !dropped {
@@ -52,8 +52,8 @@ func (g *rig) lineage(n placement.Epoch) (l []placement.Epoch) {
 	return l
 }
 
-// changeTree makes a snapshot, goes on from an older one, deletes one, erases what is covered, or
-// drops a node.
+// changeTree takes a snapshot, branches from an older one, deletes one, erases covered blocks, or drops an
+// epoch.
 func (g *rig) changeTree() error {
 	switch g.rng.IntN(4) {
 	case 0:
@@ -84,7 +84,7 @@ func (g *rig) changeTree() error {
 	return nil
 }
 
-// leaves returns the live nodes, but the first, that no other one needs.
+// leaves returns the live epochs without children, except the first epoch.
 func (g *rig) leaves() []placement.Epoch {
 	all := g.live()[1:]
 	return slices.DeleteFunc(slices.Clone(all), func(n placement.Epoch) bool {
@@ -99,7 +99,7 @@ func (g *rig) setParent(n, parent placement.Epoch) {
 	g.tree.parents[n] = parent
 }
 
-// dropEpoch drops a node, and lets that end or go on.
+// dropEpoch starts to drop an epoch, and may wait for completion.
 func (g *rig) dropEpoch(n placement.Epoch) error {
 	g.beginDrop(n)
 	if g.rng.IntN(2) == 0 {
@@ -122,7 +122,7 @@ func (g *rig) beginDrop(n placement.Epoch) {
 	})
 }
 
-// endDrops lets all nodes that are being dropped go.
+// endDrops completes all drops in progress.
 func (g *rig) endDrops() error {
 	for range 1000 {
 		for g.b.Step() {
@@ -142,11 +142,11 @@ func (g *rig) endDrops() error {
 			}
 		}
 	}
-	return fmt.Errorf("nodes are not erased: %v", g.tree.erased)
+	return fmt.Errorf("epochs are not erased: %v", g.tree.erased)
 }
 
-// dropAgain does what a node does after a start: it drops what was not said to be erased when
-// the power went, and what of dropped nodes has come late.
+// dropAgain does what a node does after a restart: it repeats the drops that had not completed before the
+// power failed, and those of epochs that received late records.
 func (g *rig) dropAgain(erased map[placement.Epoch]bool) error {
 	late, err := g.b.Epochs(1, nil)
 	if err != nil {
@@ -160,8 +160,8 @@ func (g *rig) dropAgain(erased map[placement.Epoch]bool) error {
 	return g.endDrops()
 }
 
-// auditDropped checks that dropped nodes have left nothing, and that nothing is left at all when
-// their family is dropped, too.
+// auditDropped checks that dropped epochs have left nothing, and that the brick is empty once their family is
+// dropped too.
 func (g *rig) auditDropped() error {
 	if err := errors.Join(g.endDrops(), g.audit()); err != nil {
 		return err
@@ -172,7 +172,7 @@ func (g *rig) auditDropped() error {
 	}
 	for _, n := range left {
 		if _, dropped := g.tree.erased[n]; dropped {
-			return fmt.Errorf("something is left of node %d", n)
+			return fmt.Errorf("something is left of epoch %d", n)
 		}
 	}
 	for _, n := range g.live()[1:] {
@@ -184,7 +184,7 @@ func (g *rig) auditDropped() error {
 		return err
 	}
 	if left, err := g.b.Epochs(1, nil); err != nil || len(left) > 0 {
-		return fmt.Errorf("something is left of nodes %v, %v", left, err)
+		return fmt.Errorf("something is left of epochs %v, %v", left, err)
 	}
 	over := false
 	g.b.DropFamily(1, func(err error) { over = err == nil })
@@ -203,7 +203,7 @@ func (g *rig) auditDropped() error {
 	})
 }
 
-// compareLists checks that the lists of the nodes' chunks are what the entries say.
+// compareLists checks that the epochs' chunk lists match the entries.
 func (b *Brick) compareLists() error {
 	entries := map[placement.Key]bool{}
 	err := b.pmap.scan([]byte{keyData}, []byte{keyData + 1}, func(k placement.Key, _ *entry) error {
@@ -235,8 +235,8 @@ func smallPieces(t *testing.T) {
 	t.Cleanup(func() { dropEpochEntries = was })
 }
 
-// TestTreeModel: snapshots are made, gone back to and dropped. Every node reads as it should, and
-// in the end all space is back.
+// TestTreeModel takes, rolls back to and drops snapshots. It checks that every epoch reads correctly and that
+// all space is freed in the end.
 func TestTreeModel(t *testing.T) {
 	smallPieces(t)
 	for seed := range uint64(20) {

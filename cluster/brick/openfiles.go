@@ -9,22 +9,21 @@ import (
 	"petal/journal/vfs"
 )
 
-// openFiles keeps data files open, up to a limit: there is a file for each GiB, and a process may
-// not have more than some ten thousand open. Beyond the limit, the file is closed that was used
-// longest ago.
+// openFiles is an LRU cache of open data files. It needs a limit because there is one file for each GiB, and
+// a process may open only some tens of thousands.
 //
-//	      get            put, nobody else has it
+//	      get            put by the last user
 //	closed ---> in use ---------------------------> idle ---> closed
 //	               ^------------ get -----------------'
 //
-// What was written to a file is synced before the file is put back.
+// Users sync their writes before they call put.
 type openFiles struct {
 	fs vfs.FS
 
 	mu   sync.Mutex
 	max  int
 	open map[fileID]*openFile
-	idle openFile // head of a ring; next is the file that was used longest ago
+	idle openFile // sentinel of a ring; next is the least recently used file
 }
 
 type fileID struct {
@@ -39,15 +38,14 @@ type openFile struct {
 	next, prev *openFile // while idle
 }
 
-// openFilesMax is the most files that a brick keeps open. openFilesPart is the divisor of what the
-// process may open: the rest is for other bricks, for their maps, and for connections.
+// By default a brick keeps 1/openFilesPart of the process's limit open, within these bounds. The rest is for
+// other bricks, maps and connections.
 const (
 	openFilesMax  = 1 << 14
 	openFilesPart = 8
 	openFilesMin  = 64
 )
 
-// openFilesDefault returns how many data files a brick keeps open by default.
 func openFilesDefault() int {
 	var r syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
@@ -89,7 +87,7 @@ func (x *openFiles) get(index int, how vfs.Mode) (*openFile, error) {
 	return f, nil
 }
 
-// take adds a user to the file. The lock is held.
+// take adds a user to the file. The caller holds openFiles.mu.
 func (f *openFile) take() *openFile {
 	if f.users == 0 {
 		f.next.prev, f.prev.next = f.prev, f.next
@@ -98,7 +96,7 @@ func (f *openFile) take() *openFile {
 	return f
 }
 
-// put gives back what get has returned.
+// put releases a file that get returned.
 func (x *openFiles) put(f *openFile) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -109,7 +107,7 @@ func (x *openFiles) put(f *openFile) {
 	}
 }
 
-// trim closes idle files beyond the limit. The lock is held.
+// trim closes idle files beyond the limit. The caller holds x.mu.
 func (x *openFiles) trim() {
 	for len(x.open) > x.max && x.idle.next != &x.idle {
 		x.closeOldest()
@@ -122,8 +120,8 @@ func (x *openFiles) closeOldest() {
 	f.Close() // everything in it is durable already
 }
 
-// shrink closes an idle file and lowers the limit, because others need files more. It reports
-// whether there was an idle file.
+// shrink closes an idle file and lowers the limit, because the process is short of file descriptors. It
+// reports whether there was an idle file.
 func (x *openFiles) shrink() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -136,7 +134,7 @@ func (x *openFiles) shrink() bool {
 	return true
 }
 
-// close closes all files. Nobody may be using one.
+// close closes all files. None may be in use.
 func (x *openFiles) close() error {
 	var err error
 	for _, f := range x.open {
@@ -168,8 +166,8 @@ func (x *openFiles) create(index int) error {
 	return x.fs.SyncDir("data")
 }
 
-// syncAll makes durable what was written to files. It syncs all at once, so that the disk flushes
-// its cache a few times, and not once for each file.
+// syncAll syncs the files concurrently, so that the drive flushes its cache a few times instead of once for
+// each file.
 func syncAll(files []*openFile) error {
 	if len(files) == 1 {
 		return files[0].Sync()

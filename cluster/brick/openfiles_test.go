@@ -11,8 +11,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// countedFS counts the data files that are open, and refuses more than a limit as a
-// process does that has no descriptor left.
+// countedFS counts the open data files, and fails beyond a limit like a process that has run out of
+// descriptors.
 type countedFS struct {
 	vfs.FS
 	mu         sync.Mutex
@@ -50,8 +50,7 @@ func (f countedFile) Close() error {
 	return f.File.Close()
 }
 
-// TestOpenFiles: many goroutines use the files while only a few are open. No goroutine ever has a
-// file that is closed, or a wrong one.
+// TestOpenFiles checks that concurrent users never get a closed or wrong file when only a few may be open.
 func TestOpenFiles(t *testing.T) {
 	const files, most = 40, 8
 	c := &countedFS{FS: vfs.NewMemory(1 << 30)}

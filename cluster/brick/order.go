@@ -7,17 +7,17 @@ import (
 	"petal/journal"
 )
 
-// order has every record from the oldest one that is not in the map to the newest one, by LSN. With
-// that it has three watermarks:
+// order tracks records by LSN, from the oldest that is not in the map to the newest, and maintains three
+// watermarks:
 //
-//	        applied        settled   committed        last
-//	  ........|...............|..........|..............|
-//	  in map   \__ to be destaged, some out of order __/
+//	      applied        settled   committed        last
+//	........|...............|..........|..............|
+//	in map   \__ to be destaged, some out of order __/
 //
-//	Invariant: applied <= committed, applied <= settled, both <= last.
+// Invariant: applied <= committed, applied <= settled, and both <= last.
 //
-// A record enters when it is durable. A gap holds every watermark back. So a lazy record that was
-// committed early counts only from when it is durable.
+// A record is added when it is durable, and no watermark passes a gap. A lazy record that was committed early
+// therefore advances the watermarks only once it is durable.
 type order struct {
 	mu    sync.Mutex
 	base  journal.LSN      // LSN of the record in slots[first]
@@ -29,7 +29,7 @@ type order struct {
 	committed atomic.Uint64 // every record up to here is committed
 	settled   atomic.Uint64 // the extents of all records up to here are complete
 	applied   atomic.Uint64 // every record up to here is wholly in the map
-	torn      atomic.Uint64 // the first record that recovery has undone and that a crash could still bring back; zero: none
+	torn      atomic.Uint64 // first record that recovery undid and whose abort is not durable yet; zero if none
 }
 
 // watermarks returns the watermarks that a new record may carry.
@@ -67,8 +67,8 @@ func (o *order) peek(l uint64) *pendingRecord {
 	return o.slots[(o.first+i)&(len(o.slots)-1)]
 }
 
-// setState adds flags to a record's state and moves the watermarks. With stateDurable, lsn is the
-// record's LSN. It reports whether the record has become ready by this call.
+// setState adds flags to a record's state and advances the watermarks. lsn is used only with stateDurable. It
+// reports whether this call made the record ready.
 func (o *order) setState(p *pendingRecord, flags uint32, lsn journal.LSN) (ready bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -101,8 +101,7 @@ func (o *order) advance() {
 	}
 }
 
-// doneRecord stands in order for every record that is finished, so that the record's own struct can
-// be used again.
+// doneRecord is the placeholder in order for a finished record, whose own struct can then be reused.
 var doneRecord = func() *pendingRecord {
 	p := &pendingRecord{}
 	p.state.Store(stateReady)
@@ -139,8 +138,8 @@ func (o *order) skip(l journal.LSN) {
 	o.advance()
 }
 
-// oldUncommitted returns records in the older half of the journal that are durable but not
-// committed. Nothing after them can be trimmed.
+// oldUncommitted returns the records in the older half of the journal that are durable but not committed.
+// They prevent all later records from being trimmed.
 func (o *order) oldUncommitted() (all []*pendingRecord) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

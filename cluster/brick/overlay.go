@@ -2,29 +2,26 @@ package brick
 
 import "petal/placement"
 
-// overlay holds the conditional records above a block. Whether a fill or a repair takes effect
-// depends on what the block is at that place in the journal:
+// overlay holds the conditional records that are newer than a block's last unconditional one. The effect of a
+// fill or a repair depends on the block's state at that position in the journal:
 //
-//	record    takes effect if the block is    and makes it
-//	fill      missing                         what the record holds, zeros, sealed, or absent
-//	repair    here, with the same checksum    the same, in a place that can be read
+//	record    takes effect if the block is       and makes it
+//	fill      missing                            the record's data, zeros, sealed or absent
+//	repair    present, with the same checksum    the same data, in a readable place
 //
-// The condition is checked when the block is read or destaged, and never earlier. So it does not
-// matter in which order records become durable, and recovery has the same result.
+// The condition is evaluated only when the block is read or destaged. The order in which records become
+// durable therefore does not matter, and recovery reaches the same result. For example, given missing(5)
+// write(7) fill(9), the write wins even if it is committed after the fill; if it is abandoned, the fill takes
+// effect.
 //
-// A fill whose data went to an extent (fillExtent) needs no condition and is not part of an
-// overlay.
-//
-//	example: missing(5)  write(7)  fill(9)     the write counts, even if it is
-//	                                           committed after the fill; if it is
-//	                                           abandoned, the fill does
+// A fill whose data went to an extent (fillExtent) is unconditional and never part of an overlay.
 type overlay struct {
 	fill   [placement.BlocksPerChunk]*pendingRecord // the oldest fill above the block
 	repair [placement.BlocksPerChunk]*pendingRecord // the newest repair
 }
 
-// add puts a record into the overlay. Records come newest first. A nil overlay is empty. The
-// shard's lock is held.
+// add adds a record to the overlay. Records must be added newest first. A nil overlay is empty. The caller
+// holds the shard's lock.
 func (o *overlay) add(p *pendingRecord, m placement.Mask) *overlay {
 	if p.typ == typeMarks || m == 0 {
 		return o
@@ -46,7 +43,8 @@ func (o *overlay) add(p *pendingRecord, m placement.Mask) *overlay {
 	return o
 }
 
-// over returns where block i is, given where it is below the overlay. The shard's lock is held.
+// over returns the location of block i, given its location below the overlay. The caller holds the shard's
+// lock.
 func (o *overlay) over(i int, below place) place {
 	if o == nil {
 		return below
@@ -63,8 +61,8 @@ func (o *overlay) over(i int, below place) place {
 	return below
 }
 
-// fromMap looks up the blocks of left in the map's entry, and returns those that are not there
-// either. The shard's lock is held.
+// fromMap looks up the blocks of left in a map entry, and returns those that are absent at this epoch. The
+// caller holds the shard's lock.
 func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.Mask {
 	gone := left&^(e.held()|e.Zero) | o.absent(left&e.Missing)
 	for i := range at {
@@ -96,8 +94,8 @@ func (o *overlay) absent(m placement.Mask) (gone placement.Mask) {
 	return gone
 }
 
-// effect returns the blocks of an entry for which a record takes effect. It applies the rules of
-// overlay from the oldest record to the newest.
+// effect returns the blocks of an entry that a record affects. It implements the rules of overlay for records
+// that are applied oldest first.
 func (e *entry) effect(p *pendingRecord) placement.Mask {
 	switch p.typ {
 	case typeMarks:

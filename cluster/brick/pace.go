@@ -9,14 +9,14 @@ import (
 	"petal/placement"
 )
 
-// These say when the destager does what.
+// Timing of the destager.
 const (
 	destageTick = 100 * time.Millisecond
 
-	// A flush of the map writes how far each bucket is and the operations of the last seconds, and
-	// Pebble then merges that. So only want of room makes flushes follow faster than mapFlushPause.
+	// A map flush writes every changed bucket's progress and the recent operations, which Pebble must then
+	// compact. Flushes are therefore at least mapFlushPause apart unless space is short.
 	mapFlushPause    = time.Second
-	mapFlushInterval = 30 * time.Second // the longest time between two, if there is something to flush
+	mapFlushInterval = 30 * time.Second // maximum time between flushes, if there is anything to flush
 
 	giveBackInterval = 30 * time.Second
 )
@@ -43,7 +43,7 @@ func (b *Brick) destageLoop() {
 		}
 		b.writeMarker()
 		if err := b.destageRound(); err != nil {
-			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // else Close was called, and returns the error itself
+			if !b.stopping() || !vfs.Full(err) && !errors.Is(err, errNotScanned) { // otherwise Close was called, and reports the error itself
 				b.fail(err)
 			}
 			return
@@ -51,9 +51,9 @@ func (b *Brick) destageLoop() {
 	}
 }
 
-// destageRound destages the records that are due, and backs extents ahead of need. It flushes the map
-// and gives space back if that is due. What becomes due meanwhile waits for the next round: each
-// batch costs a sync.
+// destageRound destages the records that are due and preallocates extents. It also flushes the map and
+// returns unneeded space when those are due. Records that become due meanwhile wait for the next round,
+// because each batch costs a sync.
 func (b *Brick) destageRound() error {
 	d := &b.destager
 	began := b.now()
@@ -88,9 +88,9 @@ func (b *Brick) stopping() bool {
 	}
 }
 
-// dueAge returns how old a record must be to be destaged in this round. The fuller the journal or the
-// memory is, the younger the record may be. Whole chunks gain nothing by waiting, and the sooner
-// the extents that they replace are free, the less fresh space they need, which is slower to write.
+// dueAge returns the minimum age of the records to destage in this round. The age drops as the journal or
+// memory fills. Whole chunks gain nothing by waiting, and freeing the extents that they replace early reduces
+// the need for newly allocated space, which is slower to write.
 func (b *Brick) dueAge() time.Duration {
 	d := &b.destager
 	used, capacity := b.journal.Fill()
@@ -105,8 +105,8 @@ func (b *Brick) dueAge() time.Duration {
 	return b.o.DestageAge
 }
 
-// mapFlushDue reports whether the map should be flushed: because the journal needs room, because
-// freed extents are wanted or many, or because the last flush was long ago and there is something to do.
+// mapFlushDue reports whether the map should be flushed: the journal needs room, resting extents are needed
+// or numerous, or there are changes and the last flush was long ago.
 func (b *Brick) mapFlushDue() bool {
 	d := &b.destager
 	resting, slots := b.alloc.restingCount()

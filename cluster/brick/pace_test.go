@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// pacedBrick is a Manual brick with a clock of its own, on a file system that says it has avail bytes.
+// pacedBrick is a Manual brick with a fake clock, on a file system that reports avail free bytes.
 type pacedBrick struct {
 	*Brick
 	t    *testing.T
@@ -51,8 +51,8 @@ func (b *pacedBrick) put(n, chunks int, m placement.Mask) {
 	}
 }
 
-// round writes n whole chunks and runs the destager later. It returns how often the map was flushed,
-// and how many extents rest.
+// round writes n whole chunks, advances the clock and runs the destager. It returns the number of map flushes
+// and of resting extents.
 func (b *pacedBrick) round(n int, later time.Duration) (flushes uint64, resting int) {
 	before := b.Stats().MapFlushes
 	b.put(n, 64, placement.Full)
@@ -64,8 +64,8 @@ func (b *pacedBrick) round(n int, later time.Duration) (flushes uint64, resting 
 	return b.Stats().MapFlushes - before, resting
 }
 
-// TestLargeWritesFlushTheMapSeldom: chunks that are overwritten go home at once, and their extents are
-// free after a second, by one flush of the map.
+// TestLargeWritesFlushTheMapSeldom checks that overwritten chunks are destaged immediately, and that one map
+// flush frees their old extents after a second.
 func TestLargeWritesFlushTheMapSeldom(t *testing.T) {
 	b := newPacedBrick(t, 2*ampleBytes)
 	b.round(64, mapFlushInterval)
@@ -84,7 +84,8 @@ func TestLargeWritesFlushTheMapSeldom(t *testing.T) {
 	}
 }
 
-// TestOverwritesLeaveScarceSpaceAlone: the map is flushed then, however often.
+// TestOverwritesLeaveScarceSpaceAlone checks that, when space is scarce, the brick flushes the map as often
+// as necessary instead of allocating more.
 func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
 	b := newPacedBrick(t, ampleBytes/2)
 	b.round(64, mapFlushInterval)
@@ -96,7 +97,8 @@ func TestOverwritesLeaveScarceSpaceAlone(t *testing.T) {
 	}
 }
 
-// TestBatchOfABacklogIsBounded: the younger records of its chunks count, too.
+// TestBatchOfABacklogIsBounded checks that the size limit of a batch includes the younger records of its
+// chunks.
 func TestBatchOfABacklogIsBounded(t *testing.T) {
 	b := newPacedBrick(t, ampleBytes)
 	const each = placement.ChunkSize - placement.BlockSize
@@ -117,7 +119,8 @@ func TestPrefetchLeavesOutWhatIsCached(t *testing.T) {
 	}
 }
 
-// TestBatchesGather: a second taker begins only with a full batch, and nothing is left behind.
+// TestBatchesGather checks that a second consumer starts only with a full batch, and that no item is left
+// behind.
 func TestBatchesGather(t *testing.T) {
 	var q queue[int]
 	q.init()

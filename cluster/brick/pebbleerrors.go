@@ -20,41 +20,38 @@ import (
 	"petal/journal/vfs"
 )
 
-// pebbleErrors handles errors in Pebble's own goroutines. Pebble reports them and repeats the same
-// operation at once, for ever, while the caller of a flush keeps waiting. What should happen
-// depends on the error:
+// pebbleErrors is Pebble's Logger and event listener, and handles errors in its background goroutines. Left
+// alone, Pebble would retry a failed operation immediately and forever, while the caller of a flush kept
+// waiting. The response depends on the error:
 //
-//	no space       Wait for space (retryFS): everything is in the journal, and somebody
-//	               may make room. Such an error arrives here only if waiting is not
-//	               possible, because the brick is being closed.
-//	rotten table   Try again after a pause: what can be read stays in service.
-//	anything else  The brick has failed.
-//	Fatalf         The brick has failed, and Pebble with it.
-//
-// It is Pebble's Logger and listens to its events.
+//	no space       Wait for space (retryFS); the journal still has all the data. This
+//	               error arrives here only when the brick is closing and cannot wait.
+//	corrupt table  Retry after a pause. Readable data stays in service.
+//	anything else  Fail the brick.
+//	Fatalf         Fail the brick. Pebble is unusable too.
 type pebbleErrors struct {
 	log  *slog.Logger
 	open atomic.Bool   // the map is open for writing, so there is a brick that can fail
-	full chan struct{} // capacity 1; receives when an operation has met a full file system
+	full chan struct{} // capacity 1; signalled when an operation hits a full file system
 
 	mu         sync.Mutex
 	lastLogged time.Time     // when a repeated error was last logged
-	onFail     func(error)   // tells the brick
+	onFail     func(error)   // notifies the brick
 	cause      error         // why the map has failed
-	failed     chan struct{} // closed with cause set
+	failed     chan struct{} // closed after cause is set
 	fatal      bool          // Pebble has called Fatalf
 }
 
 const (
-	retryPause       = 100 * time.Millisecond // between two tries
-	errorLogInterval = time.Minute            // between two log entries about repeated errors
+	retryPause       = 100 * time.Millisecond // between retries
+	errorLogInterval = time.Minute            // between log entries about repeated errors
 )
 
 func (t *pebbleErrors) init(log *slog.Logger) {
 	t.log, t.full, t.failed = log, make(chan struct{}, 1), make(chan struct{})
 }
 
-// notify sets the function that is called, in a goroutine of its own, when the map has failed.
+// notify sets the function that is called, in a new goroutine, when the map fails.
 func (t *pebbleErrors) notify(f func(error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,13 +61,13 @@ func (t *pebbleErrors) notify(f func(error)) {
 	}
 }
 
-// background is called with an error of one of Pebble's goroutines. That goroutine holds Pebble's
-// lock, which reads do not need.
+// background handles an error from one of Pebble's goroutines. That goroutine holds Pebble's lock, but reads
+// do not need the lock.
 func (t *pebbleErrors) background(err error) {
 	space := vfs.Full(err)
 	if !space && !pebble.IsCorruptionError(err) {
 		t.fail(fmt.Errorf("brick: map: %w", err), false)
-		time.Sleep(retryPause) // Pebble repeats the operation nevertheless
+		time.Sleep(retryPause) // Pebble retries the operation anyway
 		return
 	}
 	t.mu.Lock()
@@ -80,7 +77,7 @@ func (t *pebbleErrors) background(err error) {
 	}
 	t.mu.Unlock()
 	if say {
-		t.log.Error("the map cannot be written, and is tried again", "cause", err)
+		t.log.Error("cannot write the brick's map; retrying", "cause", err)
 	}
 	if space {
 		select {
@@ -91,7 +88,7 @@ func (t *pebbleErrors) background(err error) {
 	time.Sleep(retryPause)
 }
 
-// fail records why the map has failed, if it is the first time.
+// fail records the first cause of the map's failure. dead is true if Pebble is unusable.
 func (t *pebbleErrors) fail(err error, dead bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,17 +109,15 @@ func (t *pebbleErrors) gaveUp() bool {
 	return t.fatal
 }
 
-// Infof is part of Pebble's Logger.
 func (t *pebbleErrors) Infof(string, ...any) {}
 
-// Errorf is part of Pebble's Logger.
 func (t *pebbleErrors) Errorf(format string, a ...any) {
 	t.log.Error("map: " + fmt.Sprintf(format, a...))
 }
 
-// Fatalf is part of Pebble's Logger. Pebble calls it when it cannot go on, for instance after it
-// could not sync its manifest. It must not return. Only the goroutine ends: the brick has failed,
-// or does not open, and the process serves its other bricks.
+// Fatalf is called by Pebble when it cannot continue, for example after a failed sync of its manifest, and
+// must not return. It ends only the calling goroutine: the brick fails or does not open, and the process
+// keeps serving its other bricks.
 func (t *pebbleErrors) Fatalf(format string, a ...any) {
 	f := mapFatal{fmt.Errorf("brick: map: "+format, a...), nil}
 	for _, x := range a {
@@ -137,8 +132,8 @@ func (t *pebbleErrors) Fatalf(format string, a ...any) {
 	runtime.Goexit()
 }
 
-// mapFatal is the reason why Pebble has given up. Fatalf panics with it while the map is open for
-// reading only, which is before the brick is open.
+// mapFatal is a fatal Pebble error. Fatalf panics with it while the map is read-only, that is, before the
+// brick is open.
 type mapFatal struct{ text, cause error }
 
 func (f mapFatal) Error() string { return f.text.Error() }
@@ -159,8 +154,7 @@ func recoverFatal(err *error) {
 	}
 }
 
-// mapError returns an error that names the damaged or missing file of the map, if that is the
-// problem, and else wraps the error.
+// mapError wraps an error from Pebble. If a file of the map is damaged or missing, it returns a FormatError.
 func mapError(err error) error {
 	var errno syscall.Errno
 	switch info := pebble.ExtractDataCorruptionInfo(err); {
@@ -168,26 +162,26 @@ func mapError(err error) error {
 		return rotten("map", "file %s is damaged: %v", path.Base(info.Path), info.Details)
 	case errors.As(err, &errno) && errno != syscall.ENOENT:
 	case pebble.IsCorruptionError(err), errors.Is(err, fs.ErrNotExist):
-		return rotten("map", "has a file that is damaged or gone: %v", err)
+		return rotten("map", "has a file that is damaged or missing: %v", err)
 	}
 	return fmt.Errorf("brick: map: %w", err)
 }
 
-// mapOpenError is mapError for a map that was opened read only. There any error that is not the
-// system's means that a file is damaged or missing.
+// mapOpenError is mapError for a failure to open the map read-only. Any error other than a system error then
+// means that a file is damaged or missing.
 func mapOpenError(fsys pebblefs.FS, dir string, err error) error {
 	var errno syscall.Errno
 	if errors.As(err, &errno) && errno != syscall.ENOENT {
 		return fmt.Errorf("brick: map: %w", err)
 	}
 	if name := badOptions(fsys, dir); name != "" {
-		return &FormatError{ErrRotten, "map", fmt.Sprintf("map file %s is damaged: %v", name, err), "remove that file: the next start writes it anew, and nothing else is in it"}
+		return &FormatError{ErrRotten, "map", fmt.Sprintf("map file %s is damaged: %v", name, err),
+			"remove that file; it holds no data, and the next start recreates it"}
 	}
-	return rotten("map", "has a file that is damaged or gone: %v", err)
+	return rotten("map", "has a file that is damaged or missing: %v", err)
 }
 
-// badOptions returns the name of the newest file in which Pebble keeps its options, if that file
-// cannot be read.
+// badOptions returns the name of Pebble's newest OPTIONS file if that file cannot be parsed.
 func badOptions(fsys pebblefs.FS, dir string) (newest string) {
 	names, err := fsys.List(dir)
 	if err != nil {
@@ -210,7 +204,6 @@ func badOptions(fsys pebblefs.FS, dir string) (newest string) {
 	return newest
 }
 
-// why returns why the map has failed.
 func (t *pebbleErrors) why() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,10 +211,9 @@ func (t *pebbleErrors) why() error {
 }
 
 // errMapFull means that the file system had no space for the map when the brick was closed.
-var errMapFull = fmt.Errorf("brick: map: %w; the journal has what it lacks", syscall.ENOSPC)
+var errMapFull = fmt.Errorf("brick: map: %w; the unflushed changes are safe in the journal", syscall.ENOSPC)
 
-// flush makes everything in the map durable. While the file system is full it waits for space,
-// until stop is closed.
+// flush makes the map durable. While the file system is full it waits for space, until stop is closed.
 func (m *pmap) flush(stop <-chan struct{}) error {
 	t := &m.pebbleErrors
 	select {

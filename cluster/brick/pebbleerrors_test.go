@@ -15,11 +15,11 @@ import (
 	"petal/placement"
 )
 
-// mapFault makes writes of some of the map's files fail with what is set.
+// mapFault makes writes to some of the map's files fail with errno.
 type mapFault struct {
-	part  string // of the names
+	part  string // substring of the affected file names
 	errno atomic.Int32
-	tries chan time.Time // when the first ones failed
+	tries chan time.Time // times of the first failures
 }
 
 func (m *mapFault) wrap(o *Options) {
@@ -57,13 +57,16 @@ func brickWithMapFault(t *testing.T, part string, errno syscall.Errno) (*rig, *m
 	return g, m, failed
 }
 
-// TestMapFlushWaitsForSpace: on a full file system a flush waits, tries again with pauses, and ends
-// when there is space. It does not wait if the brick is closed.
+// TestMapFlushWaitsForSpace checks that a flush on a full file system retries with pauses and completes when
+// there is space, but does not wait if the brick is closed.
 func TestMapFlushWaitsForSpace(t *testing.T) {
 	for i, c := range []struct {
 		part  string
 		errno syscall.Errno
-	}{{".sst", syscall.ENOSPC}, {"MANIFEST", syscall.ENOSPC}, {".sst", syscall.EDQUOT}, {"MANIFEST", syscall.EMFILE}, {".sst", syscall.ENOSPC}, {"MANIFEST", syscall.EDQUOT}} {
+	}{
+		{".sst", syscall.ENOSPC}, {"MANIFEST", syscall.ENOSPC}, {".sst", syscall.EDQUOT},
+		{"MANIFEST", syscall.EMFILE}, {".sst", syscall.ENOSPC}, {"MANIFEST", syscall.EDQUOT},
+	} {
 		room := i < 4
 		g, m, failed := brickWithMapFault(t, c.part, c.errno)
 		flushed := make(chan error, 1)
@@ -105,8 +108,8 @@ func TestMapFlushWaitsForSpace(t *testing.T) {
 	}
 }
 
-// TestMapErrorFailsBrick: any other error of Pebble's own goroutines fails the brick and nothing
-// else, even if Pebble wants to end the process.
+// TestMapErrorFailsBrick checks that any other background error in Pebble fails only the brick, even if
+// Pebble would exit the process.
 func TestMapErrorFailsBrick(t *testing.T) {
 	for _, part := range []string{".sst", "MANIFEST"} {
 		g, _, failed := brickWithMapFault(t, part, syscall.EIO)

@@ -11,27 +11,26 @@ import (
 	"petal/placement"
 )
 
-// These are the states of a record on its way from the journal into the map. Each is set once, in
-// any order.
+// State flags of a record on its way from the journal to the map. Each is set once, in any order.
 const (
 	stateDurable   = 1 << iota // the journal has it
 	stateSettled               // its extent, if it has one, is complete
 	stateCommitted             // visible to readers
 
-	// stateReady is what a record needs before it may be destaged.
+	// A record may be destaged when it has all the flags of stateReady.
 	stateReady = stateDurable | stateSettled | stateCommitted
 )
 
-// pendingRecord is a record that the map does not have yet. Between Commit and the end of its
-// destage it is linked into its chunk, newest first.
+// pendingRecord is a record that is not in the map yet. From Commit until it is destaged, it is in its
+// chunk's list of committed records.
 type pendingRecord struct {
 	key       placement.Key
-	lsn       atomic.Uint64 // where it is in the journal
-	originLSN atomic.Uint64 // its first LSN, which orders it among all records; zero until it is durable, and then it comes after all that are
+	lsn       atomic.Uint64 // current position in the journal
+	originLSN atomic.Uint64 // first LSN, which orders the record; zero until it is durable
 	stamp     placement.Stamp
 	progress  *bucketProgress // of the record's bucket
 	pos       journal.Position
-	extent    uint64 // typeExtent, typeFillExtent; typeDropNode: the last chunk
+	extent    uint64 // typeExtent, typeFillExtent: the extent; typeDropEpoch: the last chunk
 	buf       *slab.Buf
 	older     *pendingRecord
 	moreSums  *[placement.BlocksPerChunk]uint32
@@ -46,12 +45,12 @@ type pendingRecord struct {
 	inStaleIndex bool              // it is in progress.staleRecords
 	excluded     placement.Members // members that lack it
 	relocating   bool              // a copy is being appended to the journal; under the shard's lock
-	pinned       bool              // it cannot be relocated; under the shard's lock
-	abandoned    bool              // it was abandoned; under the shard's lock
+	pinned       bool              // must not be relocated; under the shard's lock
+	abandoned    bool              // under the shard's lock
 	op           OpID
 	seals        *placement.Seals // typeSeal, typeFillSeal
 	buckets      *bucketSet       // typeDiscard
-	onDestaged   func(error)      // typeDiscard, typeDropNode: called when it is destaged
+	onDestaged   func(error)      // typeDiscard, typeDropEpoch: called after the destage
 }
 
 // LSN returns the record's number in the journal, or zero until it is durable. A relocation changes
@@ -61,8 +60,8 @@ func (p *pendingRecord) LSN() journal.LSN { return journal.LSN(p.lsn.Load()) }
 // origin returns the LSN that orders the record among others, or zero until it is durable.
 func (p *pendingRecord) origin() journal.LSN { return journal.LSN(p.originLSN.Load()) }
 
-// setLSN makes the record durable at an LSN. ord is its first LSN, which differs if the record was
-// relocated.
+// setLSN records the LSN at which the record is durable. ord is its first LSN, which differs if the record
+// was relocated.
 func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 	p.lsn.Store(uint64(lsn))
 	p.originLSN.Store(uint64(ord))
@@ -72,7 +71,7 @@ func (p *pendingRecord) setLSN(lsn, ord journal.LSN) {
 // durable yet comes after all that are.
 func (p *pendingRecord) isAfter(x journal.LSN) bool { l := p.origin(); return l == 0 || l > x }
 
-// dataBytes returns how much data the record has.
+// dataBytes returns the size of the record's data in the journal.
 func (p *pendingRecord) dataBytes() int {
 	if !p.typ.data() {
 		return 0
@@ -101,21 +100,20 @@ func rank(m placement.Mask, i int) int {
 	return bits.OnesCount16(uint16(m) & (1<<i - 1))
 }
 
-// pendingChunk is a chunk, at one node, that has records in the pending index.
+// pendingChunk holds the pending records of a chunk in one epoch.
 type pendingChunk struct {
 	newest       *pendingRecord // committed records by LSN, newest first
 	open         *pendingRecord // records that are neither committed nor abandoned, newest first
-	extentWrites int            // how many records of both lists are extent-writes
+	extentWrites int            // number of extent-writes in both lists
 	reserved     bool           // an extent is reserved for the destage
 }
 
 // idle reports whether the chunk has no records left.
 func (c *pendingChunk) idle() bool { return c.newest == nil && c.open == nil }
 
-// addOpen enters a record that is about to be appended.
+// addOpen adds a record that is about to be appended.
 func (c *pendingChunk) addOpen(p *pendingRecord) { p.older, c.open = c.open, p }
 
-// removeOpen takes a record out of the open ones.
 func (c *pendingChunk) removeOpen(p *pendingRecord) {
 	for at := &c.open; *at != nil; at = &(*at).older {
 		if *at == p {
@@ -126,9 +124,8 @@ func (c *pendingChunk) removeOpen(p *pendingRecord) {
 	panic("brick: a record was committed or undone twice")
 }
 
-// commit moves a record from the open ones to the committed ones. Its LSN determines its place
-// there, so that readers see now what recovery would make of the journal. It reports whether the
-// record is the newest.
+// commit moves a record from the open list to the committed list, and reports whether it is the newest there.
+// The list is sorted by LSN, so that readers see the same data that recovery would produce.
 func (c *pendingChunk) commit(p *pendingRecord) (newest bool) {
 	c.removeOpen(p)
 	at := &c.newest
@@ -141,7 +138,7 @@ func (c *pendingChunk) commit(p *pendingRecord) (newest bool) {
 	return at == &c.newest
 }
 
-// conflicts reports whether an open record of the link's order touches one of these blocks.
+// conflicts reports whether an open, ordered record touches any block of m.
 func (c *pendingChunk) conflicts(m placement.Mask) bool {
 	for p := c.open; p != nil; p = p.older {
 		if p.mask&m != 0 && p.typ.ordered() {
@@ -164,7 +161,6 @@ func (c *pendingChunk) keepsSlots() bool {
 	return true
 }
 
-// recordPool lends pendingRecord structs.
 type recordPool struct{ pool sync.Pool }
 
 func (x *recordPool) get() *pendingRecord {
@@ -180,15 +176,15 @@ func (x *recordPool) put(p *pendingRecord) {
 	x.pool.Put(p)
 }
 
-// pendingIndex is the index of records that the map does not have yet. For each chunk it has the
-// committed records, newest first. It makes data readable that is only in the journal.
+// pendingIndex indexes the records that are not in the map yet by chunk, so that reads can find data that is
+// only in the journal.
 type pendingIndex struct {
 	shards [64]pendingShard
 	bytes  atomic.Int64 // memory held by buffers
-	zeros  atomic.Int64 // how many committed records write zeros or seals
+	zeros  atomic.Int64 // number of committed records that may free space
 }
 
-// countZero and uncountZero count the committed records that write zeros or seals.
+// countZero and uncountZero maintain x.zeros.
 func (x *pendingIndex) countZero(p *pendingRecord) {
 	if p.typ.frees() {
 		x.zeros.Add(1)
@@ -204,7 +200,7 @@ func (x *pendingIndex) uncountZero(p *pendingRecord) {
 type pendingShard struct {
 	mu       sync.Mutex
 	chunks   map[placement.Key]*pendingChunk
-	destages uint64   // how many destages of chunks of this shard have begun
+	destages uint64   // number of destages begun in this shard; see Brick.find
 	_        [32]byte // keeps shards in different cache lines
 }
 
@@ -220,13 +216,13 @@ func hashKey(k placement.Key) uint64 {
 	return h * 0xd6e8feb86659fd93
 }
 
-// shard returns the shard of a chunk, which all its nodes share.
+// shard returns the shard of a chunk, which is the same for all its epochs.
 func (x *pendingIndex) shard(k placement.Key) *pendingShard {
 	k.Node = 0
 	return &x.shards[hashKey(k)>>58]
 }
 
-// get returns the chunk's entry, and makes it if there is none. The lock is held.
+// get returns the chunk's entry, creating it if necessary. The caller holds s.mu.
 func (s *pendingShard) get(k placement.Key) *pendingChunk {
 	c := s.chunks[k]
 	if c == nil {
@@ -236,9 +232,9 @@ func (s *pendingShard) get(k placement.Key) *pendingChunk {
 	return c
 }
 
-// collect returns the oldest records of the chunk that may be destaged, oldest first. It stops at
-// the first record that may not: a record must never reach the map before an older one of its
-// chunk, nor before an older control record. The lock is held.
+// collect returns the chunk's records that may be destaged, oldest first. It stops at the first that may not,
+// because a record must never reach the map before an older record of its chunk or an older control record.
+// The caller holds the shard's lock.
 func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pendingRecord {
 	for p := c.open; p != nil; p = p.older {
 		if l := p.origin(); l != 0 {
@@ -257,9 +253,9 @@ func (c *pendingChunk) collect(dst []*pendingRecord, before journal.LSN) []*pend
 	return dst
 }
 
-// beforeErase cuts the records of a chunk off at the first one that makes blocks absent while an older record
-// of the chunk waits at an older node. That record may have brought the blocks there, and a look at the map
-// must find them at one of the two nodes. The lock is held.
+// beforeErase truncates a chunk's records at the first one that makes blocks absent while an earlier record
+// of the chunk is still pending at an older epoch. That earlier record may have copied the blocks there, and
+// a map lookup must find them in one of the two epochs. The caller holds s.mu.
 func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	for i, p := range records {
 		if p.typ != typeErase && p.typ != typeFillAbsent {
@@ -279,8 +275,8 @@ func (s *pendingShard) beforeErase(records []*pendingRecord) []*pendingRecord {
 	return records
 }
 
-// remove unlinks the n oldest records of the chunk, releases their buffers, and returns them as a
-// list. The lock is held.
+// remove unlinks the chunk's n oldest records, releases their buffers, and returns them as a list. The caller
+// holds the shard's lock.
 func (x *pendingIndex) remove(c *pendingChunk, n int) *pendingRecord {
 	total := 0
 	for p := c.newest; p != nil; p = p.older {
@@ -302,8 +298,8 @@ func (x *pendingIndex) remove(c *pendingChunk, n int) *pendingRecord {
 	return oldest
 }
 
-// holdBuffer and dropBuffer retain and release a record's buffer, and count its memory. The lock of
-// the record's shard is held, or the record is not shared yet.
+// holdBuffer and dropBuffer retain and release a record's buffer, and account for its memory. The caller
+// holds the shard's lock, or the record is not shared yet.
 func (x *pendingIndex) holdBuffer(p *pendingRecord, b *slab.Buf) {
 	p.buf = b.Retain()
 	x.bytes.Add(int64(b.Size()))
@@ -317,8 +313,8 @@ func (x *pendingIndex) dropBuffer(p *pendingRecord) {
 	}
 }
 
-// releaseBuffers releases the buffers of all records that are left when the brick is closed. Most
-// of these are in doubt.
+// releaseBuffers releases the buffers of the records that remain when the brick is closed. Most of those
+// records are in doubt.
 func (x *pendingIndex) releaseBuffers() {
 	for i := range x.shards {
 		s := &x.shards[i]

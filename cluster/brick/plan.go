@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// chunkPlan is what a batch does to one chunk.
+// chunkPlan describes the changes that a destage batch makes to one chunk.
 type chunkPlan struct {
 	key           placement.Key
 	records       []*pendingRecord // oldest first
@@ -16,27 +16,27 @@ type chunkPlan struct {
 	src           [placement.BlocksPerChunk]source
 	bufs          []*slab.Buf // references to the buffers of records, nil where a record has none
 	freed         []restingExtent
-	slots         []slot // freed
+	slots         []slot // freed slots
 	temp          []*slab.Buf
 	touched       placement.Mask // blocks that records changed
-	dropped       bool           // the chunk's family or node was dropped, so nothing of it is kept
+	dropped       bool           // the chunk's family or epoch was dropped, so nothing is kept
 }
 
-// source says where the data of a block comes from that is to be written home.
+// source locates the data of a block that is to be destaged.
 type source struct {
 	rec  *pendingRecord
 	rank int
-	buf  *slab.Buf // nil: the data is in the journal
+	buf  *slab.Buf // nil if the data is only in the journal
 }
 
-// homeWrite is the write of one block to its home.
+// blockWrite is the write of one block to its extent or slot.
 type homeWrite struct {
 	to   slot
 	data []byte
 }
 
-// retainBuffers keeps the records' buffers for as long as the plan needs them. The shard's lock is
-// held.
+// retainBuffers takes references to the records' buffers for the life of the plan. The caller holds the
+// shard's lock.
 func (p *chunkPlan) retainBuffers() {
 	for _, r := range p.records {
 		if p.bufs = append(p.bufs, r.buf); r.buf != nil {
@@ -75,8 +75,7 @@ func (b *Brick) plan(p *chunkPlan) error {
 	return nil
 }
 
-// apply changes the entry as one record says, and notes where the data comes from. It does not
-// decide where blocks lie.
+// apply applies one record to the entry and notes the source of its data. It does not allocate space.
 func (p *chunkPlan) apply(r *pendingRecord, buf *slab.Buf) {
 	e := &p.after
 	m := e.effect(r)
@@ -121,8 +120,7 @@ func (p *chunkPlan) apply(r *pendingRecord, buf *slab.Buf) {
 	}
 }
 
-// choosePlace decides where the chunk's blocks lie from now on, and which places become free by
-// that.
+// choosePlace decides where the chunk's blocks will be stored, and which extents and slots that frees.
 func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 	e := &p.after
 	switch {
@@ -132,7 +130,7 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 		}
 		e.Kind, e.Extent = kindZero, 0
 		if root(p.key) {
-			e.Zero = 0 // there is no older node whose data the zeros would hide
+			e.Zero = 0 // there is no older epoch whose data the zeros would hide
 		}
 	case e.Kind != kindExtent:
 		if err = b.findHome(p); err != nil {
@@ -154,17 +152,17 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 	return nil
 }
 
-// findHome finds a place for the valid blocks of a chunk that has no extent of its own. A few
-// blocks go to slots. Otherwise an extent is taken.
+// allocateBlocks allocates space for the valid blocks of a chunk that has no extent: slots for a few blocks,
+// and otherwise an extent.
 //
-// The chunk also gets an extent if it has later records that count on the reservation that is used
-// up here. These records will be written in place.
+// The chunk also gets an extent if it has later records, because they rely on the reservation that is used up
+// here. They will be written in place.
 func (b *Brick) findHome(p *chunkPlan) error {
 	e := &p.after
 	homeless := e.Valid
 	if p.before.Kind == kindFrags {
 		homeless &^= p.before.Valid
-		for i := range (e.Valid & p.before.Valid).All() { // a seal may have stood there in between
+		for i := range (e.Valid & p.before.Valid).All() { // an intermediate seal may have overwritten Slot[i]
 			e.Slot[i] = p.before.Slot[i]
 		}
 	}
@@ -212,14 +210,14 @@ func (b *Brick) takeReservation(p *chunkPlan) (alone, reserved bool) {
 	return c.open == nil && c.newest == p.records[len(p.records)-1], reserved
 }
 
-// takeExtent takes an extent. If all free extents are still resting, it flushes the map first.
+// takeExtent takes an extent. If none is free, it first flushes the map to release the resting ones.
 func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
 	for try := 0; ; try++ {
 		if x, ok := b.alloc.take(reserved); ok {
 			return x, nil
 		}
 		if try == 1 {
-			return 0, fmt.Errorf("brick: no extent for family %d chunk %d (promised: %v)", k.Family, k.Chunk, reserved)
+			return 0, fmt.Errorf("brick: no free extent for family %d chunk %d (reserved: %v)", k.Family, k.Chunk, reserved)
 		}
 		if err := b.flushMap(); err != nil {
 			return 0, err
@@ -227,10 +225,10 @@ func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
 	}
 }
 
-// root reports whether the key's node has no ancestor. The nodes of shards are in no tree.
+// root reports whether the key's epoch has no parent. The epochs of shards never have one.
 func root(k placement.Key) bool { return k.Node == 1 || k.Family.IsShards() }
 
-// sameHome reports whether two entries have their blocks in the same places.
+// samePlaces reports whether two entries store their blocks in the same places.
 func (e *entry) sameHome(f *entry) bool {
 	switch {
 	case e.Kind != f.Kind:
@@ -241,7 +239,7 @@ func (e *entry) sameHome(f *entry) bool {
 	return e.Valid == f.Valid && e.Slot == f.Slot
 }
 
-// in reports whether the entry's home is that extent.
+// in reports whether the entry's blocks are stored in the given extent.
 func (e *entry) in(extent uint64) bool { return e.Kind == kindExtent && e.Extent == extent }
 
 // blocks returns how much of the extent area the entry takes, in blocks.
@@ -255,7 +253,7 @@ func (e *entry) blocks() int64 {
 	return 0
 }
 
-// count calls add with what an entry counts for in the usage: its space, and its sealed blocks.
+// count calls add with the entry's contributions to the usage: its space and its sealed blocks.
 func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int64)) {
 	add(epochOf(k), e.blocks())
 	if e.Sealed != 0 {
@@ -263,7 +261,7 @@ func (e *entry) count(k placement.Key, add func(epoch placement.Key, blocks int6
 	}
 }
 
-// sealsOf returns the key under which the usage counts the sealed blocks of a key's node.
+// sealsOf returns the key under which the usage counts the sealed blocks of a key's epoch.
 func sealsOf(k placement.Key) placement.Key {
 	return placement.Key{Family: k.Family.Seals(), Node: k.Node}
 }

@@ -20,10 +20,9 @@ import (
 	"petal/placement"
 )
 
-// TestRandomPowerCuts runs a brick with all its goroutines through several restarts. The power
-// fails at a random device call of each run, and of some of the starts. Space is short, and
-// families are made and dropped. The rig of TestCrashAtEveryCall has one goroutine, and its disk
-// and its map stop at the same time; here the map may work for a moment longer.
+// TestRandomPowerCuts runs a brick with all its goroutines through several restarts. The power fails at a
+// random device call of each run and of some recoveries. Space is short, and families are created and
+// dropped. Unlike in TestCrashAtEveryCall, the map may keep working briefly after the drive has stopped.
 func TestRandomPowerCuts(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {
@@ -45,15 +44,15 @@ type powerCutRig struct {
 	maps   *pebblefs.MemFS
 	o      Options
 	b      *Brick
-	calls  atomic.Int64  // of the disk until the power goes
-	ver    uint64        // of the links, another in each life
+	calls  atomic.Int64  // drive calls left until the power fails
+	ver    uint64        // version of the links; changes with each restart
 	next   atomic.Uint64 // number of the next block written
 	family placement.Family
 	chunks []lifeChunk
 }
 
-// lifeChunk is what a chunk may hold: of each block the numbers of the writes that count,
-// the last of them unless the power went.
+// lifeChunk lists, for each block of a chunk, the writes that it may hold. Without a power failure that is
+// only the last one.
 type lifeChunk struct {
 	chunk   placement.Chunk
 	seq     uint64
@@ -136,12 +135,12 @@ func (l *powerCutRig) open() error {
 	return nil
 }
 
-// reopen opens what a power cut leaves, now and then with another on the way.
+// reopen opens the brick after a power failure, sometimes with another failure during recovery.
 func (l *powerCutRig) reopen() error {
 	for try := 0; ; try++ {
 		l.calls.Store(always)
 		if l.b != nil {
-			l.b.Close() // says that the disk is gone
+			l.b.Close() // fails because the drive is gone
 			l.b = nil
 		}
 		l.disk = l.disk.Crash(l.rng.Uint64())
@@ -157,7 +156,7 @@ func (l *powerCutRig) reopen() error {
 	}
 }
 
-// check reads a chunk; what it holds is then certain.
+// check verifies a chunk and records its contents as the only allowed ones.
 func (l *powerCutRig) check(c *lifeChunk) error {
 	done := make(chan struct{})
 	op := &ReadOp{Family: lifeFamily, Lineage: []placement.Epoch{1}, Chunk: c.chunk, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { close(done) }}
@@ -219,7 +218,7 @@ func (l *powerCutRig) put(f placement.Family, c *lifeChunk, kind Kind, m placeme
 	return nil
 }
 
-// write does random things to chunks until the power goes. The error is a wrong read.
+// write performs random operations on chunks until the power fails. It returns an error if a read is wrong.
 func (l *powerCutRig) write(chunks []lifeChunk, rng *rand.Rand) error {
 	for i := range chunks {
 		chunks[i].seq = 0
@@ -247,7 +246,7 @@ func (l *powerCutRig) write(chunks []lifeChunk, rng *rand.Rand) error {
 	return nil
 }
 
-// churnFamilies makes families and drops them, until the power goes.
+// churnFamilies creates and drops families until the power fails.
 func (l *powerCutRig) churnFamilies() {
 	for l.b.Failed() == nil {
 		l.family++

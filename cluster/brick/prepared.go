@@ -5,14 +5,13 @@ import (
 	"petal/placement"
 )
 
-// ReadPrepared reads what a record has written that is Done and neither committed nor abandoned.
-// The record may come from Append or from Recovery.Prepared. The result is the blocks of its Mask
-// one after another, verified, as of Read. Only Done and Owner of op are used. For a Zero record
-// there is nothing to read.
+// ReadPrepared reads the data of a record that is Done but neither committed nor abandoned. The record may
+// come from Append or from Recovery.Prepared. As with Read, op receives the verified blocks of the record's
+// Mask, in order. The only inputs in op are Done and Owner. Only Write records have data.
 //
-// A later record may have overwritten a block of a record from Recovery at its home. That later
-// record was committed once, is in doubt now as well, and shares the other's fate. In this case the
-// later block is returned, and Sum is changed to match it.
+// For a record from Recovery, a later record may have been destaged over a block in its extent. That later
+// record was committed before the crash, is in doubt too, and will be committed or abandoned together with
+// this one. ReadPrepared then returns the later block and updates Sum to match.
 func (b *Brick) ReadPrepared(r *Record, op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], r
 	op.Missing, op.Zero, op.Absent, op.prefetch = 0, 0, 0, false
@@ -43,8 +42,8 @@ func (b *Brick) loadRecord(op *ReadOp) error {
 	return nil
 }
 
-// loadBlocks reads a record's blocks. For the blocks of over it reads what the next record above
-// has written.
+// loadBlocks reads a record's blocks. For the blocks in over, it reads the data of the next record that wrote
+// them.
 func (b *Brick) loadBlocks(op *ReadOp, over placement.Mask) (bad placement.Mask, cause error) {
 	r := op.record
 	op.place = places{}

@@ -6,8 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestPrepared: Open returns records that are not known to be committed as prepared. They are
-// invisible until Commit, and gone for good after Abandon.
+// TestPrepared checks that Open returns records in doubt as prepared, that they are invisible until Commit,
+// and that Abandon removes them permanently.
 func TestPrepared(t *testing.T) {
 	hold := func(o *Options) { o.HoldPrepared = true }
 	g := newRig(14, hold)
@@ -17,7 +17,8 @@ func TestPrepared(t *testing.T) {
 	k := placement.Key{Family: 1, Node: 1, Chunk: 4}
 	masks := []placement.Mask{placement.Full, 0x0f0f, placement.Full, 0x00ff}
 	for i, m := range masks {
-		if err := g.append(&modelRecord{r: &Record{Key: k, Ver: 7, Op: OpID{Coordinator: 1, Incarnation: 2, Number: uint64(i)}, Excluded: 9}, mask: m}); err != nil {
+		r := &Record{Key: k, Ver: 7, Op: OpID{Coordinator: 1, Incarnation: 2, Number: uint64(i)}, Excluded: 9}
+		if err := g.append(&modelRecord{r: r, mask: m}); err != nil {
 			t.Fatal(err)
 		}
 		for g.b.Step() { // each marker proves that the records before it are durable
@@ -63,7 +64,7 @@ func TestPrepared(t *testing.T) {
 	for g.b.Step() {
 	}
 	if !done {
-		t.Fatal("abandon does not end")
+		t.Fatal("abandon does not complete")
 	}
 	check("abandoned", 3)
 	g.crash()

@@ -2,8 +2,8 @@ package brick
 
 import "sync/atomic"
 
-// Probe tells whether the disk answers. It does what Flush does, and also waits for the look-ups in
-// the map that are under way. Calls must come one after another.
+// Probe checks that the drive responds. It is like Flush, but also waits for the map lookups in flight. Calls
+// must not overlap.
 func (b *Brick) Probe(done func(error)) {
 	b.Flush(func(err error) {
 		if err != nil {
@@ -14,12 +14,12 @@ func (b *Brick) Probe(done func(error)) {
 	})
 }
 
-// lookups counts the reads of single entries of the map that are under way. Reads that begin after
-// a call of await are counted apart from those before it. A scan may take long and does not count.
+// lookups counts the map lookups in flight. Lookups that begin after a call of await are counted separately
+// from earlier ones. Scans are not counted, because they may take a long time.
 type lookups struct {
 	inFlight [2]atomic.Int64
-	phase    atomic.Uint32          // its last bit is the index of the counter for reads that begin now
-	onIdle   atomic.Pointer[func()] // called when the reads of the other counter have ended
+	phase    atomic.Uint32          // the low bit selects the counter for new lookups
+	onIdle   atomic.Pointer[func()] // called when the other counter reaches zero
 }
 
 func (x *lookups) begin() (at uint32) {
@@ -40,9 +40,8 @@ func (x *lookups) ended() {
 	}
 }
 
-// await calls f when all reads that are under way have ended. A read that begins at the same moment
-// may count for the next call only. The caller must wait until the f of its last call has been
-// called.
+// await calls f when all lookups in flight have completed. A lookup that begins concurrently may be left to
+// the next call. await must not be called again before f has been called.
 func (x *lookups) await(f func()) {
 	x.onIdle.Store(&f)
 	if before := (x.phase.Add(1) - 1) & 1; x.inFlight[before].Load() == 0 {

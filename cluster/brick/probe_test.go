@@ -13,8 +13,8 @@ import (
 	"petal/placement"
 )
 
-// TestProbeOfAMapThatHangs: a probe does not end on a disk that takes writes but does not complete
-// a read of the map.
+// TestProbeOfAMapThatHangs checks that a probe does not complete while a read of the map hangs, even if the
+// drive accepts writes.
 func TestProbeOfAMapThatHangs(t *testing.T) {
 	o := realOptions(t)
 	k := placement.Key{Family: 1, Node: 1, Chunk: 3}
@@ -59,7 +59,7 @@ func TestProbeOfAMapThatHangs(t *testing.T) {
 	<-flushed
 	select {
 	case <-answered:
-		t.Error("it is said to answer")
+		t.Error("the probe completed although a read hangs")
 	default:
 	}
 	close(release)

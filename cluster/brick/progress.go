@@ -12,22 +12,22 @@ import (
 	"petal/placement"
 )
 
-// Progress says how far the order of a bucket has come here (R10).
+// Progress is this brick's position in the order of a bucket (R10).
 type Progress struct {
 	Durable   placement.Stamp // stamp of the last durable record, committed or prepared
 	Committed placement.Stamp // stamp of the last committed record; never after Durable
 }
 
-// bucketProgress is what the brick knows of one bucket of a link.
+// bucketProgress is the brick's state for one bucket of a link.
 type bucketProgress struct {
 	link   LinkID
 	bucket placement.Bucket
 
 	Progress         // under order.mu
-	history  History // of the committed records; under order.mu
+	history  History // under order.mu
 	dirty    bool    // the map does not have the latest state yet; under order.mu
 
-	staleRecords []*pendingRecord // records that mark blocks or say that they are missing; under progressTable.mu
+	staleRecords []*pendingRecord // pending records with marks or missing blocks; under progressTable.mu
 }
 
 // progressTable finds the progress of a bucket.
@@ -42,7 +42,7 @@ func (x *progressTable) init() {
 	x.links, x.voidMarks = map[LinkID]*[placement.Buckets]*bucketProgress{}, map[memberKey]uint64{}
 }
 
-// get returns the progress of a bucket, and makes it if there is none.
+// get returns the progress of a bucket, creating it if necessary.
 func (x *progressTable) get(link LinkID, bucket placement.Bucket) *bucketProgress {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -73,14 +73,14 @@ func (x *progressTable) buckets(link LinkID) (all []*bucketProgress) {
 	return all
 }
 
-// BucketProgress calls f for each bucket of a link in which a record with a stamp has been durable
-// here since the brick was made or the link was discarded. Buckets ascend. Progress survives
-// destage, trim and crash. f must not call the brick.
+// BucketProgress calls f, in ascending order, for each bucket of a link that has had a durable, stamped
+// record since the brick was created or the link was discarded. Progress survives destaging, trimming and
+// crashes. f must not call the brick.
 //
-// After Open, no record up to Durable is absent. If a record of a bucket was torn or has rotted,
-// Open undoes the records in doubt that come after it. No other server has heard of these, if
-// acknowledgements are sent in the order of stamps (R3). While records are under way, Durable is
-// the stamp of the last record that is Done.
+// After Open, the brick has every record up to Durable. If a record was torn or is corrupt, Open undoes the
+// bucket's later records that are in doubt. No other node has seen them acknowledged, provided that
+// acknowledgements are sent in stamp order (R3). While records are in flight, Durable is the stamp of the
+// last record that is Done.
 func (b *Brick) BucketProgress(link LinkID, f func(placement.Bucket, Progress)) {
 	for _, l := range b.progress.buckets(link) {
 		b.order.mu.Lock()
@@ -140,9 +140,9 @@ func (o *order) setSyncPoint(l *bucketProgress, s placement.Stamp) {
 	}
 }
 
-// undoDurable takes an abandoned record, which was the last of its bucket, out of the bucket's
-// progress. The record before it has the previous number. The number before the first of a version
-// is not known, and the last committed record is used instead.
+// undoDurable rolls a bucket's progress back when its last record is abandoned. The previous record has the
+// previous sequence number. The predecessor of a version's first record is unknown, so the last committed
+// record is used instead.
 func (o *order) undoDurable(p *pendingRecord) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,12 +157,13 @@ func (o *order) undoDurable(p *pendingRecord) {
 	l.Durable = before
 }
 
-// These are the keys of buckets' progress in the map, and their values.
+// The map stores the progress of buckets as follows:
 //
-//	'l' | gmap u32 | position u32 | bucket u16   big-endian: ver u64, seq u64, little-endian;
-//	    then the history: from u64, and ver u64, seq u64 of each end but the last,
-//	    which is the same. Without a history (in older maps) no more is known
-//	"mlasts"                                     u64: the map has the progress that all records up to this LSN made
+//	'l' | gmap u32 | position u32 | bucket u16, big-endian
+//	    -> ver u64, seq u64, little-endian; then the history: from u64, and ver u64, seq u64
+//	       of each end except the last, which is the same stamp. Older maps have no history.
+//	"mlasts"
+//	    -> u64: the stored progress includes all records up to this LSN
 const (
 	keyProgress     = 'l'
 	progressKeySize = 1 + 4 + 4 + 2
@@ -233,9 +234,9 @@ func (l *bucketProgress) parse(v []byte) bool {
 	return true
 }
 
-// saveProgressAhead saves the progress of records that get into the map before an older one does:
-// recovery needs it to know that they were committed. The progress of all other records is in the
-// journal until the next flush of the map.
+// saveProgressAhead saves the progress of records that reach the map before an older record, because recovery
+// needs it to know that they were committed. The progress of all other records stays in the journal until the
+// next map flush.
 func (b *Brick) saveProgressAhead(batch *pebble.Batch, done []*pendingRecord, applied journal.LSN) error {
 	for _, p := range done {
 		if p.LSN() <= applied {
@@ -275,7 +276,7 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 	o.dirty = o.dirty[:0]
 	o.mu.Unlock()
 	slices.SortFunc(all, func(x, y now) int {
-		return cmp.Or(cmp.Compare(x.l.link.GMap, y.l.link.GMap), cmp.Compare(x.l.link.Position, y.l.link.Position), cmp.Compare(x.l.bucket, y.l.bucket))
+		return cmp.Or(compareLinks(x.l.link, y.l.link), cmp.Compare(x.l.bucket, y.l.bucket))
 	})
 	for _, x := range all {
 		if err := x.l.set(batch, x.value); err != nil {
@@ -292,39 +293,13 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 func (b *Brick) loadProgress() error {
 	return b.pmap.scanRaw([]byte{keyProgress}, []byte{keyProgress + 1}, func(k, v []byte) error {
 		if len(k) != progressKeySize || binary.BigEndian.Uint16(k[9:]) >= placement.Buckets {
-			return rotten("map", "has a last %x", k)
+			return rotten("map", "has a malformed progress key %x", k)
 		}
-		link := LinkID{GMap: binary.BigEndian.Uint32(k[1:]), Position: binary.BigEndian.Uint32(k[5:])}
+		link := parseLink(k)
 		l := b.progress.get(link, placement.Bucket(binary.BigEndian.Uint16(k[9:])))
 		if !l.parse(v) {
-			return rotten("map", "has a last of %d bytes", len(v))
+			return rotten("map", "has a malformed progress value of %d bytes", len(v))
 		}
 		return nil
 	})
-}
-
-// scanRaw calls f for each key in [lo, hi), in order. Key and value are valid during the call only.
-func (m *pmap) scanRaw(lo, hi []byte, f func(k, v []byte) error) error {
-	if err := m.beginRead(); err != nil {
-		return err
-	}
-	defer m.endRead()
-	it, err := m.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return mapError(err)
-	}
-	defer it.Close()
-	for it.First(); it.Valid(); it.Next() {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return mapError(err)
-		}
-		if err := f(it.Key(), v); err != nil {
-			return err
-		}
-	}
-	if err := it.Error(); err != nil {
-		return mapError(err)
-	}
-	return nil
 }

@@ -7,8 +7,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// TestPunchInBackground: extents that were free before a restart are given back to the file system
-// while the brick serves. Extents that are free since then stay backed.
+// TestPunchInBackground checks that extents that were free before a restart are returned to the file system
+// while the brick serves, and that extents freed since then stay backed.
 func TestPunchInBackground(t *testing.T) {
 	o := realOptions(t)
 	b := openNew(t, o)
@@ -21,7 +21,7 @@ func TestPunchInBackground(t *testing.T) {
 	b = reopen(t, o)
 	defer b.Close()
 	if !b.alloc.punchLater {
-		t.Fatal("the start has waited for it")
+		t.Fatal("Open did not leave the punching to the background")
 	}
 	excess := func() int64 {
 		f, err := b.alloc.open.get(0, vfs.Direct)

@@ -2,8 +2,8 @@ package brick
 
 import "sync"
 
-// queue is an unbounded first-in, first-out queue. Its length is bounded by what its users have
-// under way: each item is a record or a read with its buffers.
+// queue is a FIFO queue. It needs no limit, because each item is a record or a read in flight, and callers
+// limit those.
 type queue[T any] struct {
 	mu      sync.Mutex
 	wake    sync.Cond
@@ -11,12 +11,12 @@ type queue[T any] struct {
 	first   int
 	n       int
 	closed  bool
-	working int // batches that popBatch has handed out, and that are not done
+	working int // batches returned by popBatch that are not done yet
 }
 
 func (q *queue[T]) init() { q.wake.L = &q.mu }
 
-// push adds items, all at one moment.
+// push adds items atomically.
 func (q *queue[T]) push(items ...T) {
 	q.mu.Lock()
 	for _, v := range items {
@@ -37,8 +37,8 @@ func (q *queue[T]) push(items ...T) {
 	}
 }
 
-// pop takes the oldest item. With wait it waits until there is one. After close it hands out what
-// is left and then returns false.
+// pop removes the oldest item. If wait is true, it blocks until there is one. After close it returns the
+// remaining items and then false.
 func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -51,13 +51,13 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 	return q.shift(), true
 }
 
-// batchMost is the most items in one batch. For extents that is 2 MiB, so a record never waits for
-// more than that of others.
+// batchMost is the maximum number of items in a batch. For extents that is 2 MiB, which bounds how long a
+// record waits for the others in its batch.
 const batchMost = 32
 
-// popBatch appends the oldest items to dst; done must follow if there are any. With wait it waits as
-// pop does. While a batch is under way it also waits until the next would be full: items gather
-// meanwhile, as the records of the journal do, and share a sync.
+// popBatch appends the oldest items to dst. If there are any, the caller must call done later. If wait is
+// true, it blocks like pop; while another batch is in flight, it also blocks until a full batch is queued.
+// Items thus accumulate and share a sync, like the records of a journal group.
 func (q *queue[T]) popBatch(dst []T, wait bool) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -87,7 +87,7 @@ func (q *queue[T]) done() {
 
 func (q *queue[T]) batchDue() bool { return q.n > 0 && q.working == 0 || q.n >= batchMost }
 
-// shift takes the oldest item. The lock is held, and the queue is not empty.
+// shift removes the oldest item. The caller holds q.mu, and the queue is not empty.
 func (q *queue[T]) shift() (v T) {
 	var none T
 	v = q.items[q.first]

@@ -9,67 +9,67 @@ import (
 	"petal/placement"
 )
 
-// ReadOp is a read of blocks of one chunk as seen at one node of its family's epoch tree. The
-// caller fills in the first part and keeps the op until Done.
+// ReadOp is a read of blocks of one chunk, as seen from one epoch. The caller sets the fields from Family to
+// Raw and must not touch the op until Done.
 type ReadOp struct {
 	cache.Waiter // used while another read fills the same chunk
 
 	Family  placement.Family
-	Lineage []placement.Epoch // the node asked for, then its ancestors, newest first
+	Lineage []placement.Epoch // the epoch to read, then its ancestors, newest first
 	Chunk   placement.Chunk
-	First   int // block
+	First   int // first block
 	Count   int // 1 .. 16 - First
-	// Done is called once. On a cache hit the call comes before Read returns, and else from a
-	// reader's goroutine. It must not block for long.
+	// Done is called once: before Read returns on a cache hit, and otherwise from a reader goroutine. It must
+	// not block for long.
 	Done func(*ReadOp)
-	// Owner is the caller's.
+	// Owner is for the caller's use.
 	Owner any
-	// Raw reads past the cache and sets Zero and Absent. It serves to copy a chunk as it is at one
-	// node, and to read only the youngest nodes of a disk.
+	// Raw bypasses the cache and sets Zero and Absent. It is used to copy a chunk exactly as it is in one
+	// epoch, and to read only the youngest epochs of a disk.
 	Raw bool
 
-	// These are the results. If Err is nil, Bufs has the blocks in order, with a reference for each
-	// run, and Bufs.Release() gives them back. The next Read of this op reuses the slice's memory.
-	// If Err is a *MediumError, ErrBlocksMissing or ErrBlocksSealed, Bufs is there, too, and the blocks
-	// that the error, Missing or Seals names are zeros in it. With any other error Bufs is empty.
+	// Bufs and Err are the results. If Err is nil, Bufs holds the blocks in order, with one reference for
+	// each run, which the caller gives up with Bufs.Release. The next Read of the op reuses the slice. If Err
+	// is a *MediumError, ErrBlocksMissing or ErrBlocksSealed, Bufs is also filled, with zeros for the blocks
+	// listed in the error, Missing or Seals. After any other error Bufs is empty.
 	Bufs cache.Refs
 	Err  error
-	// Missing has the blocks that this copy lacks and another one has (R9). If there are any, Err
-	// is ErrBlocksMissing, or a *MediumError that names other blocks.
+	// Missing lists the blocks that this copy lacks and another has (R9). If there are any, Err is
+	// ErrBlocksMissing, or a *MediumError for other blocks.
 	Missing placement.Mask
 	Zero    placement.Mask // with Raw: blocks that were written as zeros
-	Absent  placement.Mask // with Raw: blocks that were never written at any node of Lineage
-	// Seals has the blocks that are read from shards. If there are any, Err is not nil.
+	Absent  placement.Mask // with Raw: blocks that were never written in any epoch of Lineage
+	// Seals lists the blocks that must be read from shards. If there are any, Err is not nil.
 	Seals placement.Seals
 
 	b        *Brick
 	prefetch bool
-	record   *Record  // of ReadPrepared
-	several  []ReadOp // of ReadRun
+	record   *Record  // set by ReadPrepared
+	several  []ReadOp // set by ReadRun
 	place    places
 }
 
-// places says where each block of a chunk is.
+// places holds the location of each block of a chunk.
 type places [placement.BlocksPerChunk]place
 
 // place is where a block was found.
 type place struct {
 	kind  placeKind
-	slot  slot             // placeDisk; placeSealed: the seal
+	slot  slot             // placeExtent: the location; placeSealed: the seal
 	pos   journal.Position // placeJournal
-	rank  int              // placeJournal: which block of the record
+	rank  int              // placeJournal, placeMemory: index of the block in the record or buffer
 	buf   *slab.Buf        // placeMemory: a reference
 	sum   uint32
-	epoch placement.Epoch // of the lineage, at which the block was found
+	epoch placement.Epoch // epoch in which the block was found
 }
 
 type placeKind uint8
 
 const (
 	placeZero    placeKind = iota // the block reads as zeros
-	placeSealed                   // a shard has it
+	placeSealed                   // in a shard
 	placeMissing                  // this copy lacks the block
-	placeMemory                   // in the buffer of a pending record or of the cache, block rank
+	placeMemory                   // in the buffer of a pending record or of the cache
 	placeJournal                  // in a segment
 	placeDisk                     // in an extent
 )
@@ -84,7 +84,7 @@ func (at *places) release() {
 	}
 }
 
-// forget removes what was found of some blocks.
+// forget clears the places of the blocks in m.
 func (at *places) forget(m placement.Mask) {
 	for i := range at {
 		if m>>i&1 == 0 {
@@ -111,10 +111,10 @@ func (op *ReadOp) key() placement.Key {
 	return placement.Key{Family: op.Family, Node: op.Lineage[0], Chunk: op.Chunk}
 }
 
-// Read reads committed data. If the cache has all of it, Done is called before Read returns; else
-// one of the brick's readers does the work. Every block's checksum is verified. Blocks that were
-// never written read as zeros. A read sees every record that was committed before the read began,
-// and of each record it sees all blocks or none.
+// Read reads committed data. If all of it is cached, Done is called before Read returns; otherwise a reader
+// goroutine does the work. Every block's checksum is verified, and blocks that were never written read as
+// zeros. A read sees every record that was committed before it began, and sees each record entirely or not at
+// all.
 func (b *Brick) Read(op *ReadOp) {
 	op.b, op.Err, op.Bufs, op.record = b, b.Failed(), op.Bufs[:0], nil
 	op.Missing, op.Zero, op.Absent, op.Seals.Mask = 0, 0, 0, 0
@@ -132,10 +132,10 @@ func (b *Brick) Read(op *ReadOp) {
 	b.reads.push(op)
 }
 
-// again starts a read over when another read has ended that was filling the same chunk.
+// again restarts a read that was waiting for another read to fill the same chunk.
 func (op *ReadOp) again(*cache.Waiter) { op.b.Read(op) }
 
-// Prefetch reads a chunk into the cache, unless it is there or the readers are busy.
+// Prefetch reads a chunk into the cache, unless it is already cached or the readers are busy.
 func (b *Brick) Prefetch(f placement.Family, lineage []placement.Epoch, c placement.Chunk) {
 	if b.o.Cache == nil || b.Failed() != nil || b.reads.len() >= b.o.Readers ||
 		b.o.Cache.Has(placement.Key{Family: f, Node: lineage[0], Chunk: c}) == placement.Full {
@@ -186,10 +186,10 @@ func (b *Brick) runRead(op *ReadOp) {
 	op.Done(op)
 }
 
-// serve finds, reads and verifies the blocks of op. A block that does not match its checksum may
-// have been overwritten or moved since it was looked up, so everything is looked up again. The
-// block is bad only if it is still in the same place and does not match a second time. The first
-// time it may have been overwritten, and then written back as it was.
+// serve locates, reads and verifies the blocks of op. A block that fails its checksum may have been
+// overwritten or moved since the lookup, so serve starts over. It reports the block as bad only after a
+// second mismatch in the same place, because after the first the block may have been overwritten and then
+// restored to its earlier contents.
 func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 	for again := false; ; {
 		if err := b.Failed(); err != nil {
@@ -229,14 +229,15 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 		err := &MediumError{Key: op.key(), Blocks: bad, Cause: cause}
 		b.damage.add(err.Key, b.o.Now())
 		b.rotLog.Do(func() {
-			b.o.Log.Error("blocks cannot be read", "family", err.Key.Family, "chunk", err.Key.Chunk, "offset", uint64(err.Key.Chunk)*placement.ChunkSize, "error", err)
+			b.o.Log.Error("blocks cannot be read", "family", err.Key.Family, "chunk", err.Key.Chunk,
+				"offset", uint64(err.Key.Chunk)*placement.ChunkSize, "error", err)
 		})
 		return err
 	}
 }
 
-// collect reads blocks from the op's places into Bufs, and releases the places. Blocks that could not
-// be read, or are not what was written, are returned as bad, and are zeros in Bufs.
+// collect reads blocks from the op's places into Bufs, and releases the places. It returns the blocks that
+// are unreadable or fail their checksums, which are zeros in Bufs.
 func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, cause error) {
 	var stored placement.Mask
 	var to target
@@ -264,7 +265,7 @@ func (b *Brick) collect(op *ReadOp, want placement.Mask) (bad placement.Mask, ca
 	return bad, cause
 }
 
-// collectRun adds n blocks from i on, all in memory or zeros, to the op's data.
+// collectRun adds n blocks, starting at block i, to op.Bufs. They are all in memory or all zeros.
 func (b *Brick) collectRun(op *ReadOp, i, n int) {
 	if op.place[i].kind != placeMemory {
 		op.Bufs.Add(b.o.Pool.Zero(), 0, n*placement.BlockSize)
@@ -275,9 +276,8 @@ func (b *Brick) collectRun(op *ReadOp, i, n int) {
 	}
 }
 
-// borrow takes blocks from the cache that are there at the nodes where they were found. It does so
-// only for all blocks that one request to the disk would read, so there are never more requests than
-// without the cache.
+// borrow uses blocks that are cached at the epochs where they were found. It does so only if that saves a
+// whole request to the drive, so the cache never increases the number of requests.
 func (op *ReadOp) borrow(f *cache.Fill) {
 	end := op.First + op.Count
 	for i, n := op.First, 1; i < end; i, n = i+n, 1 {
@@ -302,7 +302,7 @@ func (op *ReadOp) borrow(f *cache.Fill) {
 	}
 }
 
-// fill puts what was read into the cache, each block at the node where it was found.
+// fill caches the blocks that were read, each at the epoch where it was found.
 func (op *ReadOp) fill(f *cache.Fill) {
 	if f == nil {
 		return
@@ -312,7 +312,7 @@ func (op *ReadOp) fill(f *cache.Fill) {
 		n := r.Len / placement.BlockSize
 		all, kind := placement.Span(i, n), op.place[i].kind
 		buf := r.Buf
-		if r.Off != 0 || kind == placeMemory { // it was not made for this read, and is not the shared one of zeros
+		if r.Off != 0 || kind == placeMemory { // the buffer was not allocated for this read, and is not the shared zero buffer
 			buf = nil
 		}
 		for rest := all; rest != 0 && kind != placeMissing && kind != placeSealed; {
@@ -325,7 +325,7 @@ func (op *ReadOp) fill(f *cache.Fill) {
 	}
 }
 
-// atEpoch returns the blocks that were found at a node.
+// atEpoch returns the blocks that were found at an epoch.
 func (at *places) atEpoch(epoch placement.Epoch) (m placement.Mask) {
 	for i := range at {
 		if at[i].epoch == epoch {
@@ -335,8 +335,8 @@ func (at *places) atEpoch(epoch placement.Epoch) (m placement.Mask) {
 	return m
 }
 
-// run returns how many blocks from i on are found in the same kind of place:
-// those in the journal and on the disk share one buffer.
+// run returns the number of consecutive blocks, starting at i, that have the same kind of place. Blocks in
+// the journal and in extents count as one kind, because they share a buffer.
 func (op *ReadOp) run(i, end int) int {
 	kind := func(i int) placeKind { return min(op.place[i].kind, placeJournal) }
 	n := 1

@@ -8,9 +8,8 @@ import (
 	"petal/placement"
 )
 
-// readOnly is a file system that discards changes. What is written to an open file can be read back
-// from it, and is forgotten when the file is closed. With it Check can open a journal, which writes
-// a mark when it is opened, without changing a byte.
+// readOnly is a file system that discards changes. Data written to an open file can be read back until the
+// file is closed. It lets Check open a journal, which writes when it is opened, without modifying the brick.
 type readOnly struct{ vfs.FS }
 
 func (readOnly) Remove(string) error { return nil }
@@ -36,7 +35,7 @@ func (r readOnly) Open(name string, how vfs.Mode) (vfs.File, error) {
 type readOnlyFile struct {
 	vfs.File
 	mu   sync.Mutex
-	over map[int64][]byte // offset of a block -> its content
+	over map[int64][]byte // written blocks, by offset
 }
 
 func (f *readOnlyFile) ReadAt(p []byte, off int64) (int, error) {

@@ -8,8 +8,8 @@ import (
 	"petal/placement"
 )
 
-// TestReadWhileClosing: a brick is taken out of a running node and closed while others still read
-// from it. They get an answer or ErrClosed, and the process goes on.
+// TestReadWhileClosing checks that readers of a brick that is being closed get a result or ErrClosed, and
+// that the process does not crash.
 func TestReadWhileClosing(t *testing.T) {
 	b := openNew(t, realOptions(t))
 	var asking, first sync.WaitGroup

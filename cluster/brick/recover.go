@@ -16,50 +16,48 @@ import (
 	"petal/placement"
 )
 
-// Recovery says what Open has found.
+// Recovery describes what Open found.
 type Recovery struct {
 	Identity       Identity
-	SuperCopies    int   // intact copies of the superblock, of 4; the others have been rewritten
-	Extents        int64 // named by the map
+	SuperCopies    int   // intact copies of the superblock, out of 4; Open has rewritten the others
+	Extents        int64 // extents that the map references
 	EntriesRead    bool  // all entries of the map were read to count the extents
 	ScanDeferred   bool  // the entries are read while the brick serves, and Extents is an estimate
 	InventoryWrong bool  // the map's inventory did not agree with its entries
 	Replayed       int   // records that were not in the map yet
 	Verified       int   // extents read to see whether their write had completed
 	Torn           int   // extent-writes that had not completed, and are undone
-	// Lost has records that were durable and whose heads have rotted in the journal. What they
-	// wrote is gone on this brick. It is set only with AcceptLoss or HoldPrepared; otherwise Open
-	// fails. Gaps has the stamps of the lost records, as far as these can be told from neighbouring
-	// records. LostUnknown counts the others: if there are any, every link of this brick may lack
-	// something.
+	// Lost lists the durable records whose headers are corrupt; this brick has lost their data. It is set
+	// only with AcceptLoss or HoldPrepared, since Open fails otherwise. Gaps holds the stamps of the lost
+	// records, as far as neighbouring records reveal them. LostUnknown counts the remaining ones: if it is
+	// not zero, any link of this brick may lack data.
 	Lost        []LostRange
 	Gaps        []Gap
 	LostUnknown int
 	LostIn      []string // the damaged files
-	// GivenUp is set by OnLost. It names the links whose lost records nobody else has. In all other
-	// links the records in doubt behind a gap are undone, because the other members have them and
-	// send them again together with what is lost. In the links of GivenUp these records count as
-	// committed, up to the last record of the bucket that all other members lack: this member has
-	// acknowledged those alone. From then on the bucket's last record is (Ver, 1), which no other
-	// member can have. So a member that rejoins copies the whole bucket. If LostUnknown is not
-	// zero, all of this holds for all buckets of these links.
+	// GivenUp is set by OnLost to the links whose lost records no other member has. In all other links, the
+	// records in doubt after a gap are undone, because the other members will resend them together with the
+	// lost ones. In the links of GivenUp, those records are committed up to the bucket's last record that all
+	// other members lack, because this member alone acknowledged them. The bucket's last stamp then becomes
+	// (Ver, 1), which no other member can have, so a rejoining member copies the whole bucket. If LostUnknown
+	// is not zero, this applies to every bucket of those links.
 	GivenUp []GivenUp
-	// Rotten has records whose head is intact and whose data is not, oldest first. Reading their
-	// blocks is a medium error until something else is written there, or until they are repaired.
+	// Corrupt lists the records with an intact header but corrupt data, oldest first. Reading their blocks
+	// returns a medium error until they are overwritten or repaired.
 	Rotten []Recent
-	// Prepared has the records that are not known to be committed, oldest first. It is set with
-	// HoldPrepared. The caller ends each with Commit or Abandon.
+	// Prepared lists the records that are not known to be committed, oldest first. It is set only with
+	// HoldPrepared. The caller must Commit or Abandon each of them.
 	Prepared []*Record
-	// Recent has the committed records that are still in the journal, oldest first (R11, R12).
+	// Recent lists the committed records that are still in the journal, oldest first (R11, R12).
 	Recent []Recent
-	// Done has the operations that took effect in the last seconds before the crash, and whose
+	// Done lists the operations that took effect in the last seconds before the crash, and whose
 	// records may have left the journal (R12).
 	Done []DoneOp
 	Took time.Duration
 }
 
-// Recent describes a record that was found in the journal. Without a Mask it stands for a sync
-// point (AddMissing): then not all records of the bucket up to its Stamp are described.
+// Recent describes a record that was found in the journal. An entry with an empty Mask is a sync point (see
+// AddMissing): the bucket's records up to its Stamp are not all listed.
 type Recent struct {
 	Link     LinkID
 	Bucket   placement.Bucket
@@ -72,28 +70,26 @@ type Recent struct {
 	LSN      journal.LSN
 }
 
-// Gap says that a bucket lacks the records First to Last of one version.
+// Gap is a range of records, First through Last of one version, that a bucket lacks.
 type Gap struct {
 	Link        LinkID
 	Bucket      placement.Bucket
 	First, Last placement.Stamp
 }
 
-// GivenUp names a link of which only this member had the lost records, so that no other member can
-// bring them back.
+// GivenUp identifies a link whose lost records existed only on this member and cannot be recovered.
 type GivenUp struct {
 	Link    LinkID
-	Ver     uint64            // the link's version now, which is above that of all its records
+	Ver     uint64            // the link's current version, which is above that of all its records
 	Lacking placement.Members // the link's other members
 }
 
-// LostRange is the range of records From to To of the journal, both included.
+// LostRange is the range of journal records From through To.
 type LostRange struct{ From, To journal.LSN }
 
-// Open opens the brick in a directory and recovers it. Afterwards every block holds what the last
-// record wrote that was committed here. Without HoldPrepared, prepared records count, too. Open
-// takes an exclusive lock. The error is one of ErrNoBrick, ErrNewer, ErrRotten and ErrForeign if
-// the directory does not hold a brick that may be used.
+// Open locks the brick in a directory exclusively and recovers it. Afterwards every block has the contents of
+// the last record that was committed on this brick; without HoldPrepared, that includes prepared records. If
+// the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrRotten or ErrForeign.
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()
@@ -114,7 +110,7 @@ func Open(o Options) (*Brick, *Recovery, error) {
 		return nil, nil, err
 	}
 	rec.Took = time.Since(began)
-	if !o.Manual { // a Manual brick reports errors with the next StepFlushMap, because no goroutine may call its owner
+	if !o.Manual { // no goroutine may call a Manual brick's owner, so the next StepFlushMap reports the error
 		b.pmap.pebbleErrors.notify(b.fail)
 	}
 	b.start()
@@ -188,7 +184,7 @@ func (b *Brick) open(rec *Recovery) (err error) {
 
 // mapBehindJournal returns the error for a map that lacks records which the journal no longer has.
 func mapBehindJournal(applied journal.LSN, jr *journal.Recovery) error {
-	return rotten("map", "is at record %d, but the journal begins at %d: a file of map/ is damaged, or as it was before", applied, jr.First)
+	return rotten("map", "is at record %d, but the journal begins at %d: a file in map/ is damaged or was replaced by an older version", applied, jr.First)
 }
 
 // openMapToWrite opens the map again, for writing, after all of it has been read and found intact.
@@ -203,7 +199,7 @@ func (b *Brick) openMapToWrite() error {
 	return err
 }
 
-// openSuper reads the superblock, checks to whom the brick belongs, and repairs damaged copies.
+// openSuper reads the superblock, checks the brick's owner, and repairs damaged copies.
 func (b *Brick) openSuper(rec *Recovery) (err error) {
 	if b.super, rec.SuperCopies, err = readSuper(b.o.FS); err != nil {
 		return err
@@ -248,10 +244,9 @@ func (b *Brick) openData() error {
 	return nil
 }
 
-// abortAll journals abort records for the torn records, the last one first. So a crash in between
-// never leaves a torn record undone while those after it are not. Until all aborts are durable, no
-// record may say that the torn ones were complete or committed: if an abort were lost, that would
-// be believed.
+// abortAll journals abort records for the torn records, newest first, so that a crash never leaves a record
+// undone while later ones are not. Until all aborts are durable, no record's watermarks may pass the torn
+// ones: if an abort were lost, recovery would trust the watermarks.
 func (b *Brick) abortAll(torn []*loggedRecord) error {
 	if len(torn) == 0 {
 		return nil
@@ -279,11 +274,11 @@ func (b *Brick) abortAll(torn []*loggedRecord) error {
 	return nil
 }
 
-// claimTorn marks the extent of a torn record as used. It reports false if the extent has another
-// user already. That user keeps it.
+// claimTorn marks the extent of a torn record as used. It returns false if the extent already has another
+// user, which keeps it.
 func (b *Brick) claimTorn(extent uint64) (bool, error) {
 	for i := uint64(len(b.alloc.files)); i <= extent/extentsPerFile; i++ {
-		// The file was made for this record, and its name was lost.
+		// The file was created for this record, and the crash lost its directory entry.
 		if made, err := b.alloc.addFile(); err != nil || !made {
 			return false, err
 		}

@@ -8,29 +8,28 @@ import (
 	"petal/placement"
 )
 
-// relocate keeps the journal from filling up behind records that are not committed. A link whose
-// other member has died commits nothing for seconds, while the other links go on. Such records are
-// copied to the end of the journal before they get into its older half. Each copy keeps the
-// record's place among all records, by its origin.
+// relocate prevents uncommitted records from blocking the trimming of the journal. A link whose other member
+// has died commits nothing for seconds, while other links continue. Once the journal is half full,
+// uncommitted records in its older half are copied to its end. Each copy keeps the original's position in the
+// order of records, through its origin field.
 //
-//	before   [ 7 prepared | 8 | 9 ......... | 90 ]            7 holds 8 .. 90
-//	after    [ 7 -------- | 8 | 9 ......... | 90 | 91: 7 ]    8 .. 90 may go
+//	before   [ 7 prepared | 8 | 9 ......... | 90 ]            7 pins 8 .. 90
+//	after    [ 7 -------- | 8 | 9 ......... | 90 | 91: 7 ]    8 .. 90 may be trimmed
 //
-// Without relocation a journal could be full of records that wait for a new configuration, while
-// the configuration waits for the journal: marks, aborts and missing blocks have to be written, and
-// records that were taken before have to become durable.
+// Without relocation there could be a deadlock. The journal could fill with records that wait for a new
+// configuration, while the configuration waits for the journal to write marks, aborts, missing blocks and the
+// records that were already accepted.
 //
-// When a copy has been destaged, the map names it until everything before it has been destaged,
-// too. Replay repeats all records after the applied mark. It must not apply the copy over records
-// that came after it and are not repeated. But if an older record of its chunk is repeated, the
-// copy is repeated as well, because then all records after it are. The map names the records of a
-// dropped family in the same way: these left nothing, and the extent that the journal has for them
-// may belong to another chunk.
+// Replay repeats all records after the applied mark, but must not apply a copy over newer records that are
+// not repeated. The map therefore lists a destaged copy until everything before it has been destaged too. If
+// an older record of the same chunk is repeated, all newer ones are, and so is the copy. The map lists the
+// records of a dropped family in the same way, because they left no data and their extents may belong to
+// other chunks by now.
 //
-//	'c' | LSN u64, big-endian -> nothing
+//	'c' | LSN u64, big-endian -> empty value
 //
-// The destager calls relocate, so that none of these records can be destaged, and its struct
-// reused, before the copy is on its way.
+// relocate runs in the destager, so a record cannot be destaged and its struct reused before its copy has
+// been appended.
 func (b *Brick) relocate() {
 	used, capacity := b.journal.Fill()
 	if used < capacity/2 {
@@ -51,13 +50,12 @@ func relocatedKey(l journal.LSN) []byte {
 	return binary.BigEndian.AppendUint64([]byte{keyRelocated}, uint64(l))
 }
 
-// loadRelocated returns the records that the map names because it has their effect, but not that of
-// all records before them.
+// loadRelocated returns the records that the map lists as destaged ahead of the applied mark.
 func (m *pmap) loadRelocated() (map[journal.LSN]bool, error) {
 	home := map[journal.LSN]bool{}
 	return home, m.scanRaw([]byte{keyRelocated}, []byte{keyRelocated + 1}, func(k, _ []byte) error {
 		if len(k) != 9 {
-			return rotten("map", "names a carried record %x", k)
+			return rotten("map", "has a malformed key %x for a relocated record", k)
 		}
 		home[journal.LSN(binary.BigEndian.Uint64(k[1:]))] = true
 		return nil
@@ -115,7 +113,7 @@ func (b *Brick) relocateOne(p *pendingRecord) int64 {
 	return size + placement.BlockSize
 }
 
-// relocated moves a record to the place of its copy.
+// relocated points a record at its copy, once the copy is durable.
 func (b *Brick) relocated(p *pendingRecord, r *journal.Record) {
 	s := b.pending.shard(p.key)
 	s.mu.Lock()
@@ -131,13 +129,13 @@ func (b *Brick) relocated(p *pendingRecord, r *journal.Record) {
 	b.order.relocate(p, r.LSN)
 }
 
-// readRelocated reads a record's data back from the journal. It returns nil if the data has rotted.
+// readRelocated reads a record's data back from the journal. It returns nil if the data is corrupt.
 func (b *Brick) readRelocated(p *pendingRecord, pos journal.Position) *slab.Buf {
 	buf := b.o.Pool.Get(len(p.sums()) * placement.BlockSize)
 	err := b.journal.ReadBlocks(pos, 0, buf.Bytes())
 	for i, sum := range p.sums() {
 		if err != nil || blockSum(block(buf.Bytes(), i)) != sum {
-			b.o.Log.Error("a record cannot be carried forward in the journal", "lsn", p.LSN(), "cause", err)
+			b.o.Log.Error("cannot relocate a journal record because its data is unreadable", "lsn", p.LSN(), "cause", err)
 			buf.Release()
 			return nil
 		}

@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// relocatedRig has records in doubt, and a journal that has gone round since.
+// relocatedRig returns a brick with records in doubt whose journal has since wrapped around.
 func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*memberOp) {
 	g = newMemberRig(1)
 	if err := g.start(); err != nil {
@@ -25,7 +25,8 @@ func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*m
 		held = append(held, o)
 	}
 	for i := range 600 { // of 4 KiB and more, in a journal of 1 MiB
-		o := g.enter(&memberOp{typ: typeWrite, key: placement.Key{Family: 1, Node: 1, Chunk: 8}, mask: placement.Span(g.rng.IntN(16), 1), stamp: placement.Stamp{Ver: 1, Seq: uint64(i + 1)}})
+		o := g.enter(&memberOp{typ: typeWrite, key: placement.Key{Family: 1, Node: 1, Chunk: 8},
+			mask: placement.Span(g.rng.IntN(16), 1), stamp: placement.Stamp{Ver: 1, Seq: uint64(i + 1)}})
 		o.r = g.record(o)
 		if err := g.b.Append(o.r); err != nil {
 			t.Fatal(err)
@@ -50,14 +51,14 @@ func relocatedRig(t *testing.T, masks []placement.Mask) (g *memberRig, held []*m
 	return g, held
 }
 
-// TestRelocateUncommitted: records that are never committed do not fill up the journal. They keep
-// their content and their order when they are relocated, and through crashes.
+// TestRelocateUncommitted checks that records that are never committed do not fill the journal, and keep
+// their contents and order through relocation and crashes.
 func TestRelocateUncommitted(t *testing.T) {
 	masks := []placement.Mask{placement.Full, 0x00f0, 0x0f80, 0x8001}
 	k := placement.Key{Family: 1, Node: 1, Chunk: 7}
 	for _, commit := range []bool{true, false} {
 		g, held := relocatedRig(t, masks)
-		for range 2 { // lives
+		for range 2 { // restarts
 			g.crash()
 			if err := g.reopen(hold); err != nil {
 				t.Fatal(err)

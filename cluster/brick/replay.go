@@ -14,63 +14,59 @@ import (
 type loggedRecord struct {
 	head          head
 	lsn           journal.LSN
-	origin        journal.LSN // its place among all records: the LSN that it had first
+	origin        journal.LSN // first LSN, which orders the record
 	pos           journal.Position
 	crc           []uint32
 	superseded    bool // it was relocated, and the copy replaces it
-	home          bool // the map has it
+	home          bool // its effect is in the map
 	committed     bool // it is known to be committed
 	void          bool // it has no effect, or a later record has removed its effect
-	covered       bool // void because nothing of it is left to see
-	linkDiscarded bool // its link was discarded later: neither the record nor its marks are remembered
+	covered       bool // void because none of its blocks is visible any more
+	linkDiscarded bool // its link was discarded later, so neither the record nor its marks are kept
 	rotten        bool // its data is lost
 
-	torn placement.Mask // blocks that the extent of a fill lacks, if the fill counts
+	torn placement.Mask // for a partly written extent-fill, the blocks that were not written
 }
 
-// replay enters the records of the journal that the map does not have into the pending index.
+// replay adds the journal records that are not in the map to the pending index.
 //
-// It decides from the newest record to the oldest which ones count, because an extent-write can
-// only be checked against what later records have left of it:
+// It decides which records are valid from the newest to the oldest, because an extent-write can be verified
+// only in the blocks that later records have not replaced:
 //
-//	record                              counts
-//	------------------------------------------------------------------------
-//	named by an abort                   no
-//	of a family dropped later, or in    no: its extent may be another's by now
-//	  buckets that were discarded
-//	of a node dropped later, committed  no, for the same reason; but its operation is
-//	                                       remembered, since its disk lives on (R12)
-//	of a link that was discarded later  as below, but its marks do not
-//	write, zero                         yes: the journal has it whole
-//	extent-write, all blocks            no: whatever its extent holds by now
-//	  covered by later records             is not its own; its marks count
-//	..., at or below settled            yes: its extent was complete
-//	..., the map has its extent         yes: it came there after it was complete
-//	..., every block that no later      yes
-//	  record covers matches its CRC,
-//	  or the disk refuses to read it
-//	..., else                           no: torn, it was never acknowledged
-//	in doubt, behind a torn or lost     no: nobody was told of it (R3), or others
-//	  one of its bucket                    have it (but see Recovery.GivenUp)
-//	missing, marks, fill, repair        yes: they are in force once durable
-//	extent-fill                         as an extent-write that is committed, but
-//	                                       each block by itself, be it covered by
-//	                                       what is in doubt or not
+//	record                                 valid?
+//	------------------------------------------------------------------------------------
+//	named by an abort                      no
+//	family dropped or bucket discarded     no: its extent may have been reused
+//	epoch dropped, record committed        no, for the same reason; but its operation is
+//	                                         remembered, since its disk still exists (R12)
+//	link discarded                         as below, but its marks are not
+//	write, zero                            yes: the journal has all of it
+//	extent-write, all blocks covered       no: its extent may have been reused; its marks
+//	  by later records                       are valid
+//	..., at or below settled               yes: its extent was complete
+//	..., the map has its extent            yes: only complete extents enter the map
+//	..., every uncovered block matches     yes
+//	  its CRC, or the read fails
+//	..., otherwise                         no: it is torn and was never acknowledged
+//	in doubt, after a torn or lost         no: it was never acknowledged (R3), or other
+//	  record of its bucket                   members have it (but see Recovery.GivenUp)
+//	missing, marks, fill, repair           yes: they take effect once durable
+//	extent-fill                            like a committed extent-write, but block by
+//	                                         block, even under records in doubt
 //
-// The torn records, and the undone ones that come after them, are then named in abort records.
-// Their extents stay in use until the aborts are durable. If the extents were reused earlier, their
-// new content could be taken for that of the torn records.
+// Abort records are then written for the torn records and for those undone after them. Their extents stay in
+// use until the aborts are durable; if they were reused earlier, the new contents could be mistaken for those
+// of the torn records.
 //
-// A record is in doubt unless it is known to be committed. It is known to be committed if a later
-// record says that everything up to it was, or if the map's progress of its bucket has reached it.
-// One or the other is true for every record that the map has, and for every record for which
-// extents were freed (saveProgressAhead). So an extent-write is void only if neither it nor the
-// records that cover it are in doubt. But any write above it may have been written over it at its
-// home. If such writes cover all of it, it stays without a check: the records above share its fate,
-// and what it wrote has checksums. Without HoldPrepared, and in records of version 1, nothing is in
-// doubt.
+// A record is in doubt unless it is known to be committed, either from a later record's watermark or from its
+// bucket's progress in the map. One of the two holds for every record that is in the map, and for every
+// record that caused extents to be freed (see saveProgressAhead). An extent-write is therefore void as
+// covered only if neither it nor the covering records are in doubt. However, any later write may have been
+// destaged into its extent. If such writes cover all of it, it is kept without verification: they are
+// committed or abandoned together with it, and its blocks have checksums. Nothing is in doubt without
+// HoldPrepared, or in version 1 records.
 func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery) error {
-	known, err := b.pmap.loadLSN(keyProgressLSN) // the map has the progress that all records up to this LSN made
+	known, err := b.pmap.loadLSN(keyProgressLSN) // the stored progress includes all records up to this LSN
 	if err != nil {
 		return err
 	}
@@ -87,7 +83,7 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	}
 	var torn []*loggedRecord
 	for more := true; more; {
-		// A record that is undone here was not committed, so it was not written home over anything.
+		// A record that is undone here was not committed, so it cannot have been destaged over anything.
 		found, err := b.markVoid(log, settled, rec)
 		if err != nil {
 			return err
@@ -113,7 +109,7 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 	return b.alloc.backReserved(!b.o.Manual)
 }
 
-// readLog reads the heads of all records that are still in the journal. It also returns the highest
+// readLog reads the headers of all records that are still in the journal. It also returns the highest
 // settled watermark that they carry.
 func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord, settled journal.LSN, err error) {
 	var committed journal.LSN
@@ -147,9 +143,9 @@ func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord,
 	return log, settled, err
 }
 
-// markCommitted marks the records that are known to be committed. If a record of a bucket is
-// committed, so are those before it. The watermark may have passed the one and not the others, if
-// these were relocated. Records before a sync point count as committed, too.
+// markCommitted marks the records that are known to be committed. If a record is committed, so are the
+// earlier records of its bucket, even if the watermark has not passed them because they were relocated.
+// Records before a sync point are considered committed too.
 func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	aborted := map[journal.LSN]bool{}
 	for i := range log {
@@ -184,7 +180,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 			r.committed = !greatest[bucketID{h.Link, h.Bucket}].Before(s)
 		}
 	}
-	// A record that the map has is repeated nevertheless if an older one of its chunk is.
+	// Replay a destaged copy anyway if an older record of its chunk is replayed.
 	again := map[placement.Key]bool{}
 	for i := range log {
 		r := &log[i]
@@ -200,7 +196,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	}
 }
 
-// sortByOrigin puts relocated records in the place of their originals, which no longer count.
+// sortByOrigin moves relocated records to the positions of their originals, and voids the originals.
 func sortByOrigin(log []loggedRecord) []loggedRecord {
 	newest := map[journal.LSN]journal.LSN{} // the newest copy, by origin
 	for i := range log {
@@ -222,16 +218,16 @@ func sortByOrigin(log []loggedRecord) []loggedRecord {
 	return log
 }
 
-// cover is what later records did to a chunk.
+// cover summarizes the effects of later records on a chunk.
 type cover struct {
 	known placement.Mask // blocks hidden by records that are known to be committed: the extent below may have been freed
-	home  placement.Mask // blocks that later records may have overwritten in the extent, before the map had them
-	fills placement.Mask // blocks that later records fill if they are missing further down
+	home  placement.Mask // blocks that later records may have overwritten in the extent without reaching the map
+	fills placement.Mask // blocks that later records fill if an earlier record made them missing
 }
 
-// erased is what control records remove of all records before them.
+// erased is the data that control records remove from all earlier records.
 type erased struct {
-	dropped   map[placement.Key]bool // families and nodes, see epochOf
+	dropped   map[placement.Key]bool // families and epochs, see epochOf
 	discarded map[placement.Family]*bucketSet
 	links     map[LinkID]bool // links whose marks and progress were discarded
 }
@@ -267,11 +263,10 @@ func (x *erased) has(k placement.Key) bool {
 	return x.dropped[placement.Key{Family: k.Family}] || s != nil && s.has(placement.BucketOf(k.Family, k.Chunk))
 }
 
-// hasEpoch reports whether a chunk's node was dropped.
+// hasEpoch reports whether a chunk's epoch was dropped.
 func (x *erased) hasEpoch(k placement.Key) bool { return x.dropped[epochOf(k)] }
 
-// markVoid marks the records that do not count, from the newest to the oldest, and returns the torn
-// ones.
+// markVoid marks the invalid records, from the newest to the oldest, and returns the torn ones.
 func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery) (torn []*loggedRecord, err error) {
 	void := map[journal.LSN]placement.Mask{}
 	var gone erased
@@ -328,7 +323,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		switch h.Type {
 		case typeWrite:
 			above.home |= h.Mask
-		case typeFill: // a fill counts only for missing blocks
+		case typeFill: // a fill affects only missing blocks
 			above.fills |= h.Mask
 		case typeMissing:
 			above.home |= above.fills & h.Mask
@@ -338,11 +333,10 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 	return torn, nil
 }
 
-// extentComplete reports whether the extent of an extent-write was written completely. From a fill
-// it removes the blocks that were not written, and reports whether any are left. The records in
-// doubt above a fill do not share its fate, and may be given up. If one of them was written home
-// over the fill, even in part, it was committed, and the fill was complete; then the fill's other
-// blocks count.
+// extentComplete reports whether the extent of an extent-write was written completely. For a fill, it removes
+// the unwritten blocks from the record and reports whether any remain. Records in doubt that follow a fill
+// are independent of it and may be abandoned. If one of them was destaged over the fill, even partly, then it
+// was committed and the fill was complete, so the fill's other blocks are valid.
 func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN, rec *Recovery) (bool, error) {
 	over, h := above.home, &r.head
 	fill := h.Type == typeFillExtent
@@ -363,14 +357,15 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 		return true, nil
 	}
 	if b.alloc.file(h.Target) == nil {
-		return false, nil // the file was made for this write and is not durable
+		return false, nil // the file was created for this write and did not survive the crash
 	}
 	rec.Verified++
 	buf := b.o.Pool.Get(extentSize)
 	defer buf.Release()
 	if err := b.readExtents(slot(h.Target<<4), buf.Bytes()); err != nil {
-		// This does not prove that the extent is torn. If it is not, reads report what is wrong.
-		b.o.Log.Warn("an extent that may not have been written cannot be read", "extent", h.Target, "cause", err)
+		// A read error does not prove that the extent is torn. Keep the record; later reads report any bad
+		// blocks.
+		b.o.Log.Warn("cannot read an extent to verify that its last write completed", "extent", h.Target, "cause", err)
 		return true, nil
 	}
 	bad := placement.Mask(0)
@@ -386,8 +381,8 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 	return true, nil
 }
 
-// restoreRecord enters a record that counts into the pending index, as it was before the crash, and
-// its stamp into the progress of its bucket.
+// restoreRecord adds a valid record to the pending index in its state before the crash, and its stamp to its
+// bucket's progress.
 func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery) error {
 	h := &r.head
 	if r.superseded {
@@ -418,7 +413,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	}
 	p := &pendingRecord{key: h.Key, mask: h.Mask, typ: h.Type, pos: r.pos, extent: h.Target, created: b.now(),
 		stamp: h.stamp(), op: h.Op, progress: b.progress.get(h.Link, h.Bucket), excluded: h.Excluded, seals: h.Seals}
-	if r.covered { // only its marks are left, and the fact that it was relocated
+	if r.covered { // only its marks and the fact that it was relocated remain
 		p.typ, p.extent = typeMarks, 0
 	}
 	p.setLSN(r.lsn, r.origin)
@@ -472,13 +467,12 @@ func (b *Brick) restoreProgress(r *loggedRecord) {
 	}
 }
 
-// recent returns the description of the record for Recovery.
 func (r *loggedRecord) recent() Recent {
 	h := &r.head
 	return Recent{Link: h.Link, Bucket: h.Bucket, Stamp: h.stamp(), Op: h.Op, Kind: h.Type.kind(), Key: h.Key, Mask: h.Mask, Excluded: h.Excluded, LSN: r.lsn}
 }
 
-// claimExtent marks the extent of an extent-write as used, unless the map names it already.
+// claimExtent marks the extent of an extent-write as used, unless the map references it already.
 func (b *Brick) claimExtent(p *pendingRecord) error {
 	fresh, err := b.alloc.claim(p.extent, p.key)
 	if err != nil || fresh {
@@ -489,7 +483,8 @@ func (b *Brick) claimExtent(p *pendingRecord) error {
 
 // prepared makes the record that the caller has to commit or abandon.
 func (b *Brick) prepared(p *pendingRecord, h *head) *Record {
-	r := &Record{Kind: p.typ.kind(), Seals: p.seals, Key: p.key, Mask: p.mask, Link: h.Link, Ver: h.Ver, Seq: h.Seq, Bucket: h.Bucket, Op: h.Op, Excluded: h.Excluded, b: b, p: p}
+	r := &Record{Kind: p.typ.kind(), Seals: p.seals, Key: p.key, Mask: p.mask,
+		Link: h.Link, Ver: h.Ver, Seq: h.Seq, Bucket: h.Bucket, Op: h.Op, Excluded: h.Excluded, b: b, p: p}
 	r.LSN, r.Position = p.LSN(), p.pos
 	if r.Kind == Write {
 		copy(r.Sum[:], p.sums())

@@ -10,9 +10,9 @@ import (
 	"petal/placement"
 )
 
-// absentBlocks is the blocks of a chunk that have to go home and are not in memory. They are in the journal,
-// if their records have released their memory, or in slots, if the chunk gets an extent and no record
-// touches them.
+// reread is the blocks of a chunk that must be destaged but are not in memory. They are in the journal if
+// their records released their buffers, or in slots if the chunk is moving to an extent and no record
+// overwrites them.
 type absentBlocks struct {
 	plan        *chunkPlan
 	blocks, bad placement.Mask
@@ -20,7 +20,7 @@ type absentBlocks struct {
 	cause, err  error
 }
 
-// queueWrites queues the home writes of a chunk's blocks that are in memory, and notes the others for
+// queueWrites queues the writes of a chunk's blocks that are in memory, and leaves the others to
 // queueRereads.
 func (b *Brick) queueWrites(p *chunkPlan) {
 	d := &b.destager
@@ -42,7 +42,7 @@ func (b *Brick) queueWrites(p *chunkPlan) {
 	}
 }
 
-// from returns where on the disk a block is that has to go home.
+// from returns the current location on the drive of a block that must be destaged.
 func (p *chunkPlan) from(i int) place {
 	if s := &p.src[i]; s.rec != nil {
 		return place{kind: placeJournal, pos: s.rec.pos, rank: s.rank, sum: s.rec.sums()[s.rank]}
@@ -50,10 +50,10 @@ func (p *chunkPlan) from(i int) place {
 	return place{kind: placeDisk, slot: p.before.Slot[i], sum: p.before.Sum[i]}
 }
 
-// queueRereads reads what a batch lacks, and queues the writes. It reads many blocks at a time, or it
-// would fall ever further behind the writers. A block that is damaged is lost, and its home is left
-// alone: the new entry has the checksum that the block should have, so reading it is a medium error and
-// never old data.
+// queueRereads reads the batch's blocks that are not in memory, and queues their writes. It reads
+// concurrently, because the destager would otherwise fall ever further behind the writers. A damaged block is
+// lost and is not written. The new entry has the checksum that the block should have, so a read returns a
+// medium error and never old data.
 func (b *Brick) queueRereads() error {
 	d := &b.destager
 	defer func() {
@@ -85,14 +85,14 @@ func (b *Brick) queueRereads() error {
 				d.writes = append(d.writes, homeWrite{p.after.place(i), block(x.buf.Bytes(), rank(x.blocks, i))})
 			} else if r := p.src[i].rec; r != nil {
 				b.stats.lostBlocks.Add(1)
-				b.o.Log.Error("block lost in the journal before it reached its home", "key", fmt.Sprint(p.key), "block", i, "lsn", r.LSN(), "cause", x.cause)
+				b.o.Log.Error("a block is lost because it could not be read back from the journal",
+					"key", fmt.Sprint(p.key), "block", i, "lsn", r.LSN(), "cause", x.cause)
 			}
 		}
 	}
 	return err
 }
 
-// read reads the blocks.
 func (x *absentBlocks) read(b *Brick) {
 	var at places
 	var to target
@@ -103,9 +103,9 @@ func (x *absentBlocks) read(b *Brick) {
 	x.bad, x.cause, x.err = b.fetchOrFail(&at, x.blocks, &to)
 }
 
-// fetchOrFail is fetch for data that is given up if it cannot be read. A disk that is gone, or out
-// of reach for a moment, cannot be read either. So the disk must first take a write, and then it is
-// read once more. If the write fails, the brick has failed.
+// fetchOrFail is fetch for data that is given up if it is unreadable. Reads also fail on a drive that is gone
+// or briefly unreachable. After a read error, fetchOrFail therefore tests the drive with a write and reads
+// once more. If the write fails, the brick fails.
 func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad placement.Mask, cause, err error) {
 	if bad, cause = b.fetch(at, want, to); cause == nil {
 		return bad, nil, nil
@@ -117,8 +117,8 @@ func (b *Brick) fetchOrFail(at *places, want placement.Mask, to *target) (bad pl
 	return bad, cause, nil
 }
 
-// cached queues a block if the cache has it with this checksum. The cache may have the block of a
-// newer record.
+// cached queues the write of block i from the cache, and reports whether it could. It compares the checksum,
+// because the cache may hold the block of a newer record.
 func (b *Brick) cached(p *chunkPlan, i int, sum uint32) bool {
 	d := &b.destager
 	d.refs = d.refs[:0]

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// TestReuseWhileAppliedMarkWaits: an early record stays prepared, so the applied mark does not move
-// while later extents are freed, flushed and reused. The journal then names one extent twice, and
-// recovery must give it to its new chunk.
+// TestReuseWhileAppliedMarkWaits holds the applied mark back with a prepared record while later extents are
+// freed and reused. The journal then references one extent twice. The test checks that recovery gives it to
+// its new chunk.
 func TestReuseWhileAppliedMarkWaits(t *testing.T) {
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(15, plenty)
@@ -27,7 +27,7 @@ func TestReuseWhileAppliedMarkWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		ext := r.r.p.extent
-		g.home(t)
+		g.destageAndFlush(t)
 		return ext
 	}
 	first := full(1)
@@ -61,7 +61,7 @@ func TestReuseAfterADrop(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		g.home(t)
+		g.destageAndFlush(t)
 		return late()
 	})
 }
@@ -70,11 +70,11 @@ func TestReuseAfterADrop(t *testing.T) {
 func TestReuseAfterADiscard(t *testing.T) {
 	reusedOnce(t, func(g *rig, late func() uint64) uint64 {
 		ext := late()
-		g.home(t)
+		g.destageAndFlush(t)
 		over := false
 		g.b.Discard(LinkID{GMap: 2}, func(placement.Bucket) bool { return true }, []placement.Family{2}, func(err error) { over = err == nil })
-		g.home(t)
-		g.home(t)
+		g.destageAndFlush(t)
+		g.destageAndFlush(t)
 		if !over {
 			t.Fatal("not over")
 		}
@@ -82,8 +82,8 @@ func TestReuseAfterADiscard(t *testing.T) {
 	})
 }
 
-// reusedOnce has another chunk take the extent that end returns, after two crashes too.
-// end writes a whole chunk of family 2 with late, and ends the family or its link.
+// reusedOnce checks that another chunk can reuse the extent that end returns, and keeps it through two
+// crashes. end writes a whole chunk of family 2 with late, and drops the family or discards its link.
 func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(15, plenty)
@@ -104,7 +104,7 @@ func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
 	ext := end(g, func() uint64 {
 		return add(placement.Key{Family: 2, Node: 1, Chunk: 1}, placement.Full, LinkID{GMap: 2}, func(r *Record, _ error) { g.b.Commit(r) })
 	})
-	g.home(t)
+	g.destageAndFlush(t)
 	if _, err := g.b.alloc.grow(4*stepExtents, true); err != nil { // it was punched
 		t.Fatal(err)
 	}
@@ -115,21 +115,21 @@ func reusedOnce(t *testing.T, end func(g *rig, late func() uint64) uint64) {
 	if again := r.r.p.extent; again != ext {
 		t.Fatalf("extent %d was not used again, %d was", ext, again)
 	}
-	g.home(t)
+	g.destageAndFlush(t)
 	for range 2 {
 		g.crash()
 		if err := g.restart(plenty); err != nil {
 			t.Fatal(err)
 		}
-		g.home(t)
+		g.destageAndFlush(t)
 		if err := g.audit(); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// home has all that is committed written home, and the map flushed.
-func (g *rig) home(t *testing.T) {
+// destageAndFlush destages all committed records and flushes the map.
+func (g *rig) destageAndFlush(t *testing.T) {
 	t.Helper()
 	for g.b.Step() || g.b.StepDestage(0) {
 	}

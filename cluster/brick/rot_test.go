@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// filled is a rig whose brick has some data at home and nothing on its way.
+// filled returns a rig whose brick has some destaged data and no pending records.
 func filled(t *testing.T, seed uint64) *rig {
 	t.Helper()
 	g := newRig(seed, nil)
@@ -106,8 +106,8 @@ func readAround(t *testing.T, g *rig, k placement.Key, first, count, bad int) {
 	}
 }
 
-// TestUnreadableSector: a read error of the disk is a medium error of the blocks that it concerns.
-// It does not fail the brick.
+// TestUnreadableSector checks that a read error is a medium error of the affected blocks and does not fail
+// the brick.
 func TestUnreadableSector(t *testing.T) {
 	var fault *vfs.Fault
 	g := newRig(6, func(o *Options) {
@@ -137,9 +137,9 @@ func TestUnreadableSector(t *testing.T) {
 	}
 }
 
-// TestRotInTheJournal: a block rots in the journal before it is destaged. When the destage reads it
-// back, it must become a medium error and not the older data.
-func TestRotInTheJournal(t *testing.T) {
+// TestCorruptionInTheJournal checks that a block that is corrupted in the journal before its destage reads as
+// a medium error, not as the older data.
+func TestCorruptionInTheJournal(t *testing.T) {
 	g := newRig(7, func(o *Options) { o.PendingBytes = 1 })
 	if err := g.start(); err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func TestRotInTheJournal(t *testing.T) {
 	if err := g.mem.Damage("journal/000000.seg", at+17, func(p []byte) { p[0]++ }, 1); err != nil {
 		t.Fatal(err)
 	}
-	for _, when := range []string{"in the journal", "at home"} {
+	for _, when := range []string{"in the journal", "destaged"} {
 		g.o.Cache.DropFamily(1)
 		readAround(t, g, k, 0, 16, 5)
 		if err := g.destageAll(); err != nil {
@@ -173,17 +173,16 @@ func TestRotInTheJournal(t *testing.T) {
 	}
 }
 
-// TestRottenHeads: the head of an acknowledged record rots, so it is unknown which blocks the
-// record has written. The brick does not open, however often that is tried, until the operator
-// accepts that older data is served.
-func TestRottenHeads(t *testing.T) {
+// TestCorruptHeaders corrupts the header of an acknowledged record, so that its blocks are unknown. It checks
+// that every Open fails until the administrator accepts the loss.
+func TestCorruptHeaders(t *testing.T) {
 	g := newRig(9, nil)
 	if err := g.start(); err != nil {
 		t.Fatal(err)
 	}
 	k := placement.Key{Family: 1, Node: 1, Chunk: 2}
 	var first *modelRecord
-	for i := range 3 { // groups of their own; the later ones writeMarker for the first
+	for i := range 3 { // separate groups; the later ones prove that the first is durable
 		r := &modelRecord{r: &Record{Key: k}, mask: placement.Span(i, 1)}
 		if err := g.append(r); err != nil {
 			t.Fatal(err)
@@ -224,9 +223,9 @@ func TestRottenHeads(t *testing.T) {
 	}
 }
 
-// TestFailedWriteIsForGood: any failed write or sync fails the brick at once. After that nothing is
-// acknowledged, even if the disk recovers.
-func TestFailedWriteIsForGood(t *testing.T) {
+// TestFailedWriteIsPermanent checks that any failed write or sync fails the brick immediately, and that
+// nothing is acknowledged afterwards even if the drive recovers.
+func TestFailedWriteIsPermanent(t *testing.T) {
 	for _, line := range []string{"sync data/* fail EIO", "write data/* fail EIO", "write journal/* fail EIO", "write super fail EIO"} {
 		var fault *vfs.Fault
 		var failed []error
@@ -253,7 +252,7 @@ func TestFailedWriteIsForGood(t *testing.T) {
 		g.b.UpdateSuper(func(*Super) error { return nil })
 		g.b.StepDestage(0)
 		if len(failed) != 1 || !errors.Is(failed[0], ErrFailed) || !errors.Is(g.b.Failed(), ErrFailed) {
-			t.Errorf("%s: told %v, Failed %v", line, failed, g.b.Failed())
+			t.Errorf("%s: OnFail got %v, Failed %v", line, failed, g.b.Failed())
 		}
 		fault.SetPlan(nil)
 		if err := g.append(&modelRecord{r: &Record{Key: placement.Key{Family: 1, Node: 1, Chunk: 1}}, mask: 1}); !errors.Is(err, ErrFailed) {
@@ -268,12 +267,12 @@ func TestFailedWriteIsForGood(t *testing.T) {
 			t.Errorf("%s: flush afterwards: %v", line, flushed)
 		}
 		if g.b.StepDestage(0) {
-			t.Errorf("%s: destage goes on", line)
+			t.Errorf("%s: destage continues", line)
 		}
 	}
 }
 
-// TestCheck: Check finds each kind of planted damage, and reports nothing for an intact brick.
+// TestCheck checks that Check finds each kind of injected damage, and reports nothing for an intact brick.
 func TestCheck(t *testing.T) {
 	g := filled(t, 9)
 	for range 10 { // and some in the journal
@@ -338,8 +337,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestLostDiskIsNotCorruption: after a start only the journal has a write, and then no read of the
-// disk succeeds. The write must not be given up because of that.
+// TestLostDiskIsNotCorruption checks that a write that is only in the journal is not given up when the whole
+// drive becomes unreadable after a restart.
 func TestLostDiskIsNotCorruption(t *testing.T) {
 	plenty := func(o *Options) { o.CapacityBytes = 256 << 20 }
 	g := newRig(17, plenty)

@@ -9,12 +9,12 @@ import (
 	"petal/placement"
 )
 
-// RunChunks is how many chunks background work reads or writes together: 1 MiB, at which a hard disk
-// spends about as much time on data as on seeking.
+// RunChunks is the number of chunks that background work reads or writes together. At 1 MiB, a hard drive
+// spends about as much time transferring as seeking.
 const RunChunks = 16
 
-// ReadRun is Read of several whole chunks, each Raw. Chunks whose extents lie in a row take one request.
-// Of the ops only Family, Lineage and Chunk count. done is called once, in place of their Done.
+// ReadRun performs a Raw read of several whole chunks. Chunks in contiguous extents share one request. Only
+// Family, Lineage and Chunk of each op are used, and done is called once instead of the ops' Done.
 func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	err := b.Failed()
 	for i := range ops {
@@ -28,7 +28,7 @@ func (b *Brick) ReadRun(ops []ReadOp, done func()) {
 	b.reads.push(&ReadOp{several: ops, Done: func(*ReadOp) { done() }})
 }
 
-// serveRun does the work of ReadRun. What is not a sound and whole extent is left to serve.
+// serveRun implements ReadRun. It leaves any chunk that is not one whole, intact extent to serve.
 func (b *Brick) serveRun(ops []ReadOp) {
 	var row []*ReadOp
 	for i := range ops {
@@ -49,7 +49,7 @@ func (b *Brick) serveRun(ops []ReadOp) {
 	}
 }
 
-// wholeExtent reports whether all blocks lie in one extent, each at its own place.
+// wholeExtent reports whether all blocks are in one extent, in order.
 func (at *places) wholeExtent() bool {
 	for i := 1; i < len(at); i++ {
 		if !at[i].follows(&at[i-1]) {
@@ -59,7 +59,7 @@ func (at *places) wholeExtent() bool {
 	return at[0].kind == placeDisk
 }
 
-// readRow reads chunks whose extents lie in a row of one file.
+// readRow reads chunks whose extents are contiguous in one file.
 func (b *Brick) readRow(row []*ReadOp) {
 	bufs, vec := make([]*slab.Buf, len(row)), make([][]byte, len(row))
 	for i := range row {
@@ -87,11 +87,11 @@ func (b *Brick) readRow(row []*ReadOp) {
 	}
 }
 
-// Sums returns what a Raw read of a whole chunk has found. Blocks that could not be read count as valid.
+// Sums returns the Sums of a chunk after a Raw read of all of it. Unreadable blocks are reported as valid.
 func (op *ReadOp) Sums() Sums { return op.place.sums(op.Absent) }
 
-// Bad returns the blocks of a read that are here and could not be read. The error is that of a read
-// which has no result at all.
+// Bad returns the blocks of a read that are stored on this brick but unreadable. It returns an error if the
+// read produced no result at all.
 func (op *ReadOp) Bad() (placement.Mask, error) {
 	if op.Err == nil || op.Err == ErrBlocksMissing || op.Err == ErrBlocksSealed {
 		return 0, nil
@@ -102,12 +102,12 @@ func (op *ReadOp) Bad() (placement.Mask, error) {
 	return 0, op.Err
 }
 
-// AppendShards takes records that write or zero blocks of shards. A shard never holds anything else than
-// it did at first, so these need no order: they have no link and no stamp, and are in force at Done(nil),
-// without Commit. Whole shards get extents in a row where the brick has such, and take one request then.
+// AppendShards appends records that write or zero blocks of shards. A shard's contents never change, so the
+// records need no order: they have no link or stamp, and take effect at Done(nil) without Commit. Whole
+// shards get contiguous extents if possible, and are then written with one request.
 //
-// Done is called for each record, also with the errors that Append returns, and then perhaps before
-// AppendShards does.
+// Done is called for every record. It also receives the errors that Append would return, in that case
+// possibly before AppendShards returns.
 func (b *Brick) AppendShards(records []*Record) {
 	var whole []*Record
 	extents := b.takeRow(records)
@@ -135,7 +135,7 @@ func (b *Brick) AppendShards(records []*Record) {
 
 func (r *Record) validShard() bool { return r.valid() && r.Key.Family.IsShards() }
 
-// takeRow takes extents in a row for records that all write whole shards, or returns nil.
+// takeRow takes contiguous extents for records that all write whole shards, or returns nil.
 func (b *Brick) takeRow(records []*Record) []uint64 {
 	for _, r := range records {
 		if !r.validShard() || r.Kind != Write || r.Mask != placement.Full {
@@ -148,7 +148,7 @@ func (b *Brick) takeRow(records []*Record) []uint64 {
 	}
 	row := b.alloc.takeRow(n)
 	if row == nil {
-		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next that needs space meets the error
+		if grew, _ := b.alloc.grow(b.alloc.slack()+RunChunks, true); grew { // the next write that needs space reports any error
 			row = b.alloc.takeRow(n)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestCacheAfterSnapshot: what was cached before a snapshot is served from memory after it. A write
-// to the old node that is committed late is seen at the new one.
+// TestCacheAfterSnapshot checks that data cached before a snapshot is served from memory after it, and that a
+// late commit to the old epoch is visible at the new one.
 func TestCacheAfterSnapshot(t *testing.T) {
 	g := newRig(13, nil)
 	if err := g.start(); err != nil {
@@ -29,7 +29,7 @@ func TestCacheAfterSnapshot(t *testing.T) {
 		over := false
 		op := &ReadOp{Family: 1, Lineage: g.lineage(epoch), Chunk: 1, Count: placement.BlocksPerChunk, Done: func(*ReadOp) { over = true }}
 		if g.b.Read(op); over != atOnce {
-			t.Errorf("node %d: a hit: %v, want %v", epoch, over, atOnce)
+			t.Errorf("epoch %d: a hit: %v, want %v", epoch, over, atOnce)
 		}
 		for g.b.Step() {
 		}
@@ -40,11 +40,11 @@ func TestCacheAfterSnapshot(t *testing.T) {
 			}
 		}
 		if n := g.b.Stats().Reads - reads; n != 0 {
-			t.Errorf("node %d: %d reads of the disk", epoch, n)
+			t.Errorf("epoch %d: %d reads of the disk", epoch, n)
 		}
 	}
 	check(1, true)
-	check(4, false) // nobody knows yet that the nodes between have nothing
+	check(4, false) // the cache does not know yet that the intermediate epochs are empty
 	check(4, true)
 	put(3, 1<<2)
 	check(4, false)

@@ -9,10 +9,10 @@ import (
 	"petal/placement"
 )
 
-// usage is how many blocks each epoch node takes, and each family, by epochOf.
+// usage is the number of blocks that each epoch and each family uses, keyed by epochOf.
 type usage map[placement.Key]int64
 
-// add counts blocks of a node, for its family, too.
+// add adds blocks to the counts of an epoch and its family.
 func (u usage) add(epoch placement.Key, blocks int64) {
 	for _, k := range [...]placement.Key{epoch, {Family: epoch.Family}} {
 		if u[k] += blocks; u[k] == 0 {
@@ -21,20 +21,18 @@ func (u usage) add(epoch placement.Key, blocks int64) {
 	}
 }
 
-// Usage returns how many bytes of the extent area an epoch node takes by itself, or its whole family
-// if the node is 0. Records that are not destaged yet do not count. For f.Seals() it returns the bytes
-// of the sealed blocks of f, which take no space here.
+// Usage returns the bytes of extent space that epoch n uses exclusively, or that the whole family uses if n
+// is 0. It ignores records that are not destaged yet. For f.Seals() it returns the size of f's sealed blocks,
+// which use no space on this brick.
 func (b *Brick) Usage(f placement.Family, n placement.Epoch) int64 {
 	b.usageMu.Lock()
 	defer b.usageMu.Unlock()
 	return b.usage[placement.Key{Family: f, Node: n}] * placement.BlockSize
 }
 
-// Space returns how full the brick is, in bytes, for the next writes. used is what data takes,
-// including the reservations of records that are not destaged yet. avail is how much more data can
-// be taken now. total is their sum: the capacity that data can use, against which used should be
-// measured. total may shrink when others fill the file system. The call is cheap and does not wait
-// for the disk.
+// Space returns the brick's space in bytes. used includes the reservations of records that are not destaged
+// yet. avail is how much more data the brick can accept. total is their sum, and may shrink when other users
+// fill the file system. Space is cheap and does not wait for the drive.
 func (b *Brick) Space() (used, avail, total uint64) {
 	a := &b.alloc
 	a.mu.Lock()
@@ -55,13 +53,12 @@ func (b *Brick) Space() (used, avail, total uint64) {
 	return used, avail, used + avail
 }
 
-// Freeing reports whether a write that found no space may find some in a moment. That is so while
-// zeroed blocks have not given their space back yet, and while it is not known which extents are
-// free.
+// Freeing reports whether a write that found no space may succeed shortly, because zeroed blocks have not
+// been freed yet or the map is still being scanned.
 func (b *Brick) Freeing() bool { return b.pending.zeros.Load() > 0 || b.alloc.usedUnknown.Load() }
 
-// Provisioned returns which blocks of a chunk have space allocated, as seen along a lineage; with
-// zeros also those that were zeroed at one of its nodes.
+// Provisioned returns the blocks of a chunk that have space allocated, as seen along a lineage. If zeros is
+// true, it includes the blocks that were zeroed in one of the epochs.
 func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c placement.Chunk, zeros bool) (placement.Mask, error) {
 	op := ReadOp{Family: f, Lineage: lineage, Chunk: c, Count: placement.BlocksPerChunk, Raw: zeros}
 	if err := b.find(&op, &op.place); err != nil {
@@ -80,15 +77,18 @@ func (b *Brick) Provisioned(f placement.Family, lineage []placement.Epoch, c pla
 	return m, nil
 }
 
-// Mapped returns the chunks between from and last, both included, that have data or missing blocks
-// at any node of the family; if nodes is not nil, those that have anything at one of them, zeroed
-// blocks too. The family's first node can't be among these, and what the others have costs nothing. They may be in the map, or committed and not destaged yet: of these some may be of other
-// nodes. Chunks ascend. If an error occurs, it is the last element. Mapped may wait for the disk.
+// Mapped yields, in ascending order, the chunks from from through last that have data or missing blocks in
+// any epoch of the family. It considers both the map and committed records that are not destaged yet. An
+// error is yielded last. Mapped may wait for the drive.
+//
+// If epochs is not nil, Mapped yields the chunks that have anything, including zeroed blocks, in one of those
+// epochs, which must not include the family's first. The map entries of other epochs are not read, but chunks
+// with pending records in other epochs may be yielded too.
 func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []placement.Epoch) iter.Seq2[placement.Chunk, error] {
 	return func(yield func(placement.Chunk, error) bool) {
 		enough, next := errors.New("enough"), from
 		add := func(c placement.Chunk) error {
-			if c < next { // the chunk was yielded already, for another node
+			if c < next { // the chunk was yielded already, for another epoch
 				return nil
 			}
 			if next = c + 1; !yield(c, nil) {
@@ -96,7 +96,7 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 			}
 			return nil
 		}
-		// Look into the index before the map, because a destage moves records from the index to the map.
+		// Read the index before the map, because destaging moves records from the index to the map.
 		waiting := b.pending.mapped(f, from, last, epochs != nil)
 		upTo := func(c placement.Chunk) (err error) {
 			for ; err == nil && len(waiting) > 0 && waiting[0] <= c; waiting = waiting[1:] {
@@ -125,8 +125,8 @@ func (b *Brick) Mapped(f placement.Family, from, last placement.Chunk, epochs []
 	}
 }
 
-// scanFamily calls f for each entry that the map has of a family with data or missing blocks, from one
-// chunk to another, both included, in order.
+// scanFamily calls f, in order, for each of the family's map entries from from through last that has data or
+// missing blocks.
 func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, f func(placement.Chunk) error) error {
 	lo, _ := familyBounds(family)
 	at := func(c placement.Chunk) []byte { return binary.BigEndian.AppendUint64(slices.Clip(lo), uint64(c)) }
@@ -138,8 +138,8 @@ func (b *Brick) scanFamily(family placement.Family, from, last placement.Chunk, 
 	})
 }
 
-// mapped returns the chunks of a range that have committed writes, ascending; with
-// zeros all that have committed records.
+// mapped returns, in ascending order, the chunks of a range that have committed writes, or any committed
+// records if zeros is true.
 func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, zeros bool) (found []placement.Chunk) {
 	for i := range x.shards {
 		s := &x.shards[i]
@@ -155,8 +155,8 @@ func (x *pendingIndex) mapped(f placement.Family, from, last placement.Chunk, ze
 	return found
 }
 
-// writes reports whether committed records of the chunk may leave data behind. Records under a zero
-// record of the whole chunk do not.
+// writes reports whether the chunk's committed records may leave data. It ignores records that a later record
+// zeroes along with the whole chunk.
 func (c *pendingChunk) writes() bool {
 	for p := c.newest; p != nil; p = p.older {
 		if p.typ.stores() || p.typ.seals() || p.typ == typeMissing {

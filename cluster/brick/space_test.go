@@ -17,13 +17,13 @@ import (
 	"petal/placement"
 )
 
-// capacityFor is the capacity of a small brick that holds so many extents.
+// capacityFor returns the capacity of a small brick with the given number of extents.
 func (o *Options) capacityFor(extents int64) int64 {
 	return o.JournalBytes + ballastMin + superCopies*superStride + extents*(extentSize+mapShare)
 }
 
-// TestFull: on a full brick, writes that need space fail with exactly ENOSPC. Reads and overwrites
-// still work, also those of whole chunks. Zeroing blocks frees space.
+// TestFull checks that a full brick fails writes that need space with exactly ENOSPC, that reads and
+// overwrites (even of whole chunks) still work, and that zeroing frees space.
 func TestFull(t *testing.T) {
 	const chunks = 40
 	g := newRig(11, func(o *Options) { o.CapacityBytes = o.capacityFor(chunks) })
@@ -104,8 +104,8 @@ func TestFull(t *testing.T) {
 	}
 }
 
-// TestMapped: Mapped lists chunks with data, in the map or not destaged yet, in order and once
-// each, at whichever nodes the data is.
+// TestMapped checks that Mapped lists each chunk with data once and in order, in any epoch, whether or not it
+// is destaged.
 func TestMapped(t *testing.T) {
 	g := newRig(13, nil)
 	if err := g.start(); err != nil {
@@ -134,7 +134,7 @@ func TestMapped(t *testing.T) {
 		changed = append(changed, at)
 	}
 	if !slices.Equal(changed, []placement.Chunk{4, 9, 15}) {
-		t.Errorf("nodes 2 and 3 have chunks %d", changed)
+		t.Errorf("epochs 2 and 3 have chunks %d", changed)
 	}
 	put(2, Write, 1, 2, 5, 9, 12, 30)
 	put(1, Write, 5)
@@ -145,7 +145,10 @@ func TestMapped(t *testing.T) {
 	for _, c := range []struct {
 		from, last placement.Chunk
 		want       []placement.Chunk
-	}{{0, maxChunk, []placement.Chunk{1, 2, 4, 5, 6, 9, 12, 20, 30}}, {2, 12, []placement.Chunk{2, 4, 5, 6, 9, 12}}, {13, 19, nil}, {12, 3, nil}, {21, math.MaxUint64, []placement.Chunk{30}}} {
+	}{
+		{0, maxChunk, []placement.Chunk{1, 2, 4, 5, 6, 9, 12, 20, 30}}, {2, 12, []placement.Chunk{2, 4, 5, 6, 9, 12}},
+		{13, 19, nil}, {12, 3, nil}, {21, math.MaxUint64, []placement.Chunk{30}},
+	} {
 		for most := range len(c.want) + 1 {
 			var found []placement.Chunk
 			for at, err := range g.b.Mapped(1, c.from, c.last, nil) {
@@ -164,7 +167,7 @@ func TestMapped(t *testing.T) {
 	}
 }
 
-// TestFileSystemFull is the same test for a file system that others have filled.
+// TestFileSystemFull is like TestFull, for a file system that other users have filled.
 func TestFileSystemFull(t *testing.T) {
 	g := newRig(12, func(o *Options) { o.CapacityBytes = 0 })
 	if err := g.start(); err != nil {
@@ -213,9 +216,8 @@ func TestFileSystemFull(t *testing.T) {
 	}
 }
 
-// TestFullInPlace: a write to space that was allocated may still fail because space, quota or open
-// files are exhausted. That concerns destages and writes of whole chunks. The write is repeated
-// until it succeeds, and nothing else happens.
+// TestFullInPlace checks that a destage or extent-write to allocated space is simply retried if it fails for
+// lack of space, quota or file descriptors.
 func TestFullInPlace(t *testing.T) {
 	for _, plan := range []string{
 		"write data/* nth=1 fail ENOSPC\nwrite data/* nth=2 fail ENOSPC", "write data/* nth=1 fail EDQUOT", "open data/* nth=1 fail EMFILE",
@@ -248,7 +250,7 @@ func TestFullInPlace(t *testing.T) {
 	}
 }
 
-// TestPunch: the space of zeroed blocks is given back to a real file system.
+// TestPunch checks that the space of zeroed blocks is returned to a real file system.
 func TestPunch(t *testing.T) {
 	o := realOptions(t)
 	b := openNew(t, o)
@@ -256,7 +258,7 @@ func TestPunch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	const chunks = 2000
 	for _, kind := range []Kind{Write, Zero} {
-		before := diskBytes(t, o.Path) // with what an open brick has ahead of need
+		before := diskBytes(t, o.Path) // includes the preallocated extents
 		var wg sync.WaitGroup
 		for c := range placement.Chunk(chunks) {
 			r := record(b, rng, placement.Key{Family: 1, Node: 1, Chunk: c}, placement.Full, kind)

@@ -13,39 +13,39 @@ import (
 	"petal/placement"
 )
 
-// Mark names blocks of a chunk, at one node, that some copy lacks.
+// Mark identifies blocks of a chunk, in one epoch, that a copy lacks.
 type Mark struct {
 	Bucket placement.Bucket
 	Key    placement.Key
 	Mask   placement.Mask
 }
 
-// MarksMax is the most marks of one call of AddMarks or AddMissing.
+// MarksMax is the maximum number of marks in one call of AddMarks or AddMissing.
 const MarksMax = 4096
 
-// The stale index says which blocks a copy lacks. It has two parts. Both begin in the journal and
-// reach the map when their chunk is destaged:
+// The stale index records which blocks a copy lacks. It has two parts. Both start in the journal and reach
+// the map when their chunk is destaged:
 //
-//	marks    blocks that another member lacks: the survivor's list (R8)
-//	         's' | gmap | position | member u8 | bucket u16 | family, chunk, ^node -> mask u16, ver u64
+//	marks    blocks that another member lacks; kept by the surviving member (R8)
+//	         's' | gmap | position | member u8 | bucket u16 | family, chunk, ^epoch -> mask u16, ver u64
 //	         'u' | gmap | position | member u8 -> ver u64: marks of a lower version are void
-//	missing  blocks that this copy lacks: the rejoiner's list (R9). The mask in the
-//	         chunk's entry is authoritative; this list finds the chunk:
-//	         'i' | gmap | position | bucket u16 | family, chunk, ^node -> mask u16
+//	missing  blocks that this copy lacks; kept by the rejoining member (R9). The mask in
+//	         the chunk's entry is authoritative; this list only finds the chunk.
+//	         'i' | gmap | position | bucket u16 | family, chunk, ^epoch -> mask u16
 //
-// Keys are big-endian, values little-endian. The version of a mark is the greatest under which any
-// of its blocks was marked.
+// Keys are big-endian and values little-endian. A mark's version is the highest under which any of its blocks
+// was marked.
 const (
 	keyMarks         = 's'
 	keyVoidMarks     = 'u'
 	keyMissing       = 'i'
 	chunkSuffixSize  = 4 + 8 + 4
-	marksKeySize     = 1 + 8 + 1 + 2 + chunkSuffixSize // size of a key; so are the next two
+	marksKeySize     = 1 + 8 + 1 + 2 + chunkSuffixSize
 	missingKeySize   = 1 + 8 + 2 + chunkSuffixSize
 	voidMarksKeySize = 1 + 8 + 1
 )
 
-// memberKey identifies a member of a link of which this brick keeps marks.
+// memberKey identifies a member of a link for which this brick keeps marks.
 type memberKey struct {
 	link   LinkID
 	member placement.Member
@@ -63,16 +63,16 @@ func missingPrefix(link LinkID, bucket placement.Bucket) []byte {
 	return binary.BigEndian.AppendUint16(appendLink(make([]byte, 0, 32), keyMissing, link), uint16(bucket))
 }
 
-// appendChunkSuffix ends a key of the stale index. These keys sort like the keys of entries.
+// appendChunkSuffix appends the last part of a stale index key, which sorts like the keys of entries.
 func appendChunkSuffix(b []byte, k placement.Key) []byte {
 	return append(b, appendKey(make([]byte, 0, keySize), k)[1:]...)
 }
 
-// parseStale decodes the end of a key of the stale index, and its value. A value without a version
-// has the highest version.
+// parseStale decodes the chunk suffix of a stale index key, and its value. A value without a version gets the
+// highest possible one.
 func parseStale(tail, v []byte) (k placement.Key, m placement.Mask, ver uint64, err error) {
 	if len(tail) != chunkSuffixSize || len(v) != 2 && len(v) != 10 {
-		return k, 0, 0, rotten("map", "has a note %x of %d bytes", tail, len(v))
+		return k, 0, 0, rotten("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
 	}
 	ver = 1<<64 - 1
 	if len(v) == 10 {
@@ -88,7 +88,7 @@ func markValue(m placement.Mask, ver uint64) []byte {
 	return binary.LittleEndian.AppendUint64(missingValue(m), ver)
 }
 
-// staleCall is a call of AddMarks or AddMissing that is under way.
+// staleCall is the state of one AddMarks or AddMissing.
 type staleCall struct {
 	mu   sync.Mutex
 	left int
@@ -108,8 +108,7 @@ func (g *staleCall) recordDone(_ *Record, err error) {
 	}
 }
 
-// appendStale journals marks, each as a record of the brick's own. After them it journals last, if
-// that is not nil.
+// appendStale journals one internal record for each mark, followed by last if it is not nil.
 func (b *Brick) appendStale(typ headType, link LinkID, members placement.Members, marks []Mark, ver uint64, last *head, end func(error)) {
 	if len(marks) > MarksMax {
 		panic("brick: too many marks")
@@ -143,7 +142,7 @@ func (b *Brick) appendStale(typ headType, link LinkID, members placement.Members
 	b.appendOwn(*last, func(err error) { g.recordDone(nil, err) })
 }
 
-// addStale enters a record into the stale index if it says what a copy lacks.
+// addStale adds a record to the stale index if it has marks or missing blocks.
 func (x *progressTable) addStale(p *pendingRecord) {
 	if p.excluded == 0 && p.typ != typeMissing {
 		return
@@ -154,7 +153,7 @@ func (x *progressTable) addStale(p *pendingRecord) {
 	x.mu.Unlock()
 }
 
-// removeStale takes the record out again, before its struct is reused.
+// removeStale removes a record from the stale index. It must be called before the struct is reused.
 func (x *progressTable) removeStale(p *pendingRecord) {
 	if !p.inStaleIndex {
 		return
@@ -187,9 +186,9 @@ func (p *pendingRecord) marksMember(m placement.Member, ver uint64) bool {
 	return p.excluded.Has(m) && p.stamp.Ver >= ver
 }
 
-// pendingStale returns, in order of key, what records that are not in the map say about blocks of a
-// bucket. That is the marks of a member or, with missing, the blocks that this copy lacks. Prepared
-// records count.
+// pendingStale returns a bucket's marks for member m, or its missing blocks if missing is true, from the
+// records that are not in the map yet, including prepared ones. The result is sorted by key and starts after
+// the key after.
 func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, missing bool, after placement.Key) (marks []Mark) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -212,8 +211,9 @@ func (x *progressTable) pendingStale(l *bucketProgress, m placement.Member, miss
 
 var errStop = errors.New("enough")
 
-// mergeStale appends to dst the entries that the stale index has for a bucket: those in the map
-// under prefix that are not void, and the pending ones. They ascend after a key, until dst is full.
+// mergeStale appends a bucket's stale index entries to dst, merging the pending ones with those in the map
+// under prefix that are not void. They are sorted by key, start after the key after, and end when dst is
+// full.
 func (b *Brick) mergeStale(dst []Mark, bucket placement.Bucket, prefix []byte, void uint64, after placement.Key, pending []Mark) ([]Mark, error) {
 	add := func(k placement.Key, m placement.Mask) error {
 		if n := len(dst); n > 0 && dst[n-1].Bucket == bucket && dst[n-1].Key == k {
@@ -309,8 +309,8 @@ func (n *staleBatch) addMissing(p *chunkPlan) error {
 	return n.batch.Set(k, missingValue(p.after.Missing), nil)
 }
 
-// addMarks adds the marks that the plan's records, from the i'th on, make for a member. The first
-// record of a bucket adds those of all the bucket's records.
+// addMarks writes the marks for member m in the bucket of the plan's record i. The call for the bucket's
+// first record writes the marks of all its records, and later calls do nothing.
 func (n *staleBatch) addMarks(p *chunkPlan, i int, m placement.Member) error {
 	l := p.records[i].progress
 	space := memberKey{l.link, m}
@@ -379,7 +379,7 @@ func (b *Brick) countStale() error {
 	count := func(prefix byte, size int, f func(k []byte, m placement.Mask)) error {
 		return b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 			if len(k) != size {
-				return rotten("map", "has a note %x", k)
+				return rotten("map", "has a malformed stale index key %x", k)
 			}
 			_, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 			f(k, m)
@@ -395,7 +395,7 @@ func (b *Brick) countStale() error {
 func (b *Brick) loadVoidMarks() error {
 	return b.pmap.scanRaw([]byte{keyVoidMarks}, []byte{keyVoidMarks + 1}, func(k, v []byte) error {
 		if len(k) != voidMarksKeySize || len(v) != 8 {
-			return rotten("map", "has an unmark %x of %d bytes", k, len(v))
+			return rotten("map", "has a malformed entry for dropped marks %x of %d bytes", k, len(v))
 		}
 		b.progress.voidBefore(memberKey{parseLink(k), placement.Member(k[9])}, binary.LittleEndian.Uint64(v))
 		return nil

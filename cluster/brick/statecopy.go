@@ -18,8 +18,8 @@ type StateSource interface {
 	Index() uint64
 	// Whole encodes that state, and returns its index.
 	Whole() (data []byte, index uint64, err error)
-	// Changes encodes what leads from the state with the index after to that state. It returns nil
-	// if that is no longer known.
+	// Changes encodes the changes from the state with index after to that state. It returns nil if they are
+	// not available any more.
 	Changes(after uint64) (data []byte, index uint64)
 	// Lagging reports that the copy could not be brought up to date, because the file system is
 	// full. It is called with nil when the copy is current again.
@@ -27,10 +27,10 @@ type StateSource interface {
 }
 
 const (
-	// stateRoom is the least room for changes behind a whole state, in bytes. A larger state gets as
-	// much room as it takes itself, so the cost of rewriting it is spread over more changes.
+	// stateRoom is the minimum space, in bytes, for the changes that follow a whole state. A larger state
+	// gets as much space as its own size, which spreads the cost of rewriting it over more changes.
 	stateRoom = 124 << 10
-	// stateRetry is how often a copy that had no room is tried again.
+	// stateRetry is the interval between attempts to update the copy on a full file system.
 	stateRetry = 5 * time.Second
 )
 
@@ -40,22 +40,22 @@ const (
 type stateCopy struct {
 	b      *Brick
 	source StateSource
-	files  [2]vfs.File // nil: not open yet
+	files  [2]vfs.File // nil until opened
 	sizes  [2]int64
-	file   int   // that holds the newest whole state
-	end    int64 // of the records that this process wrote to it; 0: none
+	file   int   // index of the file with the newest whole state
+	end    int64 // end of the records that this process wrote to that file; 0 if none
 
 	lagging  atomic.Bool
 	failedAt time.Time
-	handled  atomic.Uint64 // the index that was last written, or given up
-	touching atomic.Bool   // a record of StateChanged is under way
+	handled  atomic.Uint64 // last index that was written or skipped
+	touching atomic.Bool   // a record of StateChanged is in flight
 }
 
-// KeepState writes the source's state to the brick. From then on the brick updates its copy before
-// each write of its journal. If the file system has no room for the copy, the brick goes on without
-// it and tells the source. Any other error fails the brick. KeepState may be called once.
+// KeepState writes the source's state to the brick. From then on the brick updates its copy before each
+// journal write. If the file system has no room for the copy, the brick notifies the source and continues.
+// Any other error fails the brick. KeepState may be called only once.
 func (b *Brick) KeepState(source StateSource) error {
-	old, _ := ReadState(b.o.FS, b.id.Brick) // a file that cannot be read is the one that is overwritten
+	old, _ := ReadState(b.o.FS, b.id.Brick) // an unreadable file is simply overwritten
 	c := &stateCopy{b: b, source: source, file: old.file}
 	err := c.update()
 	b.stateCopy.Store(c)
@@ -65,7 +65,7 @@ func (b *Brick) KeepState(source StateSource) error {
 	return err
 }
 
-// StateChanged has the copy updated soon, even if nothing else is written. It does not block.
+// StateChanged schedules an update of the copy, even if nothing else is written. It does not block.
 func (b *Brick) StateChanged() {
 	c := b.stateCopy.Load()
 	if c == nil || c.handled.Load() == c.source.Index() || !c.touching.CompareAndSwap(false, true) {
@@ -86,8 +86,8 @@ func (b *Brick) updateStateCopy() error {
 	return nil
 }
 
-// update brings the copy up to the source's state, durably. A full file system is no error, since
-// deleting data needs the journal.
+// update durably brings the copy up to date. A full file system is not an error, because the journal must
+// keep working so that data can be deleted.
 func (c *stateCopy) update() error {
 	index := c.source.Index()
 	if index == c.handled.Load() && (!c.lagging.Load() || c.b.o.Now().Sub(c.failedAt) < stateRetry) {
@@ -125,7 +125,7 @@ func (c *stateCopy) write() error {
 		return err
 	}
 	r, next := stateRecord{kind: stateWhole, index: index, data: data}, 1-c.file
-	// Both files grow ahead of need, so that the state can double while the file system is full.
+	// Grow both files in advance, so that the state can double while the file system is full.
 	for _, file := range [...]int{next, c.file} {
 		if err := c.grow(file, r.size()+max(r.size(), stateRoom)); err != nil && !vfs.Full(err) {
 			return err
@@ -147,7 +147,7 @@ func (c *stateCopy) put(file int, at int64, r *stateRecord) error {
 	return nil
 }
 
-// markGap records that the state has gone on to an index without the copy.
+// markGap records that the state has reached an index that the copy lacks.
 func (c *stateCopy) markGap(index uint64) error {
 	f, size := c.files[c.file], c.sizes[c.file]
 	if size == 0 { // there has never been a copy

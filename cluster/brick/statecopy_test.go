@@ -84,7 +84,8 @@ func (g *stateRig) read(fsys vfs.FS) StateCopy {
 	return c
 }
 
-// A crash at any moment leaves a correct copy, and one that is current if a record may have been written.
+// TestStateCopySurvivesCrashes checks that any crash leaves a correct copy, which is current if a record may
+// have been written.
 func TestStateCopySurvivesCrashes(t *testing.T) {
 	g := newStateRig(t, 30<<10) // a file is full after a few changes
 	seed, files := uint64(0), map[int]int{}
@@ -110,7 +111,8 @@ func TestStateCopySurvivesCrashes(t *testing.T) {
 	}
 }
 
-// A record that is torn at any sector is ignored, and what precedes it counts.
+// TestStateCopyIgnoresTornRecords checks that a record torn at any sector is ignored and the earlier ones are
+// used.
 func TestStateCopyIgnoresTornRecords(t *testing.T) {
 	whole := stateRecord{kind: stateWhole, index: 1, data: []byte("whole")}
 	changes := stateRecord{kind: stateChanges, after: 1, index: 2, data: bytes.Repeat([]byte{7}, 8<<10-stateHeader)}
@@ -124,7 +126,7 @@ func TestStateCopyIgnoresTornRecords(t *testing.T) {
 	}
 }
 
-// Damage in the middle of the copy does not pass for its end.
+// TestStateCopyShowsDamage checks that damage in the middle of the copy is not mistaken for its end.
 func TestStateCopyShowsDamage(t *testing.T) {
 	g := newStateRig(t, 100)
 	for range 3 {
@@ -140,8 +142,8 @@ func TestStateCopyShowsDamage(t *testing.T) {
 	}
 }
 
-// On a full file system the copy follows within the space that it has. Beyond that the journal goes
-// on, the copy says that it lags, and it catches up when there is room.
+// TestStateCopyOnFullFileSystem checks that the copy stays current within its allocated space. Beyond that,
+// the journal keeps working, and the copy reports that it lags and catches up when there is room.
 func TestStateCopyOnFullFileSystem(t *testing.T) {
 	g := newStateRig(t, 1000)
 	full := true
@@ -168,7 +170,8 @@ func TestStateCopyOnFullFileSystem(t *testing.T) {
 	step(0, 581, false)
 }
 
-// A copy that cannot be written fails the brick before the record is written.
+// TestStateCopyErrorFailsBrick checks that a failed write of the copy fails the brick before the record is
+// written.
 func TestStateCopyErrorFailsBrick(t *testing.T) {
 	g := newStateRig(t, 100)
 	g.fault.OnOp = func(op vfs.Op) error {
@@ -186,7 +189,9 @@ func TestSurvey(t *testing.T) {
 	o, rng := realOptions(t), rand.New(rand.NewPCG(1, 1))
 	o.DestageAge = time.Hour
 	b := openNew(t, o)
-	for _, k := range []placement.Key{{Family: 2, Node: 1, Chunk: 3}, {Family: 2, Node: 4, Chunk: 9}, {Family: 2, Node: 4, Chunk: 1}, {Family: 5, Node: 1, Chunk: 7}} {
+	for _, k := range []placement.Key{
+		{Family: 2, Node: 1, Chunk: 3}, {Family: 2, Node: 4, Chunk: 9}, {Family: 2, Node: 4, Chunk: 1}, {Family: 5, Node: 1, Chunk: 7},
+	} {
 		write(t, b, record(b, rng, k, 1, Write))
 	}
 	if err := b.Close(); err != nil {

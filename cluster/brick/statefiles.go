@@ -27,7 +27,7 @@ import (
 // record that nothing depends on yet. Records left over from a file's earlier use have lower
 // indexes than its first record and are ignored.
 //
-// A gap has no data. It says that the state has reached an index which the copy could not follow.
+// A gap has no data. It records that the state reached an index that could not be copied.
 const (
 	stateMagic  = "petalsta"
 	stateHeader = 40
@@ -37,7 +37,6 @@ const (
 
 var stateNames = [2]string{"state.0", "state.1"}
 
-// The kinds of records.
 const (
 	stateWhole = iota + 1
 	stateChanges
@@ -92,12 +91,12 @@ func parseStateRecords(brick [16]byte, file []byte) (records []stateRecord) {
 type StateCopy struct {
 	Whole   []byte   // nil: the brick has no usable copy
 	Changes [][]byte // to be applied to Whole, in order
-	Index   uint64   // of the state after all Changes
+	Index   uint64   // index of the state after all Changes
 	// Reached is the highest index that any intact record names. If it is greater than Index,
 	// the copy is damaged or had no room, and the brick's data may depend on a later state.
 	Reached uint64
 
-	file int // that holds Whole
+	file int // index of the file that holds Whole
 }
 
 // ReadState reads the copy of the cluster state from the brick with the given uuid. It locks

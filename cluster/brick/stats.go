@@ -4,16 +4,16 @@ import "sync/atomic"
 
 // Stats counts what a brick has done since it was opened.
 type Stats struct {
-	Reads         uint64 // requests to extents and segments
+	Reads         uint64 // read requests to extents and journal segments
 	ExtentWrites  uint64 // whole chunks written directly to their extents
-	HomeWrites    uint64 // requests of destage
-	HomeBlocks    uint64 // blocks in them
-	Batches       uint64 // of destage
+	HomeWrites    uint64 // write requests of the destager
+	HomeBlocks    uint64 // blocks in those requests
+	Batches       uint64 // destage batches
 	MapFlushes    uint64
-	MediumErrors  uint64 // reads that ended with one
-	BadBlocks     uint64 // blocks found bad, each time they were read
+	MediumErrors  uint64 // reads that failed with a MediumError
+	BadBlocks     uint64 // bad blocks, counted each time they are read
 	Relocated     uint64 // records copied to the end of the journal because they were not committed
-	LostBlocks    uint64 // blocks that rotted in the journal before they reached their home
+	LostBlocks    uint64 // blocks that were corrupt in the journal when they were destaged
 	PendingBytes  int64  // memory of data that is not destaged yet
 	PendingChunks int
 }
@@ -23,7 +23,7 @@ type counters struct {
 	mediumErrors, badBlocks, lostBlocks, relocated                   atomic.Uint64
 }
 
-// Stats returns the counters.
+// Stats returns the current counters.
 func (b *Brick) Stats() Stats {
 	c := &b.stats
 	s := Stats{

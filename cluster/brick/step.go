@@ -2,9 +2,8 @@ package brick
 
 import "time"
 
-// A Manual brick has no goroutines. Its owner does the work that is waiting, a
-// piece at a time and in any order, from one goroutine; each method reports
-// whether there was any.
+// A Manual brick has no goroutines. Its owner calls these methods, from one goroutine and in any order, to do
+// pending work one piece at a time. The boolean results report whether there was any work.
 
 // Step does one piece of any waiting work, except destage and map flush.
 func (b *Brick) Step() bool { return b.StepWrite() || b.StepRead() || b.StepJournal() }
@@ -30,7 +29,7 @@ func (b *Brick) StepRead() bool {
 	return ok
 }
 
-// StepDestage destages one batch, of records that have at least this age.
+// StepDestage destages one batch of records that are at least age old.
 func (b *Brick) StepDestage(age time.Duration) bool {
 	if b.Failed() != nil {
 		return false

@@ -2,41 +2,40 @@ package brick
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"maps"
 	"slices"
-	"sort"
 
 	"petal/journal/vfs"
 	"petal/placement"
 )
 
-// The file super holds four copies of the superblock, 64 KiB apart. Each copy
-// is little-endian:
+// The file super holds four copies of the superblock, 64 KiB apart. Each copy is little-endian:
 //
 //	  0  magic        8   "petalbrk"
 //	  8  format      u32  1
 //	 12  length      u32  bytes of the copy, CRC included
-//	 16  sequence    u64  the highest intact one counts
+//	 16  sequence    u64  the intact copy with the highest sequence is current
 //	 24  cluster     16
 //	 40  brick       16   uuid; seeds the journal's checksums
-//	 56  server      u32
-//	 60  incarnation u32  of the server's last start that opened it; set by its owner (R14)
-//	 64  links       u32  count, then for each: gmap u32, position u32, ver u64, solo u8, 7 of zero
+//	 56  node        u32
+//	 60  incarnation u32  of the node when it last opened the brick; set by the node (R14)
+//	 64  links       u32  count, then for each: gmap u32, position u32, ver u64, solo u32, resync bound u32
 //	  .  router      u64 version, u32 count of bricks, 16 each, u32 0 or 4096, then a u16 index for each bucket
 //	end  crc         u32  CRC32C of everything before it
 //
-// Magic, format, length and the CRC at the end are where they are in every format
-// that will ever be, so that a rotten copy is not taken for a newer one.
+// Magic, format, length and the trailing CRC keep their positions in all future formats, so that a corrupt
+// copy is never mistaken for a newer one.
 //
-// To replace the superblock: 1. write copies 0 and 1, 2. sync, 3. write copies
-// 2 and 3, 4. sync. A crash before 2 is over leaves 2 and 3 as they were; after
-// it, 0 and 1 carry the new one; so there always is an intact copy, and the
-// highest sequence is either what was there or what was being written. A failed
-// sync fails the brick.
+// The superblock is replaced in four steps: write copies 0 and 1, sync, write copies 2 and 3, sync. A crash
+// before the first sync completes leaves copies 2 and 3 unchanged; after it, copies 0 and 1 hold the new
+// version. There is thus always an intact copy, and the highest sequence is either the old or the new
+// superblock. A failed sync fails the brick.
 const (
 	superName   = "super"
 	superMagic  = "petalbrk"
@@ -45,13 +44,13 @@ const (
 	superStride = 64 << 10
 	superFixed  = 68
 	linkSize    = 24
-	linksMax    = 2048 // cluster/meta has no more (maxLinks)
+	linksMax    = 2048 // equals maxLinks in cluster/meta
 	bricksMax   = 256
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Identity says to which cluster and server a brick belongs.
+// Identity identifies a brick and the cluster and node that own it.
 type Identity struct {
 	Cluster [16]byte
 	Brick   [16]byte // uuid of the brick itself
@@ -61,18 +60,17 @@ type Identity struct {
 // LinkID names a link by its position on the ring of a gmap.
 type LinkID = placement.LinkID
 
-// LinkVersion is the brick's own record of a link's configuration (R14). Ver is the highest version
-// under which this brick took part in the link, and Solo says whether it was the only member.
-// ResyncBound is a version: records up to it may not name a member, though the member is out of
-// sync now (R8). Zero means that this holds for any record.
+// LinkVersion is the brick's own record of a link's configuration (R14). Ver is the highest version under
+// which this brick took part in the link, and Solo is true if it was the only member. Records of versions up
+// to ResyncBound may fail to list a member that is out of sync now (R8); zero means that any record may.
 type LinkVersion struct {
 	Ver         uint64
 	Solo        bool
 	ResyncBound uint32
 }
 
-// Router says which brick of a server has which bucket. Every brick of the server keeps a copy. The
-// copy with the highest version counts.
+// Router assigns buckets to the bricks of a node. Each of the bricks keeps a copy, and the copy with the
+// highest version is current.
 type Router struct {
 	Version uint64
 	Bricks  [][16]byte
@@ -91,9 +89,7 @@ type Super struct {
 func (s *Super) clone() *Super {
 	c := *s
 	c.Links = make(map[LinkID]LinkVersion, len(s.Links))
-	for k, v := range s.Links {
-		c.Links[k] = v
-	}
+	maps.Copy(c.Links, s.Links)
 	c.Router.Bricks = slices.Clone(s.Router.Bricks)
 	c.Router.Table = slices.Clone(s.Router.Table)
 	return &c
@@ -127,7 +123,7 @@ func (s *Super) encode() []byte {
 	b = le.AppendUint32(b, s.Server)
 	b = le.AppendUint32(b, s.Incarnation)
 	b = le.AppendUint32(b, uint32(len(s.Links)))
-	for _, id := range s.linkIDs() {
+	for _, id := range slices.SortedFunc(maps.Keys(s.Links), compareLinks) {
 		b = le.AppendUint32(b, id.GMap)
 		b = le.AppendUint32(b, id.Position)
 		b = le.AppendUint64(b, s.Links[id].Ver)
@@ -151,22 +147,11 @@ func (s *Super) encode() []byte {
 	return le.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-func (s *Super) linkIDs() []LinkID {
-	ids := make([]LinkID, 0, len(s.Links))
-	for id := range s.Links {
-		ids = append(ids, id)
-	}
-	sort.Slice(ids, func(i, j int) bool {
-		if ids[i].GMap != ids[j].GMap {
-			return ids[i].GMap < ids[j].GMap
-		}
-		return ids[i].Position < ids[j].Position
-	})
-	return ids
+func compareLinks(x, y LinkID) int {
+	return cmp.Or(cmp.Compare(x.GMap, y.GMap), cmp.Compare(x.Position, y.Position))
 }
 
-// parseSuper decodes one copy: ErrNewer if its format is from the future,
-// ErrRotten if it is damaged.
+// parseSuper decodes one copy. It returns ErrNewer for an unknown format and ErrRotten for a damaged copy.
 func parseSuper(b []byte) (*Super, error) {
 	le := binary.LittleEndian
 	if len(b) < superFixed || string(b[:8]) != superMagic {
@@ -211,7 +196,7 @@ func (s *Super) parseTables(b []byte) error {
 		}
 		return int(le.Uint32(p)), true
 	}
-	short := rotten("super", "has tables that leave it")
+	short := rotten("super", "has tables that do not match its length")
 	n, ok := count(linksMax)
 	for i := 0; ok && i < n; i++ {
 		p := take(linkSize)
@@ -249,14 +234,14 @@ func (s *Super) parseTables(b []byte) error {
 	return nil
 }
 
-// readSuper returns the intact copy with the highest sequence, and how many of
-// the four are intact and equal to it. One copy from a newer petal refuses the
-// brick even if others are readable: a newer petal was there last.
+// readSuper returns the intact copy with the highest sequence, and the number of copies that equal it. It
+// fails if any copy has a newer format, even if others are readable, because a newer version of petal used
+// the brick last.
 func readSuper(fsys vfs.FS) (*Super, int, error) {
 	f, err := fsys.Open(superName, vfs.Direct)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, 0, &FormatError{ErrNoBrick, "super", "there is no file super",
-			"check that the disk is mounted; a node makes a new brick in an empty directory"}
+		return nil, 0, &FormatError{ErrNoBrick, "super", "the superblock file does not exist",
+			"check that the drive is mounted; a node creates a new brick only in an empty directory"}
 	} else if err != nil {
 		return nil, 0, fmt.Errorf("brick: super: %w", err)
 	}
@@ -295,14 +280,14 @@ func readSuper(fsys vfs.FS) (*Super, int, error) {
 	return best, good, nil
 }
 
-// Peek reads the superblock of the brick in a directory. It locks nothing and changes nothing.
-// Errors are as of Open, except that it never returns ErrForeign.
+// Peek reads the superblock of the brick in a directory, without locking or changing anything. It returns the
+// same errors as Open, except ErrForeign.
 func Peek(fsys vfs.FS) (*Super, error) {
 	s, _, err := readSuper(fsys)
 	return s, err
 }
 
-// writeSuper replaces the superblock in the four numbered steps.
+// writeSuper replaces the superblock in the four steps described above.
 func writeSuper(f vfs.File, s *Super) error {
 	if err := s.check(); err != nil {
 		return err
@@ -322,16 +307,15 @@ func writeSuper(f vfs.File, s *Super) error {
 	return nil
 }
 
-// checkOwner compares an identity with the expected cluster and server. Zero values are not
-// compared.
+// checkOwner compares an identity with the expected cluster and node. A zero value matches anything.
 func (id Identity) checkOwner(cluster [16]byte, server uint32) error {
 	if cluster != [16]byte{} && cluster != id.Cluster {
-		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick is of cluster %x, not of %x", id.Cluster, cluster),
-			"this disk came from another cluster; wipe it only if that cluster no longer needs it"}
+		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to cluster %x, not to cluster %x", id.Cluster, cluster),
+			"this drive came from another cluster; wipe it only if that cluster no longer needs it"}
 	}
 	if server != 0 && server != id.Server {
-		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick is of node %d, not of %d", id.Server, server),
-			"this disk was moved from another node; put it back, or wipe it to use it here"}
+		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to node %d, not to node %d", id.Server, server),
+			"this drive was moved from another node; put it back, or wipe it to use it here"}
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ func patch(t *testing.T, fsys vfs.FS, copyNumber int, change func([]byte)) {
 	}
 }
 
-func TestSuperSurvivesThreeRottenCopies(t *testing.T) {
+func TestSuperSurvivesThreeCorruptCopies(t *testing.T) {
 	for left := range superCopies {
 		fsys := superDisk(t, testSuper())
 		for i := range superCopies {
@@ -102,7 +102,7 @@ func TestSuperSurvivesThreeRottenCopies(t *testing.T) {
 	}
 }
 
-func TestSuperAllRotten(t *testing.T) {
+func TestSuperAllCorrupt(t *testing.T) {
 	fsys := superDisk(t, testSuper())
 	for i := range superCopies {
 		patch(t, fsys, i, func(b []byte) { b[30] ^= 1 })
@@ -125,11 +125,11 @@ func TestSuperHighestSequenceCounts(t *testing.T) {
 	}
 }
 
-func TestSuperNewerIsNotRotten(t *testing.T) {
+func TestSuperNewerIsNotCorrupt(t *testing.T) {
 	fsys := superDisk(t, testSuper())
 	patch(t, fsys, 2, func(b []byte) { b[8]++ })
 	if _, good, err := readSuper(fsys); err != nil || good != 3 {
-		t.Errorf("one copy's format rotted: %d good, %v", good, err)
+		t.Errorf("one copy's format is corrupt: %d good, %v", good, err)
 	}
 	patch(t, fsys, 2, func(b []byte) {
 		n := binary.LittleEndian.Uint32(b[12:])
@@ -163,12 +163,12 @@ func TestSuperForeign(t *testing.T) {
 
 func TestOpenWithoutBrick(t *testing.T) {
 	if _, _, err := Open(realOptions(t)); !errors.Is(err, ErrNoBrick) {
-		t.Errorf("%v, want ErrMissing", err)
+		t.Errorf("%v, want ErrNoBrick", err)
 	}
 }
 
-// TestCreateWipesNothing: Create leaves anything alone that could be a brick without its
-// superblock. It removes the remains of an interrupted Create.
+// TestCreateWipesNothing checks that Create does not touch a directory that could be a brick without its
+// superblock, but removes the leftovers of an interrupted Create.
 func TestCreateWipesNothing(t *testing.T) {
 	o := realOptions(t)
 	openNew(t, o).Close()
@@ -223,8 +223,8 @@ func TestSuperIsKept(t *testing.T) {
 	}
 }
 
-// FuzzSuper: nothing panics, and a superblock that can be parsed encodes to the same bytes. The
-// checksum is corrected, so that the fuzzer gets past it.
+// FuzzSuper checks that parsing never panics and that a parsed superblock survives a round trip. It corrects
+// the checksum so that the fuzzer gets past it.
 func FuzzSuper(f *testing.F) {
 	f.Add(testSuper().encode())
 	f.Add((&Super{Identity: testID}).encode())

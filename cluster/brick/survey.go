@@ -10,10 +10,10 @@ import (
 	"petal/placement"
 )
 
-// Survey calls found for each epoch node of which a closed brick holds anything, in its map or in
-// its journal. The key names the highest chunk that was seen. A node may be reported several times.
-// The first node of a family stands for the family: it is reported with the highest chunk of any
-// node. Survey changes nothing and reads no data. If it fails, it may have reported a part.
+// Survey calls found for each epoch that a closed brick has in its map or journal. The key holds the highest
+// chunk seen, and an epoch may be reported several times. A family's first epoch represents the whole family,
+// and is reported with the highest chunk of any epoch. Survey changes nothing and reads no data. After an
+// error the reports may be incomplete.
 func Survey(o Options, found func(placement.Key)) (err error) {
 	o.setDefaults()
 	defer recoverFatal(&err)
@@ -34,7 +34,7 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 	}
 	defer b.pmap.close()
 	report := func(k placement.Key) {
-		if k.Family.IsShards() { // their chunks and nodes are numbered in another way
+		if k.Family.IsShards() { // shards number their chunks and epochs differently
 			k = placement.Key{Family: k.Family.Disks(), Node: 1}
 		}
 		found(k)

@@ -6,9 +6,8 @@ import (
 	"petal/placement"
 )
 
-// TestOnlyRecordIsTorn: the only record that is not in the map is an extent-write that never
-// completed. The brick must open, and must open again however that run ends: what recovery has
-// decided must not be trimmed before it is in the map.
+// TestOnlyRecordIsTorn checks that a brick whose only pending record is a torn extent-write opens, and opens
+// again however that run ends. Recovery's decision must not be trimmed before it is in the map.
 func TestOnlyRecordIsTorn(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		g := newRig(3, nil)

@@ -8,31 +8,31 @@ import (
 	"petal/placement"
 )
 
-// A map value says where the blocks of one chunk lie that were written at one
-// node of the family's epoch tree. Little-endian; frozen.
+// A map value locates the blocks of one chunk that were written in one epoch. The format is little-endian and
+// frozen.
 //
 //	 0  kind     u8   low 4 bits: valueKind; high 4 bits: format, 3 with more than fragsMax slots, else 2 if there are seals, else 1
-//	 1  extent   u40  of kindExtent; else 0
-//	 6  valid    u16  blocks that are present here
-//	 8  zero     u16  blocks that read as zeros and hide older nodes
-//	10  missing  u16  blocks that this copy lacks; ask another
+//	 1  extent   u40  kindExtent only; otherwise 0
+//	 6  valid    u16  blocks that are stored on this brick
+//	 8  zero     u16  blocks that read as zeros and hide older epochs
+//	10  missing  u16  blocks that this copy lacks and another has
 //	12  crc      u32 for each valid block, in order
 //	    slot     u48 for each valid block, in order; kindFrags only: extent << 4 | block within it
 //	    seals         from format 2 on: blocks that are read from shards, see placement.Seals
 //
-// These four sets are disjoint. A block in none of them is found at the
-// parent node, and reads as zeros where there is none.
+// The four sets of blocks are disjoint. A block in none of them is read from the parent epoch, or as zeros if
+// there is no parent.
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
 	valueMax    = valueFixed + placement.BlocksPerChunk*4 // of format 1
-	fragsMax    = 4                                       // most valid blocks of a kindFrags entry, unless a merge made it; 4*(4+6) < 16*4
+	fragsMax    = 4                                       // maximum valid blocks of a kindFrags entry, unless a merge made it; 4*(4+6) < 16*4
 )
 
 type valueKind uint8
 
 const (
-	kindExtent valueKind = 1 // valid blocks lie at their own places in a 64 KiB extent
+	kindExtent valueKind = 1 // valid blocks are at their natural offsets in a 64 KiB extent
 	kindFrags  valueKind = 2 // each valid block lies in a 4 KiB slot of a shared extent
 	kindZero   valueKind = 3 // no valid blocks
 )
@@ -46,8 +46,8 @@ type slot uint64
 func (s slot) extent() uint64 { return uint64(s >> 4) }
 func (s slot) offset() uint64 { return uint64(s) * placement.BlockSize }
 
-// entry is a decoded map value. Sum and Slot are indexed by block of the chunk
-// and mean something for valid and sealed blocks only.
+// entry is a decoded map value. Sum and Slot are indexed by block, and are meaningful only for valid and
+// sealed blocks.
 type entry struct {
 	Kind    valueKind
 	Valid   placement.Mask
@@ -56,7 +56,7 @@ type entry struct {
 	Sealed  placement.Mask
 	Extent  uint64
 	Sum     [placement.BlocksPerChunk]uint32
-	Slot    [placement.BlocksPerChunk]slot // of a valid block of kindFrags; of a sealed block it is the seal
+	Slot    [placement.BlocksPerChunk]slot // location of a valid block with kindFrags, or the seal of a sealed block
 }
 
 // seals returns the sealed blocks.
@@ -67,7 +67,7 @@ func (e *entry) seals() (s placement.Seals) {
 	return s
 }
 
-// seal makes the blocks of m sealed as s says.
+// seal marks the blocks of m as sealed with the seals in s.
 func (e *entry) seal(s *placement.Seals, m placement.Mask) {
 	e.Sealed |= m
 	for i := range m.All() {
@@ -75,7 +75,7 @@ func (e *entry) seal(s *placement.Seals, m placement.Mask) {
 	}
 }
 
-// held returns the blocks that hold data, be it here or elsewhere.
+// held returns the blocks that have data, on this brick or elsewhere.
 func (e *entry) held() placement.Mask { return e.Valid | e.Sealed | e.Missing }
 
 // place returns where valid block i lies.
@@ -86,7 +86,7 @@ func (e *entry) place(i int) slot {
 	return slot(e.Extent<<4 | uint64(i))
 }
 
-// empty reports that the entry says nothing that an absent one would not.
+// empty reports whether the entry is equivalent to no entry.
 func (e *entry) empty() bool { return e.held()|e.Zero == 0 }
 
 // format returns the lowest format that can express the entry.
@@ -100,7 +100,7 @@ func (e *entry) format() byte {
 	return 1
 }
 
-// append encodes e behind b.
+// append appends the encoding of e to b.
 func (e *entry) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, byte(e.Kind)|e.format()<<4)
@@ -130,7 +130,7 @@ func (e *entry) append(b []byte) []byte {
 	return b
 }
 
-// parseEntry decodes a map value; ErrNewer or ErrRotten.
+// parseEntry decodes a map value. Its errors are ErrNewer or ErrRotten.
 func parseEntry(b []byte, e *entry) error {
 	if len(b) < valueFixed {
 		return rotten("map value", "of %d bytes is shorter than %d", len(b), valueFixed)
@@ -149,7 +149,7 @@ func parseEntry(b []byte, e *entry) error {
 	if b[0]>>4 == 2 || b[0]>>4 == 3 && len(b) > e.size() {
 		var s placement.Seals
 		if len(b) <= e.size() || !s.Parse(b[e.size():]) || s.Mask&(e.held()|e.Zero) != 0 {
-			return rotten("map value", "has seals that make no sense")
+			return rotten("map value", "has invalid seals")
 		}
 		e.seal(&s, s.Mask)
 		b = b[:e.size()]
@@ -169,7 +169,7 @@ func parseEntry(b []byte, e *entry) error {
 		for m := e.Valid; m != 0; m &= m - 1 {
 			s := uint64(le.Uint32(b)) | uint64(le.Uint16(b[4:]))<<32
 			if s>>4 > maxExtent {
-				return rotten("map value", "names slot %#x", s)
+				return rotten("map value", "has an invalid slot %#x", s)
 			}
 			e.Slot[bits.TrailingZeros16(uint16(m))] = slot(s)
 			b = b[6:]
@@ -186,13 +186,13 @@ func (e *entry) size() int {
 	return valueFixed + 4*e.Valid.Len()
 }
 
-// check refuses a value of n bytes that no brick ever wrote.
+// check rejects entries that no brick writes. n is the length of the value without its seals.
 func (e *entry) check(n int) error {
 	if e.Valid&e.Zero|e.Valid&e.Missing|e.Zero&e.Missing != 0 {
 		return rotten("map value", "has overlapping masks: valid %#x zero %#x missing %#x", e.Valid, e.Zero, e.Missing)
 	}
 	if e.empty() {
-		return rotten("map value", "says nothing")
+		return rotten("map value", "is empty")
 	}
 	valid := bits.OnesCount16(uint16(e.Valid))
 	switch e.Kind {
@@ -217,14 +217,13 @@ func (e *entry) check(n int) error {
 	return nil
 }
 
-// Keys of the map. Entries sort by family, then chunk, newest node first.
+// Keys of the map. Entries sort by family, then by chunk, then newest epoch first.
 //
-//	'd' | family u32 | chunk u64 | ^node u32     big-endian: a map value
-//	'e' | family u32 | node u32 | chunk u64      big-endian: the same key again, see nodes.go
-//	'm' | name                                   one of the marks below
+//	'd' | family u32 | chunk u64 | ^epoch u32    big-endian: a map value
+//	'e' | family u32 | epoch u32 | chunk u64     big-endian: the same key by epoch, see epochs.go
+//	'm' | name                                   a named value, such as keyApplied
 const (
 	keyData = 'd'
-	keyMark = 'm'
 	keySize = 1 + 4 + 8 + 4
 )
 
@@ -239,13 +238,13 @@ func appendKey(b []byte, k placement.Key) []byte {
 
 func parseKey(b []byte) (k placement.Key, err error) {
 	if len(b) != keySize || b[0] != keyData {
-		return k, rotten("map key", "%x is none", b)
+		return k, rotten("map key", "%x is malformed", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[5:]))
 	k.Node = placement.Epoch(^binary.BigEndian.Uint32(b[13:]))
 	if k.Family == 0 || k.Node == 0 || k.Chunk > maxChunk {
-		return k, rotten("map key", "names family %d node %d chunk %d", k.Family, k.Node, k.Chunk)
+		return k, rotten("map key", "is out of range: family %d epoch %d chunk %d", k.Family, k.Node, k.Chunk)
 	}
 	return k, nil
 }

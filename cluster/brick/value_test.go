@@ -48,7 +48,7 @@ func TestValueRoundTrip(t *testing.T) {
 	}
 }
 
-// TestValueBytes compares the format with bytes that are on users' disks.
+// TestValueBytes compares the encoding with bytes that released versions wrote.
 func TestValueBytes(t *testing.T) {
 	for i, want := range map[int]string{
 		1: "11" + "0500000000" + "1100" + "0001" + "0080" + "a4a3a2a1" + "b4b3b2b1",
@@ -116,8 +116,8 @@ func FuzzKey(f *testing.F) {
 	})
 }
 
-// TestKeyOrder: keys sort by family, then chunk, then from the newest node to the oldest. The
-// bounds of a family include its keys and no others.
+// TestKeyOrder checks that keys sort by family, then chunk, then newest epoch first, and that a family's
+// bounds include exactly its keys.
 func TestKeyOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	var keys []placement.Key

@@ -6,21 +6,20 @@ import (
 	"petal/journal/vfs"
 )
 
-// extentWriter writes whole chunks to their extents. It writes everything that is queued together.
-// Extents are handed out in order, so chunks that arrive together mostly lie together, and take one
-// request.
+// extentWriter writes queued whole chunks to their extents, in batches. Extents are allocated in order, so
+// chunks that arrive together are usually contiguous and share one request.
 //
 //	one run of extents   one request that is durable when it returns (O_DSYNC)
-//	several              a request each, all at once, then one sync of each file
+//	several runs         one request each, concurrently, then one sync of each file
 //
-// A record's extent counts as settled only after the sync, and only then may the record be
-// answered. The journal writes its record at the same time. A crash between the two leaves a record
-// whose extent does not match its checksums, and recovery undoes it (recover.go).
+// A record is settled, and may be acknowledged, only after the sync. The journal writes the record
+// concurrently. A crash between the two writes can leave a record whose extent does not match its checksums;
+// recovery undoes it (replay.go).
 type extentWriter struct {
-	batch []*Record     // by extent
-	runs  []vfs.Request // that are not written yet
-	vec   [][]byte      // of the runs
-	dirty []*openFile   // the files that the batch goes to, each once
+	batch []*Record     // sorted by extent
+	runs  []vfs.Request // not written yet
+	vec   [][]byte      // memory of the runs
+	dirty []*openFile   // the distinct files of the batch
 }
 
 // run is the writer's goroutine.
@@ -36,7 +35,7 @@ func (w *extentWriter) take(b *Brick, wait bool) bool {
 	return len(w.batch) > 0
 }
 
-// write writes the batch and ends its records' part.
+// write writes the batch and completes the extent part of each record.
 func (w *extentWriter) write(b *Brick) {
 	slices.SortFunc(w.batch, func(x, y *Record) int {
 		if x.p.extent < y.p.extent {
@@ -52,7 +51,7 @@ func (w *extentWriter) write(b *Brick) {
 		b.stats.extentWrites.Add(uint64(len(w.batch)))
 	}
 	for i, r := range w.batch {
-		w.batch[i] = nil // Done may hand it back to Append
+		w.batch[i] = nil // Done may reuse the record
 		if err == nil {
 			b.updateState(r.p, stateSettled, 0)
 		}
@@ -122,7 +121,7 @@ func (w *extentWriter) putFiles(x *openFiles) {
 	w.dirty, w.runs, w.vec = w.dirty[:0], w.runs[:0], w.vec[:0]
 }
 
-// run returns how many records at the front lie one after another in one file.
+// run returns the number of leading records whose extents are contiguous in one file.
 func run(r []*Record) int {
 	n := 1
 	for n < len(r) && r[n].p.extent == r[0].p.extent+uint64(n) && r[n].p.extent%extentsPerFile != 0 {

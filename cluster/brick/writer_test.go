@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// TestAdjacentExtentsOneWrite: whole chunks that are queued together take one request if their
-// extents are adjacent. Otherwise they take one request each and a single sync.
+// TestAdjacentExtentsOneWrite checks that whole chunks that are queued together take one request if their
+// extents are adjacent, and otherwise one request each and a single sync.
 func TestAdjacentExtentsOneWrite(t *testing.T) {
 	g := newRig(11, nil)
 	if err := g.start(); err != nil {

@@ -1,30 +1,26 @@
-// Package cache keeps verified blocks in memory: what a brick has read and
-// checked, and what has been committed to it. It is a cache of references:
-// a hit lends the very buffer that was filled by the disk or the network.
+// Package cache keeps verified blocks in memory: those that a brick has read and checked, and those that were
+// committed to it. It stores references, so a hit returns the same buffer that the drive or the network
+// filled, without a copy.
 //
-// An entry is a chunk at one epoch node; it holds up to 16 blocks, each
-// somewhere in a counted buffer:
+// An entry holds up to 16 blocks of one chunk in one epoch, each in a reference-counted buffer:
 //
-//	Key{family, node, chunk} -> entry   slot 0 .. 15 -> (slab.Buf, block in it)
+//	Key{family, epoch, chunk} -> entry   slot 0 .. 15 -> (slab.Buf, block in it)
 //
 //	Put (committed write) ----> entry ----> Get (hit: references)
 //	                              ^
 //	BeginFill .. Put .. End ------'     blocks that were Put or Dropped since
-//	(read from the disk)                BeginFill are left out
+//	(read from the drive)               BeginFill are left out
 //
-// A block is kept at the node where it was found, whoever reads it. That entry
-// lends it to those of the younger nodes at which it was read. So a disk has its
-// cache after a snapshot, clones share what they have in common, and a hit is
-// one look-up behind any number of nodes.
+// A block is cached at the epoch where it was found. That entry lends it to the entries of the younger epochs
+// through which it was read. A disk therefore keeps its cache after a snapshot, clones share their common
+// blocks, and a hit takes one lookup however many epochs there are.
 //
-// What is charged against the budget is the memory that entries keep from
-// being reused: a whole 64 KiB buffer for one block of it. Entries that waste
-// more than half of a buffer are compacted by copying.
+// The budget is charged with the memory that entries pin, which is a whole 64 KiB buffer even if only one
+// block of it is cached. An entry that uses less than half of a buffer is compacted by copying.
 //
-// The cache knows nothing of disks and journals and keeps no promise about
-// durability; dropping any entry at any time is always right. Which entries go
-// is decided in policy.go. All methods may be called from any goroutine; none
-// blocks on anything but a short lock.
+// The cache knows nothing about drives, journals or durability; any entry may be dropped at any time.
+// policy.go chooses the entries to evict. All methods are safe for concurrent use and block only on short
+// locks.
 package cache
 
 import (
@@ -37,19 +33,19 @@ import (
 
 const (
 	shardsMax     = 16
-	shardBytesMin = 4 << 20 // a shard's budget below which there are fewer shards
+	shardBytesMin = 4 << 20 // minimum budget of a shard; smaller caches have fewer shards
 
-	// entryBytes is charged for an entry beside its data: struct, map slot, ghost.
+	// entryBytes is the overhead charged for each entry: its struct, map slot and ghost slot.
 	entryBytes = 320
 )
 
 // Cache is a set of blocks with a budget in bytes.
 type Cache struct {
 	*memory
-	part placement.Chunk // in the bits of a key that no chunk's number has
+	part placement.Chunk // number of the part, shifted above the bits of any chunk number
 }
 
-// memory is what all parts of a cache share.
+// memory is the state that all parts of a cache share.
 type memory struct {
 	pool    *slab.Pool
 	shards  []shard
@@ -57,10 +53,10 @@ type memory struct {
 	fills   sync.Pool // of *Fill
 }
 
-// shard is an independent part of the cache with its own part of the budget.
+// shard is an independently locked share of the entries and the budget.
 type shard struct {
 	mu     sync.Mutex
-	chunks map[placement.Key]*entry // by chunkKey: the youngest node's; entry.older leads on
+	chunks map[placement.Key]*entry // by chunkKey: the youngest epoch's entry, which links to the others through older
 	fills  map[placement.Key]*Fill  // by chunkKey
 	policy policy
 
@@ -68,30 +64,28 @@ type shard struct {
 	_                    [64]byte
 }
 
-// entry is a chunk at one node, of which some blocks are cached.
+// entry holds the cached blocks of a chunk in one epoch.
 //
-// Invariant: bit i of have is set iff buf[i] is not nil. The blocks of lent are
-// an older node's, whose entry has them in the same place. The entry holds one
-// reference to each different buffer of its other blocks; charge is what
-// policy.bytes counts for these.
+// Invariant: bit i of have is set iff buf[i] is not nil. The blocks in lent belong to an older epoch's entry,
+// which has them in the same buffers. The entry holds one reference to each distinct buffer of its other
+// blocks, and charge is what policy.bytes counts for them.
 type entry struct {
 	key    placement.Key
 	hash   uint64
-	older  *entry // the same chunk at an older node
+	older  *entry // the same chunk in an older epoch
 	buf    [placement.BlocksPerChunk]*slab.Buf
-	slot   [placement.BlocksPerChunk]uint8 // which 4 KiB of buf
+	slot   [placement.BlocksPerChunk]uint8 // index of the block within buf
 	have   placement.Mask
 	lent   placement.Mask
 	seen   placement.Mask // accessed since freq last grew
-	freq   uint8          // repeated accesses, saturates
-	main   bool           // which queue it is in
+	freq   uint8          // repeated accesses, up to freqMax
+	main   bool           // the entry is in the main queue
 	charge int
 
 	prev, next *entry
 }
 
-// New returns a cache that keeps at most budget bytes of the pool's memory
-// and of its own administration.
+// New returns a cache that uses at most budget bytes, counting both pool memory and its own overhead.
 func New(pool *slab.Pool, budget int64) *Cache {
 	n := 1
 	for n < shardsMax && budget/int64(2*n) >= shardBytesMin {
@@ -109,12 +103,12 @@ func New(pool *slab.Pool, budget int64) *Cache {
 	return c
 }
 
-// Part returns a cache with the same budget and blocks of its own: two bricks may hold the
-// same chunk, and one of them be behind. n is below 65,536; c itself is part 0.
+// Part returns a cache that shares c's budget but holds separate blocks. Each brick needs its own part,
+// because two bricks may hold different versions of a chunk. n must be below 65,536; New returns part 0.
 func (c *Cache) Part(n uint32) *Cache { return &Cache{c.memory, placement.Chunk(n) << 48} }
 
-// shard makes a key this part's, and returns its shard and hash. All nodes of a
-// chunk are in one shard.
+// shard adds this part's number to key, and returns the key's shard and hash. All epochs of a chunk share a
+// shard.
 func (c *Cache) shard(key *placement.Key) (*shard, uint64) {
 	key.Chunk |= c.part
 	h := hash(*key)
@@ -133,7 +127,7 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// chunkKey is what a key has in common with those of the chunk's other nodes.
+// chunkKey returns key without its epoch.
 func chunkKey(key placement.Key) placement.Key {
 	key.Node = 0
 	return key
@@ -151,10 +145,9 @@ func (s *shard) find(key placement.Key) *entry {
 	return e
 }
 
-// Get looks up count blocks of a chunk from block first, as a reader at the
-// key's node sees them. It is all or nothing: if it returns true, the runs have
-// been appended to dst with a reference each. It panics if the blocks leave the
-// chunk.
+// Get looks up count blocks of a chunk, starting at block first, as seen from the key's epoch. If all are
+// cached, it appends their runs to dst, with one reference each, and returns true. Otherwise it appends
+// nothing. It panics if the range exceeds the chunk.
 func (c *Cache) Get(key placement.Key, first, count int, dst *Refs) bool {
 	want := placement.Span(first, count)
 	s, _ := c.shard(&key)
@@ -179,7 +172,7 @@ func (e *entry) refs(first, count int, dst *Refs) {
 	}
 }
 
-// Has returns which blocks of a chunk are cached at its node. It is no access.
+// Has returns the cached blocks of a chunk at the key's epoch. It does not count as an access.
 func (c *Cache) Has(key placement.Key) placement.Mask {
 	s, _ := c.shard(&key)
 	s.mu.Lock()
@@ -190,10 +183,9 @@ func (c *Cache) Has(key placement.Key) placement.Mask {
 	return 0
 }
 
-// Put makes the blocks of mask what buf holds: a committed write. The blocks
-// lie in buf one after another, in order; buf may be the pool's Zero. From now
-// on Get gives these, and fills begun earlier do not replace them. The caller
-// keeps its reference; nobody may write to the memory any more.
+// Put caches a committed write. buf holds the blocks of mask, packed in order, or is the pool's Zero. Get
+// returns these blocks from then on, and fills that began earlier do not replace them. The caller keeps its
+// reference, and the memory must not be modified afterwards.
 func (c *Cache) Put(key placement.Key, mask placement.Mask, buf *slab.Buf) {
 	if mask == 0 {
 		return
@@ -227,9 +219,9 @@ func (c *Cache) Drop(key placement.Key, mask placement.Mask) {
 	c.free(&out)
 }
 
-// changed notes that blocks have changed at a node. A fill must leave them out,
-// and younger nodes may see the change: the last writes to a disk's old node can
-// be committed here after the first read at the new one.
+// changed notes that blocks have changed in an epoch. A fill in flight must skip them, and younger epochs
+// must stop borrowing them: the last writes to a disk's old epoch can be committed here after the first read
+// at its new one.
 func (s *shard) changed(key placement.Key, mask placement.Mask) {
 	if f := s.fills[chunkKey(key)]; f != nil {
 		f.stale |= mask
@@ -237,14 +229,14 @@ func (s *shard) changed(key placement.Key, mask placement.Mask) {
 	s.recall(key, mask)
 }
 
-// recall takes blocks back that were lent to nodes younger than the key's.
+// recall takes back blocks that were lent to epochs younger than the key's.
 func (s *shard) recall(key placement.Key, mask placement.Mask) {
 	for e := s.chunks[chunkKey(key)]; e != nil && e.key.Node > key.Node; e = e.older {
 		e.unlend(mask)
 	}
 }
 
-// lend has e show blocks of an older node's entry.
+// lend makes e borrow blocks from an older epoch's entry.
 func (e *entry) lend(from *entry, mask placement.Mask) {
 	for mask &= from.have &^ from.lent &^ e.have; mask != 0; mask &= mask - 1 {
 		i := bits.TrailingZeros16(uint16(mask))
@@ -254,7 +246,7 @@ func (e *entry) lend(from *entry, mask placement.Mask) {
 	}
 }
 
-// unlend empties those slots of mask that show an older node's blocks.
+// unlend empties the slots of mask that hold borrowed blocks.
 func (e *entry) unlend(mask placement.Mask) {
 	mask &= e.lent
 	e.have &^= mask
@@ -264,8 +256,8 @@ func (e *entry) unlend(mask placement.Mask) {
 	}
 }
 
-// use notes an access to blocks. The entries that have lent them must not go
-// before this one.
+// use records an access to blocks. It also credits the entries that lent them, so that those are not evicted
+// before e.
 func (e *entry) use(m placement.Mask) {
 	if !e.touch(m) {
 		return
@@ -307,16 +299,16 @@ func (c *Cache) drop(those func(placement.Family) bool) {
 	}
 }
 
-// Stats are the figures of a cache. Bytes is what counts against Budget.
+// Stats holds the statistics of a cache. Bytes is the amount charged against Budget.
 type Stats struct {
 	Budget, Bytes int64
 	Entries       int64
-	Hits, Misses  uint64 // of Get
-	Joined        uint64 // reads that found a fill of their chunk under way
+	Hits, Misses  uint64 // calls of Get
+	Joined        uint64 // reads that found a fill of their chunk in flight
 	Evicted       uint64 // entries
 }
 
-// Stats returns the cache's figures.
+// Stats returns the current statistics.
 func (c *Cache) Stats() (st Stats) {
 	for i := range c.shards {
 		s := &c.shards[i]
@@ -333,7 +325,7 @@ func (c *Cache) Stats() (st Stats) {
 	return st
 }
 
-// insert returns the entry of key, a new one in its queue if there is none.
+// insert returns the entry of key, creating and queueing it if necessary.
 func (c *Cache) insert(s *shard, key placement.Key, hash uint64) *entry {
 	if e := s.find(key); e != nil {
 		return e
@@ -360,7 +352,7 @@ func (s *shard) remove(e *entry, out *evicted) {
 	out.add(e)
 }
 
-// unlink takes an entry out of its chunk, and with it what it has lent.
+// unlink removes an entry from its chunk's list, and takes back the blocks that it lent.
 func (s *shard) unlink(e *entry) {
 	k := chunkKey(e.key)
 	at := s.chunks[k]
@@ -378,8 +370,8 @@ func (s *shard) unlink(e *entry) {
 	at.older = e.older
 }
 
-// rebalance restores the invariants after e has changed: compact, charged, and
-// the shard within its budget. e itself may be evicted.
+// rebalance compacts and charges e after a change, and then evicts entries until the shard is within its
+// budget. It may evict e itself.
 func (c *Cache) rebalance(s *shard, e *entry, out *evicted) {
 	c.settle(s, e, out)
 	for {
@@ -400,9 +392,9 @@ func (c *Cache) settle(s *shard, e *entry, out *evicted) {
 	s.policy.charge(e, entryBytes+e.pinned())
 }
 
-// evicted collects what has to be given back after the lock is released.
+// evicted collects the entries and buffers to release once the lock has been dropped.
 type evicted struct {
-	entries *entry // linked by next, buffers still in them
+	entries *entry // linked by next; they still hold their buffers
 	bufs    [2 * placement.BlocksPerChunk]*slab.Buf
 	n       int
 }
@@ -433,7 +425,7 @@ func (c *Cache) free(out *evicted) {
 	}
 }
 
-// refers reports whether one of the slots below n is in b, and not lent.
+// refers reports whether any of the first n slots holds a block of b that is not borrowed.
 func (e *entry) refers(b *slab.Buf, n int) bool {
 	for i, x := range e.buf[:n] {
 		if x == b && e.lent>>i&1 == 0 {
@@ -443,7 +435,7 @@ func (e *entry) refers(b *slab.Buf, n int) bool {
 	return false
 }
 
-// pinned is the memory of all different buffers of the entry, in bytes.
+// pinned returns the total size of the entry's distinct buffers in bytes, excluding borrowed ones.
 func (e *entry) pinned() (n int) {
 	var last *slab.Buf
 	for i, b := range &e.buf {
@@ -458,8 +450,7 @@ func (e *entry) pinned() (n int) {
 	return n
 }
 
-// set puts those blocks of mask that are also in only into their slots. The
-// blocks of mask lie one after another in buf.
+// set stores the blocks that are in both mask and only. buf holds all blocks of mask, packed in order.
 func (e *entry) set(mask, only placement.Mask, buf *slab.Buf, out *evicted) {
 	if mask &= placement.Full; mask&only == 0 {
 		return
@@ -514,8 +505,7 @@ func (e *entry) clear(mask placement.Mask, out *evicted) {
 	e.unref(old[:n], out)
 }
 
-// unref gives up the entry's reference to those buffers that no slot is in any
-// more. A buffer may occur in old more than once.
+// unref releases the buffers in old that no slot uses any more. old may contain duplicates.
 func (e *entry) unref(old []*slab.Buf, out *evicted) {
 	for i, b := range old {
 		again := false

@@ -106,7 +106,7 @@ func TestPutGet(t *testing.T) {
 	}
 	other := placement.Key{Family: 1, Node: 2, Chunk: 7}
 	if _, ok := get(c, other, 2, 1); ok {
-		t.Error("hit at another node")
+		t.Error("hit at another epoch")
 	}
 	c.Drop(key(7), placement.Span(3, 1))
 	if got := c.Has(key(7)); got != 1<<2|1<<4 {
@@ -144,8 +144,8 @@ func TestZeroBufferIsFreeAndOneRun(t *testing.T) {
 	r.Release()
 }
 
-// TestCharge checks that the count is of pinned memory, and that waste is
-// compacted away.
+// TestCharge checks that entries are charged for the memory that they pin, and that wasteful ones are
+// compacted.
 func TestCharge(t *testing.T) {
 	c, pool := newCache(t, 4<<20)
 	check := func(what string, want int64) {
@@ -181,9 +181,8 @@ func TestCharge(t *testing.T) {
 	check("a thin buffer, copied", 5*slab.Small)
 }
 
-// TestScanResistance runs a hot set with a scan of ten times the budget in
-// between, and wants the hot set to be still there. A plain LRU of this size
-// would have lost it all.
+// TestScanResistance checks that a hot set survives a scan of ten times the budget, which would evict all of
+// it from an LRU cache.
 func TestScanResistance(t *testing.T) {
 	for _, blocks := range []int{1, 16} { // scanned by 4 KiB and by 64 KiB reads
 		const budget, hot = 16 << 20, 120 // chunks: 7.5 MiB
@@ -225,7 +224,7 @@ func TestScanResistance(t *testing.T) {
 	}
 }
 
-// TestGhost: a chunk that comes back soon after its eviction goes to main.
+// TestGhost checks that a chunk that returns soon after its eviction enters the main queue.
 func TestGhost(t *testing.T) {
 	c, pool := newCache(t, 1<<20)
 	s := &c.shards[0]
@@ -444,7 +443,7 @@ func BenchmarkPutChunk(b *testing.B) {
 	}
 }
 
-// TestParts: bricks that share a cache hold the same chunk, and not the same in it.
+// TestParts checks that parts of a cache can hold different contents for the same chunk.
 func TestParts(t *testing.T) {
 	c, pool := newCache(t, 4<<20)
 	other := c.Part(1)

@@ -5,36 +5,33 @@ import (
 	"petal/placement"
 )
 
-// Fill is a read of a chunk from the disk on its way into the cache. At most
-// one per chunk is under way, whichever node it is for. Whoever got it from BeginFill calls Put for what
-// was read, then End once.
+// Fill is a read of a chunk from the drive into the cache. Each chunk has at most one fill in flight, across
+// all its epochs. The caller of BeginFill calls Put with the data that it read, and then End exactly once.
 //
 //	BeginFill      -> look up where the blocks are, read, verify -> Put -> End
 //	 |                                                                      |
 //	 '-- a committed write or a Drop meanwhile marks its blocks stale ------'
 type Fill struct {
 	c       *Cache
-	key     placement.Key // the reader's node
+	key     placement.Key // has the reader's epoch
 	want    placement.Mask
 	stale   placement.Mask // overwritten or dropped since BeginFill; under the shard's lock
 	waiters *Waiter        // newest first
 }
 
-// Waiter is embedded in a read that may have to wait for another's fill. Ready
-// is called once per wait, from the goroutine that ends the fill, and must not
-// block. The read then starts again from Get.
+// Waiter is embedded in a read that may have to wait for another read's fill. Ready is called once for each
+// wait, from the goroutine that ends the fill, and must not block. The read then restarts with Get.
 type Waiter struct {
 	Ready func(*Waiter)
 	next  *Waiter
 }
 
-// BeginFill announces a read of key from the disk. It must be called before
-// the caller looks up what the disk holds, else a write committed in between
-// could be covered by older data. want are the blocks that somebody asked for
-// (zero for a prefetch): they count as accessed.
+// BeginFill announces a read of key from the drive. Call it before looking up the blocks; otherwise older
+// data could replace a write that is committed in between. The blocks in want are counted as accessed; want
+// is zero for a prefetch.
 //
-// It returns nil if such a read is under way already; then w, if not nil, will
-// be told when that has ended.
+// BeginFill returns nil if the chunk already has a fill in flight. If w is not nil, it is notified when that
+// fill ends.
 func (c *Cache) BeginFill(key placement.Key, want placement.Mask, w *Waiter) *Fill {
 	s, _ := c.shard(&key)
 	s.mu.Lock()
@@ -52,9 +49,9 @@ func (c *Cache) BeginFill(key placement.Key, want placement.Mask, w *Waiter) *Fi
 	return f
 }
 
-// Get is Cache.Get for blocks that the fill's reader has found at an older node.
-// It returns false if one of them is not cached there, or has been Put or
-// dropped since BeginFill: what is cached may then be newer than what was found.
+// Get is like Cache.Get for blocks that the fill's reader found in an older epoch. It returns false if any of
+// them is not cached there, or was Put or dropped since BeginFill, in which case the cached block could be
+// newer than the one found.
 func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 	want, key := placement.Span(first, count), f.key
 	key.Node = epoch
@@ -70,12 +67,11 @@ func (f *Fill) Get(epoch placement.Epoch, first, count int, dst *Refs) bool {
 	return true
 }
 
-// Put caches blocks as they are on the disk, verified. The blocks of mask lie in
-// buf one after another, in order; those of found were found at that node, and
-// the others are left out. buf may be the pool's Zero. Blocks that have been Put
-// or dropped since BeginFill, or are cached already, are left out, too. The
-// caller keeps its reference; nobody may write to the memory any more. Without
-// buf, Put only shows the reader what is cached at the node.
+// Put caches verified blocks that were read from the drive. buf holds the blocks of mask, packed in order, or
+// is the pool's Zero. Only the blocks in found, which belong to the given epoch, are cached. Put skips blocks
+// that are already cached, or were Put or dropped since BeginFill. The caller keeps its reference, and the
+// memory must not be modified afterwards. If buf is nil, Put only lends the reader's epoch the blocks that
+// are already cached.
 func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.Buf) {
 	c, key := f.c, f.key
 	s, h := c.shard(&key)
@@ -97,8 +93,8 @@ func (f *Fill) Put(epoch placement.Epoch, found, mask placement.Mask, buf *slab.
 	c.free(&out)
 }
 
-// fill puts blocks into the entry of the node where they were found, and returns
-// that entry, or nil if there is none.
+// fill stores blocks in the entry of the epoch where they were found, and returns that entry, or nil if there
+// is none.
 func (c *Cache) fill(s *shard, f *Fill, epoch placement.Epoch, buf *slab.Buf, mask, found placement.Mask, out *evicted) *entry {
 	key := f.key
 	key.Node = epoch
@@ -115,8 +111,8 @@ func (c *Cache) fill(s *shard, f *Fill, epoch placement.Epoch, buf *slab.Buf, ma
 	return e
 }
 
-// End ends the fill, whatever came of it, and wakes those that wait for it, in
-// the order in which they came. f must not be used afterwards.
+// End ends the fill, whether or not it succeeded, and wakes its waiters in arrival order. f must not be used
+// afterwards.
 func (f *Fill) End() {
 	c := f.c
 	s, _ := c.shard(&f.key)

@@ -2,23 +2,21 @@ package cache
 
 import "petal/placement"
 
-// policy decides which entries go. It is S3-FIFO (Yang et al., "FIFO queues
-// are all you need for cache eviction", SOSP 2023): three first-in-first-out
-// queues,
+// policy chooses the entries to evict. It implements S3-FIFO (Yang et al., "FIFO queues are all you need for
+// cache eviction", SOSP 2023), which uses three queues:
 //
 //	new -> [ small: a tenth ] --accessed again--> [ main ] --accessed--> head of main
 //	            |                                    |
 //	            v once only                          v not accessed
 //	       [ ghost: keys only ] --comes back--> main        gone
 //
-// so what is touched once, a backup or a copy of a whole disk, passes through
-// a tenth of the budget and leaves the working set alone.
+// Data that is read once, as by a backup, passes through a tenth of the budget and does not displace the
+// working set.
 //
-// An entry is a chunk of 16 blocks, and a stream of 4 KiB reads touches it 16
-// times. That is one use, not 16: only an access to a block that was already
-// accessed counts as "again".
+// An entry has 16 blocks, so sequential 4 KiB reads touch it 16 times. That is counted as one use: only a
+// second access to the same block counts as "again".
 //
-// Methods are called with the shard locked.
+// The caller of each method holds the shard's lock.
 type policy struct {
 	budget      int // bytes
 	small, main queue
@@ -28,9 +26,9 @@ type policy struct {
 
 const (
 	smallPart = 10 // the small queue's share of the budget is 1/smallPart
-	freqMax   = 3  // accesses that an entry in main can save up
+	freqMax   = 3  // maximum accesses credited to an entry
 
-	// ghostBytes is the budget for which there is one slot of ghost memory.
+	// The ghost table has one slot for every ghostBytes of the budget.
 	ghostBytes = 16 << 10
 )
 
@@ -43,7 +41,6 @@ func (p *policy) init(budget int) {
 
 func (p *policy) bytes() int { return p.small.bytes + p.main.bytes }
 
-// queueOf is the queue that e is in.
 func (p *policy) queueOf(e *entry) *queue {
 	if e.main {
 		return &p.main
@@ -71,18 +68,16 @@ func (p *policy) add(e *entry) {
 	p.queueOf(e).push(e)
 }
 
-// remove takes an entry out of its queue.
 func (p *policy) remove(e *entry) { p.queueOf(e).remove(e) }
 
-// charge sets what e counts for, in bytes.
+// charge sets the number of bytes charged for e.
 func (p *policy) charge(e *entry, n int) {
 	p.queueOf(e).bytes += n - e.charge
 	e.charge = n
 }
 
-// victim takes an entry out of the queues and returns it, or nil if all is
-// within the budget. It ends: each turn evicts, moves an entry on from small,
-// or uses up some entry's freq.
+// victim dequeues and returns an entry to evict, or nil if the shard is within its budget. The loop
+// terminates because each iteration evicts an entry, promotes one from small, or decrements a freq.
 func (p *policy) victim() *entry {
 	for p.bytes() > p.budget {
 		if p.main.n == 0 || p.small.bytes > p.budget/smallPart {
@@ -135,9 +130,9 @@ func (q *queue) remove(e *entry) {
 	q.bytes -= e.charge
 }
 
-// ghost remembers keys that were evicted from small, roughly: a hash table
-// without chains in which a newer key overwrites an older one. An age in
-// evictions makes it a queue. A wrong answer costs a place in main, no more.
+// ghost approximately remembers the keys evicted from small. It is a hash table without chaining, in which a
+// newer key overwrites an older one; an age counted in evictions makes it act as a queue. A wrong answer only
+// puts an entry in the wrong queue.
 type ghost struct {
 	slots []ghostSlot // length is a power of two
 	clock uint32      // evictions so far

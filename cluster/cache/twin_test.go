@@ -8,13 +8,13 @@ import (
 	"petal/placement"
 )
 
-// parents is a tree of epoch nodes: 1 has a snapshot's child 2, and that has two.
+// parents is a tree of epochs: 2 is the child of 1, and has two children.
 var parents = [...]placement.Epoch{2: 1, 3: 2, 4: 2, 5: 4}
 
-// none stands for a block that was never written at a node.
+// none stands for a block that was never written in an epoch.
 const none = 1<<64 - 1
 
-// twin is what the chunks hold at each node.
+// twin is the reference model: the contents of each chunk in each epoch.
 type twin map[placement.Key]*[16]uint64
 
 func (t twin) at(k placement.Key) *[16]uint64 {
@@ -27,7 +27,7 @@ func (t twin) at(k placement.Key) *[16]uint64 {
 	return t[k]
 }
 
-// see returns what a reader at a node sees, and at which nodes that is found.
+// see returns the blocks that a reader at an epoch sees, and the epochs in which they are found.
 func (t twin) see(k placement.Key) (tags [16]uint64, found [16]placement.Epoch) {
 	for i := range tags {
 		at := k
@@ -41,7 +41,7 @@ func (t twin) see(k placement.Key) (tags [16]uint64, found [16]placement.Epoch) 
 	return tags, found
 }
 
-// twinFill is a read that is under way.
+// twinFill is a read in flight.
 type twinFill struct {
 	f     *Fill
 	tags  [16]uint64
@@ -50,14 +50,14 @@ type twinFill struct {
 	n     int
 }
 
-// end puts what was read into the cache. What it gets from there must be what was read.
+// end caches the data that was read, and checks that any data taken from the cache matches it.
 func (x *twinFill) end(t *testing.T, pool *slab.Pool) {
 	defer x.f.End()
 	tags := x.tags[x.first:][:x.n]
 	var r Refs
 	if epoch := x.found[x.first]; x.f.Get(epoch, x.first, 1, &r) {
 		if got := tagsIn(r); !equal(got, tags[:1]) {
-			t.Fatalf("block %d of node %d: a fill got %v, want %v", x.first, epoch, got, tags[:1])
+			t.Fatalf("block %d of epoch %d: a fill got %v, want %v", x.first, epoch, got, tags[:1])
 		}
 		r.Release()
 		x.f.Put(epoch, placement.Span(x.first, 1), 0, nil)
@@ -96,7 +96,7 @@ func TestTwin(t *testing.T) {
 			first := r.IntN(16)
 			n := 1 + r.IntN(16-first)
 			act := r.IntN(10)
-			if nodes > 1 { // most is written at old nodes, and read at all
+			if nodes > 1 { // write mostly to old epochs, and read from all
 				n = 1 + r.IntN(min(n, 3))
 				if act < 3 {
 					k.Node = placement.Epoch(1 + r.IntN(int(k.Node)))
@@ -125,7 +125,7 @@ func TestTwin(t *testing.T) {
 				}
 				c.Put(k, placement.Span(first, n), pool.Zero())
 			case 4:
-				if nodes > 1 { // the node has the blocks no more
+				if nodes > 1 { // the blocks are removed from the epoch
 					for i := first; i < first+n; i++ {
 						holds.at(k)[i] = none
 					}
@@ -172,7 +172,7 @@ func TestTwin(t *testing.T) {
 			x.f.End()
 		}
 		if hits < 500 || nodes > 1 && inherited < 50 {
-			t.Errorf("seed %d: only %d hits, %d of older nodes; the test proves little", seed, hits, inherited)
+			t.Errorf("seed %d: only %d hits, %d of older epochs; the test proves little", seed, hits, inherited)
 		}
 		if c.Stats().Evicted == 0 {
 			t.Errorf("seed %d: nothing was evicted", seed)

@@ -1,11 +1,11 @@
 package slab
 
-// cacheLine is the unit in which processors load memory, or a part of it.
+// cacheLine is the size of a processor's cache line, or a divisor of it.
 const cacheLine = 64
 
-// Preload brings b into the processor's cache, for a checksum that follows. hash/crc32 goes through a
-// block at three places at once, which the processor does not foresee: data that comes from a disk
-// or has lain for a while is summed 2.4 times as fast after this. The result means nothing.
+// Preload brings b into the processor's cache, for a checksum that follows. hash/crc32 reads a
+// block at three offsets in parallel, which defeats hardware prefetching. Data that is not in the
+// cache is checksummed 2.4 times as fast after Preload. The result is meaningless.
 //
 //go:noinline
 func Preload(b []byte) (x byte) {

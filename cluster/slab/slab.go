@@ -1,6 +1,6 @@
 // Package slab lends memory for data. The memory is 4 KiB-aligned, reference-counted and reused,
-// and lies outside the Go heap. Data goes from the socket to the disk and back in one such
-// buffer. O_DIRECT needs the alignment, and the count lets the journal, the cache and a response
+// and lies outside the Go heap. Data goes from the socket to the drive and back in one such
+// buffer. O_DIRECT needs the alignment, and the reference count lets the journal, the cache and a response
 // share the buffer without a copy.
 //
 // A pool grows by arenas. They are mapped on demand and not touched before they are needed, so an
@@ -41,9 +41,9 @@ const (
 
 const (
 	classes    = 3
-	arenaBytes = 2 << 20 // one mmap; all of one class
+	arenaBytes = 2 << 20 // one mmap, used for a single class
 	shardsMax  = 16
-	spareBytes = 8 << 20 // of free memory that stays while another class grows
+	spareBytes = 8 << 20 // free memory that is kept while another class grows
 )
 
 var classSize = [classes]int{Small, Medium, Large}
@@ -74,9 +74,8 @@ type Pool struct {
 	mapped    atomic.Int64
 }
 
-// class is the free memory of one size. Warm buffers are spread over shards, so that two cores
-// seldom need the same lock. Cold ones are under one lock, because they cost a page fault or two
-// anyway.
+// class is the free memory of one size. Warm buffers are spread over shards, so that cores seldom contend for
+// a lock. Cold buffers share one lock, because they cost a page fault anyway.
 type class struct {
 	shards []shard
 
@@ -105,10 +104,9 @@ type Buf struct {
 	next  *Buf // free list
 }
 
-// New returns a pool that normally holds at most limit bytes of memory. Get succeeds even beyond
-// the limit, because a half-done write can't be refused for lack of memory. Such Gets are counted
-// (Stats.Emergencies). While the pool is beyond its limit, released memory goes back to the
-// system at once.
+// New returns a pool that normally holds at most limit bytes. Get succeeds even beyond the limit, because a
+// partly completed write cannot be refused for lack of memory; Stats.Emergencies counts such calls. While the
+// pool exceeds its limit, released memory is returned to the system immediately.
 func New(limit int64) *Pool {
 	p := &Pool{limit: limit}
 	n := 1
@@ -118,8 +116,8 @@ func New(limit int64) *Pool {
 	for i := range p.class {
 		p.class[i].shards = make([]shard, n)
 	}
-	// The memory is read-only: a write to the shared zeros must crash, or else every hole of every
-	// disk would read as something else.
+	// The memory is read-only, so that a write to the shared zeros crashes instead of corrupting every hole
+	// of every disk.
 	mem := mmap(Large, unix.PROT_READ)
 	p.zero = &Buf{n: Large, class: classes - 1, fixed: true, mem: unsafe.Pointer(&mem[0]), pool: p}
 	p.zero.refs.Store(1)
@@ -186,9 +184,9 @@ func (c *class) push(b *Buf) {
 	s.mu.Unlock()
 }
 
-// warm makes a cold buffer of class c usable. It first gives free memory of the other classes back
-// to the system, if they have much or the limit does not allow more. So a load that changes from
-// large blocks to small ones takes no more memory than either.
+// warm makes a cold buffer of class c usable. It first returns free memory of other classes to the system if
+// there is a lot of it or the limit requires it. A workload that changes from large blocks to small ones
+// therefore needs no more memory than either alone.
 func (p *Pool) warm(c int) *Buf {
 	size := int64(classSize[c])
 	if p.free() > spareBytes {
@@ -216,7 +214,7 @@ func (p *Pool) grow(c int) {
 	p.mapped.Add(arenaBytes)
 	size := classSize[c]
 	bufs := make([]Buf, arenaBytes/size)
-	for i := len(bufs) - 1; i >= 0; i-- { // so that the lowest address goes first
+	for i := len(bufs) - 1; i >= 0; i-- { // so that the lowest address is used first
 		b := &bufs[i]
 		b.class, b.pool = uint8(c), p
 		b.mem = unsafe.Pointer(&mem[i*size])
@@ -224,8 +222,8 @@ func (p *Pool) grow(c int) {
 	}
 }
 
-// cool gives warm free memory back to the system, the largest buffers first, until that was at
-// least want bytes. It returns the number of bytes given back.
+// cool returns at least want bytes of warm free memory to the system if it can, largest buffers first. It
+// returns the number of bytes released.
 func (p *Pool) cool(want int64) (got int64) {
 	for c := classes - 1; c >= 0; c-- {
 		for got < want {
@@ -285,8 +283,8 @@ func (p *Pool) Discard() error {
 	return unix.Munmap(p.zero.full())
 }
 
-// Stats are the figures of a pool, in bytes except for Emergencies. They are read while the pool
-// is in use, so they may be slightly inconsistent.
+// Stats holds the statistics of a pool, in bytes except for Emergencies. They are read while the pool is in
+// use, so they may be slightly inconsistent.
 type Stats struct {
 	Limit       int64
 	InUse       int64  // lent
@@ -296,7 +294,7 @@ type Stats struct {
 	Emergencies uint64 // number of Gets that went beyond the limit
 }
 
-// Stats returns the pool's figures.
+// Stats returns the current statistics.
 func (p *Pool) Stats() Stats {
 	s := Stats{Limit: p.limit, Mapped: p.mapped.Load(), Emergencies: p.emergency.Load()}
 	resident := p.resident.Load()
@@ -340,7 +338,7 @@ func (b *Buf) IsZero() bool { return b.fixed }
 // Retain takes another reference and returns b. The caller must hold one.
 func (b *Buf) Retain() *Buf {
 	if !b.fixed && b.refs.Add(1) <= 1 {
-		panic("slab: Retain of a buffer that nobody holds")
+		panic("slab: Retain of a free buffer")
 	}
 	return b
 }
@@ -355,7 +353,7 @@ func (b *Buf) Release() {
 	case n > 0:
 		return
 	case n < 0:
-		panic("slab: Release of a buffer that nobody holds")
+		panic("slab: Release of a free buffer")
 	}
 	p := b.pool
 	poison(b)

@@ -158,8 +158,7 @@ func TestLimitAndEmergency(t *testing.T) {
 	}
 }
 
-// TestTrim looks at the pages: trimmed memory reads as zeros.
-// TestClassesShareMemory: what one class has freed does not stay beside what another one takes.
+// TestClassesShareMemory checks that one class's free memory is released when another class grows.
 func TestClassesShareMemory(t *testing.T) {
 	const load = 3 * spareBytes
 	p := New(1 << 30)
