@@ -44,7 +44,7 @@ func TestCrashBetweenAborts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := j.Replay(1, func(e journal.Entry) error {
-		if headType(e.Head[1]) == typeAbort {
+		if recordType(e.Head[1]) == typeAbort {
 			aborts = append(aborts, append([]byte(nil), e.Head...))
 		}
 		return nil

@@ -105,7 +105,7 @@ func (a *allocator) claim(extent uint64, k placement.Key) (bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if extent/extentsPerFile >= uint64(len(a.files)) {
-		return false, rotten("journal", "refers to extent %d, but there are only %d data files", extent, len(a.files))
+		return false, corrupt("journal", "refers to extent %d, but there are only %d data files", extent, len(a.files))
 	}
 	if a.deferred.claims != nil {
 		if _, ok := a.deferred.claims[extent]; ok {

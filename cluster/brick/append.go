@@ -62,10 +62,10 @@ type Record struct {
 
 	b       *Brick
 	p       *pendingRecord
-	ownType headType     // type of an internal record of the brick; zero for a record ordered by the link's head
+	ownType recordType   // type of an internal record of the brick; zero for a record ordered by the link's head
 	parts   atomic.Int32 // number of unfinished writes: the journal record and possibly the extent
 	err     atomic.Pointer[error]
-	enc     [headMax]byte
+	enc     [headerMax]byte
 	vec     [1][]byte
 }
 
@@ -164,7 +164,7 @@ func (b *Brick) submit(r *Record, p *pendingRecord) {
 
 // encode builds the journal record.
 func (b *Brick) encode(r *Record, p *pendingRecord) {
-	h := head{Type: p.typ, Mask: r.Mask, Key: r.Key, Link: r.Link, Bucket: r.Bucket,
+	h := header{Type: p.typ, Mask: r.Mask, Key: r.Key, Link: r.Link, Bucket: r.Bucket,
 		Ver: p.stamp.Ver, Seq: p.stamp.Seq, Op: r.Op, Excluded: p.excluded, Seals: p.seals}
 	b.setWatermarks(&h)
 	r.b, r.p = b, p
@@ -192,7 +192,7 @@ func (b *Brick) encode(r *Record, p *pendingRecord) {
 // more slack, every write reserves one.
 const scarceExtents = 1024
 
-func (b *Brick) setWatermarks(h *head) {
+func (b *Brick) setWatermarks(h *header) {
 	h.Committed, h.Settled = b.order.watermarks()
 }
 
@@ -371,7 +371,7 @@ func (b *Brick) Abandon(r *Record, done func(error)) {
 	s.mu.Lock()
 	p.pinned = true // a copy made later in the journal would outlive the abort
 	s.mu.Unlock()
-	b.appendOwn(head{Type: typeAbort, Target: uint64(p.origin())}, func(err error) {
+	b.appendOwn(header{Type: typeAbort, Target: uint64(p.origin())}, func(err error) {
 		if err == nil {
 			b.removeAbandoned(p)
 		}

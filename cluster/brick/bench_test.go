@@ -50,7 +50,7 @@ func BenchmarkWrite(b *testing.B) {
 			for _, m := range []struct {
 				unit string
 				n    float64
-			}{{"homewrites/op", float64(st.HomeWrites)}, {"homeblocks/op", float64(st.HomeBlocks)}, {"reads/op", float64(st.Reads)},
+			}{{"homewrites/op", float64(st.DestageWrites)}, {"homeblocks/op", float64(st.DestageBlocks)}, {"reads/op", float64(st.Reads)},
 				{"written/op", float64(written(b) - before)}, {"extents/op", float64(k.alloc.used)}} {
 				b.ReportMetric(m.n/float64(b.N), m.unit)
 			}

@@ -149,13 +149,13 @@ type Brick struct {
 	dirtyCounts      map[countKey]int64     // changed counts that are not in the map's inventory yet
 	rebuildInventory bool                   // Open must rewrite the whole inventory
 
-	failure atomic.Pointer[error]
-	damage  damageLog
-	rotLog  rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
-	closed  atomic.Bool
-	stop    chan struct{}
-	wg      sync.WaitGroup
-	stats   counters
+	failure     atomic.Pointer[error]
+	damage      damageLog
+	badBlockLog rate.Sometimes // limits logging, since an initiator may retry a bad block indefinitely
+	closed      atomic.Bool
+	stop        chan struct{}
+	wg          sync.WaitGroup
+	stats       counters
 }
 
 func (o *Options) mapDir() string { return o.MapFS.PathJoin(o.Path, "map") }

@@ -70,7 +70,7 @@ func Check(o Options, report func(Problem)) (s Summary, err error) {
 	defer lock.Close()
 	err = c.run()
 	s.Blocks = c.blocks.Load()
-	if fe := (*FormatError)(nil); errors.As(err, &fe) && fe.Kind == ErrRotten { // the damage prevents all further checks
+	if fe := (*FormatError)(nil); errors.As(err, &fe) && fe.Kind == ErrCorrupt { // the damage prevents all further checks
 		c.report(Problem{Thing: fe.Thing, Why: fe.Why})
 		err = nil
 	}
@@ -178,11 +178,11 @@ func (c *checker) journal() error {
 func (c *checker) pending(log []loggedRecord) {
 	for i := range slices.Backward(log) {
 		r := &log[i]
-		h := &r.head
-		if h.Type.control() && !r.home {
+		h := &r.header
+		if h.Type.control() && !r.destaged {
 			c.gone.add(h)
 		}
-		if r.void || r.home || h.Type.control() || h.Mask == 0 {
+		if r.void || r.destaged || h.Type.control() || h.Mask == 0 {
 			continue
 		}
 		if left := h.Mask &^ c.inJournal[h.Key]; h.Type.extent() && left != 0 {
@@ -288,7 +288,7 @@ func (c *checker) read() {
 	for e := range c.work {
 		var at places
 		for i := range at {
-			at[i] = place{kind: placeDisk, slot: e.place(i), sum: e.Sum[i]}
+			at[i] = place{kind: placeExtent, slot: e.place(i), sum: e.Sum[i]}
 		}
 		bad, cause := c.b.fetch(&at, e.Valid, &to)
 		c.blocks.Add(int64(blocks(e.Valid)))

@@ -28,15 +28,15 @@ type Over struct {
 // on one path. Covered may wait for the drive.
 func (b *Brick) Covered(from placement.Key, over []Over, last placement.Chunk, others bool, f func(placement.Chunk, placement.Mask) bool) error {
 	epochs := make([]placement.Epoch, 0, len(over)+1)
-	var way []placement.Epoch // path from the youngest epoch, which has no children
+	var path []placement.Epoch // path from the youngest epoch, which has no children
 	for _, o := range over {
 		epochs = append(epochs, o.Epoch)
-		if len(way) == 0 || over[slices.Index(epochs, way[len(way)-1])].Parent == o.Epoch {
-			way = append(way, o.Epoch)
+		if len(path) == 0 || over[slices.Index(epochs, path[len(path)-1])].Parent == o.Epoch {
+			path = append(path, o.Epoch)
 		}
 	}
 	epochs = append(epochs, from.Node)
-	return b.scanEpochs(from, way, last, func(k placement.Key) (more bool, err error) {
+	return b.scanEpochs(from, path, last, func(k placement.Key) (more bool, err error) {
 		m, err := b.coveredAt(k, epochs, over, others)
 		if err != nil || m == 0 {
 			return true, err

@@ -101,7 +101,7 @@ func (b *Brick) sameExtent(k placement.Key, extent uint64) error {
 		return err
 	}
 	if !e.in(extent) {
-		return rotten("journal", "has a record of family %d chunk %d that refers to extent %d, which is already in use", k.Family, k.Chunk, extent)
+		return corrupt("journal", "has a record of family %d chunk %d that refers to extent %d, which is already in use", k.Family, k.Chunk, extent)
 	}
 	return nil
 }

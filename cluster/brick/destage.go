@@ -39,8 +39,8 @@ import (
 type destager struct {
 	kick     chan struct{}
 	batch    []*chunkPlan // plans beyond its length are reused
-	writes   []homeWrite
-	rereads  []absentBlocks
+	writes   []blockWrite
+	rereads  []reread
 	runs     []vfs.Request
 	parts    [][]byte    // memory of the runs
 	dirty    []*openFile // the files that the runs are written to
@@ -148,7 +148,7 @@ func (b *Brick) destageBatch(upTo int64) (n int, err error) {
 	if err := b.queueRereads(); err != nil {
 		return 0, err
 	}
-	if err := b.writeHome(); err != nil {
+	if err := b.writeBlocks(); err != nil {
 		return 0, err
 	}
 	if err := b.applyBatch(); err != nil {
@@ -228,9 +228,9 @@ func (d *destager) addPlan(k placement.Key) {
 }
 
 // writeBlocks writes the queued blocks, sorted and coalesced, and syncs them.
-func (b *Brick) writeHome() error {
+func (b *Brick) writeBlocks() error {
 	d := &b.destager
-	slices.SortFunc(d.writes, func(x, y homeWrite) int {
+	slices.SortFunc(d.writes, func(x, y blockWrite) int {
 		if x.to < y.to {
 			return -1
 		}
@@ -238,7 +238,7 @@ func (b *Brick) writeHome() error {
 	})
 	for rest := d.writes; len(rest) > 0; {
 		var err error
-		if rest, err = b.homeRuns(rest); err == nil {
+		if rest, err = b.buildRuns(rest); err == nil {
 			err = b.writeRuns()
 		}
 		d.releaseRuns(&b.alloc.open)
@@ -270,7 +270,7 @@ func (b *Brick) writeMany(runs []vfs.Request) error {
 // buildRuns groups the first of the sorted writes into runs of adjacent blocks, one request each, and opens
 // their files. It returns the remaining writes. Runs do not overlap and are not relied on before the sync, so
 // their order does not matter.
-func (b *Brick) homeRuns(w []homeWrite) (rest []homeWrite, err error) {
+func (b *Brick) buildRuns(w []blockWrite) (rest []blockWrite, err error) {
 	d := &b.destager
 	for len(w) > 0 {
 		index := int(w[0].to.extent() / extentsPerFile)
@@ -289,8 +289,8 @@ func (b *Brick) homeRuns(w []homeWrite) (rest []homeWrite, err error) {
 		d.addParts(w[:n])
 		vec := d.parts[first:len(d.parts):len(d.parts)]
 		d.runs = append(d.runs, vfs.Request{File: d.dirty[len(d.dirty)-1].File, Vec: vec, Off: int64(w[0].to.offset() % fileBytes)})
-		b.stats.homeWrites.Add(1)
-		b.stats.homeBlocks.Add(uint64(n))
+		b.stats.destageWrites.Add(1)
+		b.stats.destageBlocks.Add(uint64(n))
 		w = w[n:]
 	}
 	return nil, nil
@@ -313,7 +313,7 @@ func (b *Brick) tryFile(index, others int) (*openFile, error) {
 }
 
 // addParts adds the memory of a run to the parts. Adjacent memory becomes one part.
-func (d *destager) addParts(run []homeWrite) {
+func (d *destager) addParts(run []blockWrite) {
 	first := len(d.parts)
 	for _, x := range run {
 		if n := len(d.parts); n > first {

@@ -98,11 +98,11 @@ func (x *discardCall) journalNext() {
 	x.inFlight = n
 	x.mu.Unlock()
 	for _, f := range now {
-		h := head{Type: typeDiscard, Key: placement.Key{Family: f}, Link: x.link, Seq: discardEntries, Buckets: x.set}
+		h := header{Type: typeDiscard, Key: placement.Key{Family: f}, Link: x.link, Seq: discardEntries, Buckets: x.set}
 		x.b.appendControl(h, func(err error) { x.familyDone(f, err) })
 	}
 	if n == 0 {
-		x.b.appendControl(head{Type: typeDiscard, Link: x.link, Buckets: x.set}, x.done)
+		x.b.appendControl(header{Type: typeDiscard, Link: x.link, Buckets: x.set}, x.done)
 	}
 	x.b.kickDestage()
 }

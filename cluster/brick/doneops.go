@@ -21,12 +21,12 @@ type DoneOp struct {
 //
 // Only the destager uses doneOps.
 type doneOps struct {
-	list  []homeOp // oldest first
-	saved bool     // the map has a stored list
+	list  []destagedOp // oldest first
+	saved bool         // the map has a stored list
 	keep  time.Duration
 }
 
-type homeOp struct {
+type destagedOp struct {
 	DoneOp
 	at int64 // when it was destaged, in nanoseconds of Options.Now
 }
@@ -44,7 +44,7 @@ var keyDoneOps = []byte("mdone-ops")
 func (d *doneOps) add(done []*pendingRecord, now int64) {
 	for _, p := range done {
 		if p.typ.ordered() && p.op.Number != 0 && p.progress != nil {
-			d.list = append(d.list, homeOp{DoneOp{p.progress.link, p.op}, now})
+			d.list = append(d.list, destagedOp{DoneOp{p.progress.link, p.op}, now})
 		}
 	}
 	d.forget(now)
@@ -83,13 +83,13 @@ func (d *doneOps) save(batch *pebble.Batch, now int64) error {
 func (d *doneOps) load(m *pmap, now int64) (ops []DoneOp, err error) {
 	err = m.scanRaw(keyDoneOps, append(keyDoneOps[:len(keyDoneOps):len(keyDoneOps)], 0), func(_, v []byte) error {
 		if len(v)%doneOpBytes != 0 || len(v) > doneOpBytes*doneOpsMax {
-			return rotten("map", "has a list of operations with an invalid length of %d bytes", len(v))
+			return corrupt("map", "has a list of operations with an invalid length of %d bytes", len(v))
 		}
 		for le := binary.LittleEndian; len(v) > 0; v = v[doneOpBytes:] {
 			link := LinkID{GMap: le.Uint32(v), Position: le.Uint32(v[4:])}
 			x := DoneOp{link, OpID{Coordinator: le.Uint32(v[8:]), Incarnation: le.Uint32(v[12:]), Number: le.Uint64(v[16:])}}
 			ops = append(ops, x)
-			d.list = append(d.list, homeOp{x, now})
+			d.list = append(d.list, destagedOp{x, now})
 		}
 		return nil
 	})

@@ -90,7 +90,7 @@ func (b *Brick) History(link LinkID, bucket placement.Bucket) History {
 func (b *Brick) AddHistory(link LinkID, bucket placement.Bucket, h History) {
 	h.Ends = h.Ends[max(0, len(h.Ends)-historyEnds):]
 	for _, s := range h.Ends {
-		b.appendOwn(head{Type: typeHistory, Link: link, Bucket: bucket, Ver: s.Ver, Seq: s.Seq, Target: h.From}, func(error) {})
+		b.appendOwn(header{Type: typeHistory, Link: link, Bucket: bucket, Ver: s.Ver, Seq: s.Seq, Target: h.From}, func(error) {})
 	}
 }
 

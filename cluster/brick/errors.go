@@ -15,7 +15,7 @@ var (
 	ErrFailed  = errors.New("brick: failed earlier and is out of service")
 	ErrClosed  = errors.New("brick: closed")
 	ErrNewer   = errors.New("written by a newer version")
-	ErrRotten  = errors.New("damaged")
+	ErrCorrupt = errors.New("damaged")
 	ErrForeign = errors.New("belongs to someone else")
 	ErrNoBrick = errors.New("no brick here")
 
@@ -26,7 +26,7 @@ var (
 	ErrBlocksSealed = errors.New("brick: blocks are sealed and must be read from shards")
 )
 
-// FormatError describes a defect in something that was read from the drive. It wraps ErrNewer, ErrRotten,
+// FormatError describes a defect in something that was read from the drive. It wraps ErrNewer, ErrCorrupt,
 // ErrForeign or ErrNoBrick.
 type FormatError struct {
 	Kind  error  // one of those four errors
@@ -48,17 +48,17 @@ const hintRefill = "if the disks are mirrored, replace the brick with an empty d
 // HintReplace is the advice for a brick that is too damaged to be opened.
 const HintReplace = hintRefill + "otherwise restore the node from a backup. `petal brick check` shows the extent of the damage"
 
-func rotten(thing, format string, a ...any) error {
-	return &FormatError{ErrRotten, thing, thing + " " + fmt.Sprintf(format, a...), HintReplace}
+func corrupt(thing, format string, a ...any) error {
+	return &FormatError{ErrCorrupt, thing, thing + " " + fmt.Sprintf(format, a...), HintReplace}
 }
 
 // journalError translates an error of the journal into one of the brick.
 func journalError(err error) error {
 	switch {
 	case errors.Is(err, journal.ErrGone):
-		return &FormatError{ErrRotten, "journal", err.Error(), HintLoss}
+		return &FormatError{ErrCorrupt, "journal", err.Error(), HintLoss}
 	case errors.Is(err, fs.ErrNotExist):
-		return rotten("journal", "has no segments: %v", err)
+		return corrupt("journal", "has no segments: %v", err)
 	}
 	return fmt.Errorf("brick: %w", err)
 }

@@ -14,10 +14,10 @@ import (
 func blocks(m placement.Mask) int { return bits.OnesCount16(uint16(m)) }
 
 // appendOwn journals an internal record without data. It calls then when the record is durable or has failed.
-func (b *Brick) appendOwn(h head, then func(error)) { b.journalOwn(h, then, nil) }
+func (b *Brick) appendOwn(h header, then func(error)) { b.journalOwn(h, then, nil) }
 
 // appendControl journals a control record. It calls then when the record has been destaged or has failed.
-func (b *Brick) appendControl(h head, then func(error)) {
+func (b *Brick) appendControl(h header, then func(error)) {
 	b.journalOwn(h, func(err error) {
 		if err != nil {
 			then(err)
@@ -25,7 +25,7 @@ func (b *Brick) appendControl(h head, then func(error)) {
 	}, then)
 }
 
-func (b *Brick) journalOwn(h head, then, destaged func(error)) {
+func (b *Brick) journalOwn(h header, then, destaged func(error)) {
 	if err := b.Failed(); err != nil {
 		then(err)
 		return
@@ -57,7 +57,7 @@ func (b *Brick) journalOwn(h head, then, destaged func(error)) {
 }
 
 // newControlRecord makes the pending index's entry for a control record.
-func (b *Brick) newControlRecord(h *head) *pendingRecord {
+func (b *Brick) newControlRecord(h *header) *pendingRecord {
 	p := &pendingRecord{typ: h.Type, key: h.Key, extent: h.Target, created: b.now(), excluded: h.Excluded, buckets: h.Buckets}
 	if h.Type == typeDrop || h.Type == typeDropEpoch {
 		b.usageMu.Lock()
@@ -73,7 +73,7 @@ func (b *Brick) newControlRecord(h *head) *pendingRecord {
 }
 
 // applyOwn applies those effects of an internal record that do not wait for destaging.
-func (b *Brick) applyOwn(h *head) {
+func (b *Brick) applyOwn(h *header) {
 	switch {
 	case h.Type == typeSyncPoint:
 		b.order.setSyncPoint(b.progress.get(h.Link, h.Bucket), h.stamp())
@@ -97,7 +97,7 @@ func (b *Brick) writeMarker() {
 	idle := next == d.lastNext
 	d.lastNext = next
 	if last := uint64(next - 1); idle && last > b.markerLSN.Load() && b.order.settled.Load() >= last {
-		b.appendOwn(head{Type: typeMarker}, func(error) {})
+		b.appendOwn(header{Type: typeMarker}, func(error) {})
 	}
 }
 
@@ -116,7 +116,7 @@ func (b *Brick) DropFamily(f placement.Family, done func(error)) {
 	if b.o.Cache != nil {
 		b.o.Cache.DropFamily(f)
 	}
-	b.appendOwn(head{Type: typeDrop, Key: placement.Key{Family: f}}, func(err error) {
+	b.appendOwn(header{Type: typeDrop, Key: placement.Key{Family: f}}, func(err error) {
 		b.kickDestage()
 		done(err)
 	})
@@ -221,7 +221,7 @@ func (x *erasure) stale(of func(placement.Key) bool) error {
 func (x *erasure) staleUnder(prefix byte, size int, of func(placement.Key) bool) error {
 	return x.b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 		if len(k) != size {
-			return rotten("map", "has a malformed stale index key %x", k)
+			return corrupt("map", "has a malformed stale index key %x", k)
 		}
 		key, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 		if err != nil || !of(key) {

@@ -76,7 +76,7 @@ func (b *Brick) readRun(at *places, run placement.Mask, to *target) error {
 		return b.journal.ReadBlocks(p.pos, p.rank, dst)
 	}
 	if b.alloc.file(p.slot.extent()) == nil {
-		return rotten("map", "refers to extent %d, which does not exist", p.slot.extent())
+		return corrupt("map", "refers to extent %d, which does not exist", p.slot.extent())
 	}
 	return b.readExtents(p.slot, dst)
 }
@@ -122,7 +122,7 @@ func (b *Brick) readTogether(at *places, want placement.Mask, to *target) (done 
 		want &^= run
 		i := bits.TrailingZeros16(uint16(run))
 		p := &at[i]
-		if p.kind != placeDisk || b.alloc.file(p.slot.extent()) == nil {
+		if p.kind != placeExtent || b.alloc.file(p.slot.extent()) == nil {
 			continue
 		}
 		f, err := b.alloc.open.get(int(p.slot.extent()/extentsPerFile), vfs.Direct)

@@ -28,7 +28,7 @@ func (b *Brick) fillExtent(r *Record) bool {
 	}
 	s := b.pending.shard(r.Key)
 	s.mu.Lock()
-	moves, missing := s.destages, s.chunks[r.Key].allMissing(placement.Full)
+	destages, missing := s.destages, s.chunks[r.Key].allMissing(placement.Full)
 	s.mu.Unlock()
 	var e entry
 	if !missing || b.pmap.lookup(r.Key, &e) != nil {
@@ -36,7 +36,7 @@ func (b *Brick) fillExtent(r *Record) bool {
 	}
 	b.discards.RLock() // a discard that begins now enters the journal after this fill
 	defer b.discards.RUnlock()
-	if b.discards.began != began || !b.appendExtent(r, s, moves, e.Missing) {
+	if b.discards.began != began || !b.appendExtent(r, s, destages, e.Missing) {
 		return false
 	}
 	b.writes.push(r)
@@ -51,7 +51,7 @@ type discards struct {
 	active map[LinkID]int
 }
 
-func (x *discards) begin(h *head) {
+func (x *discards) begin(h *header) {
 	x.Lock()
 	defer x.Unlock()
 	x.began++
@@ -80,10 +80,10 @@ func (x *discards) idle(link LinkID) (began uint64, none bool) {
 
 // appendExtent is the part of fillExtent that needs the shard's lock. missing comes from the map, and moves
 // is the shard's destage count from before that lookup.
-func (b *Brick) appendExtent(r *Record, s *pendingShard, moves uint64, missing placement.Mask) bool {
+func (b *Brick) appendExtent(r *Record, s *pendingShard, destages uint64, missing placement.Mask) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.destages != moves || !s.chunks[r.Key].allMissing(missing) {
+	if s.destages != destages || !s.chunks[r.Key].allMissing(missing) {
 		return false
 	}
 	x, ok := b.alloc.take(false)

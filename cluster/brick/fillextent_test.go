@@ -41,8 +41,8 @@ func TestFillIsWrittenOnce(t *testing.T) {
 	if err := g.b.drain(); err != nil {
 		t.Fatal(err)
 	}
-	if s := g.b.Stats(); !o.done || s.ExtentWrites != 1 || s.HomeBlocks != 0 || before >= extentSize {
-		t.Errorf("done %v, %d extents and %d blocks written, the journal has %d bytes", o.done, s.ExtentWrites, s.HomeBlocks, before)
+	if s := g.b.Stats(); !o.done || s.ExtentWrites != 1 || s.DestageBlocks != 0 || before >= extentSize {
+		t.Errorf("done %v, %d extents and %d blocks written, the journal has %d bytes", o.done, s.ExtentWrites, s.DestageBlocks, before)
 	}
 	if err := g.verify(k); err != nil {
 		t.Error(err)
@@ -265,7 +265,7 @@ func TestDestageDuringFill(t *testing.T) {
 	if err := b.plan(d.batch[0]); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.writeHome(); err != nil {
+	if err := b.writeBlocks(); err != nil {
 		t.Fatal(err)
 	}
 	b.pmap.hot.clear()

@@ -120,7 +120,7 @@ func (at *places) ofKind(k placeKind) (m placement.Mask) {
 func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (placement.Mask, error) {
 	s := b.pending.shard(key)
 	for {
-		left, gone, above, moves := s.find(key, want, at)
+		left, gone, above, destages := s.find(key, want, at)
 		if left == 0 {
 			return gone, nil
 		}
@@ -143,7 +143,7 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 
 // find searches the pending records of a chunk. It returns the blocks to look up in the map, the blocks that
 // are absent at this epoch, the overlay for the map's entry, and the shard's destage count.
-func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, moves uint64) {
+func (s *pendingShard) find(key placement.Key, want placement.Mask, at *places) (left, gone placement.Mask, above *overlay, destages uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.chunks[key]
@@ -186,7 +186,7 @@ func (p *pendingRecord) place(i int) place {
 	case p.buf != nil:
 		return place{kind: placeMemory, buf: p.buf.Retain(), rank: k, sum: p.sums()[k]}
 	case p.typ.extent():
-		return place{kind: placeDisk, slot: slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
+		return place{kind: placeExtent, slot: slot(p.extent<<4 | uint64(i)), sum: p.sums()[k]}
 	}
 	return place{kind: placeJournal, pos: p.pos, rank: k, sum: p.sums()[k]}
 }

@@ -62,4 +62,4 @@ func (b *Brick) endFlushes(err error) {
 // Touch journals a record without an effect, and calls done when the record is durable or has failed. The
 // latency indicates the drive's health. done must not block, and may be called before Touch returns if the
 // brick has failed.
-func (b *Brick) Touch(done func(error)) { b.appendOwn(head{Type: typeMarker}, done) }
+func (b *Brick) Touch(done func(error)) { b.appendOwn(header{Type: typeMarker}, done) }

@@ -39,8 +39,8 @@ func (a *allocator) growAhead() error {
 	return nil
 }
 
-// giveBackMost limits the extents that one giveBack returns, because the destager waits for it.
-const giveBackMost = 16 * stepExtents
+// giveBackMax limits the extents that one giveBack returns, because the destager waits for it.
+const giveBackMax = 16 * stepExtents
 
 // giveBack returns to the file system the free extents that have not been needed since the last call. They
 // accumulate because every written chunk reserves an extent, but many then take only a slot.
@@ -49,7 +49,7 @@ func (a *allocator) giveBack() error {
 	a.mu.Lock()
 	var extents []uint64
 	for i := len(a.files) - 1; i >= 0 && surplus > 0; i-- {
-		extents = a.files[i].takeLast(extents, int(min(surplus, giveBackMost)))
+		extents = a.files[i].takeLast(extents, int(min(surplus, giveBackMax)))
 	}
 	a.free -= int64(len(extents))
 	a.used += int64(len(extents))
@@ -209,9 +209,9 @@ func (a *allocator) grow(want int64, polite bool) (bool, error) {
 }
 
 // setGrowStep sets the size of the next request, and whether the file system refused even one extent.
-func (a *allocator) setGrowStep(next int64, dry bool) {
+func (a *allocator) setGrowStep(next int64, refused bool) {
 	a.mu.Lock()
-	a.growStep, a.refused = next, dry
+	a.growStep, a.refused = next, refused
 	a.mu.Unlock()
 }
 

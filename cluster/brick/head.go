@@ -37,50 +37,50 @@ import (
 // Version 1 ends at offset 88 and has only the types write, extent, zero, abort, drop and marker. Standalone
 // nodes wrote it, so its link is position 0 of gmap 1 and every durable record is committed.
 const (
-	headVersion = 4 // the newest version
-	headSize    = 96
-	headSize1   = 88 // of version 1
-	headMax     = headSize + 4*placement.BlocksPerChunk
+	headerVersion = 4 // the newest version
+	headerSize    = 96
+	headerSizeV1  = 88 // of version 1
+	headerMax     = headerSize + 4*placement.BlocksPerChunk
 
 	flagRelocated = 1
 )
 
 // linkOfV1 is the link of version 1 records.
-var linkOf1 = LinkID{GMap: 1, Position: 0}
+var linkOfV1 = LinkID{GMap: 1, Position: 0}
 
 // recordType is the effect of a journal record. The numbers are stored on the drive.
-type headType uint8
+type recordType uint8
 
 const (
-	typeWrite      headType = 1 // write the blocks of mask; the data follows in the journal
-	typeExtent     headType = 2 // write a whole chunk; the data is in the extent target
-	typeZero       headType = 3 // the blocks of mask read as zeros (UNMAP, WRITE SAME of zeros)
-	typeAbort      headType = 4 // the record with LSN target is void
-	typeDrop       headType = 5 // erase the whole family
-	typeConfig     headType = 6 // reserved: a link's configuration
-	typeMarks      headType = 7 // the excluded members lack the blocks of mask (R8); no data changes
-	typeCheckpoint headType = 8 // reserved: what a peer has checkpointed
-	typeMarker     headType = 9 // carries only the watermarks
+	typeWrite      recordType = 1 // write the blocks of mask; the data follows in the journal
+	typeExtent     recordType = 2 // write a whole chunk; the data is in the extent target
+	typeZero       recordType = 3 // the blocks of mask read as zeros (UNMAP, WRITE SAME of zeros)
+	typeAbort      recordType = 4 // the record with LSN target is void
+	typeDrop       recordType = 5 // erase the whole family
+	typeConfig     recordType = 6 // reserved: a link's configuration
+	typeMarks      recordType = 7 // the excluded members lack the blocks of mask (R8); no data changes
+	typeCheckpoint recordType = 8 // reserved: what a peer has checkpointed
+	typeMarker     recordType = 9 // carries only the watermarks
 
-	typeMissing    headType = 10 // this copy lacks the blocks of mask, and another has them (R9)
-	typeFill       headType = 11 // like typeWrite, but only for blocks that are missing at this point
-	typeFillZero   headType = 12 // like typeFill, with zeros
-	typeFillAbsent headType = 13 // like typeFill, for blocks that were never written in this epoch
-	typeRepair     headType = 14 // like typeWrite, but only for blocks that already have the same checksum
-	typeDropMarks  headType = 15 // the excluded members' marks from versions below ver are void
-	typeDiscard    headType = 16 // erase the family's data in the buckets; family 0: the link's marks and progress
-	typeSyncPoint  headType = 17 // (ver, seq) is the bucket's last stamp, regardless of earlier records
-	typeHistory    headType = 18 // (ver, seq) is the bucket's last stamp in ver; versions below target are unknown
+	typeMissing    recordType = 10 // this copy lacks the blocks of mask, and another has them (R9)
+	typeFill       recordType = 11 // like typeWrite, but only for blocks that are missing at this point
+	typeFillZero   recordType = 12 // like typeFill, with zeros
+	typeFillAbsent recordType = 13 // like typeFill, for blocks that were never written in this epoch
+	typeRepair     recordType = 14 // like typeWrite, but only for blocks that already have the same checksum
+	typeDropMarks  recordType = 15 // the excluded members' marks from versions below ver are void
+	typeDiscard    recordType = 16 // erase the family's data in the buckets; family 0: the link's marks and progress
+	typeSyncPoint  recordType = 17 // (ver, seq) is the bucket's last stamp, regardless of earlier records
+	typeHistory    recordType = 18 // (ver, seq) is the bucket's last stamp in ver; versions below target are unknown
 
-	typeFillExtent headType = 19 // like typeExtent, but internal: the whole chunk was missing at this point
-	typeDropEpoch  headType = 20 // drop the epoch, and erase its entries from chunk to target
-	typeSeal       headType = 21 // the blocks of mask are read from shards
-	typeFillSeal   headType = 22 // like typeSeal, but only for blocks that are missing at this point
+	typeFillExtent recordType = 19 // like typeExtent, but internal: the whole chunk was missing at this point
+	typeDropEpoch  recordType = 20 // drop the epoch, and erase its entries from chunk to target
+	typeSeal       recordType = 21 // the blocks of mask are read from shards
+	typeFillSeal   recordType = 22 // like typeSeal, but only for blocks that are missing at this point
 
-	typeErase headType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
+	typeErase recordType = 23 // remove the blocks of mask from the epoch, so reads continue at its parent
 )
 
-var headTypeNames = [...]string{
+var recordTypeNames = [...]string{
 	typeWrite: "write", typeExtent: "extent-write", typeZero: "zero", typeAbort: "abort",
 	typeDrop: "drop", typeConfig: "config", typeMarks: "marks", typeCheckpoint: "checkpoint", typeMarker: "stamp",
 	typeMissing: "missing", typeFill: "fill", typeFillZero: "fill with zeros", typeFillAbsent: "fill as absent",
@@ -89,15 +89,15 @@ var headTypeNames = [...]string{
 	typeErase: "erase",
 }
 
-func (t headType) String() string {
-	if int(t) < len(headTypeNames) && headTypeNames[t] != "" {
-		return headTypeNames[t]
+func (t recordType) String() string {
+	if int(t) < len(recordTypeNames) && recordTypeNames[t] != "" {
+		return recordTypeNames[t]
 	}
 	return fmt.Sprintf("type %d", uint8(t))
 }
 
 // version returns the header version that is written for this type.
-func (t headType) version() byte {
+func (t recordType) version() byte {
 	if t == typeErase {
 		return 4
 	}
@@ -108,19 +108,19 @@ func (t headType) version() byte {
 }
 
 // extent reports whether the record's data is in an extent instead of the journal.
-func (t headType) extent() bool { return t == typeExtent || t == typeFillExtent }
+func (t recordType) extent() bool { return t == typeExtent || t == typeFillExtent }
 
 // ordered reports whether the head of a link orders records of this type. They are prepared first, and the
 // caller commits them. All other types are internal to the brick and take effect as soon as they are durable.
-func (t headType) ordered() bool { return t == typeWrite || t == typeExtent || t.frees() }
+func (t recordType) ordered() bool { return t == typeWrite || t == typeExtent || t.frees() }
 
 // frees reports whether the record may free space.
-func (t headType) frees() bool { return t == typeZero || t == typeSeal || t == typeErase }
+func (t recordType) frees() bool { return t == typeZero || t == typeSeal || t == typeErase }
 
-func (t headType) seals() bool { return t == typeSeal || t == typeFillSeal }
+func (t recordType) seals() bool { return t == typeSeal || t == typeFillSeal }
 
 // kind returns the Kind with which an ordered record of this type was appended.
-func (t headType) kind() Kind {
+func (t recordType) kind() Kind {
 	switch t {
 	case typeZero:
 		return Zero
@@ -133,25 +133,25 @@ func (t headType) kind() Kind {
 }
 
 // stores reports whether such records may need space.
-func (t headType) stores() bool {
+func (t recordType) stores() bool {
 	return t.data() || t.extent()
 }
 
 // data reports whether the record's blocks follow it in the journal.
-func (t headType) data() bool { return t == typeWrite || t == typeFill || t == typeRepair }
+func (t recordType) data() bool { return t == typeWrite || t == typeFill || t == typeRepair }
 
 // hides reports whether the record unconditionally replaces older contents of its blocks.
-func (t headType) hides() bool { return t.ordered() || t == typeMissing || t == typeFillExtent }
+func (t recordType) hides() bool { return t.ordered() || t == typeMissing || t == typeFillExtent }
 
 // control reports whether the record affects more than one chunk. Each control record is destaged alone,
 // after all earlier records.
-func (t headType) control() bool {
+func (t recordType) control() bool {
 	return t == typeDrop || t == typeDropMarks || t == typeDiscard || t == typeDropEpoch
 }
 
 // header is a decoded record header.
-type head struct {
-	Type      headType
+type header struct {
+	Type      recordType
 	Mask      placement.Mask
 	Key       placement.Key
 	Bucket    placement.Bucket
@@ -167,13 +167,13 @@ type head struct {
 	Buckets   *bucketSet                       // typeDiscard only
 	Seals     *placement.Seals                 // typeSeal, typeFillSeal
 	Origin    journal.LSN                      // zero unless relocated
-	alone     bool                             // the header has version 1
+	v1        bool                             // the header has version 1
 }
 
-func (h *head) stamp() placement.Stamp { return placement.Stamp{Ver: h.Ver, Seq: h.Seq} }
+func (h *header) stamp() placement.Stamp { return placement.Stamp{Ver: h.Ver, Seq: h.Seq} }
 
 // sums returns the checksums of the blocks of mask, in order.
-func (h *head) sums() (s []uint32) {
+func (h *header) sums() (s []uint32) {
 	for i := range h.Sum {
 		if h.Mask>>i&1 != 0 {
 			s = append(s, h.Sum[i])
@@ -188,7 +188,7 @@ func (s *bucketSet) has(b placement.Bucket) bool { return s[b/8]>>(b%8)&1 != 0 }
 func (s *bucketSet) add(b placement.Bucket)      { s[b/8] |= 1 << (b % 8) }
 
 // append appends the encoding of h to b.
-func (h *head) append(b []byte) []byte {
+func (h *header) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, h.Type.version(), byte(h.Type))
 	b = le.AppendUint16(b, uint16(h.Mask))
@@ -228,36 +228,36 @@ func (h *head) append(b []byte) []byte {
 	return b
 }
 
-// parseHeader decodes a record header. It returns ErrNewer for an unknown version or type, and ErrRotten for
+// parseHeader decodes a record header. It returns ErrNewer for an unknown version or type, and ErrCorrupt for
 // any other defect.
-func parseHead(b []byte, h *head) error {
-	if len(b) < headSize1 {
-		return rotten("record header", "of %d bytes is shorter than %d", len(b), headSize1)
+func parseHeader(b []byte, h *header) error {
+	if len(b) < headerSizeV1 {
+		return corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSizeV1)
 	}
 	le := binary.LittleEndian
-	size := headSize
+	size := headerSize
 	switch b[0] {
 	case 1:
-		size = headSize1
-	case 2, 3, headVersion:
-		if len(b) < headSize {
-			return rotten("record header", "of %d bytes is shorter than %d", len(b), headSize)
+		size = headerSizeV1
+	case 2, 3, headerVersion:
+		if len(b) < headerSize {
+			return corrupt("record header", "of %d bytes is shorter than %d", len(b), headerSize)
 		}
 	default:
-		return newer("record header", int(b[0]), headVersion)
+		return newer("record header", int(b[0]), headerVersion)
 	}
-	if t := headType(b[1]); b[0] != 1 && b[0] != t.version() {
-		return rotten("record header", "of type %s has version %d", t, b[0])
+	if t := recordType(b[1]); b[0] != 1 && b[0] != t.version() {
+		return corrupt("record header", "of type %s has version %d", t, b[0])
 	}
 	flags := le.Uint16(b[14:])
 	if flags > flagRelocated || flags != 0 && b[0] == 1 {
-		return rotten("record header", "has unknown flags %#x", flags)
+		return corrupt("record header", "has unknown flags %#x", flags)
 	}
 	if x := le.Uint64(b[56:]); x > 1<<8-1 {
-		return rotten("record header", "excludes members %#x", x)
+		return corrupt("record header", "excludes members %#x", x)
 	}
-	*h = head{
-		Type: headType(b[1]),
+	*h = header{
+		Type: recordType(b[1]),
 		Mask: placement.Mask(le.Uint16(b[2:])),
 		Key: placement.Key{
 			Family: placement.Family(le.Uint32(b[4:])),
@@ -272,15 +272,15 @@ func parseHead(b []byte, h *head) error {
 		Committed: journal.LSN(le.Uint64(b[64:])),
 		Settled:   journal.LSN(le.Uint64(b[72:])),
 		Target:    le.Uint64(b[80:]),
-		Link:      linkOf1,
-		alone:     b[0] == 1,
+		Link:      linkOfV1,
+		v1:        b[0] == 1,
 	}
-	if !h.alone {
+	if !h.v1 {
 		h.Link = LinkID{GMap: le.Uint32(b[88:]), Position: le.Uint32(b[92:])}
 	}
 	if b = b[size:]; flags&flagRelocated != 0 {
 		if len(b) < 8 || le.Uint64(b[len(b)-8:]) == 0 || !h.Type.ordered() {
-			return rotten("record header", "of type %s is relocated but has no valid origin", h.Type)
+			return corrupt("record header", "of type %s is relocated but has no valid origin", h.Type)
 		}
 		h.Origin = journal.LSN(le.Uint64(b[len(b)-8:]))
 		b = b[:len(b)-8]
@@ -292,7 +292,7 @@ func parseHead(b []byte, h *head) error {
 }
 
 // parseRest decodes what follows the fixed part.
-func (h *head) parseRest(b []byte) error {
+func (h *header) parseRest(b []byte) error {
 	want := 0
 	switch {
 	case h.Type.extent():
@@ -304,9 +304,9 @@ func (h *head) parseRest(b []byte) error {
 	}
 	switch {
 	case len(b) != want:
-		return rotten("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
-	case h.alone && h.Type > typeMarker:
-		return rotten("record header", "of type %s has version 1", h.Type)
+		return corrupt("record header", "of type %s has %d bytes after its fixed part, not %d", h.Type, len(b), want)
+	case h.v1 && h.Type > typeMarker:
+		return corrupt("record header", "of type %s has version 1", h.Type)
 	case h.Type.extent():
 		for i := range h.Sum {
 			h.Sum[i] = binary.LittleEndian.Uint32(b[4*i:])
@@ -316,52 +316,52 @@ func (h *head) parseRest(b []byte) error {
 		h.Buckets = &set
 	case h.Type.seals():
 		if h.Seals = new(placement.Seals); !h.Seals.Parse(b) || h.Seals.Mask != h.Mask {
-			return rotten("record header", "has invalid seals")
+			return corrupt("record header", "has invalid seals")
 		}
 	}
 	return nil
 }
 
 // check rejects field values that no brick writes, so that users of the header need not validate it.
-func (h *head) check() error {
+func (h *header) check() error {
 	switch h.Type {
 	case typeWrite, typeZero, typeExtent, typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair,
 		typeFillExtent, typeSeal, typeFillSeal, typeErase:
 		if h.Mask == 0 || h.Key.Family == 0 || h.Key.Node == 0 {
-			return rotten("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
+			return corrupt("record header", "of type %s has a zero field: family %d epoch %d mask %#x", h.Type, h.Key.Family, h.Key.Node, h.Mask)
 		}
 		if h.Key.Chunk > maxChunk || h.Bucket >= placement.Buckets {
-			return rotten("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
+			return corrupt("record header", "is out of range: chunk %d, bucket %d", h.Key.Chunk, h.Bucket)
 		}
 		if h.Type == typeMarks && h.Excluded == 0 {
-			return rotten("record header", "has marks for no member")
+			return corrupt("record header", "has marks for no member")
 		}
 		if h.Type.extent() && (h.Mask != placement.Full || h.Target > maxExtent) {
-			return rotten("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
+			return corrupt("record header", "of an extent-write has mask %#x and extent %d", h.Mask, h.Target)
 		}
 		if !h.Type.extent() && h.Target != 0 {
-			return rotten("record header", "of type %s has target %d", h.Type, h.Target)
+			return corrupt("record header", "of type %s has target %d", h.Type, h.Target)
 		}
 	case typeAbort:
 		if h.Target == 0 {
-			return rotten("record header", "of an abort names no record")
+			return corrupt("record header", "of an abort names no record")
 		}
 	case typeDiscard: // family 0 is valid and means the link's own state
 	case typeDrop:
 		if h.Key.Family == 0 {
-			return rotten("record header", "of type %s names no family", h.Type)
+			return corrupt("record header", "of type %s names no family", h.Type)
 		}
 	case typeDropEpoch:
 		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
-			return rotten("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
+			return corrupt("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}
 	case typeDropMarks:
 		if h.Bucket != 0 || h.Excluded == 0 {
-			return rotten("record header", "is an invalid drop of the marks of members %#x in bucket %d", h.Excluded, h.Bucket)
+			return corrupt("record header", "is an invalid drop of the marks of members %#x in bucket %d", h.Excluded, h.Bucket)
 		}
 	case typeSyncPoint, typeHistory:
 		if h.Bucket >= placement.Buckets || h.stamp() == (placement.Stamp{}) {
-			return rotten("record header", "is out of range: bucket %d, stamp %v", h.Bucket, h.stamp())
+			return corrupt("record header", "is out of range: bucket %d, stamp %v", h.Bucket, h.stamp())
 		}
 	case typeMarker:
 	default:

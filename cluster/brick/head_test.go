@@ -11,10 +11,10 @@ import (
 )
 
 // headerCases returns one header of each type that is written.
-func headerCases() []head {
+func headerCases() []header {
 	k := placement.Key{Family: 0x01020304, Node: 0x05060708, Chunk: 0x090a0b0c0d0e}
 	op := OpID{Coordinator: 0x11121314, Incarnation: 0x15161718, Number: 0x191a1b1c1d1e1f20}
-	h := head{Type: typeWrite, Mask: 0x8001, Key: k, Bucket: 0x0fff, Ver: 21, Seq: 22, Op: op, Excluded: 23, Committed: 24, Settled: 25,
+	h := header{Type: typeWrite, Mask: 0x8001, Key: k, Bucket: 0x0fff, Ver: 21, Seq: 22, Op: op, Excluded: 23, Committed: 24, Settled: 25,
 		Link: LinkID{GMap: 0x21222324, Position: 0x25262728}}
 	zero, extent := h, h
 	zero.Type = typeZero
@@ -22,12 +22,12 @@ func headerCases() []head {
 	for i := range extent.Sum {
 		extent.Sum[i] = 0xf0f0f000 + uint32(i)
 	}
-	var local []head
-	for _, c := range []head{h, zero, extent} {
+	var local []header
+	for _, c := range []header{h, zero, extent} {
 		c.Origin = 0x3132333435
 		local = append(local, c)
 	}
-	for _, t := range []headType{typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair} {
+	for _, t := range []recordType{typeMarks, typeMissing, typeFill, typeFillZero, typeFillAbsent, typeRepair} {
 		l := h
 		l.Type, l.Ver, l.Seq = t, 0, 0
 		local = append(local, l)
@@ -39,7 +39,7 @@ func headerCases() []head {
 	fillSeal := seal
 	fillSeal.Type, fillSeal.Ver, fillSeal.Seq = typeFillSeal, 0, 0
 	local = append(local, seal, fillSeal)
-	return append([]head{h, zero, extent,
+	return append([]header{h, zero, extent,
 		{Type: typeAbort, Target: 77, Committed: 1, Settled: 2},
 		{Type: typeDrop, Key: placement.Key{Family: 9}, Committed: 3},
 		{Type: typeMarker, Committed: 4, Settled: 5},
@@ -53,15 +53,15 @@ func headerCases() []head {
 func TestHeaderRoundTrip(t *testing.T) {
 	for _, h := range headerCases() {
 		b := h.append(nil)
-		var got head
-		if err := parseHead(b, &got); err != nil {
+		var got header
+		if err := parseHeader(b, &got); err != nil {
 			t.Errorf("%s: %v", h.Type, err)
 		}
 		if !reflect.DeepEqual(got, h) {
 			t.Errorf("%s: got %+v, want %+v", h.Type, got, h)
 		}
 		for n := range b {
-			if err := parseHead(b[:n], &got); !errors.Is(err, ErrRotten) {
+			if err := parseHeader(b[:n], &got); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%s cut to %d bytes: %v", h.Type, n, err)
 			}
 		}
@@ -85,20 +85,20 @@ func TestHeaderBytes(t *testing.T) {
 func TestHeaderOfVersion1(t *testing.T) {
 	for _, h := range headerCases()[:6] {
 		b := h.append(nil)
-		b = append(b[:headSize1:headSize1], b[headSize:]...)
+		b = append(b[:headerSizeV1:headerSizeV1], b[headerSize:]...)
 		b[0] = 1
-		var got head
-		if err := parseHead(b, &got); err != nil {
+		var got header
+		if err := parseHeader(b, &got); err != nil {
 			t.Errorf("%s: %v", h.Type, err)
 		}
-		h.Link, h.alone = LinkID{GMap: 1}, true
+		h.Link, h.v1 = LinkID{GMap: 1}, true
 		if !reflect.DeepEqual(got, h) {
 			t.Errorf("%s: got %+v, want %+v", h.Type, got, h)
 		}
-		if err := parseHead(b[:len(b)-1], &got); !errors.Is(err, ErrRotten) {
+		if err := parseHeader(b[:len(b)-1], &got); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s cut: %v", h.Type, err)
 		}
-		if b[1] = byte(typeFill); parseHead(b[:headSize1], &got) == nil {
+		if b[1] = byte(typeFill); parseHeader(b[:headerSizeV1], &got) == nil {
 			t.Errorf("%s: a fill of version 1 was taken", h.Type)
 		}
 	}
@@ -114,31 +114,31 @@ func TestHeaderRefuses(t *testing.T) {
 		b    byte
 		want error
 	}{
-		{"newer version", good, 0, headVersion + 1, ErrNewer},
-		{"version of an extent-fill", good, 0, 3, ErrRotten},
+		{"newer version", good, 0, headerVersion + 1, ErrNewer},
+		{"version of an extent-fill", good, 0, 3, ErrCorrupt},
 		{"unknown type", good, 1, 99, ErrNewer},
 		{"reserved type", good, 1, byte(typeConfig), ErrNewer},
-		{"member beyond the end", good, 57, 1, ErrRotten},
-		{"unknown flag", good, 14, 2, ErrRotten},
-		{"relocated without an origin", good, 14, 1, ErrRotten},
-		{"no such bucket", good, 13, 0xff, ErrRotten},
-		{"chunk beyond the end", good, 23, 1, ErrRotten},
-		{"target of a write", good, 80, 1, ErrRotten},
-		{"extent of 41 bits", extent, 85, 1, ErrRotten},
-		{"extent of part of a chunk", extent, 2, 0, ErrRotten},
+		{"member beyond the end", good, 57, 1, ErrCorrupt},
+		{"unknown flag", good, 14, 2, ErrCorrupt},
+		{"relocated without an origin", good, 14, 1, ErrCorrupt},
+		{"no such bucket", good, 13, 0xff, ErrCorrupt},
+		{"chunk beyond the end", good, 23, 1, ErrCorrupt},
+		{"target of a write", good, 80, 1, ErrCorrupt},
+		{"extent of 41 bits", extent, 85, 1, ErrCorrupt},
+		{"extent of part of a chunk", extent, 2, 0, ErrCorrupt},
 	} {
 		b := bytes.Clone(c.base)
 		b[c.at] = c.b
-		var h head
-		if err := parseHead(b, &h); !errors.Is(err, c.want) {
+		var h header
+		if err := parseHeader(b, &h); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}
 	for _, zero := range [][2]int{{2, 4}, {4, 8}, {8, 12}} { // mask, family, epoch
 		b := bytes.Clone(good)
 		clear(b[zero[0]:zero[1]])
-		var h head
-		if err := parseHead(b, &h); !errors.Is(err, ErrRotten) {
+		var h header
+		if err := parseHeader(b, &h); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("zeros at %d: %v", zero[0], err)
 		}
 	}
@@ -150,8 +150,8 @@ func FuzzHeader(f *testing.F) {
 		f.Add(h.append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var h head
-		if parseHead(b, &h) == nil && !h.alone && !bytes.Equal(h.append(nil), b) {
+		var h header
+		if parseHeader(b, &h) == nil && !h.v1 && !bytes.Equal(h.append(nil), b) {
 			t.Errorf("%x parses to %+v, which encodes to %x", b, h, h.append(nil))
 		}
 	})

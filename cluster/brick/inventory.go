@@ -84,12 +84,12 @@ func parseCount(k, v []byte) (c countKey, n int64, err error) {
 			return c, n, nil
 		}
 	}
-	return c, 0, rotten("map", "has a malformed count: key %x, value %x", k, v)
+	return c, 0, corrupt("map", "has a malformed count: key %x, value %x", k, v)
 }
 
 // replaceMapped updates the inventory when the entry is replaces the entry was.
 func (a *allocator) replaceMapped(was, is *entry) {
-	if was.sameHome(is) {
+	if was.samePlaces(is) {
 		return
 	}
 	a.mu.Lock()
@@ -175,11 +175,11 @@ func (d *dataFile) appendPiece(v []byte, piece int) []byte {
 func (a *allocator) readPiece(k, v []byte) error {
 	le := binary.LittleEndian
 	if len(k) != 5 || len(v) < pieceWords*8 || len(v)%4 != 0 {
-		return rotten("map", "has a malformed inventory piece %x of %d bytes", k, len(v))
+		return corrupt("map", "has a malformed inventory piece %x of %d bytes", k, len(v))
 	}
 	piece := int(binary.BigEndian.Uint32(k[1:]))
 	if piece/filePieces >= len(a.files) {
-		return rotten("map", "refers to extents starting at %d, but there are only %d data files", uint64(piece)*pieceExtents, len(a.files))
+		return corrupt("map", "refers to extents starting at %d, but there are only %d data files", uint64(piece)*pieceExtents, len(a.files))
 	}
 	d, first := a.files[piece/filePieces], piece%filePieces*pieceExtents
 	for i := range pieceWords {
@@ -188,7 +188,7 @@ func (a *allocator) readPiece(k, v []byte) error {
 	for v = v[pieceWords*8:]; len(v) > 0; v = v[4:] {
 		x, m := int(le.Uint16(v)), placement.Mask(le.Uint16(v[2:]))
 		if x >= pieceExtents || m == 0 || d.mapped[(first+x)/64]>>(x%64)&1 == 0 {
-			return rotten("map", "has an inventory that lists slots %#x of the unused extent %d", m, x)
+			return corrupt("map", "has an inventory that lists slots %#x of the unused extent %d", m, x)
 		}
 		d.slotsOf(uint64(first + x)).mapped = m
 	}
@@ -200,7 +200,7 @@ func (a *allocator) readEntry(k placement.Key, e *entry) error {
 	for m := e.Valid; m != 0; m &= m - 1 {
 		at := e.place(bits.TrailingZeros16(uint16(m)))
 		if at.extent()/extentsPerFile >= uint64(len(a.files)) {
-			return rotten("map", "refers to extent %d, but there are only %d data files", at.extent(), len(a.files))
+			return corrupt("map", "refers to extent %d, but there are only %d data files", at.extent(), len(a.files))
 		}
 		d := a.files[at.extent()/extentsPerFile]
 		w, extent := bit(at.extent())
@@ -217,7 +217,7 @@ func (a *allocator) readEntry(k placement.Key, e *entry) error {
 			a.mu.Unlock()
 		}
 		if twice {
-			return rotten("map", "refers to extent %d twice, the second time for family %d chunk %d", at.extent(), k.Family, k.Chunk)
+			return corrupt("map", "refers to extent %d twice, the second time for family %d chunk %d", at.extent(), k.Family, k.Chunk)
 		}
 	}
 	return nil

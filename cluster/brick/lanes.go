@@ -15,17 +15,17 @@ import (
 // The reads of a batch complete together, so one bad sector delays the others. A read therefore waits only
 // briefly for a lane, and after a timeout or an error all reads bypass the lanes for a while.
 type readLanes struct {
-	mu       sync.Mutex
-	busy     int
-	waiting  []*laneRead // empty unless all lanes are busy
-	spare    []*laneRead
-	closed   time.Time     // reads bypass the lanes until this time
-	patience time.Duration // how long a read waits for a lane
+	mu      sync.Mutex
+	busy    int
+	waiting []*laneRead // empty unless all lanes are busy
+	spare   []*laneRead
+	closed  time.Time     // reads bypass the lanes until this time
+	timeout time.Duration // how long a read waits for a lane
 }
 
 const (
 	lanes          = 4
-	lanePatience   = 50 * time.Millisecond
+	laneTimeout    = 50 * time.Millisecond
 	lanesClosedFor = 10 * time.Second
 )
 
@@ -76,7 +76,7 @@ func (l *readLanes) enter(f vfs.File, dst []byte, off int64) (r *laneRead, lane 
 	if n := len(l.spare); n > 0 {
 		r, l.spare = l.spare[n-1], l.spare[:n-1]
 	} else {
-		r = &laneRead{turn: make(chan laneTurn, 1), timer: time.NewTimer(l.patience)}
+		r = &laneRead{turn: make(chan laneTurn, 1), timer: time.NewTimer(l.timeout)}
 	}
 	r.part[0], r.request = dst, vfs.Request{File: f, Vec: r.part[:], Off: off}
 	l.waiting = append(l.waiting, r)
@@ -97,7 +97,7 @@ func (l *readLanes) leave() {
 
 // await returns the outcome of a queued read.
 func (l *readLanes) await(r *laneRead) (turn laneTurn) {
-	r.timer.Reset(l.patience)
+	r.timer.Reset(l.timeout)
 	select {
 	case turn = <-r.turn:
 		r.timer.Stop()

@@ -63,7 +63,7 @@ func TestReadsShareLanes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, last := range []int{reads - 1, reads} {
-		l, all := &readLanes{patience: time.Hour}, new(sync.WaitGroup)
+		l, all := &readLanes{timeout: time.Hour}, new(sync.WaitGroup)
 		release := l.occupy(all)
 		for i := range last + 1 {
 			l.start(all, func() {
@@ -81,7 +81,7 @@ func TestReadsShareLanes(t *testing.T) {
 }
 
 func TestReadsPassThoseThatHang(t *testing.T) {
-	l, all := &readLanes{patience: time.Microsecond}, new(sync.WaitGroup)
+	l, all := &readLanes{timeout: time.Microsecond}, new(sync.WaitGroup)
 	defer all.Wait()
 	defer l.occupy(all)()
 	f := &gatedFile{open: make(chan struct{})}

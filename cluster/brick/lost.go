@@ -69,12 +69,12 @@ func (b *Brick) undoBehindTorn(log []loggedRecord, torn []*loggedRecord, x *limi
 		return torn
 	}
 	for _, r := range torn {
-		x.add(bucketID{r.head.Link, r.head.Bucket}, r.head.stamp())
+		x.add(bucketID{r.header.Link, r.header.Bucket}, r.header.stamp())
 	}
 	for i := range log {
 		r := &log[i]
-		h := &r.head
-		if r.void || r.committed || r.home || !h.Type.ordered() || !x.beyond(bucketID{h.Link, h.Bucket}, h.stamp()) {
+		h := &r.header
+		if r.void || r.committed || r.destaged || !h.Type.ordered() || !x.beyond(bucketID{h.Link, h.Bucket}, h.stamp()) {
 			continue
 		}
 		r.void = true
@@ -127,7 +127,7 @@ func (b *Brick) findLost(applied journal.LSN, jr *journal.Recovery, log []logged
 	if b.o.AcceptLoss {
 		return nil
 	}
-	return &FormatError{ErrRotten, "journal",
+	return &FormatError{ErrCorrupt, "journal",
 		fmt.Sprintf("%d acknowledged writes to unknown blocks are lost because the journal is corrupt (records %d to %d, in %s)",
 			count, rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(jr.Where, ", ")),
 		HintLoss}
@@ -151,9 +151,9 @@ func (b *Brick) findGaps(log []loggedRecord, rec *Recovery) (count int) {
 	}
 	var order []bucketID
 	for i := range log {
-		h := &log[i].head
+		h := &log[i].header
 		s := h.stamp()
-		if !h.Type.ordered() && h.Type != typeSyncPoint || s == (placement.Stamp{}) || log[i].superseded || log[i].home && h.Origin != 0 {
+		if !h.Type.ordered() && h.Type != typeSyncPoint || s == (placement.Stamp{}) || log[i].superseded || log[i].destaged && h.Origin != 0 {
 			continue // a relocated record reveals nothing about its original neighbours
 		}
 		id := bucketID{h.Link, h.Bucket}
@@ -198,21 +198,21 @@ func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 			}
 		}
 		for i := range log {
-			if h := &log[i].head; h.Type.ordered() && links[h.Link] != nil {
+			if h := &log[i].header; h.Type.ordered() && links[h.Link] != nil {
 				x.givenUp[bucketID{h.Link, h.Bucket}] = links[h.Link]
 			}
 		}
 	}
 	own := map[bucketID]placement.Stamp{} // the last record that all other members lack
 	for i := range log {
-		h := &log[i].head
+		h := &log[i].header
 		id := bucketID{h.Link, h.Bucket}
 		if g := x.givenUp[id]; g != nil && log[i].inDoubt() && h.Excluded&g.Lacking == g.Lacking && own[id].Before(h.stamp()) {
 			own[id] = h.stamp()
 		}
 	}
 	for i := range log {
-		h := &log[i].head
+		h := &log[i].header
 		if id := (bucketID{h.Link, h.Bucket}); x.givenUp[id] != nil && log[i].inDoubt() && own[id].Before(h.stamp()) {
 			x.add(id, h.stamp())
 		}
@@ -221,14 +221,14 @@ func (b *Brick) limitGaps(rec *Recovery, log []loggedRecord, x *limits) {
 
 // inDoubt reports whether it is unknown if the record was committed.
 func (r *loggedRecord) inDoubt() bool {
-	return r.head.Type.ordered() && r.head.stamp() != (placement.Stamp{}) && !r.void && !r.committed && !r.home
+	return r.header.Type.ordered() && r.header.stamp() != (placement.Stamp{}) && !r.void && !r.committed && !r.destaged
 }
 
 // commitGivenUp marks the remaining records in doubt as committed, in the buckets whose lost records are
 // given up.
 func (x *limits) commitGivenUp(log []loggedRecord) {
 	for i := range log {
-		if h := &log[i].head; x.givenUp[bucketID{h.Link, h.Bucket}] != nil && log[i].inDoubt() {
+		if h := &log[i].header; x.givenUp[bucketID{h.Link, h.Bucket}] != nil && log[i].inDoubt() {
 			log[i].committed = true
 		}
 	}
@@ -237,11 +237,11 @@ func (x *limits) commitGivenUp(log []loggedRecord) {
 // closeGaps sets a sync point in each bucket whose lost records are given up, and journals it for the next
 // Open.
 func (b *Brick) closeGaps(x *limits) {
-	var all []head
+	var all []header
 	for id, g := range x.givenUp {
-		all = append(all, head{Type: typeSyncPoint, Link: id.link, Bucket: id.bucket, Ver: g.Ver, Seq: 1})
+		all = append(all, header{Type: typeSyncPoint, Link: id.link, Bucket: id.bucket, Ver: g.Ver, Seq: 1})
 	}
-	slices.SortFunc(all, func(x, y head) int {
+	slices.SortFunc(all, func(x, y header) int {
 		return cmp.Or(compareLinks(x.Link, y.Link), cmp.Compare(x.Bucket, y.Bucket))
 	})
 	for i := range all {

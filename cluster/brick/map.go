@@ -165,7 +165,7 @@ func (m *pmap) loadLSN(key []byte) (journal.LSN, error) {
 	}
 	defer c.Close()
 	if len(v) != 8 {
-		return 0, rotten("map", "has a malformed LSN %q of %d bytes", key, len(v))
+		return 0, corrupt("map", "has a malformed LSN %q of %d bytes", key, len(v))
 	}
 	return journal.LSN(binary.LittleEndian.Uint64(v)), nil
 }

@@ -32,7 +32,7 @@ func (b *Brick) Marks(link LinkID, m placement.Member, bucket placement.Bucket, 
 // so it tracks the blocks that it still lacks as missing blocks. Marks from ver and later are kept, whenever
 // they are made. done is called as in AddMarks.
 func (b *Brick) DropMarks(link LinkID, m placement.Member, ver uint64, done func(error)) {
-	h := head{Type: typeDropMarks, Link: link, Ver: ver, Excluded: placement.Members(0).With(m)}
+	h := header{Type: typeDropMarks, Link: link, Ver: ver, Excluded: placement.Members(0).With(m)}
 	b.appendOwn(h, func(err error) {
 		b.kickDestage()
 		done(err)
@@ -77,7 +77,7 @@ func (b *Brick) destageDropMarks(p *pendingRecord) error {
 		prefix := space.key(keyMarks)
 		err := b.pmap.scanRaw(prefix, keyAfter(prefix), func(k, v []byte) error {
 			if len(k) != marksKeySize {
-				return rotten("map", "has a malformed stale index key %x", k)
+				return corrupt("map", "has a malformed stale index key %x", k)
 			}
 			_, _, ver, err := parseStale(k[marksKeySize-chunkSuffixSize:], v)
 			if err != nil || ver >= void {

@@ -396,7 +396,7 @@ func TestCorruptData(t *testing.T) {
 	if err := g.reopen(hold); err != nil {
 		t.Fatal(err)
 	}
-	if r := g.recovery.Rotten; len(r) != 1 || r[0].Stamp != o.stamp || r[0].Key != k || r[0].Mask != o.mask || r[0].Link != memberLink {
+	if r := g.recovery.Corrupt; len(r) != 1 || r[0].Stamp != o.stamp || r[0].Key != k || r[0].Mask != o.mask || r[0].Link != memberLink {
 		t.Errorf("Recovery.Corrupt is %+v", r)
 	}
 }
@@ -444,7 +444,7 @@ func TestDiskDeterministic(t *testing.T) {
 				case 2:
 					g.commit()
 				case 3:
-					err = g.local([]headType{typeMissing, typeFill, typeMarks}[g.rng.IntN(3)])
+					err = g.local([]recordType{typeMissing, typeFill, typeMarks}[g.rng.IntN(3)])
 				case 4:
 					b.Step()
 				default:

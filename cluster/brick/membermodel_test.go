@@ -39,7 +39,7 @@ var memberLink = LinkID{GMap: 3, Position: 1}
 // memberOp is one record. Its number is its place in the list, from 1.
 type memberOp struct {
 	n      int
-	typ    headType // typeExtent is recorded as typeWrite
+	typ    recordType // typeExtent is recorded as typeWrite
 	key    placement.Key
 	bucket placement.Bucket
 	mask   placement.Mask
@@ -162,7 +162,7 @@ func (g *memberRig) write() error {
 	o := &memberOp{typ: typeWrite, key: g.key(), mask: g.mask()}
 	o.key.Node = g.epoch
 	if g.rng.IntN(3) == 0 {
-		o.typ = []headType{typeZero, typeSeal}[g.rng.IntN(2)]
+		o.typ = []recordType{typeZero, typeSeal}[g.rng.IntN(2)]
 	}
 	if g.rng.IntN(2) == 0 {
 		o.excl = placement.Members(0).With(placement.Member(g.rng.IntN(2)))
@@ -249,9 +249,9 @@ func (g *memberRig) addMissing(marks []Mark, last placement.Stamp) {
 }
 
 // local appends an internal record.
-func (g *memberRig) local(typ headType) error { return g.localAt(typ, g.key(), g.mask()) }
+func (g *memberRig) local(typ recordType) error { return g.localAt(typ, g.key(), g.mask()) }
 
-func (g *memberRig) localAt(typ headType, k placement.Key, m placement.Mask) error {
+func (g *memberRig) localAt(typ recordType, k placement.Key, m placement.Mask) error {
 	o := &memberOp{typ: typ, key: k, mask: m}
 	switch typ {
 	case typeMissing:
@@ -476,7 +476,7 @@ func (g *memberRig) memberAct() error {
 	case x < 49:
 		return g.local(typeMissing)
 	case x < 56:
-		return g.local([]headType{typeFill, typeFillZero, typeFillAbsent, typeFill, typeFillSeal}[g.rng.IntN(5)])
+		return g.local([]recordType{typeFill, typeFillZero, typeFillAbsent, typeFill, typeFillSeal}[g.rng.IntN(5)])
 	case x < 58:
 		return g.local(typeRepair)
 	case x < 60:

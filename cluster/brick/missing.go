@@ -26,11 +26,11 @@ func (b *Brick) AddMissing(link LinkID, bucket placement.Bucket, marks []Mark, l
 	for i := range marks {
 		marks[i].Bucket = bucket
 	}
-	var cut *head
+	var syncPoint *header
 	if last != (placement.Stamp{}) {
-		cut = &head{Type: typeSyncPoint, Link: link, Bucket: bucket, Ver: last.Ver, Seq: last.Seq}
+		syncPoint = &header{Type: typeSyncPoint, Link: link, Bucket: bucket, Ver: last.Ver, Seq: last.Seq}
 	}
-	b.appendStale(typeMissing, link, 0, marks, 0, cut, func(err error) {
+	b.appendStale(typeMissing, link, 0, marks, 0, syncPoint, func(err error) {
 		b.dropCached(marks)
 		done(err)
 	})
@@ -78,7 +78,7 @@ func (b *Brick) AppendRepair(r *Record) error {
 	return b.appendConditional(r, typeRepair)
 }
 
-func (b *Brick) appendConditional(r *Record, typ headType) error {
+func (b *Brick) appendConditional(r *Record, typ recordType) error {
 	if err := b.Failed(); err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func appendEpochKey(b []byte, k placement.Key) []byte {
 
 func parseEpochKey(b []byte) (k placement.Key, err error) {
 	if len(b) != epochKeySize {
-		return k, rotten("map", "has a malformed epoch key %x", b)
+		return k, corrupt("map", "has a malformed epoch key %x", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Node = placement.Epoch(binary.BigEndian.Uint32(b[5:]))
@@ -119,7 +119,7 @@ func (b *Brick) DropEpoch(f placement.Family, epoch placement.Epoch, done func(e
 // A piece is a range of chunks rather than a number of entries, so that after a crash it also erases restored
 // entries that did not exist when the piece was defined.
 func (b *Brick) dropChunks(from placement.Key, last placement.Chunk, done func(error)) {
-	b.appendControl(head{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
+	b.appendControl(header{Type: typeDropEpoch, Key: from, Target: uint64(last)}, func(err error) {
 		if err != nil || last == maxChunk {
 			done(err)
 			return

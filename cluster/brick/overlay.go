@@ -71,7 +71,7 @@ func (o *overlay) fromMap(e *entry, left placement.Mask, at *places) placement.M
 		}
 		switch {
 		case e.Valid>>i&1 != 0:
-			at[i] = o.over(i, place{kind: placeDisk, slot: e.place(i), sum: e.Sum[i]})
+			at[i] = o.over(i, place{kind: placeExtent, slot: e.place(i), sum: e.Sum[i]})
 		case e.Sealed>>i&1 != 0:
 			at[i] = place{kind: placeSealed, slot: e.Slot[i], sum: e.Sum[i]}
 		case e.Missing>>i&1 != 0:

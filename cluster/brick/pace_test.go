@@ -136,10 +136,10 @@ func TestBatchesGather(t *testing.T) {
 	}
 	q.push(1)
 	want("alone", 1)
-	q.push(make([]int, batchMost-1)...)
+	q.push(make([]int, batchMax-1)...)
 	want("while one is under way")
-	q.push(make([]int, batchMost+3)...)
-	want("two are full", batchMost, batchMost)
+	q.push(make([]int, batchMax+3)...)
+	want("two are full", batchMax, batchMax)
 	q.done()
 	q.done()
 	want("one is still under way")

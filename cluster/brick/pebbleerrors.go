@@ -147,7 +147,7 @@ func recoverFatal(err *error) {
 		if errno := syscall.Errno(0); errors.As(r.cause, &errno) {
 			*err = fmt.Errorf("brick: map: %w", r.cause)
 		} else {
-			*err = rotten("map", "is inconsistent: %v", r.text)
+			*err = corrupt("map", "is inconsistent: %v", r.text)
 		}
 	default:
 		panic(r)
@@ -159,10 +159,10 @@ func mapError(err error) error {
 	var errno syscall.Errno
 	switch info := pebble.ExtractDataCorruptionInfo(err); {
 	case info != nil:
-		return rotten("map", "file %s is damaged: %v", path.Base(info.Path), info.Details)
+		return corrupt("map", "file %s is damaged: %v", path.Base(info.Path), info.Details)
 	case errors.As(err, &errno) && errno != syscall.ENOENT:
 	case pebble.IsCorruptionError(err), errors.Is(err, fs.ErrNotExist):
-		return rotten("map", "has a file that is damaged or missing: %v", err)
+		return corrupt("map", "has a file that is damaged or missing: %v", err)
 	}
 	return fmt.Errorf("brick: map: %w", err)
 }
@@ -175,10 +175,10 @@ func mapOpenError(fsys pebblefs.FS, dir string, err error) error {
 		return fmt.Errorf("brick: map: %w", err)
 	}
 	if name := badOptions(fsys, dir); name != "" {
-		return &FormatError{ErrRotten, "map", fmt.Sprintf("map file %s is damaged: %v", name, err),
+		return &FormatError{ErrCorrupt, "map", fmt.Sprintf("map file %s is damaged: %v", name, err),
 			"remove that file; it holds no data, and the next start recreates it"}
 	}
-	return rotten("map", "has a file that is damaged or missing: %v", err)
+	return corrupt("map", "has a file that is damaged or missing: %v", err)
 }
 
 // badOptions returns the name of Pebble's newest OPTIONS file if that file cannot be parsed.

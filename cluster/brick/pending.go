@@ -38,7 +38,7 @@ type pendingRecord struct {
 	created   int64 // nanoseconds of Options.Now
 	state     atomic.Uint32
 	mask      placement.Mask
-	typ       headType
+	typ       recordType
 
 	viaJournal   bool              // its data goes through the journal, even if it is a whole chunk
 	merge        bool              // see Record.Merge; recovery does not restore it

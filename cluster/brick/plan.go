@@ -30,7 +30,7 @@ type source struct {
 }
 
 // blockWrite is the write of one block to its extent or slot.
-type homeWrite struct {
+type blockWrite struct {
 	to   slot
 	data []byte
 }
@@ -133,7 +133,7 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 			e.Zero = 0 // there is no older epoch whose data the zeros would hide
 		}
 	case e.Kind != kindExtent:
-		if err = b.findHome(p); err != nil {
+		if err = b.allocateBlocks(p); err != nil {
 			return err
 		}
 	}
@@ -157,16 +157,16 @@ func (b *Brick) choosePlace(p *chunkPlan) (err error) {
 //
 // The chunk also gets an extent if it has later records, because they rely on the reservation that is used up
 // here. They will be written in place.
-func (b *Brick) findHome(p *chunkPlan) error {
+func (b *Brick) allocateBlocks(p *chunkPlan) error {
 	e := &p.after
-	homeless := e.Valid
+	unplaced := e.Valid
 	if p.before.Kind == kindFrags {
-		homeless &^= p.before.Valid
+		unplaced &^= p.before.Valid
 		for i := range (e.Valid & p.before.Valid).All() { // an intermediate seal may have overwritten Slot[i]
 			e.Slot[i] = p.before.Slot[i]
 		}
 	}
-	if homeless == 0 {
+	if unplaced == 0 {
 		return nil // the reservation stays for later records
 	}
 	alone, reserved := b.takeReservation(p)
@@ -176,7 +176,7 @@ func (b *Brick) findHome(p *chunkPlan) error {
 		return err
 	}
 	epoch := epochOf(p.key)
-	for ; homeless != 0; homeless &= homeless - 1 {
+	for ; unplaced != 0; unplaced &= unplaced - 1 {
 		s, ok := b.alloc.takeSlot(epoch)
 		if !ok && p.records[0].merge {
 			s, ok = b.alloc.takeGap()
@@ -190,7 +190,7 @@ func (b *Brick) findHome(p *chunkPlan) error {
 			b.alloc.openFrags(epoch, x)
 			s, _ = b.alloc.takeSlot(epoch)
 		}
-		e.Slot[bits.TrailingZeros16(uint16(homeless))] = s
+		e.Slot[bits.TrailingZeros16(uint16(unplaced))] = s
 	}
 	e.Kind = kindFrags
 	if reserved {
@@ -229,7 +229,7 @@ func (b *Brick) takeExtent(k placement.Key, reserved bool) (uint64, error) {
 func root(k placement.Key) bool { return k.Node == 1 || k.Family.IsShards() }
 
 // samePlaces reports whether two entries store their blocks in the same places.
-func (e *entry) sameHome(f *entry) bool {
+func (e *entry) samePlaces(f *entry) bool {
 	switch {
 	case e.Kind != f.Kind:
 		return false

@@ -293,12 +293,12 @@ func (b *Brick) saveProgress(batch *pebble.Batch, applied journal.LSN) error {
 func (b *Brick) loadProgress() error {
 	return b.pmap.scanRaw([]byte{keyProgress}, []byte{keyProgress + 1}, func(k, v []byte) error {
 		if len(k) != progressKeySize || binary.BigEndian.Uint16(k[9:]) >= placement.Buckets {
-			return rotten("map", "has a malformed progress key %x", k)
+			return corrupt("map", "has a malformed progress key %x", k)
 		}
 		link := parseLink(k)
 		l := b.progress.get(link, placement.Bucket(binary.BigEndian.Uint16(k[9:])))
 		if !l.parse(v) {
-			return rotten("map", "has a malformed progress value of %d bytes", len(v))
+			return corrupt("map", "has a malformed progress value of %d bytes", len(v))
 		}
 		return nil
 	})

@@ -51,9 +51,9 @@ func (q *queue[T]) pop(wait bool) (v T, ok bool) {
 	return q.shift(), true
 }
 
-// batchMost is the maximum number of items in a batch. For extents that is 2 MiB, which bounds how long a
+// batchMax is the maximum number of items in a batch. For extents that is 2 MiB, which bounds how long a
 // record waits for the others in its batch.
-const batchMost = 32
+const batchMax = 32
 
 // popBatch appends the oldest items to dst. If there are any, the caller must call done later. If wait is
 // true, it blocks like pop; while another batch is in flight, it also blocks until a full batch is queued.
@@ -67,7 +67,7 @@ func (q *queue[T]) popBatch(dst []T, wait bool) []T {
 	if q.n > 0 {
 		q.working++
 	}
-	for range min(q.n, batchMost) {
+	for range min(q.n, batchMax) {
 		dst = append(dst, q.shift())
 	}
 	if q.batchDue() {
@@ -85,7 +85,7 @@ func (q *queue[T]) done() {
 	}
 }
 
-func (q *queue[T]) batchDue() bool { return q.n > 0 && q.working == 0 || q.n >= batchMost }
+func (q *queue[T]) batchDue() bool { return q.n > 0 && q.working == 0 || q.n >= batchMax }
 
 // shift removes the oldest item. The caller holds q.mu, and the queue is not empty.
 func (q *queue[T]) shift() (v T) {

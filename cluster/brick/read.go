@@ -71,7 +71,7 @@ const (
 	placeMissing                  // this copy lacks the block
 	placeMemory                   // in the buffer of a pending record or of the cache
 	placeJournal                  // in a segment
-	placeDisk                     // in an extent
+	placeExtent                   // in an extent
 )
 
 // release gives back the references that find has taken.
@@ -228,7 +228,7 @@ func (b *Brick) serve(op *ReadOp, fill *cache.Fill) error {
 		b.stats.badBlocks.Add(uint64(bits.OnesCount16(uint16(bad))))
 		err := &MediumError{Key: op.key(), Blocks: bad, Cause: cause}
 		b.damage.add(err.Key, b.o.Now())
-		b.rotLog.Do(func() {
+		b.badBlockLog.Do(func() {
 			b.o.Log.Error("blocks cannot be read", "family", err.Key.Family, "chunk", err.Key.Chunk,
 				"offset", uint64(err.Key.Chunk)*placement.ChunkSize, "error", err)
 		})

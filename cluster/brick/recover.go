@@ -44,7 +44,7 @@ type Recovery struct {
 	GivenUp []GivenUp
 	// Corrupt lists the records with an intact header but corrupt data, oldest first. Reading their blocks
 	// returns a medium error until they are overwritten or repaired.
-	Rotten []Recent
+	Corrupt []Recent
 	// Prepared lists the records that are not known to be committed, oldest first. It is set only with
 	// HoldPrepared. The caller must Commit or Abandon each of them.
 	Prepared []*Record
@@ -89,17 +89,17 @@ type LostRange struct{ From, To journal.LSN }
 
 // Open locks the brick in a directory exclusively and recovers it. Afterwards every block has the contents of
 // the last record that was committed on this brick; without HoldPrepared, that includes prepared records. If
-// the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrRotten or ErrForeign.
+// the directory does not hold a usable brick, the error is ErrNoBrick, ErrNewer, ErrCorrupt or ErrForeign.
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()
-	b := &Brick{o: o, stop: make(chan struct{}), rotLog: rate.Sometimes{First: 10, Interval: time.Second}, usage: usage{}, dropped: map[placement.Key]bool{}}
+	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second}, usage: usage{}, dropped: map[placement.Key]bool{}}
 	b.destager.kick = make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor
 	b.reads.init()
 	b.writes.init()
-	b.lanes.patience = lanePatience
+	b.lanes.timeout = laneTimeout
 	b.pending.init()
 	b.progress.init()
 	b.discards.active = map[LinkID]int{}
@@ -184,7 +184,7 @@ func (b *Brick) open(rec *Recovery) (err error) {
 
 // mapBehindJournal returns the error for a map that lacks records which the journal no longer has.
 func mapBehindJournal(applied journal.LSN, jr *journal.Recovery) error {
-	return rotten("map", "is at record %d, but the journal begins at %d: a file in map/ is damaged or was replaced by an older version", applied, jr.First)
+	return corrupt("map", "is at record %d, but the journal begins at %d: a file in map/ is damaged or was replaced by an older version", applied, jr.First)
 }
 
 // openMapToWrite opens the map again, for writing, after all of it has been read and found intact.
@@ -231,13 +231,13 @@ func (b *Brick) openData() error {
 	}
 	names, err := b.o.FS.List("data")
 	if errors.Is(err, fs.ErrNotExist) {
-		return rotten("data", "is missing: %v", err)
+		return corrupt("data", "is missing: %v", err)
 	} else if err != nil {
 		return fmt.Errorf("brick: %w", err)
 	}
 	for i, name := range names {
 		if "data/"+name != dataName(i) {
-			return rotten("data", "holds %q where %q was expected", name, strings.TrimPrefix(dataName(i), "data/"))
+			return corrupt("data", "holds %q where %q was expected", name, strings.TrimPrefix(dataName(i), "data/"))
 		}
 		a.files = append(a.files, &dataFile{index: i})
 	}
@@ -256,15 +256,15 @@ func (b *Brick) abortAll(torn []*loggedRecord) error {
 	b.order.torn.Store(uint64(first.lsn))
 	for i, r := range torn {
 		kept := false
-		if r.head.Type.extent() {
+		if r.header.Type.extent() {
 			var err error
-			if kept, err = b.claimTorn(r.head.Target); err != nil {
+			if kept, err = b.claimTorn(r.header.Target); err != nil {
 				return err
 			}
 		}
-		b.appendOwn(head{Type: typeAbort, Mask: r.torn, Target: uint64(r.origin)}, func(err error) {
+		b.appendOwn(header{Type: typeAbort, Mask: r.torn, Target: uint64(r.origin)}, func(err error) {
 			if err == nil && kept {
-				b.alloc.freeUnmapped(r.head.Target)
+				b.alloc.freeUnmapped(r.header.Target)
 			}
 			if err == nil && i == len(torn)-1 {
 				b.order.torn.Store(0)

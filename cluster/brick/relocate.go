@@ -52,12 +52,12 @@ func relocatedKey(l journal.LSN) []byte {
 
 // loadRelocated returns the records that the map lists as destaged ahead of the applied mark.
 func (m *pmap) loadRelocated() (map[journal.LSN]bool, error) {
-	home := map[journal.LSN]bool{}
-	return home, m.scanRaw([]byte{keyRelocated}, []byte{keyRelocated + 1}, func(k, _ []byte) error {
+	destaged := map[journal.LSN]bool{}
+	return destaged, m.scanRaw([]byte{keyRelocated}, []byte{keyRelocated + 1}, func(k, _ []byte) error {
 		if len(k) != 9 {
-			return rotten("map", "has a malformed key %x for a relocated record", k)
+			return corrupt("map", "has a malformed key %x for a relocated record", k)
 		}
-		home[journal.LSN(binary.BigEndian.Uint64(k[1:]))] = true
+		destaged[journal.LSN(binary.BigEndian.Uint64(k[1:]))] = true
 		return nil
 	})
 }
@@ -84,7 +84,7 @@ func (b *Brick) relocateOne(p *pendingRecord) int64 {
 			return 0
 		}
 	}
-	h := head{Type: p.typ, Mask: p.mask, Key: p.key, Link: p.progress.link, Bucket: p.progress.bucket, Ver: p.stamp.Ver, Seq: p.stamp.Seq,
+	h := header{Type: p.typ, Mask: p.mask, Key: p.key, Link: p.progress.link, Bucket: p.progress.bucket, Ver: p.stamp.Ver, Seq: p.stamp.Seq,
 		Op: p.op, Excluded: p.excluded, Seals: p.seals, Origin: p.origin()}
 	b.setWatermarks(&h)
 	r := &journal.Record{}

@@ -12,18 +12,18 @@ import (
 
 // loggedRecord is a record that was found in the journal.
 type loggedRecord struct {
-	head          head
+	header        header
 	lsn           journal.LSN
 	origin        journal.LSN // first LSN, which orders the record
 	pos           journal.Position
 	crc           []uint32
 	superseded    bool // it was relocated, and the copy replaces it
-	home          bool // its effect is in the map
+	destaged      bool // its effect is in the map
 	committed     bool // it is known to be committed
 	void          bool // it has no effect, or a later record has removed its effect
 	covered       bool // void because none of its blocks is visible any more
 	linkDiscarded bool // its link was discarded later, so neither the record nor its marks are kept
-	rotten        bool // its data is lost
+	corrupt       bool // its data is lost
 
 	torn placement.Mask // for a partly written extent-fill, the blocks that were not written
 }
@@ -88,8 +88,8 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 		if err != nil {
 			return err
 		}
-		cut := b.undoBehindTorn(log, found, limits)
-		torn, more = append(torn, cut...), len(cut) > len(found)
+		undone := b.undoBehindTorn(log, found, limits)
+		torn, more = append(torn, undone...), len(undone) > len(found)
 	}
 	limits.commitGivenUp(log)
 	for l := applied + 1; l <= jr.Last; l++ {
@@ -113,25 +113,25 @@ func (b *Brick) replay(applied journal.LSN, jr *journal.Recovery, rec *Recovery)
 // settled watermark that they carry.
 func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord, settled journal.LSN, err error) {
 	var committed journal.LSN
-	home, err := b.pmap.loadRelocated()
+	destaged, err := b.pmap.loadRelocated()
 	if err != nil {
 		return nil, 0, err
 	}
 	err = b.journal.Replay(1, func(e journal.Entry) error {
-		r := loggedRecord{lsn: e.LSN, origin: e.LSN, pos: e.Position, rotten: e.Rotten, home: e.LSN <= applied || home[e.LSN]}
-		if err := parseHead(e.Head, &r.head); err != nil {
+		r := loggedRecord{lsn: e.LSN, origin: e.LSN, pos: e.Position, corrupt: e.Rotten, destaged: e.LSN <= applied || destaged[e.LSN]}
+		if err := parseHeader(e.Head, &r.header); err != nil {
 			if e.LSN <= applied {
 				return nil // the map has its effect already
 			}
 			return fmt.Errorf("record %d: %w", e.LSN, err)
 		}
-		if r.head.Type.data() && e.LSN > applied {
+		if r.header.Type.data() && e.LSN > applied {
 			r.crc = append([]uint32(nil), e.CRC...)
-			if len(r.crc) != blocks(r.head.Mask) {
-				return rotten("journal", "record %d has %d blocks for mask %#x", e.LSN, len(r.crc), r.head.Mask)
+			if len(r.crc) != blocks(r.header.Mask) {
+				return corrupt("journal", "record %d has %d blocks for mask %#x", e.LSN, len(r.crc), r.header.Mask)
 			}
 		}
-		committed, settled = max(committed, r.head.Committed), max(settled, r.head.Settled)
+		committed, settled = max(committed, r.header.Committed), max(settled, r.header.Settled)
 		if e.LSN > applied {
 			rec.Replayed++
 		}
@@ -149,7 +149,7 @@ func (b *Brick) readLog(applied journal.LSN, rec *Recovery) (log []loggedRecord,
 func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	aborted := map[journal.LSN]bool{}
 	for i := range log {
-		if h := &log[i].head; h.Type == typeAbort && h.Mask == 0 {
+		if h := &log[i].header; h.Type == typeAbort && h.Mask == 0 {
 			aborted[journal.LSN(h.Target)] = true
 		}
 	}
@@ -157,8 +157,8 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	inDoubt := 0
 	for i := range log {
 		r := &log[i]
-		h := &r.head
-		r.committed = !b.o.HoldPrepared || h.alone || h.Key.Family.IsShards() || !h.Type.ordered() || r.lsn <= watermark || r.home
+		h := &r.header
+		r.committed = !b.o.HoldPrepared || h.v1 || h.Key.Family.IsShards() || !h.Type.ordered() || r.lsn <= watermark || r.destaged
 		if s := h.stamp(); !r.committed && s != (placement.Stamp{}) {
 			l := b.progress.find(h.Link, h.Bucket)
 			r.committed = l != nil && !l.Committed.Before(s)
@@ -175,7 +175,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	}
 	for i := range log {
 		r := &log[i]
-		h := &r.head
+		h := &r.header
 		if s := h.stamp(); inDoubt > 0 && !r.committed && s != (placement.Stamp{}) {
 			r.committed = !greatest[bucketID{h.Link, h.Bucket}].Before(s)
 		}
@@ -184,14 +184,14 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 	again := map[placement.Key]bool{}
 	for i := range log {
 		r := &log[i]
-		if r.superseded || aborted[r.origin] || r.head.Mask == 0 {
+		if r.superseded || aborted[r.origin] || r.header.Mask == 0 {
 			continue
 		}
-		if r.home && r.head.Origin != 0 && again[r.head.Key] {
-			r.home = false
+		if r.destaged && r.header.Origin != 0 && again[r.header.Key] {
+			r.destaged = false
 		}
-		if !r.home {
-			again[r.head.Key] = true
+		if !r.destaged {
+			again[r.header.Key] = true
 		}
 	}
 }
@@ -200,7 +200,7 @@ func (b *Brick) markCommitted(log []loggedRecord, watermark journal.LSN) {
 func sortByOrigin(log []loggedRecord) []loggedRecord {
 	newest := map[journal.LSN]journal.LSN{} // the newest copy, by origin
 	for i := range log {
-		if h := &log[i].head; h.Origin != 0 {
+		if h := &log[i].header; h.Origin != 0 {
 			log[i].origin = h.Origin
 			newest[h.Origin] = log[i].lsn
 		}
@@ -220,9 +220,9 @@ func sortByOrigin(log []loggedRecord) []loggedRecord {
 
 // cover summarizes the effects of later records on a chunk.
 type cover struct {
-	known placement.Mask // blocks hidden by records that are known to be committed: the extent below may have been freed
-	home  placement.Mask // blocks that later records may have overwritten in the extent without reaching the map
-	fills placement.Mask // blocks that later records fill if an earlier record made them missing
+	known       placement.Mask // blocks hidden by records that are known to be committed: the extent below may have been freed
+	overwritten placement.Mask // blocks that later records may have overwritten in the extent without reaching the map
+	fills       placement.Mask // blocks that later records fill if an earlier record made them missing
 }
 
 // erased is the data that control records remove from all earlier records.
@@ -232,7 +232,7 @@ type erased struct {
 	links     map[LinkID]bool // links whose marks and progress were discarded
 }
 
-func (x *erased) add(h *head) {
+func (x *erased) add(h *header) {
 	f := h.Key.Family
 	switch {
 	case h.Type == typeDrop || h.Type == typeDropEpoch:
@@ -273,7 +273,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 	covered := map[placement.Key]cover{}
 	for i := len(log) - 1; i >= 0; i-- {
 		r := &log[i]
-		h := &r.head
+		h := &r.header
 		if gone.links[h.Link] && !h.Type.control() {
 			r.linkDiscarded, h.Excluded = true, 0
 		}
@@ -293,7 +293,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		case void[r.origin] == placement.Full || gone.has(h.Key):
 			r.void = true
 			continue
-		case r.home || r.void:
+		case r.destaged || r.void:
 			continue
 		case r.committed && gone.hasEpoch(h.Key):
 			r.void, r.covered, h.Excluded = true, true, 0
@@ -322,11 +322,11 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 		}
 		switch h.Type {
 		case typeWrite:
-			above.home |= h.Mask
+			above.overwritten |= h.Mask
 		case typeFill: // a fill affects only missing blocks
 			above.fills |= h.Mask
 		case typeMissing:
-			above.home |= above.fills & h.Mask
+			above.overwritten |= above.fills & h.Mask
 		}
 		covered[h.Key] = above
 	}
@@ -338,7 +338,7 @@ func (b *Brick) markVoid(log []loggedRecord, settled journal.LSN, rec *Recovery)
 // are independent of it and may be abandoned. If one of them was destaged over the fill, even partly, then it
 // was committed and the fill was complete, so the fill's other blocks are valid.
 func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN, rec *Recovery) (bool, error) {
-	over, h := above.home, &r.head
+	over, h := above.overwritten, &r.header
 	fill := h.Type == typeFillExtent
 	if fill {
 		over = 0
@@ -384,7 +384,7 @@ func (b *Brick) extentComplete(r *loggedRecord, above cover, settled journal.LSN
 // restoreRecord adds a valid record to the pending index in its state before the crash, and its stamp to its
 // bucket's progress.
 func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery) error {
-	h := &r.head
+	h := &r.header
 	if r.superseded {
 		return nil
 	}
@@ -394,10 +394,10 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 	if r.committed && !r.linkDiscarded && !h.Key.Family.IsShards() && (h.Type == typeSyncPoint || h.Type.ordered() && (!r.void || r.covered)) {
 		rec.Recent = append(rec.Recent, r.recent())
 	}
-	if r.rotten && !r.home && !r.void {
-		rec.Rotten = append(rec.Rotten, r.recent())
+	if r.corrupt && !r.destaged && !r.void {
+		rec.Corrupt = append(rec.Corrupt, r.recent())
 	}
-	if r.home || r.void && (!r.covered || h.Excluded == 0 && h.Origin == 0) {
+	if r.destaged || r.void && (!r.covered || h.Excluded == 0 && h.Origin == 0) {
 		return nil
 	}
 	if h.Type.control() {
@@ -448,7 +448,7 @@ func (b *Brick) restoreRecord(r *loggedRecord, known journal.LSN, rec *Recovery)
 
 // restoreProgress repeats the record's effect on the progress of its bucket.
 func (b *Brick) restoreProgress(r *loggedRecord) {
-	h := &r.head
+	h := &r.header
 	switch {
 	case h.Type == typeSyncPoint || h.Type == typeHistory || h.Type == typeDiscard && h.Key.Family == 0:
 		b.applyOwn(h)
@@ -468,7 +468,7 @@ func (b *Brick) restoreProgress(r *loggedRecord) {
 }
 
 func (r *loggedRecord) recent() Recent {
-	h := &r.head
+	h := &r.header
 	return Recent{Link: h.Link, Bucket: h.Bucket, Stamp: h.stamp(), Op: h.Op, Kind: h.Type.kind(), Key: h.Key, Mask: h.Mask, Excluded: h.Excluded, LSN: r.lsn}
 }
 
@@ -482,7 +482,7 @@ func (b *Brick) claimExtent(p *pendingRecord) error {
 }
 
 // prepared makes the record that the caller has to commit or abandon.
-func (b *Brick) prepared(p *pendingRecord, h *head) *Record {
+func (b *Brick) prepared(p *pendingRecord, h *header) *Record {
 	r := &Record{Kind: p.typ.kind(), Seals: p.seals, Key: p.key, Mask: p.mask,
 		Link: h.Link, Ver: h.Ver, Seq: h.Seq, Bucket: h.Bucket, Op: h.Op, Excluded: h.Excluded, b: b, p: p}
 	r.LSN, r.Position = p.LSN(), p.pos

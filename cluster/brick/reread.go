@@ -13,7 +13,7 @@ import (
 // reread is the blocks of a chunk that must be destaged but are not in memory. They are in the journal if
 // their records released their buffers, or in slots if the chunk is moving to an extent and no record
 // overwrites them.
-type absentBlocks struct {
+type reread struct {
 	plan        *chunkPlan
 	blocks, bad placement.Mask
 	buf         *slab.Buf
@@ -32,13 +32,13 @@ func (b *Brick) queueWrites(p *chunkPlan) {
 		switch s := &p.src[i]; {
 		case s.rec == nil && moving>>i&1 == 0:
 		case s.rec != nil && s.buf != nil:
-			d.writes = append(d.writes, homeWrite{p.after.place(i), block(s.buf.Bytes(), s.rank)})
+			d.writes = append(d.writes, blockWrite{p.after.place(i), block(s.buf.Bytes(), s.rank)})
 		case !b.cached(p, i, p.from(i).sum):
 			absent |= 1 << i
 		}
 	}
 	if absent != 0 {
-		d.rereads = append(d.rereads, absentBlocks{plan: p, blocks: absent})
+		d.rereads = append(d.rereads, reread{plan: p, blocks: absent})
 	}
 }
 
@@ -47,7 +47,7 @@ func (p *chunkPlan) from(i int) place {
 	if s := &p.src[i]; s.rec != nil {
 		return place{kind: placeJournal, pos: s.rec.pos, rank: s.rank, sum: s.rec.sums()[s.rank]}
 	}
-	return place{kind: placeDisk, slot: p.before.Slot[i], sum: p.before.Sum[i]}
+	return place{kind: placeExtent, slot: p.before.Slot[i], sum: p.before.Sum[i]}
 }
 
 // queueRereads reads the batch's blocks that are not in memory, and queues their writes. It reads
@@ -82,7 +82,7 @@ func (b *Brick) queueRereads() error {
 		err = errors.Join(err, x.err)
 		for i := range x.blocks.All() {
 			if x.bad>>i&1 == 0 {
-				d.writes = append(d.writes, homeWrite{p.after.place(i), block(x.buf.Bytes(), rank(x.blocks, i))})
+				d.writes = append(d.writes, blockWrite{p.after.place(i), block(x.buf.Bytes(), rank(x.blocks, i))})
 			} else if r := p.src[i].rec; r != nil {
 				b.stats.lostBlocks.Add(1)
 				b.o.Log.Error("a block is lost because it could not be read back from the journal",
@@ -93,7 +93,7 @@ func (b *Brick) queueRereads() error {
 	return err
 }
 
-func (x *absentBlocks) read(b *Brick) {
+func (x *reread) read(b *Brick) {
 	var at places
 	var to target
 	x.buf = b.o.Pool.Get(blocks(x.blocks) * placement.BlockSize)
@@ -132,6 +132,6 @@ func (b *Brick) cached(p *chunkPlan, i int, sum uint32) bool {
 		return false
 	}
 	p.temp = append(p.temp, ref.Buf)
-	d.writes = append(d.writes, homeWrite{p.after.place(i), data})
+	d.writes = append(d.writes, blockWrite{p.after.place(i), data})
 	return true
 }

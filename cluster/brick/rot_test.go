@@ -208,7 +208,7 @@ func TestCorruptHeaders(t *testing.T) {
 			t.Fatal("opened in spite of lost writes")
 		}
 		var fe *FormatError
-		if !errors.Is(err, ErrRotten) || !errors.As(err, &fe) || fe.Hint() == "" {
+		if !errors.Is(err, ErrCorrupt) || !errors.As(err, &fe) || fe.Hint() == "" {
 			t.Fatalf("error %v without its kind or hint", err)
 		}
 	}

@@ -56,7 +56,7 @@ func (at *places) wholeExtent() bool {
 			return false
 		}
 	}
-	return at[0].kind == placeDisk
+	return at[0].kind == placeExtent
 }
 
 // readRow reads chunks whose extents are contiguous in one file.
@@ -74,11 +74,11 @@ func (b *Brick) readRow(row []*ReadOp) {
 		b.alloc.open.put(f)
 	}
 	for i, op := range row {
-		sound := err == nil
+		intact := err == nil
 		for k := range op.place {
-			sound = sound && blockSum(block(vec[i], k)) == op.place[k].sum
+			intact = intact && blockSum(block(vec[i], k)) == op.place[k].sum
 		}
-		if sound {
+		if intact {
 			op.Bufs.Add(bufs[i], 0, extentSize)
 		} else {
 			op.Err = b.serve(op, nil)

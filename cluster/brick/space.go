@@ -38,12 +38,12 @@ func (b *Brick) Space() (used, avail, total uint64) {
 	a.mu.Lock()
 	taken := a.used - int64(len(a.resting)) + a.reserved
 	free := a.free + int64(len(a.resting)) - a.reserved
-	room, dry, borrowed := a.limit-a.used-a.free, a.refused, a.borrowed
+	room, refused, borrowed := a.limit-a.used-a.free, a.refused, a.borrowed
 	a.mu.Unlock()
 	if spare, err := a.spare(); err == nil {
 		room = min(room, spare/extentSize)
 	}
-	if dry || room <= 0 {
+	if refused || room <= 0 {
 		free -= borrowed
 	} else {
 		free += room

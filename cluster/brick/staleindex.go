@@ -72,7 +72,7 @@ func appendChunkSuffix(b []byte, k placement.Key) []byte {
 // highest possible one.
 func parseStale(tail, v []byte) (k placement.Key, m placement.Mask, ver uint64, err error) {
 	if len(tail) != chunkSuffixSize || len(v) != 2 && len(v) != 10 {
-		return k, 0, 0, rotten("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
+		return k, 0, 0, corrupt("map", "has a malformed stale index entry %x of %d bytes", tail, len(v))
 	}
 	ver = 1<<64 - 1
 	if len(v) == 10 {
@@ -109,7 +109,7 @@ func (g *staleCall) recordDone(_ *Record, err error) {
 }
 
 // appendStale journals one internal record for each mark, followed by last if it is not nil.
-func (b *Brick) appendStale(typ headType, link LinkID, members placement.Members, marks []Mark, ver uint64, last *head, end func(error)) {
+func (b *Brick) appendStale(typ recordType, link LinkID, members placement.Members, marks []Mark, ver uint64, last *header, end func(error)) {
 	if len(marks) > MarksMax {
 		panic("brick: too many marks")
 	}
@@ -379,7 +379,7 @@ func (b *Brick) countStale() error {
 	count := func(prefix byte, size int, f func(k []byte, m placement.Mask)) error {
 		return b.pmap.scanRaw([]byte{prefix}, []byte{prefix + 1}, func(k, v []byte) error {
 			if len(k) != size {
-				return rotten("map", "has a malformed stale index key %x", k)
+				return corrupt("map", "has a malformed stale index key %x", k)
 			}
 			_, m, _, err := parseStale(k[size-chunkSuffixSize:], v)
 			f(k, m)
@@ -395,7 +395,7 @@ func (b *Brick) countStale() error {
 func (b *Brick) loadVoidMarks() error {
 	return b.pmap.scanRaw([]byte{keyVoidMarks}, []byte{keyVoidMarks + 1}, func(k, v []byte) error {
 		if len(k) != voidMarksKeySize || len(v) != 8 {
-			return rotten("map", "has a malformed entry for dropped marks %x of %d bytes", k, len(v))
+			return corrupt("map", "has a malformed entry for dropped marks %x of %d bytes", k, len(v))
 		}
 		b.progress.voidBefore(memberKey{parseLink(k), placement.Member(k[9])}, binary.LittleEndian.Uint64(v))
 		return nil

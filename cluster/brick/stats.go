@@ -6,8 +6,8 @@ import "sync/atomic"
 type Stats struct {
 	Reads         uint64 // read requests to extents and journal segments
 	ExtentWrites  uint64 // whole chunks written directly to their extents
-	HomeWrites    uint64 // write requests of the destager
-	HomeBlocks    uint64 // blocks in those requests
+	DestageWrites uint64 // write requests of the destager
+	DestageBlocks uint64 // blocks in those requests
 	Batches       uint64 // destage batches
 	MapFlushes    uint64
 	MediumErrors  uint64 // reads that failed with a MediumError
@@ -19,15 +19,15 @@ type Stats struct {
 }
 
 type counters struct {
-	reads, extentWrites, homeWrites, homeBlocks, batches, mapFlushes atomic.Uint64
-	mediumErrors, badBlocks, lostBlocks, relocated                   atomic.Uint64
+	reads, extentWrites, destageWrites, destageBlocks, batches, mapFlushes atomic.Uint64
+	mediumErrors, badBlocks, lostBlocks, relocated                         atomic.Uint64
 }
 
 // Stats returns the current counters.
 func (b *Brick) Stats() Stats {
 	c := &b.stats
 	s := Stats{
-		Reads: c.reads.Load(), ExtentWrites: c.extentWrites.Load(), HomeWrites: c.homeWrites.Load(), HomeBlocks: c.homeBlocks.Load(),
+		Reads: c.reads.Load(), ExtentWrites: c.extentWrites.Load(), DestageWrites: c.destageWrites.Load(), DestageBlocks: c.destageBlocks.Load(),
 		Batches: c.batches.Load(), MapFlushes: c.mapFlushes.Load(), MediumErrors: c.mediumErrors.Load(), BadBlocks: c.badBlocks.Load(),
 		LostBlocks: c.lostBlocks.Load(), Relocated: c.relocated.Load(), PendingBytes: b.pending.bytes.Load(),
 	}

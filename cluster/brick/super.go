@@ -151,19 +151,19 @@ func compareLinks(x, y LinkID) int {
 	return cmp.Or(cmp.Compare(x.GMap, y.GMap), cmp.Compare(x.Position, y.Position))
 }
 
-// parseSuper decodes one copy. It returns ErrNewer for an unknown format and ErrRotten for a damaged copy.
+// parseSuper decodes one copy. It returns ErrNewer for an unknown format and ErrCorrupt for a damaged copy.
 func parseSuper(b []byte) (*Super, error) {
 	le := binary.LittleEndian
 	if len(b) < superFixed || string(b[:8]) != superMagic {
-		return nil, rotten("super", "does not begin with %q", superMagic)
+		return nil, corrupt("super", "does not begin with %q", superMagic)
 	}
 	n := le.Uint32(b[12:])
 	if n < superFixed+4 || int64(n) > int64(len(b)) {
-		return nil, rotten("super", "claims a length of %d bytes", n)
+		return nil, corrupt("super", "claims a length of %d bytes", n)
 	}
 	b = b[:n]
 	if crc32.Checksum(b[:n-4], castagnoli) != le.Uint32(b[n-4:]) {
-		return nil, rotten("super", "fails its checksum")
+		return nil, corrupt("super", "fails its checksum")
 	}
 	if f := le.Uint32(b[8:]); f != superFormat {
 		return nil, newer("super", int(f), superFormat)
@@ -196,7 +196,7 @@ func (s *Super) parseTables(b []byte) error {
 		}
 		return int(le.Uint32(p)), true
 	}
-	short := rotten("super", "has tables that do not match its length")
+	short := corrupt("super", "has tables that do not match its length")
 	n, ok := count(linksMax)
 	for i := 0; ok && i < n; i++ {
 		p := take(linkSize)
@@ -229,7 +229,7 @@ func (s *Super) parseTables(b []byte) error {
 		s.Router.Table = append(s.Router.Table, le.Uint16(p[2*i:]))
 	}
 	if err := s.check(); err != nil {
-		return rotten("super", "is inconsistent: %v", err)
+		return corrupt("super", "is inconsistent: %v", err)
 	}
 	return nil
 }
@@ -253,7 +253,7 @@ func readSuper(fsys vfs.FS) (*Super, int, error) {
 	for i := range copies {
 		b := vfs.AlignedBuffer(superStride)
 		if _, err := f.ReadAt(b, int64(i)*superStride); err != nil {
-			bad = rotten("super", "copy %d cannot be read: %v", i, err)
+			bad = corrupt("super", "copy %d cannot be read: %v", i, err)
 			continue
 		}
 		s, err := parseSuper(b)
@@ -308,13 +308,13 @@ func writeSuper(f vfs.File, s *Super) error {
 }
 
 // checkOwner compares an identity with the expected cluster and node. A zero value matches anything.
-func (id Identity) checkOwner(cluster [16]byte, server uint32) error {
+func (id Identity) checkOwner(cluster [16]byte, node uint32) error {
 	if cluster != [16]byte{} && cluster != id.Cluster {
 		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to cluster %x, not to cluster %x", id.Cluster, cluster),
 			"this drive came from another cluster; wipe it only if that cluster no longer needs it"}
 	}
-	if server != 0 && server != id.Server {
-		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to node %d, not to node %d", id.Server, server),
+	if node != 0 && node != id.Server {
+		return &FormatError{ErrForeign, "super", fmt.Sprintf("this brick belongs to node %d, not to node %d", id.Server, node),
 			"this drive was moved from another node; put it back, or wipe it to use it here"}
 	}
 	return nil

@@ -107,8 +107,8 @@ func TestSuperAllCorrupt(t *testing.T) {
 	for i := range superCopies {
 		patch(t, fsys, i, func(b []byte) { b[30] ^= 1 })
 	}
-	if _, _, err := readSuper(fsys); !errors.Is(err, ErrRotten) {
-		t.Errorf("%v, want ErrRotten", err)
+	if _, _, err := readSuper(fsys); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("%v, want ErrCorrupt", err)
 	} else if h, ok := err.(interface{ Hint() string }); !ok || h.Hint() == "" {
 		t.Errorf("%v has no hint", err)
 	}

@@ -80,7 +80,7 @@ func (b *Brick) surveyJournal(f func(placement.Key)) error {
 	defer b.journal.Close()
 	log, _, err := b.readLog(applied, &Recovery{})
 	for i := range log {
-		if h := &log[i].head; !log[i].home && !h.Type.control() && h.Mask != 0 && h.Key.Family != 0 {
+		if h := &log[i].header; !log[i].destaged && !h.Type.control() && h.Mask != 0 && h.Key.Family != 0 {
 			f(h.Key)
 		}
 	}

@@ -130,10 +130,10 @@ func (e *entry) append(b []byte) []byte {
 	return b
 }
 
-// parseEntry decodes a map value. Its errors are ErrNewer or ErrRotten.
+// parseEntry decodes a map value. Its errors are ErrNewer or ErrCorrupt.
 func parseEntry(b []byte, e *entry) error {
 	if len(b) < valueFixed {
-		return rotten("map value", "of %d bytes is shorter than %d", len(b), valueFixed)
+		return corrupt("map value", "of %d bytes is shorter than %d", len(b), valueFixed)
 	}
 	le := binary.LittleEndian
 	if f := b[0] >> 4; f == 0 || f > valueFormat {
@@ -149,7 +149,7 @@ func parseEntry(b []byte, e *entry) error {
 	if b[0]>>4 == 2 || b[0]>>4 == 3 && len(b) > e.size() {
 		var s placement.Seals
 		if len(b) <= e.size() || !s.Parse(b[e.size():]) || s.Mask&(e.held()|e.Zero) != 0 {
-			return rotten("map value", "has invalid seals")
+			return corrupt("map value", "has invalid seals")
 		}
 		e.seal(&s, s.Mask)
 		b = b[:e.size()]
@@ -158,7 +158,7 @@ func parseEntry(b []byte, e *entry) error {
 		return err
 	}
 	if b[0]>>4 != e.format() {
-		return rotten("map value", "of %s with %d valid blocks has format %d", e.Kind, e.Valid.Len(), b[0]>>4)
+		return corrupt("map value", "of %s with %d valid blocks has format %d", e.Kind, e.Valid.Len(), b[0]>>4)
 	}
 	b = b[valueFixed:]
 	for m := e.Valid; m != 0; m &= m - 1 {
@@ -169,7 +169,7 @@ func parseEntry(b []byte, e *entry) error {
 		for m := e.Valid; m != 0; m &= m - 1 {
 			s := uint64(le.Uint32(b)) | uint64(le.Uint16(b[4:]))<<32
 			if s>>4 > maxExtent {
-				return rotten("map value", "has an invalid slot %#x", s)
+				return corrupt("map value", "has an invalid slot %#x", s)
 			}
 			e.Slot[bits.TrailingZeros16(uint16(m))] = slot(s)
 			b = b[6:]
@@ -189,30 +189,30 @@ func (e *entry) size() int {
 // check rejects entries that no brick writes. n is the length of the value without its seals.
 func (e *entry) check(n int) error {
 	if e.Valid&e.Zero|e.Valid&e.Missing|e.Zero&e.Missing != 0 {
-		return rotten("map value", "has overlapping masks: valid %#x zero %#x missing %#x", e.Valid, e.Zero, e.Missing)
+		return corrupt("map value", "has overlapping masks: valid %#x zero %#x missing %#x", e.Valid, e.Zero, e.Missing)
 	}
 	if e.empty() {
-		return rotten("map value", "is empty")
+		return corrupt("map value", "is empty")
 	}
 	valid := bits.OnesCount16(uint16(e.Valid))
 	switch e.Kind {
 	case kindExtent:
 		if valid == 0 {
-			return rotten("map value", "holds extent %d without a valid block", e.Extent)
+			return corrupt("map value", "holds extent %d without a valid block", e.Extent)
 		}
 	case kindFrags:
 		if valid == 0 || e.Extent != 0 {
-			return rotten("map value", "of frags has %d valid blocks and extent %d", valid, e.Extent)
+			return corrupt("map value", "of frags has %d valid blocks and extent %d", valid, e.Extent)
 		}
 	case kindZero:
 		if valid != 0 || e.Extent != 0 {
-			return rotten("map value", "of zeros has %d valid blocks and extent %d", valid, e.Extent)
+			return corrupt("map value", "of zeros has %d valid blocks and extent %d", valid, e.Extent)
 		}
 	default:
-		return rotten("map value", "has unknown kind %d", e.Kind)
+		return corrupt("map value", "has unknown kind %d", e.Kind)
 	}
 	if want := e.size(); n != want {
-		return rotten("map value", "has %d bytes, not %d", n, want)
+		return corrupt("map value", "has %d bytes, not %d", n, want)
 	}
 	return nil
 }
@@ -238,13 +238,13 @@ func appendKey(b []byte, k placement.Key) []byte {
 
 func parseKey(b []byte) (k placement.Key, err error) {
 	if len(b) != keySize || b[0] != keyData {
-		return k, rotten("map key", "%x is malformed", b)
+		return k, corrupt("map key", "%x is malformed", b)
 	}
 	k.Family = placement.Family(binary.BigEndian.Uint32(b[1:]))
 	k.Chunk = placement.Chunk(binary.BigEndian.Uint64(b[5:]))
 	k.Node = placement.Epoch(^binary.BigEndian.Uint32(b[13:]))
 	if k.Family == 0 || k.Node == 0 || k.Chunk > maxChunk {
-		return k, rotten("map key", "is out of range: family %d epoch %d chunk %d", k.Family, k.Node, k.Chunk)
+		return k, corrupt("map key", "is out of range: family %d epoch %d chunk %d", k.Family, k.Node, k.Chunk)
 	}
 	return k, nil
 }

@@ -38,7 +38,7 @@ func TestValueRoundTrip(t *testing.T) {
 			t.Errorf("got %+v, %v; want %+v", got, err, e)
 		}
 		for n := range b {
-			if err := parseEntry(b[:n], &got); !errors.Is(err, ErrRotten) {
+			if err := parseEntry(b[:n], &got); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%s cut to %d bytes: %v", e.Kind, n, err)
 			}
 		}
@@ -69,16 +69,16 @@ func TestValueRefuses(t *testing.T) {
 		want error
 	}{
 		"newer format":    {mustHex("43" + "0000000000" + "0000" + "ffff" + "0000"), ErrNewer},
-		"no seals":        {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000"), ErrRotten},
-		"sealed zeros":    {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000" + "0100" + "0100000001000000" + "00000000"), ErrRotten},
-		"unknown kind":    {mustHex("15" + "0000000000" + "0000" + "ffff" + "0000"), ErrRotten},
-		"says nothing":    {mustHex("13" + "0000000000" + "0000" + "0000" + "0000"), ErrRotten},
-		"masks overlap":   {mustHex("13" + "0000000000" + "0000" + "ffff" + "0100"), ErrRotten},
-		"zeros in extent": {mustHex("13" + "0100000000" + "0000" + "ffff" + "0000"), ErrRotten},
-		"empty extent":    {mustHex("11" + "0100000000" + "0000" + "ffff" + "0000"), ErrRotten},
-		"frags, extent":   {mustHex("12" + "0100000000" + "0100" + "0000" + "0000" + "00000000" + "000000000000"), ErrRotten},
-		"slot of 49 bits": {mustHex("12" + "0000000000" + "0100" + "0000" + "0000" + "00000000" + "000000000010"), ErrRotten},
-		"five frags":      {append([]byte{0x12}, five.append(nil)[1:]...), ErrRotten}, // of format 1
+		"no seals":        {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000"), ErrCorrupt},
+		"sealed zeros":    {mustHex("23" + "0000000000" + "0000" + "ffff" + "0000" + "0100" + "0100000001000000" + "00000000"), ErrCorrupt},
+		"unknown kind":    {mustHex("15" + "0000000000" + "0000" + "ffff" + "0000"), ErrCorrupt},
+		"says nothing":    {mustHex("13" + "0000000000" + "0000" + "0000" + "0000"), ErrCorrupt},
+		"masks overlap":   {mustHex("13" + "0000000000" + "0000" + "ffff" + "0100"), ErrCorrupt},
+		"zeros in extent": {mustHex("13" + "0100000000" + "0000" + "ffff" + "0000"), ErrCorrupt},
+		"empty extent":    {mustHex("11" + "0100000000" + "0000" + "ffff" + "0000"), ErrCorrupt},
+		"frags, extent":   {mustHex("12" + "0100000000" + "0100" + "0000" + "0000" + "00000000" + "000000000000"), ErrCorrupt},
+		"slot of 49 bits": {mustHex("12" + "0000000000" + "0100" + "0000" + "0000" + "00000000" + "000000000010"), ErrCorrupt},
+		"five frags":      {append([]byte{0x12}, five.append(nil)[1:]...), ErrCorrupt}, // of format 1
 	} {
 		var e entry
 		if err := parseEntry(c.b, &e); !errors.Is(err, c.want) {

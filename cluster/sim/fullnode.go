@@ -138,7 +138,7 @@ func (w *fullNode) step() bool {
 // refusal reports whether an error says that a start would serve what it should
 // not, since the journal has rotted: then the operator has to take another disk.
 func refusal(err error) bool {
-	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrRotten) || errors.Is(err, journal.ErrUnreadable)
+	return errors.Is(err, meta.ErrInvalid) || errors.Is(err, brick.ErrCorrupt) || errors.Is(err, journal.ErrUnreadable)
 }
 
 func (w *fullNode) abandon() {
