@@ -26,7 +26,7 @@ func discardedOnce(t *testing.T, others int) {
 	doubt.r.Buf.Release()
 	g.runSteps()
 
-	home := func() {
+	destage := func() {
 		for range 5 {
 			for g.b.StepDestage(0) {
 			}
@@ -38,28 +38,28 @@ func discardedOnce(t *testing.T, others int) {
 	}
 	k := placement.Key{Family: 1, Node: 1}
 	old := g.put(t, k, placement.Full, placement.Stamp{Ver: 1, Seq: 1}, true)
-	home()
+	destage()
 	over := false
 	only := func(b placement.Bucket) bool { return b == placement.BucketOf(1, 0) }
 	g.b.Discard(memberLink, only, []placement.Family{1}, func(err error) { over = err == nil })
-	home()
+	destage()
 	old.gone = true
 	if !over {
 		t.Fatal("the discard waits for a record in doubt")
 	}
-	home() // its space is free
+	destage() // its space is free
 	for i := range others {
 		g.put(t, placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(50 + i)}, placement.Full, placement.Stamp{Ver: 2, Seq: 1}, true)
 	}
 	g.put(t, k, placement.Full, placement.Stamp{Ver: 2, Seq: 1}, true)
-	home()
+	destage()
 	g.crashAndReopen(t)
-	home()
-	home()
+	destage()
+	destage()
 	for i := range 40 { // reuse the freed space
 		g.put(t, placement.Key{Family: 1, Node: 1, Chunk: placement.Chunk(2 + i)}, placement.Full, placement.Stamp{Ver: 2, Seq: 1}, true)
 	}
-	home()
+	destage()
 	for _, k := range []placement.Key{k, {Family: 1, Node: 1, Chunk: 50}} {
 		if err := g.verify(k); err != nil {
 			t.Errorf("%d others: %v", others, err)

@@ -269,16 +269,16 @@ func TestDestageDuringFill(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.pmap.hot.clear()
-	home := sync.OnceFunc(func() {
+	destage := sync.OnceFunc(func() {
 		if err := b.applyBatch(); err != nil {
 			t.Error(err)
 		}
 	})
-	looking.Store(&home)
+	looking.Store(&destage)
 	if err := b.AppendFill(f); err != nil {
 		t.Fatal(err)
 	}
-	home()
+	destage()
 	for b.Step() {
 	}
 	var at places

@@ -129,7 +129,7 @@ func (b *Brick) findAt(key placement.Key, want placement.Mask, at *places) (plac
 			return 0, err
 		}
 		s.mu.Lock()
-		stable := s.destages == moves
+		stable := s.destages == destages
 		if stable {
 			gone |= above.fromMap(&e, left, at)
 		}

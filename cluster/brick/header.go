@@ -353,7 +353,8 @@ func (h *header) check() error {
 		}
 	case typeDropEpoch:
 		if h.Key.Family == 0 || h.Key.Node == 0 || root(h.Key) || uint64(h.Key.Chunk) > h.Target || h.Target > maxChunk {
-			return corrupt("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d", h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
+			return corrupt("record header", "of type %s is invalid: family %d epoch %d chunks %d to %d",
+				h.Type, h.Key.Family, h.Key.Node, h.Key.Chunk, h.Target)
 		}
 	case typeDropMarks:
 		if h.Bucket != 0 || h.Excluded == 0 {

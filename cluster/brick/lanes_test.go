@@ -89,7 +89,7 @@ func TestReadsPassThoseThatHang(t *testing.T) {
 	for off := range int64(3) {
 		var got [1]byte
 		if err := l.read(f, got[:], off+1); err != nil || got[0] != byte(off+1) || l.inFlight() != lanes {
-			t.Fatalf("read %d: %d, %v; %d under way", off, got[0], err, l.inFlight())
+			t.Fatalf("read %d: %d, %v; %d in flight", off, got[0], err, l.inFlight())
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestLostStamps(t *testing.T) {
 	stamp := func(ver, seq uint64) placement.Stamp { return placement.Stamp{Ver: ver, Seq: seq} }
 	for _, c := range []struct {
 		name     string
-		rotten   []int // indexes among nine records that alternate between bucket 0 and another
+		damaged  []int // indexes among nine records that alternate between bucket 0 and another
 		gaps     []Gap
 		unknown  int
 		prepared int
@@ -49,11 +49,11 @@ func TestLostStamps(t *testing.T) {
 				}
 			}
 			g.put(t, placement.Key{Family: 1, Node: 1, Chunk: 2}, 1, stamp(1, 1), true) // proves that all earlier records are durable
-			var rotten []*memberOp
-			for _, i := range c.rotten {
-				rotten = append(rotten, ops[i])
+			var damaged []*memberOp
+			for _, i := range c.damaged {
+				damaged = append(damaged, ops[i])
 			}
-			g.corruptHeaders(t, rotten...)
+			g.corruptHeaders(t, damaged...)
 			if err := g.reopen(hold); err != nil {
 				t.Fatal(err)
 			}

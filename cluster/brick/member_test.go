@@ -157,7 +157,7 @@ func TestDropMarks(t *testing.T) {
 			t.Errorf("%s: %d marks counted", when, n)
 		}
 	}
-	home := func() {
+	destage := func() {
 		t.Helper()
 		for range 3 {
 			g.b.StepDestage(0)
@@ -168,7 +168,7 @@ func TestDropMarks(t *testing.T) {
 	}
 	excluded(9, 1)
 	excluded(placement.Buckets+9, 3)
-	home()
+	destage()
 	excluded(2*placement.Buckets+9, 1)
 	excluded(3*placement.Buckets+9, 3)
 	check("before", 9, placement.Buckets+9, 2*placement.Buckets+9, 3*placement.Buckets+9)
@@ -185,7 +185,7 @@ func TestDropMarks(t *testing.T) {
 	for _, r := range g.recovery.Prepared {
 		g.b.Commit(r)
 	}
-	home()
+	destage()
 	check("destaged", want...)
 	g.crashAndReopen(t)
 	check("destaged, after a crash", want...)
@@ -329,14 +329,14 @@ func TestDiscard(t *testing.T) {
 // TestRepair checks that a repair permanently restores a block that is corrupt in its extent or in the
 // journal, and that a repair with different contents has no effect.
 func TestRepair(t *testing.T) {
-	for _, home := range []bool{true, false} {
+	for _, destaged := range []bool{true, false} {
 		g := startMember(t, 3)
 		g.b.o.PendingBytes = 1
 		g.b.o.Cache = nil
 		k := placement.Key{Family: 1, Node: 1, Chunk: 9}
 		o := g.put(t, k, 0x0ff0, placement.Stamp{Ver: 1, Seq: 1}, true)
 		name, off := "journal/000000.seg", int64(o.r.Position.Block+1)*placement.BlockSize
-		if home {
+		if destaged {
 			g.b.StepDestage(0)
 			var e entry
 			if err := g.b.pmap.lookup(k, &e); err != nil {
@@ -349,7 +349,7 @@ func TestRepair(t *testing.T) {
 		}
 		var me *MediumError
 		if _, err := g.at(k); !errors.As(err, &me) || me.Blocks != 1<<5 {
-			t.Fatalf("home %v: %v", home, err)
+			t.Fatalf("destaged %v: %v", destaged, err)
 		}
 		repair := func(id uint64) {
 			t.Helper()
@@ -368,7 +368,7 @@ func TestRepair(t *testing.T) {
 		repair(o.set[5])
 		for i := range 4 {
 			if err := g.verify(k); err != nil {
-				t.Fatalf("home %v, %d: %v", home, i, err)
+				t.Fatalf("destaged %v, %d: %v", destaged, i, err)
 			}
 			if i == 0 {
 				g.b.StepDestage(0)

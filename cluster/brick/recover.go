@@ -93,7 +93,8 @@ type LostRange struct{ From, To journal.LSN }
 func Open(o Options) (*Brick, *Recovery, error) {
 	o.setDefaults()
 	began := time.Now()
-	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second}, usage: usage{}, dropped: map[placement.Key]bool{}}
+	b := &Brick{o: o, stop: make(chan struct{}), badBlockLog: rate.Sometimes{First: 10, Interval: time.Second},
+		usage: usage{}, dropped: map[placement.Key]bool{}}
 	b.destager.kick = make(chan struct{}, 1)
 	b.destager.flushAt = o.Now()
 	b.doneOps.keep = o.DoneFor

@@ -158,7 +158,8 @@ func TestStateCopyOnFullFileSystem(t *testing.T) {
 		if err := g.advance(by); err != nil {
 			t.Fatal(err)
 		}
-		if c := g.read(g.mem); c.Index != wantIndex || c.Reached != g.source.index || (g.source.lagging != nil) != wantLagging || g.b.StateCopyStale() != wantLagging {
+		if c := g.read(g.mem); c.Index != wantIndex || c.Reached != g.source.index ||
+			(g.source.lagging != nil) != wantLagging || g.b.StateCopyStale() != wantLagging {
 			t.Fatalf("index %d, reached %d, lagging: %v; want index %d", c.Index, c.Reached, g.source.lagging, wantIndex)
 		}
 	}

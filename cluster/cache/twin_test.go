@@ -85,18 +85,18 @@ func TestTwin(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		const budget = 1 << 20
 		c, pool := newCache(t, budget)
-		holds, nodes := twin{}, 1
+		holds, epochs := twin{}, 1
 		if seed%2 == 1 {
-			nodes = len(parents) - 1
+			epochs = len(parents) - 1
 		}
 		var fills []twinFill
 		tag, hits, inherited := uint64(0), 0, 0
 		for range 20000 {
-			k := placement.Key{Family: placement.Family(1 + r.IntN(2)), Node: placement.Epoch(1 + r.IntN(nodes)), Chunk: placement.Chunk(r.IntN(40 / nodes))}
+			k := placement.Key{Family: placement.Family(1 + r.IntN(2)), Node: placement.Epoch(1 + r.IntN(epochs)), Chunk: placement.Chunk(r.IntN(40 / epochs))}
 			first := r.IntN(16)
 			n := 1 + r.IntN(16-first)
 			act := r.IntN(10)
-			if nodes > 1 { // write mostly to old epochs, and read from all
+			if epochs > 1 { // write mostly to old epochs, and read from all
 				n = 1 + r.IntN(min(n, 3))
 				if act < 3 {
 					k.Node = placement.Epoch(1 + r.IntN(int(k.Node)))
@@ -125,7 +125,7 @@ func TestTwin(t *testing.T) {
 				}
 				c.Put(k, placement.Span(first, n), pool.Zero())
 			case 4:
-				if nodes > 1 { // the blocks are removed from the epoch
+				if epochs > 1 { // the blocks are removed from the epoch
 					for i := first; i < first+n; i++ {
 						holds.at(k)[i] = none
 					}
@@ -164,14 +164,14 @@ func TestTwin(t *testing.T) {
 			}
 			if s := c.Stats(); s.Bytes > budget {
 				t.Fatalf("seed %d: %d bytes of %d", seed, s.Bytes, budget)
-			} else if pinned := pool.Stats().InUse + entryBytes*s.Entries; s.Bytes < pinned || nodes == 1 && s.Bytes != pinned {
+			} else if pinned := pool.Stats().InUse + entryBytes*s.Entries; s.Bytes < pinned || epochs == 1 && s.Bytes != pinned {
 				t.Fatalf("seed %d: counted %d, pinned %d in %d entries", seed, s.Bytes, pinned, s.Entries)
 			}
 		}
 		for _, x := range fills {
 			x.f.End()
 		}
-		if hits < 500 || nodes > 1 && inherited < 50 {
+		if hits < 500 || epochs > 1 && inherited < 50 {
 			t.Errorf("seed %d: only %d hits, %d of older epochs; the test proves little", seed, hits, inherited)
 		}
 		if c.Stats().Evicted == 0 {
