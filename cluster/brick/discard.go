@@ -133,36 +133,26 @@ func (x *discardCall) familyDone(f placement.Family, err error) {
 // until do returns an error. It seeks from one run of buckets to the next.
 func (b *Brick) scanBuckets(f placement.Family, set *bucketSet, do func(*pebble.Iterator, placement.Key) error) error {
 	lo, hi := familyBounds(f)
-	if err := b.pmap.beginRead(); err != nil {
-		return err
-	}
-	defer b.pmap.endRead()
-	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return mapError(err)
-	}
-	defer it.Close()
-	for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, 0)))); ok; {
-		k, err := parseKey(it.Key())
-		if err != nil {
-			return err
+	return b.pmap.iterate(lo, hi, func(it *pebble.Iterator) error {
+		for ok := it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(set.next(f, 0)))); ok; {
+			k, err := parseKey(it.Key())
+			if err != nil {
+				return err
+			}
+			at := set.next(f, k.Chunk)
+			if at > maxChunk {
+				break
+			} else if at != k.Chunk {
+				ok = it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
+				continue
+			}
+			if err := do(it, k); err != nil {
+				return err
+			}
+			ok = it.Next()
 		}
-		at := set.next(f, k.Chunk)
-		if at > maxChunk {
-			break
-		} else if at != k.Chunk {
-			ok = it.SeekGE(binary.BigEndian.AppendUint64(lo[:5:5], uint64(at)))
-			continue
-		}
-		if err := do(it, k); err != nil {
-			return err
-		}
-		ok = it.Next()
-	}
-	if err := it.Error(); err != nil {
-		return mapError(err)
-	}
-	return nil
+		return nil
+	})
 }
 
 // next returns the family's first chunk at or after from whose bucket is in the set, or a chunk beyond

@@ -55,26 +55,20 @@ func listEntry(batch *pebble.Batch, k placement.Key, was, is bool) error {
 func (b *Brick) Epochs(f placement.Family, dst []placement.Epoch) ([]placement.Epoch, error) {
 	first := len(dst)
 	dst = b.pending.epochs(f, dst)
-	if err := b.pmap.beginRead(); err != nil {
-		return dst, err
-	}
-	defer b.pmap.endRead()
 	lo := appendEpochKey(nil, placement.Key{Family: f})
-	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: keyAfter(lo[:5])})
-	if err != nil {
-		return dst, mapError(err)
-	}
-	defer it.Close()
-	for ok := it.First(); ok; {
-		k, err := parseEpochKey(it.Key())
-		if err != nil {
-			return dst, err
+	err := b.pmap.iterate(lo, keyAfter(lo[:5]), func(it *pebble.Iterator) error {
+		for ok := it.First(); ok; {
+			k, err := parseEpochKey(it.Key())
+			if err != nil {
+				return err
+			}
+			dst = append(dst, k.Node)
+			ok = it.SeekGE(keyAfter(it.Key()[:9]))
 		}
-		dst = append(dst, k.Node)
-		ok = it.SeekGE(keyAfter(it.Key()[:9]))
-	}
-	if err := it.Error(); err != nil {
-		return dst, mapError(err)
+		return nil
+	})
+	if err != nil {
+		return dst, err
 	}
 	found := dst[first:]
 	slices.Sort(found)

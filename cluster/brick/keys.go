@@ -165,26 +165,20 @@ func (b *Brick) Families(dst []placement.Family) ([]placement.Family, error) {
 	for f := range b.pending.families() {
 		dst = append(dst, f)
 	}
-	if err := b.pmap.beginRead(); err != nil {
-		return dst, err
-	}
-	defer b.pmap.endRead()
-	it, err := b.pmap.db.NewIter(&pebble.IterOptions{LowerBound: []byte{keyData}, UpperBound: []byte{keyData + 1}})
-	if err != nil {
-		return dst, mapError(err)
-	}
-	defer it.Close()
-	for ok := it.First(); ok; {
-		k, err := parseKey(it.Key())
-		if err != nil {
-			return dst, err
+	err := b.pmap.iterate([]byte{keyData}, []byte{keyData + 1}, func(it *pebble.Iterator) error {
+		for ok := it.First(); ok; {
+			k, err := parseKey(it.Key())
+			if err != nil {
+				return err
+			}
+			dst = append(dst, k.Family)
+			_, next := familyBounds(k.Family)
+			ok = it.SeekGE(next)
 		}
-		dst = append(dst, k.Family)
-		_, next := familyBounds(k.Family)
-		ok = it.SeekGE(next)
-	}
-	if err := it.Error(); err != nil {
-		return dst, mapError(err)
+		return nil
+	})
+	if err != nil {
+		return dst, err
 	}
 	found := dst[first:]
 	slices.Sort(found)

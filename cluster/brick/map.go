@@ -266,6 +266,23 @@ func (m *pmap) scan(lo, hi []byte, f func(placement.Key, *entry) error) error {
 
 // scanRaw calls f for each key in [lo, hi), in order. Key and value are valid during the call only.
 func (m *pmap) scanRaw(lo, hi []byte, f func(k, v []byte) error) error {
+	return m.iterate(lo, hi, func(it *pebble.Iterator) error {
+		for it.First(); it.Valid(); it.Next() {
+			v, err := it.ValueAndErr()
+			if err != nil {
+				return mapError(err)
+			}
+			if err := f(it.Key(), v); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// iterate calls f with an iterator over the keys in [lo, hi), and keeps the map open meanwhile. It returns
+// the error of f, or else that of the iterator.
+func (m *pmap) iterate(lo, hi []byte, f func(*pebble.Iterator) error) error {
 	if err := m.beginRead(); err != nil {
 		return err
 	}
@@ -275,14 +292,8 @@ func (m *pmap) scanRaw(lo, hi []byte, f func(k, v []byte) error) error {
 		return mapError(err)
 	}
 	defer it.Close()
-	for it.First(); it.Valid(); it.Next() {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return mapError(err)
-		}
-		if err := f(it.Key(), v); err != nil {
-			return err
-		}
+	if err := f(it); err != nil {
+		return err
 	}
 	if err := it.Error(); err != nil {
 		return mapError(err)

@@ -46,24 +46,18 @@ func Survey(o Options, found func(placement.Key)) (err error) {
 // lastKeys divides the keys that begin with kind into groups that agree in their first prefix
 // bytes, and calls f with the last key of each group.
 func (m *pmap) lastKeys(kind byte, prefix int, parse func([]byte) (placement.Key, error), f func(placement.Key)) error {
-	it, err := m.db.NewIter(&pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}})
-	if err != nil {
-		return mapError(err)
-	}
-	defer it.Close()
-	var group []byte
-	for ok := it.Last(); ok; ok = it.SeekLT(group) {
-		k, err := parse(it.Key())
-		if err != nil {
-			return err
+	return m.iterate([]byte{kind}, []byte{kind + 1}, func(it *pebble.Iterator) error {
+		var group []byte
+		for ok := it.Last(); ok; ok = it.SeekLT(group) {
+			k, err := parse(it.Key())
+			if err != nil {
+				return err
+			}
+			f(k)
+			group = append(group[:0], it.Key()[:prefix]...)
 		}
-		f(k)
-		group = append(group[:0], it.Key()[:prefix]...)
-	}
-	if err := it.Error(); err != nil {
-		return mapError(err)
-	}
-	return nil
+		return nil
+	})
 }
 
 // surveyJournal calls f with the key of each write that the map does not have yet.

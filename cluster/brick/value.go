@@ -25,8 +25,7 @@ import (
 const (
 	valueFormat = 3 // the newest
 	valueFixed  = 12
-	valueMax    = valueFixed + placement.BlocksPerChunk*4 // of format 1
-	fragsMax    = 4                                       // maximum valid blocks of a kindFrags entry, unless a merge made it; 4*(4+6) < 16*4
+	fragsMax    = 4 // maximum valid blocks of a kindFrags entry, unless a merge made it; 4*(4+6) < 16*4
 )
 
 type valueKind uint8

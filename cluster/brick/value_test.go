@@ -11,6 +11,9 @@ import (
 	"petal/placement"
 )
 
+// valueMax is the size of the largest value of format 1.
+const valueMax = valueFixed + placement.BlocksPerChunk*4
+
 func valueCases() []entry {
 	full := entry{Kind: kindExtent, Extent: 0x1234567890, Valid: placement.Full}
 	for i := range full.Sum {
