@@ -31,7 +31,7 @@ func (a *appliance) adminHandlers() adminHandlers {
 	gate := &server.Authenticator{
 		Known: func(hash [32]byte) (api.Caller, error) {
 			t, known := a.node.State().AccessBy(hash)
-			return callerOf(t, known, a.node.Authority(), time.Now())
+			return callerOf(t, known, a.node.Trust.Authority(), time.Now())
 		},
 		Current: trust.check,
 		Refused: func(from netip.Addr, why string) {
@@ -43,7 +43,7 @@ func (a *appliance) adminHandlers() adminHandlers {
 		Sessions: a.exports.SessionCounts, Notified: service.Notifier.Outcomes})
 	remote := web.New(web.Config{Source: service, API: server.RemoteHandler(service, Version, scrape, gate), Admit: gate.Admit, Current: gate.Current,
 		Log: a.log, Audit: audit})
-	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.AdminTLS()}
+	return adminHandlers{server.Handler(service, Version, scrape), scrape, remote, a.node.Trust.AdminTLS()}
 }
 
 func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api.Caller, error) {

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"petal/cluster/meta"
-	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -24,14 +22,14 @@ func (n *Node) applyState(s *meta.State) {
 	}
 	old := n.State() // all here was brought up to it
 	n.logSpace(old, s)
-	keyed := n.takeKeys(s)
+	keyed := n.Trust.takeKeys(s)
 	n.state.Store(s)
 	n.setPeers(peersOf(s, n.self))
 	if keyed {
-		n.followKeys(s)
+		n.Trust.followKeys(s)
 	}
-	n.notifyReservations(s, old)
-	n.followLimits(s, old)
+	n.reservations.apply(s, old)
+	n.Pacers.apply(s, old)
 	n.coord.Apply(s)
 	if st := n.storage.Load(); st != nil {
 		for _, b := range st.bricks {
@@ -42,31 +40,12 @@ func (n *Node) applyState(s *meta.State) {
 	n.applying.Unlock()
 	n.coord.Wake()
 	n.queries.Wake()
-	n.freeDropped(s, old)
+	n.reclaimer.freeDropped(s, old)
 	n.mu.Lock()
 	watchers := n.watchers
 	n.mu.Unlock()
 	for _, f := range watchers {
 		f(s)
-	}
-}
-
-func (n *Node) notifyReservations(s, old *meta.State) {
-	n.mu.Lock()
-	s.DisksSince(old, func(then, now *meta.Disk) {
-		if now == nil {
-			delete(n.reservations, then.ID)
-		}
-	})
-	var told []*Reservations
-	s.ReservationsSince(old, func(id meta.ID) {
-		if r := n.reservations[id]; r != nil {
-			told = append(told, r)
-		}
-	})
-	n.mu.Unlock()
-	for _, r := range told {
-		r.notifyWatcher(s)
 	}
 }
 
@@ -104,7 +83,7 @@ func (n *Node) leaseChanged(until time.Duration, index uint64) {
 	n.mu.Lock()
 	n.lease = lease{until, index}
 	if until > 0 {
-		n.leaseEnd = until
+		n.lastLease.end.Store(int64(until))
 	}
 	n.mu.Unlock()
 	if st := n.storage.Load(); st != nil {
@@ -131,7 +110,7 @@ func (n *Node) Leased() bool {
 }
 
 func (n *Node) isLeased() bool {
-	return n.phase == serving && n.failure == nil && !n.closed && n.lease.until > n.env.Clock.Now()
+	return n.phase == serving && n.failure == nil && !n.closed.Load() && n.lease.until > n.env.Clock.Now()
 }
 
 // OnLease registers f to be called after Leased has changed, in order, after the
@@ -156,114 +135,9 @@ func (n *Node) notifyLeaseWatchers() {
 	for _, f := range told {
 		f(now)
 	}
-	n.recordLease(now)
+	n.lastLease.record(now)
 	if !now {
 		n.coord.AbortAll()
 		n.queries.Wake()
 	}
-}
-
-// peerTable records which peers are connected, so that a replica that opens later can be told.
-type peerTable struct {
-	mu sync.Mutex
-	up []peerUp
-}
-
-type peerUp struct {
-	node        placement.NodeID
-	incarnation uint64
-}
-
-func (t *peerTable) set(p placement.NodeID, incarnation uint64, up bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.up = slices.DeleteFunc(slices.Clone(t.up), func(x peerUp) bool { return x.node == p })
-	if up {
-		t.up = append(t.up, peerUp{p, incarnation})
-	}
-}
-
-func (t *peerTable) list() []peerUp {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.up
-}
-
-// raftTransport sends the messages of raft.
-type raftTransport struct{ n *Node }
-
-// Send implements consensus.Transport.
-func (a raftTransport) Send(to placement.NodeID, body []byte) bool {
-	return a.n.net != nil && a.n.net.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
-}
-
-// Up, Down and Receive implement Handler.
-func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
-	n.applying.Lock()
-	n.up.set(peer, incarnation, true)
-	if s := n.storage.Load(); s != nil {
-		s.replica.Up(peer, incarnation)
-	}
-	n.applying.Unlock()
-	n.coord.Up(peer)
-}
-
-// Down: see Handler.
-func (n *Node) Down(peer placement.NodeID) {
-	n.applying.Lock()
-	n.up.set(peer, 0, false)
-	if s := n.storage.Load(); s != nil {
-		s.replica.Down(peer)
-	}
-	n.applying.Unlock()
-	n.coord.Down(peer)
-	if s := n.storage.Load(); s != nil {
-		s.shards.Down(peer)
-	}
-}
-
-// Receive: see Handler.
-func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
-	group := n.readyGroup.Load()
-	if group == nil {
-		return // raft's are all that can come so early, and it says everything again
-	}
-	switch m.Kind {
-	case wire.Raft:
-		group.Receive(from, append([]byte(nil), m.Body...))
-	case wire.Reply, wire.CancelReply, wire.MappedReply:
-		n.coord.Receive(from, m)
-	case wire.Ask, wire.Answer, wire.Sessions, wire.SessionsHere, wire.Barrier, wire.BarrierDone:
-		n.queries.Receive(from, m)
-	case wire.Call, wire.Put, wire.Got, wire.CallDone:
-		if s := n.storage.Load(); s != nil {
-			s.shards.Receive(from, m)
-			return
-		}
-		n.answerNotReady(from, m)
-	default:
-		if s := n.storage.Load(); s != nil {
-			s.replica.Receive(from, incarnation, m)
-			return
-		}
-		n.answerNotReady(from, m)
-	}
-}
-
-// answerNotReady answers requests to this server's replica, which has not opened yet.
-func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
-	reply := wire.Message{Op: m.Op, Status: wire.NotReady, Link: m.Link, Key: m.Key}
-	switch m.Kind {
-	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:
-		reply.Kind = wire.Reply
-	case wire.Cancel:
-		reply.Kind = wire.CancelReply
-	case wire.Mapped:
-		reply.Kind = wire.MappedReply
-	case wire.Call, wire.Put:
-		reply.Kind = wire.CallDone
-	default:
-		return
-	}
-	n.net.Send(from, &reply)
 }

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
-	"petal/cluster/brick"
 	"petal/cluster/meta"
 )
 
@@ -15,7 +15,7 @@ type configuredBrick struct {
 	BrickOptions
 	env BrickEnv
 
-	// Under Node.mu:
+	// Under brickList.mu:
 	tried  bool    // a start has begun with it
 	id     meta.ID // which brick lies there; zero: nobody has looked
 	failed error   // why it could not be opened; nil: it was, or is on its way
@@ -24,27 +24,36 @@ type configuredBrick struct {
 	successor *configuredBrick // what is to be opened there when it is closed: the configuration names it again
 }
 
-// configuredBricks returns the bricks that the configuration names, the first one first.
-func (n *Node) configuredBricks() []*configuredBrick {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.bricks
+// brickList tracks the bricks that the configuration names, whether or not they are open.
+type brickList struct {
+	*base
+
+	mu   sync.Mutex
+	list []*configuredBrick // replaced, never modified
 }
 
-// initBricks begins with the bricks of the options.
-func (n *Node) initBricks() {
-	for i, o := range n.opt.Bricks {
-		o.AcceptLoss = o.AcceptLoss || n.opt.AcceptLoss
-		n.bricks = append(n.bricks, &configuredBrick{BrickOptions: o, env: n.env.Bricks[i], tried: i == 0})
+func newBrickList(b *base) *brickList {
+	l := &brickList{base: b}
+	for i, o := range b.opt.Bricks {
+		o.AcceptLoss = o.AcceptLoss || b.opt.AcceptLoss
+		l.list = append(l.list, &configuredBrick{BrickOptions: o, env: b.env.Bricks[i], tried: i == 0})
 	}
+	return l
+}
+
+// all returns the bricks that the configuration names, the first one first.
+func (l *brickList) all() []*configuredBrick {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.list
 }
 
 // takeUntried returns the bricks that no start has tried to open yet, and marks them as tried.
 // The caller must open them.
-func (n *Node) takeUntried() (list []*configuredBrick) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, c := range n.bricks {
+func (l *brickList) takeUntried() (list []*configuredBrick) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.list {
 		if !c.tried {
 			c.tried = true
 			list = append(list, c)
@@ -53,12 +62,12 @@ func (n *Node) takeUntried() (list []*configuredBrick) {
 	return list
 }
 
-// claimBrickID records which brick lies at a path. It refuses a brick that lies at two paths:
+// claimID records which brick lies at a path. It refuses a brick that lies at two paths:
 // one of them is a copy, and each would record starts and pass for the one that has all writes.
-func (n *Node) claimBrickID(c *configuredBrick, id meta.ID) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, o := range n.bricks {
+func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.list {
 		if o != c && o.id == id {
 			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id), Why: "it is at " + o.Path + ", too", Advice: "take the one that is a copy out of the configuration"}
 		}
@@ -67,63 +76,38 @@ func (n *Node) claimBrickID(c *configuredBrick, id meta.ID) error {
 	return nil
 }
 
-// AddBricks makes the running node use the bricks that its configuration names at present: new
-// ones, and those that could not be opened before. Bricks that are open stay open. The new ones
-// are opened in the background, and Status reports how that went. Only one call may run at a
-// time.
-func (n *Node) AddBricks(list []BrickOptions) {
-	n.addBricks(list, func(o *BrickOptions) BrickEnv { return furtherBrickEnv(o, n.opt.Log) })
-}
-
-func (n *Node) addBricks(list []BrickOptions, env func(*BrickOptions) BrickEnv) {
+// update replaces the unused bricks by those of list, and returns the bricks that the caller must open.
+func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv) []*configuredBrick {
 	var wanted, fresh []*configuredBrick
 	for i := range list {
-		if !n.staysOpen(list[i].Path) {
+		if !l.staysOpen(list[i].Path) {
 			wanted = append(wanted, &configuredBrick{BrickOptions: list[i], env: env(&list[i])})
 		}
 	}
-	n.mu.Lock()
-	used := slices.DeleteFunc(slices.Clone(n.bricks), func(c *configuredBrick) bool { return !n.isUsed(c) })
+	l.mu.Lock()
+	used := slices.DeleteFunc(slices.Clone(l.list), func(c *configuredBrick) bool { return !l.isUsed(c) })
 	for _, c := range used {
 		c.successor = nil
 	}
 	for _, c := range wanted {
 		if at := slices.IndexFunc(used, func(o *configuredBrick) bool { return o.Path == c.Path }); at < 0 {
 			fresh = append(fresh, c)
-		} else if n.isLeaving(used[at]) {
+		} else if l.isLeaving(used[at]) {
 			used[at].successor = c
 		}
 	}
-	n.bricks = append(used, fresh...)
-	n.mu.Unlock()
-	n.openAdded(fresh)
-}
-
-// openAdded opens further bricks that have been added to the configured ones.
-func (n *Node) openAdded(fresh []*configuredBrick) {
-	if len(fresh) == 0 {
-		return
-	}
-	n.run(func() {
-		if !n.env.Manual {
-			select {
-			case <-n.ready:
-			case <-n.ctx.Done():
-			}
-		}
-		if n.Started() {
-			n.openFurtherBricks(n.incarnationNow())
-		}
-	})
+	l.list = append(used, fresh...)
+	l.mu.Unlock()
+	return fresh
 }
 
 // unopened returns why a further brick is not in service, or nil if it may soon be. Another
 // brick that the cluster knows may lie at its path by now.
-func (n *Node) unopened(b *meta.Brick) error {
-	srv := n.State().Node(n.self)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, c := range n.bricks {
+func (l *brickList) unopened(b *meta.Brick) error {
+	srv := l.State().Node(l.self)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.list {
 		if other := numberOf(srv, c.id); c.Path == b.Path && (other == 0 || other == b.Number) {
 			return c.failed
 		}
@@ -134,73 +118,61 @@ func (n *Node) unopened(b *meta.Brick) error {
 var errNotNamed = errors.New("it is not in the configuration")
 
 // staysOpen reports whether there is a brick at a path that is open, or on its way, and stays.
-func (n *Node) staysOpen(path string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return slices.ContainsFunc(n.bricks, func(c *configuredBrick) bool { return c.Path == path && n.isUsed(c) && !n.isLeaving(c) })
+func (l *brickList) staysOpen(path string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.list, func(c *configuredBrick) bool { return c.Path == path && l.isUsed(c) && !l.isLeaving(c) })
 }
 
-// isUsed reports whether a brick is open, or on its way. n.mu is held.
-func (n *Node) isUsed(c *configuredBrick) bool {
-	st := n.storage.Load()
+// isUsed reports whether a brick is open, or on its way. l.mu is held.
+func (l *brickList) isUsed(c *configuredBrick) bool {
+	st := l.storage.Load()
 	return c.failed == nil || st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool { return b.conf == c })
 }
 
 // isLeaving reports whether a brick has been taken out of the agreed state and is being
-// closed. n.mu is held.
-func (n *Node) isLeaving(c *configuredBrick) bool {
-	st, srv := n.storage.Load(), n.State().Node(n.self)
+// closed. l.mu is held.
+func (l *brickList) isLeaving(c *configuredBrick) bool {
+	st, srv := l.storage.Load(), l.State().Node(l.self)
 	return c.closing || srv != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
 		return b.conf == c && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
 	})
 }
 
-// closeRemoved closes a brick that has been removed from the agreed state, once nothing is left
-// on it of the links that it held.
-func (n *Node) closeRemoved(b openBrick) {
-	if b.Failed() == nil && len(b.Links()) > 0 {
-		return // it is being discarded; the next look comes soon
-	}
-	n.mu.Lock()
-	b.conf.closing = true
-	n.mu.Unlock()
-	n.applying.Lock()
-	st := *n.storage.Load()
-	st.bricks = slices.DeleteFunc(slices.Clone(st.bricks), func(o openBrick) bool { return o.conf == b.conf })
-	n.storage.Store(&st)
-	st.replica.Remove(b.number)
-	n.applying.Unlock()
-	// Who has seen it among the others a moment ago may still ask it something.
-	n.env.Clock.AfterFunc(n.opt.Times.Admission, func() {
-		n.run(func() {
-			// Without marks of links it is a new one to whoever adds it again. One that has failed keeps them.
-			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
-			err := errors.Join(marks, b.Close())
-			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)
-			n.mu.Lock()
-			n.bricks = slices.DeleteFunc(slices.Clone(n.bricks), func(c *configuredBrick) bool { return c == b.conf })
-			var again []*configuredBrick
-			if b.conf.successor != nil {
-				again = append(again, b.conf.successor)
-			}
-			n.bricks = append(n.bricks, again...)
-			n.mu.Unlock()
-			n.openAdded(again)
-		})
-	})
+func (l *brickList) markFailed(c *configuredBrick, why error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.failed = why
 }
 
-// brickStatus reports how each brick of the configuration is.
-func (n *Node) brickStatus(s *storage) (out []BrickStatus) {
-	for _, c := range n.configuredBricks() {
-		n.mu.Lock()
+func (l *brickList) markClosing(c *configuredBrick) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.closing = true
+}
+
+// removeClosed replaces a closed brick by its successor, if it has one. The caller must open the result.
+func (l *brickList) removeClosed(c *configuredBrick) (successor []*configuredBrick) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.successor != nil {
+		successor = append(successor, c.successor)
+	}
+	l.list = append(slices.DeleteFunc(slices.Clone(l.list), func(o *configuredBrick) bool { return o == c }), successor...)
+	return successor
+}
+
+// status reports how each brick of the configuration is.
+func (l *brickList) status(s *storage) (out []BrickStatus) {
+	for _, c := range l.all() {
+		l.mu.Lock()
 		x := BrickStatus{Path: c.Path, Direct: c.env.FS.Direct(), Failed: cmp.Or(c.failed, ErrOpening)}
-		n.mu.Unlock()
+		l.mu.Unlock()
 		for _, b := range s.bricks {
 			if b.conf == c {
 				b.describe(&x)
-				x.DamageOver = scrubbedSince(n.State(), b.Damage())
-				x.Kept = x.Total - min(x.Total, b.space(n.State()).Total)
+				x.DamageOver = scrubbedSince(l.State(), b.Damage())
+				x.Kept = x.Total - min(x.Total, b.space(l.State()).Total)
 			}
 		}
 		out = append(out, x)

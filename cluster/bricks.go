@@ -79,7 +79,7 @@ func (l localBricks) Missing(link placement.LinkID) error {
 	if on.Number == 0 || !l.needs(link, on.Number) || slices.ContainsFunc(l.n.storage.Load().bricks, func(b openBrick) bool { return b.number == on.Number }) {
 		return nil
 	}
-	return l.n.unopened(&on)
+	return l.n.bricks.unopened(&on)
 }
 
 // Usage implements volume.Brick.
@@ -108,7 +108,7 @@ type furtherBrick struct {
 // A brick that cannot be opened is out of service until it is tried again; the node serves the
 // others. It returns when all bricks are open or have failed, or after furtherWait.
 func (n *Node) openFurtherBricks(incarnation uint64) {
-	bricks := n.takeUntried()
+	bricks := n.bricks.takeUntried()
 	done := make(chan struct{}, len(bricks))
 	var list []*furtherBrick
 	for _, c := range bricks {
@@ -160,7 +160,7 @@ func (x *furtherBrick) identify() error {
 	x.super, x.id = super, brick.Identity{Cluster: n.State().ClusterID(), Server: uint32(n.self)}
 	switch {
 	case super == nil:
-		x.id.Brick = n.newID()
+		x.id.Brick = n.env.newID()
 	case super.Cluster != x.id.Cluster || super.Server != x.id.Server:
 		return foreignBrickError(super, x.id)
 	case len(super.Links) > 0 && numberOf(n.State().Node(n.self), super.Brick) == 0 && !slices.Contains(n.State().Node(n.self).Bricks, super.Brick):
@@ -172,7 +172,7 @@ func (x *furtherBrick) identify() error {
 			return err
 		}
 	}
-	return n.claimBrickID(x.configuredBrick, x.id.Brick)
+	return n.bricks.claimID(x.configuredBrick, x.id.Brick)
 }
 
 // registerBricks has the cluster agree on one brick after the other, and opens them.
@@ -211,7 +211,7 @@ func numberOf(srv *meta.Node, id meta.ID) uint32 {
 func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	for _, b := range s.Node(n.self).Further {
-		if len(s.PartsOn(n.self, b.Number)) > 0 && n.unopened(&b) == errNotNamed {
+		if len(s.PartsOn(n.self, b.Number)) > 0 && n.bricks.unopened(&b) == errNotNamed {
 			n.reportBrickFailed(incarnation, b.Number, errNotNamed)
 		}
 	}
@@ -228,7 +228,7 @@ func (x *furtherBrick) open(number uint32) {
 		}
 	}
 	o.Cluster, o.Server = x.id.Cluster, x.id.Server
-	b, rec, err := openWitness(n, o, x.incarnation)
+	b, rec, err := n.openAndRecordStart(o, x.incarnation)
 	if err != nil {
 		x.fail(err)
 		return
@@ -248,7 +248,7 @@ func (x *furtherBrick) open(number uint32) {
 			n.storage.Load().replica.Add(number, b, rec)
 			n.applying.Unlock()
 			n.destage(b)
-			n.resumeFreeing()
+			n.reclaimer.resume()
 			x.over()
 		})
 	})
@@ -258,9 +258,7 @@ func (x *furtherBrick) open(number uint32) {
 func (x *furtherBrick) fail(err error) {
 	defer x.over()
 	n := x.n
-	n.mu.Lock()
-	x.failed = err
-	n.mu.Unlock()
+	n.bricks.markFailed(x.configuredBrick, err)
 	n.opt.Log.Error("a brick could not be opened; the node serves the others", "path", x.Path, "error", err)
 	s := n.State()
 	srv := s.Node(n.self)
@@ -282,9 +280,9 @@ func (x *furtherBrick) fail(err error) {
 // openingLate is how long a brick may take to open before that is said.
 const openingLate = 5 * time.Second
 
-// openWitness opens a brick and has it record the agreed state and the start before anything is
+// openAndRecordStart opens a brick and has it record the agreed state and the start before anything is
 // served (R14).
-func openWitness(n *Node, o brick.Options, incarnation uint64) (*brick.Brick, *brick.Recovery, error) {
+func (n *Node) openAndRecordStart(o brick.Options, incarnation uint64) (*brick.Brick, *brick.Recovery, error) {
 	late := n.env.Clock.AfterFunc(openingLate, func() { n.opt.Log.Info("a brick takes long to open", "path", o.Path) })
 	b, rec, err := brick.Open(o)
 	late.Stop()
@@ -324,7 +322,7 @@ func seenLinks(super *brick.Super) (seen []*metapb.SeenLink) {
 // links go to other members.
 func (n *Node) brickFailed(number uint32, err error) {
 	n.opt.Log.Error("brick failed; the node keeps serving what it can", "brick", number, "error", err)
-	n.env.Clock.AfterFunc(0, func() { n.reportBrickFailed(n.incarnationNow(), number, err) })
+	n.later(func() { n.reportBrickFailed(n.incarnation.Load(), number, err) })
 }
 
 func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
@@ -347,4 +345,59 @@ func (s *storage) has(state *meta.State, self placement.NodeID, gmap uint32) boo
 		}
 	}
 	return true
+}
+
+// AddBricks makes the running node use the bricks that its configuration names at present: new
+// ones, and those that could not be opened before. Bricks that are open stay open. The new ones
+// are opened in the background, and Status reports how that went. Only one call may run at a
+// time.
+func (n *Node) AddBricks(list []BrickOptions) {
+	n.addBricks(list, func(o *BrickOptions) BrickEnv { return furtherBrickEnv(o, n.opt.Log) })
+}
+
+func (n *Node) addBricks(list []BrickOptions, env func(*BrickOptions) BrickEnv) {
+	n.openAdded(n.bricks.update(list, env))
+}
+
+// openAdded opens further bricks that have been added to the configured ones.
+func (n *Node) openAdded(fresh []*configuredBrick) {
+	if len(fresh) == 0 {
+		return
+	}
+	n.run(func() {
+		if !n.env.Manual {
+			select {
+			case <-n.ready:
+			case <-n.ctx.Done():
+			}
+		}
+		if n.Started() {
+			n.openFurtherBricks(n.incarnation.Load())
+		}
+	})
+}
+
+// closeRemoved closes a brick that has been removed from the agreed state, once nothing is left
+// on it of the links that it held.
+func (n *Node) closeRemoved(b openBrick) {
+	if b.Failed() == nil && len(b.Links()) > 0 {
+		return // it is being discarded; the next look comes soon
+	}
+	n.bricks.markClosing(b.conf)
+	n.applying.Lock()
+	st := *n.storage.Load()
+	st.bricks = slices.DeleteFunc(slices.Clone(st.bricks), func(o openBrick) bool { return o.conf == b.conf })
+	n.storage.Store(&st)
+	st.replica.Remove(b.number)
+	n.applying.Unlock()
+	// Who has seen it among the others a moment ago may still ask it something.
+	n.env.Clock.AfterFunc(n.opt.Times.Admission, func() {
+		n.run(func() {
+			// Without marks of links it is a new one to whoever adds it again. One that has failed keeps them.
+			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
+			err := errors.Join(marks, b.Close())
+			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)
+			n.openAdded(n.bricks.removeClosed(b.conf))
+		})
+	})
 }

@@ -47,7 +47,7 @@ func newTestCluster(t *testing.T, n int) *testCluster {
 		t.Fatal(err)
 	}
 	c.start(0)
-	token, _, err := c.nodes[0].CreateToken(t.Context(), time.Hour, n)
+	token, _, err := c.nodes[0].Trust.CreateToken(t.Context(), time.Hour, n)
 	if err != nil {
 		t.Fatal(err)
 	}

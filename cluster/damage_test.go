@@ -107,7 +107,7 @@ func newDamageRig(t *testing.T) *damageRig {
 	}
 	open()
 	testDisk(t, n, "data", damageSize)
-	if err := n.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
+	if err := n.Targets.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
 		t.Fatal(err)
 	}
 	write(1000, 16, 16)

@@ -6,6 +6,8 @@ import (
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
+	"petal/cluster/volume"
+	"petal/placement"
 )
 
 // DiskSpec describes a disk to be made.
@@ -43,7 +45,7 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 }
 
 func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, error)) {
-	id := n.newID()
+	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil, Scheme: spec.Scheme, Links: n.State().NewLinks(),
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
@@ -51,12 +53,12 @@ func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, er
 		cmd.Lun = uint32(*spec.LUN)
 	}
 	if spec.Guard != nil {
-		if err := inherit(n, cmd, spec.Guard); err != nil {
+		if err := n.Targets.inherit(cmd, spec.Guard); err != nil {
 			done(nil, err)
 			return
 		}
 	}
-	n.lunRule(spec.Target, func(rule metapb.LunRule) {
+	n.Targets.lunRule(spec.Target, func(rule metapb.LunRule) {
 		cmd.LunRule = rule
 		n.ProposeAsync(meta.CommandBy(caller, cmd), func(s *meta.State, err error) {
 			if err != nil {
@@ -66,34 +68,6 @@ func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, er
 			done(s.DiskByID(id), nil)
 		})
 	})
-}
-
-// lunRule says how a disk gets its number in a target. One that another disk has had
-// is avoided while others are free, since hosts may remember it. If the target is empty
-// and nobody is logged in to it, only those remain that were taken away in use.
-func (n *Node) lunRule(target string, then func(metapb.LunRule)) {
-	s := n.State()
-	t := s.Target(target)
-	switch {
-	case !s.Supports(meta.LUNReuse):
-		then(metapb.LunRule_NEVER_AGAIN)
-	case t == nil:
-		then(metapb.LunRule_ANEW)
-	case len(t.LUNs) > 0 || !s.RetiredLUNs(target):
-		then(metapb.LunRule_AVOID)
-	default:
-		n.CountSessionsAsync(func(c SessionCount, err error) {
-			used := err != nil || len(c.Silent) > 0
-			for _, at := range c.At {
-				used = used || at[target] > 0
-			}
-			if used {
-				then(metapb.LunRule_AVOID)
-				return
-			}
-			then(metapb.LunRule_ANEW)
-		})
-	}
 }
 
 // DiskChange says what to change of a disk; nil fields stay.
@@ -158,56 +132,34 @@ func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots boo
 	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }
 
-// DeleteTarget removes a target that has no LUNs.
-func (n *Node) DeleteTarget(ctx context.Context, name string) error {
-	return n.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: n.State().Supports(meta.LUNReuse)})
+// Volume returns the volume through which this node uses a disk. It lives as long as the disk
+// does.
+func (n *Node) Volume(id meta.ID) (*volume.Volume, error) { return n.coord.Volume(n.State(), id) }
+
+// SnapshotVolume returns a snapshot as it is read here. It lives as long as the snapshot does.
+func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
+	return n.coord.Snapshot(n.State(), x)
 }
 
-// MapLUN exports a disk through a target. With lun nil the lowest number is taken that
-// is free and that no other disk has had, if there is one; it is returned. With a mask,
-// only these initiators and groups see the LUN.
-func (n *Node) MapLUN(ctx context.Context, target, disk string, lun *uint16, mask ...string) (uint16, error) {
-	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Mask: mask}, lun)
-}
+// Stored returns how many bytes the disk or snapshot at an epoch node takes by itself, by this node's
+// estimate and without further copies: what was written since the snapshot before and is still kept.
+func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
-// ExportDisk is MapLUN for a target that is made if it is missing. With initiators it must be
-// new, only they may log in, and it goes with the disk.
-func (n *Node) ExportDisk(ctx context.Context, target, disk string, lun *uint16, initiators []string) (uint16, error) {
-	return n.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Make: true, Acl: initiators}, lun)
-}
-
-func (n *Node) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uint16, error) {
-	if cmd.Auto = lun == nil; lun != nil {
-		cmd.Number = uint32(*lun)
-	}
-	s, err := waitFor(ctx, func(done func(*meta.State, error)) {
-		n.lunRule(cmd.Target, func(rule metapb.LunRule) {
-			cmd.LunRule = rule
-			n.ProposeAsync(meta.CommandBy(meta.CallerOf(ctx), cmd), done)
-		})
-	})
-	if err != nil {
-		return 0, err
-	}
-	if lun != nil {
-		return *lun, nil
-	}
-	id := s.Disk(cmd.Disk).ID
-	for _, l := range s.Target(cmd.Target).LUNs {
-		if l.Disk == id {
-			return l.Number, nil
+// resumeTrims frees the data beyond the end of disks that shrank, in case a crash interrupted that.
+func (n *Node) resumeTrims() {
+	s := n.State()
+	for _, d := range s.Disks() {
+		if s.Holders(s.Family(d.Family).GMap)[0] != n.self {
+			continue // somebody else's to do
 		}
+		v, err := n.Volume(d.ID)
+		if err != nil {
+			continue
+		}
+		v.TrimBeyondEnd(func(err error) {
+			if err != nil {
+				n.opt.Log.Info("trimming a disk that was shrunk", "disk", d.Name, "error", err)
+			}
+		})
 	}
-	panic("cluster: a LUN was mapped and is not there")
-}
-
-// UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
-func (n *Node) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
-	return n.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && n.State().Supports(meta.LUNReuse)})
-}
-
-// SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
-// are in small letters. Once all nodes support it, they may be any text otherwise.
-func (n *Node) SetACL(ctx context.Context, target string, initiators []string) error {
-	return n.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: n.State().Supports(meta.FreeformACLs)})
 }

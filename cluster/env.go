@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"encoding/binary"
+	"math/rand/v2"
 	"time"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"petal/cluster/meta"
 	"petal/cluster/times"
 	"petal/cluster/wire"
 	"petal/journal/vfs"
@@ -68,4 +71,19 @@ type Handler interface {
 	// everything under way on them.
 	Up(peer placement.NodeID, incarnation uint64)
 	Down(peer placement.NodeID)
+}
+
+// random returns a source for what needs no secrecy.
+func (e *Env) random() *rand.Rand {
+	var seed [16]byte
+	e.Rand(seed[:])
+	return rand.New(rand.NewPCG(binary.LittleEndian.Uint64(seed[:]), binary.LittleEndian.Uint64(seed[8:])))
+}
+
+// newID returns a random UUID (RFC 9562 section 5.4).
+func (e *Env) newID() (id meta.ID) {
+	e.Rand(id[:])
+	id[6] = id[6]&0x0f | 0x40
+	id[8] = id[8]&0x3f | 0x80
+	return id
 }

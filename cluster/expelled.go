@@ -29,14 +29,14 @@ func (n *Node) greetPeers() {
 // handleExpelled ends this server's service because another server says that it was removed.
 func (n *Node) handleExpelled(by placement.NodeID) {
 	n.mu.Lock()
-	again := n.expelledNow
-	n.expelledNow = true
+	again := n.expelled
+	n.expelled = true
 	n.mu.Unlock()
 	if again {
 		return
 	}
 	who := ", says " + n.State().NameOf(by)
-	n.env.Clock.AfterFunc(0, func() {
+	n.later(func() {
 		err := n.notMemberError(who)
 		if id, rerr := readIdentity(n.env.FS); rerr != nil || id == nil {
 			n.opt.Log.Error("could not record that this node is no longer a member", "error", rerr)

@@ -90,7 +90,7 @@ func (n *Node) reportSpace(b openBrick, known *meta.Brick, used, total uint64) {
 	grown := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // or shrunk: what it shares a file system with counts
 	path := b.conf.Path
 	if now := fullness(used, total, known.Full); now != known.Full || grown || path != known.Path {
-		n.ProposeAsync(meta.Command(&metapb.BrickSpace{Server: uint32(n.self), Incarnation: n.incarnationNow(), Brick: b.number, Path: path, FullPercent: uint32(now), Bytes: total}), func(_ *meta.State, err error) {
+		n.ProposeAsync(meta.Command(&metapb.BrickSpace{Server: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(now), Bytes: total}), func(_ *meta.State, err error) {
 			if err != nil {
 				n.opt.Log.Info("the cluster could not be told that the brick fills up; trying again", "error", err)
 			}

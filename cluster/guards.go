@@ -31,9 +31,9 @@ const storedOwner = "guard"
 // A disk may be in several targets. Those without rules are ignored. The initiators of the others are
 // combined if they have the same accounts, subnets and portals as the first; skipped names the rest.
 // So the result never admits more than the disk's own targets do.
-func (n *Node) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
-	for _, sealed := range s.Guards(d.ID) {
-		next, err := openGuard(n, sealed)
+func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
+	for _, stored := range s.Guards(d.ID) {
+		next, err := x.decryptGuard(stored)
 		switch {
 		case err != nil:
 			return nil, nil, err
@@ -41,7 +41,7 @@ func (n *Node) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string,
 			g = next
 		case next.Closed:
 		case !g.sameLogin(next) || len(g.Initiators)+len(next.Initiators) > meta.MaxACL:
-			skipped = append(skipped, sealed.Name)
+			skipped = append(skipped, stored.Name)
 		case len(g.Initiators) == 0 || len(next.Initiators) == 0:
 			g.Initiators = nil
 		default:
@@ -99,10 +99,10 @@ func (g *Guard) Equal(o *Guard) bool {
 	return g.Closed == o.Closed && sameSet(g.Initiators, o.Initiators) && g.sameLogin(o)
 }
 
-func openGuard(n *Node, g *meta.Guard) (*Guard, error) {
+func (x *Targets) decryptGuard(g *meta.Guard) (*Guard, error) {
 	out := &Guard{Initiators: g.ACL, Accounts: map[string]Account{}, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups, Closed: g.Closed}
 	for _, u := range append([]meta.CHAPUser{{CHAP: g.CHAP}}, g.Users...) {
-		account, err := n.OpenCHAPUser(g.Name, u)
+		account, err := x.DecryptCHAPUser(g.Name, u)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the CHAP secrets of target %s: %w", g.Name, err)
 		}
@@ -113,11 +113,11 @@ func openGuard(n *Node, g *meta.Guard) (*Guard, error) {
 	return out, nil
 }
 
-// sealGuard returns a guard as commands carry it, with its secrets sealed for a target.
-func sealGuard(n *Node, g *Guard, target string) *metapb.Guard {
+// encryptGuard returns a guard as commands carry it, with its secrets sealed for a target.
+func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
 	p := (&meta.Guard{Target: meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}, Closed: g.Closed}).Encode(nil)
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
-		if account := n.sealCHAP(target, who, g.Accounts[who]); who == "" {
+		if account := x.ring.encryptCHAP(target, who, g.Accounts[who]); who == "" {
 			p.Target.Chap = account
 		} else {
 			p.Target.Users = append(p.Target.Users, &metapb.ChapUser{Who: who, Chap: account})
@@ -128,41 +128,41 @@ func sealGuard(n *Node, g *Guard, target string) *metapb.Guard {
 
 // StoreGuard sets the access rules of a disk that is in no target. It is durable on return. It does
 // nothing until all nodes have meta.Guards.
-func (n *Node) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
-	if !n.State().Supports(meta.Guards) {
+func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
+	if !x.State().Supports(meta.Guards) {
 		return nil
 	}
-	p := sealGuard(n, g, storedOwner)
+	p := x.encryptGuard(g, storedOwner)
 	p.Disk = disk[:]
-	return n.Submit(ctx, p)
+	return x.Submit(ctx, p)
 }
 
 // ExportGuarded is ExportDisk for a disk that inherits access rules. See DiskSpec.Guard.
-func (n *Node) ExportGuarded(ctx context.Context, target, disk string, lun *uint16, g *Guard) (uint16, error) {
-	cmd, err := guardedExport(n, target, g)
+func (x *Targets) ExportGuarded(ctx context.Context, target, disk string, lun *uint16, g *Guard) (uint16, error) {
+	cmd, err := x.guardedExport(target, g)
 	if err != nil {
 		return 0, err
 	}
 	cmd.Disk = disk
-	return n.mapLUN(ctx, cmd, lun)
+	return x.mapLUN(ctx, cmd, lun)
 }
 
 // CheckGuarded returns the reason why ExportGuarded would refuse a target for these rules, or nil.
-func (n *Node) CheckGuarded(target string, g *Guard) error {
-	_, err := guardedExport(n, target, g)
+func (x *Targets) CheckGuarded(target string, g *Guard) error {
+	_, err := x.guardedExport(target, g)
 	return err
 }
 
 // inherit adds access rules to the command that creates a disk.
-func inherit(n *Node, cmd *metapb.CreateDisk, g *Guard) error {
-	known := n.State().Supports(meta.Guards)
+func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
+	known := x.State().Supports(meta.Guards)
 	if cmd.Target == "" {
 		if known {
-			cmd.Guard = sealGuard(n, g, storedOwner)
+			cmd.Guard = x.encryptGuard(g, storedOwner)
 		}
 		return nil
 	}
-	export, err := guardedExport(n, cmd.Target, g)
+	export, err := x.guardedExport(cmd.Target, g)
 	if err == nil {
 		cmd.Guard, cmd.Acl, cmd.Mask, cmd.TargetExists = export.Guard, export.Acl, export.Mask, !export.Make && known
 	}
@@ -172,8 +172,8 @@ func inherit(n *Node, cmd *metapb.CreateDisk, g *Guard) error {
 // guardedExport returns the command that maps a disk under a guard, without the disk. A new target gets
 // the rules. An existing one is not changed: it must have the guard's accounts and subnets already, and
 // the initiators become the mask of the LUN.
-func guardedExport(n *Node, target string, g *Guard) (*metapb.MapLun, error) {
-	s, cmd := n.State(), &metapb.MapLun{Target: target}
+func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error) {
+	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {
 		return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", target), Why: why,
 			Advice: "choose a new target, or add --open to let every initiator that may log in to this one use the disk"}
@@ -189,10 +189,10 @@ func guardedExport(n *Node, target string, g *Guard) (*metapb.MapLun, error) {
 		cmd.Make, cmd.Acl = true, g.Initiators
 		return cmd, nil
 	case t == nil:
-		cmd.Make, cmd.Guard = true, sealGuard(n, g, target)
+		cmd.Make, cmd.Guard = true, x.encryptGuard(g, target)
 		return cmd, nil
 	}
-	has, err := openGuard(n, &meta.Guard{Target: *t})
+	has, err := x.decryptGuard(&meta.Guard{Target: *t})
 	switch {
 	case err != nil:
 		return nil, err

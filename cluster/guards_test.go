@@ -23,14 +23,14 @@ func storedGuard(t *testing.T) {
 	shared, own := Account{User: "shared", Secret: "secret of the group"}, Account{"own", "secret of a", "target", "secret of the target"}
 	subnets := []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	want := &Guard{Initiators: []string{"hosts"}, Accounts: map[string]Account{"hosts": shared, a: own}, Subnets: subnets, PortalGroups: []uint16{2}}
-	if err := n.StoreGuard(t.Context(), d.ID, want); err != nil {
+	if err := n.Targets.StoreGuard(t.Context(), d.ID, want); err != nil {
 		t.Fatal(err)
 	}
-	former := n.seal.now.Load().sealers[0]
-	if err := n.seal.set(&keys{list: []sealKeyBytes{{1}, n.seal.key()}}); err != nil {
+	former := n.Trust.ring.now.Load().sealers[0]
+	if err := n.Trust.ring.set(&keys{list: []sealKeyBytes{{1}, n.Trust.ring.key()}}); err != nil {
 		t.Fatal(err)
 	}
-	n.reseal()
+	n.Trust.reseal()
 	eventually(t, n, func(s *meta.State) bool {
 		for _, x := range s.Guards(d.ID)[0].Secrets() {
 			if _, err := former.Open(owner(storedOwner, x.Who, x.Mutual), x.Sealed); err == nil {
@@ -39,7 +39,7 @@ func storedGuard(t *testing.T) {
 		}
 		return true
 	})
-	if got, _, err := n.GuardOf(n.State(), d); err != nil || !got.Equal(want) {
+	if got, _, err := n.Targets.GuardOf(n.State(), d); err != nil || !got.Equal(want) {
 		t.Errorf("under the new key: %+v, %v", got, err)
 	}
 

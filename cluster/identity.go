@@ -106,45 +106,6 @@ func lostState(env Env) bool {
 	return err == nil
 }
 
-const adviceSeal = "copy it from another node, since all have the same, or restore it from a backup; else remove it, and set all CHAP secrets anew"
-
-// checkSealKey logs an error if the key does not open the secrets in the agreed state: it is
-// damaged, or was lost and made anew. The node serves data all the same.
-func (n *Node) checkSealKey() {
-	s := n.State()
-	var err error
-	if cert, _ := s.CA(); len(cert) > 0 {
-		_, err = n.authority()
-	}
-	for _, t := range withDiscovery(s) {
-		for _, x := range t.Secrets() {
-			if err == nil {
-				_, err = n.seal.Open(owner(t.Name, x.Who, x.Mutual), x.Sealed)
-			}
-		}
-	}
-	if errors.Is(err, meta.ErrSeal) {
-		n.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(n.opt.Dir, sealName), "hint", adviceSeal)
-	}
-}
-
-// sealKey reads the key that secrets are sealed with, or makes one.
-func sealKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
-	b, err := readFile(fsys, sealName, 1<<10)
-	if err == nil {
-		if len(b) != len(key) {
-			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: sealName, Why: fmt.Sprintf("%d bytes where a key has %d", len(b), len(key)), Advice: adviceSeal}
-		}
-		copy(key[:], b)
-		return key, nil
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		return key, err
-	}
-	random(key[:])
-	return key, writeFile(fsys, sealName, key[:])
-}
-
 // readFile returns a file's content, which is most bytes at most.
 func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 	f, err := fsys.Open(name, 0)

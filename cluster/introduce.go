@@ -42,7 +42,7 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	if i.Hosts != nil && !slices.Equal(*i.Hosts, srv.Hosts) {
 		cmd.Hosts, news = &metapb.Hosts{Names: *i.Hosts}, true
 	}
-	if key := n.publicKey(s); key != nil {
+	if key := n.Trust.publicKey(s); key != nil {
 		cmd.PublicKey, news = key, true
 	}
 	if !news {

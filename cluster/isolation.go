@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/volume"
 	"petal/placement"
 )
 
@@ -18,15 +20,23 @@ import (
 //	with the next renewal     the node tells the leader which servers it does not reach
 //	with the lease            the leader says whether another node reaches more. If so,
 //	                          this one closes its portals until it reaches all again
+type Isolation struct {
+	*base
+	coord *volume.Coordinator
 
-// isolatedNodes are the servers with data that have a lease and that this node has not
+	mu       sync.Mutex
+	from     []placement.NodeID // the unreachable nodes for which the portals are closed
+	watchers []func()
+}
+
+// unreached are the servers with data that have a lease and that this node has not
 // reached for a while.
-func (n *Node) isolatedNodes() (out []placement.NodeID) {
-	if n.opt.Witness { // it has no portals
+func (x *Isolation) unreached() (out []placement.NodeID) {
+	if x.opt.Witness { // it has no portals
 		return nil
 	}
-	for _, v := range n.State().DataNodes() {
-		if v.ID != n.self && n.coord.Isolated(v.ID) {
+	for _, v := range x.State().DataNodes() {
+		if v.ID != x.self && x.coord.Isolated(v.ID) {
 			out = append(out, v.ID)
 		}
 	}
@@ -35,53 +45,53 @@ func (n *Node) isolatedNodes() (out []placement.NodeID) {
 
 // leasesChanged is called with each lease of this node: ids are the servers that have one,
 // and better says that another node reaches more of them.
-func (n *Node) leasesChanged(ids []placement.NodeID, better bool) {
-	n.coord.SetLive(ids)
-	lost := n.isolatedNodes()
-	n.mu.Lock()
-	was := n.isolatedFrom
-	if n.isolatedFrom = nil; better {
-		n.isolatedFrom = lost
+func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
+	x.coord.SetLive(ids)
+	lost := x.unreached()
+	x.mu.Lock()
+	was := x.from
+	if x.from = nil; better {
+		x.from = lost
 	}
-	same := slices.Equal(was, n.isolatedFrom)
-	told := n.onReach
-	is := n.isolatedFrom
-	n.mu.Unlock()
+	same := slices.Equal(was, x.from)
+	watchers := x.watchers
+	is := x.from
+	x.mu.Unlock()
 	if same {
 		return
 	}
-	at := n.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
+	at := x.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
 	if len(is) > 0 {
-		n.logEvent(meta.CutOffBegan, fmt.Sprintf("%s does not reach %s, although another node does: it closed its portals at %s UTC",
-			n.opt.Name, strings.Join(n.nodeNames(is), " and "), at), nil)
+		x.logEvent(meta.CutOffBegan, fmt.Sprintf("%s does not reach %s, although another node does: it closed its portals at %s UTC",
+			x.opt.Name, strings.Join(x.nodeNames(is), " and "), at), nil)
 	} else {
-		n.logEvent(meta.CutOffEnded, fmt.Sprintf("%s reaches %s again, or no other node does: it opened its portals at %s UTC",
-			n.opt.Name, strings.Join(n.nodeNames(was), " and "), at), nil)
+		x.logEvent(meta.CutOffEnded, fmt.Sprintf("%s reaches %s again, or no other node does: it opened its portals at %s UTC",
+			x.opt.Name, strings.Join(x.nodeNames(was), " and "), at), nil)
 	}
-	for _, f := range told {
+	for _, f := range watchers {
 		f()
 	}
 }
 
-func (n *Node) nodeNames(ids []placement.NodeID) (out []string) {
+func (x *Isolation) nodeNames(ids []placement.NodeID) (out []string) {
 	for _, id := range ids {
-		out = append(out, n.State().NameOf(id))
+		out = append(out, x.State().NameOf(id))
 	}
 	return out
 }
 
-// IsolatedFrom names the servers that are in service and that another node reaches, but
+// From names the servers that are in service and that another node reaches, but
 // this one has not reached for longer than a lease lasts. While there are any, this node
 // should serve no initiators.
-func (n *Node) IsolatedFrom() []string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.nodeNames(n.isolatedFrom)
+func (x *Isolation) From() []string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.nodeNames(x.from)
 }
 
-// OnReach registers f to be called after IsolatedFrom has changed. It must return soon.
-func (n *Node) OnReach(f func()) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.onReach = append(n.onReach, f)
+// Watch registers f to be called after From has changed. It must return soon.
+func (x *Isolation) Watch(f func()) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.watchers = append(x.watchers, f)
 }

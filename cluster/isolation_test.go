@@ -35,16 +35,16 @@ func cutOffNodes(t *testing.T) {
 	writeAt(t, v, at, volumetest.Pattern(1, 4096))
 	changed := make(chan struct{}, 64)
 	for _, n := range c.nodes {
-		n.OnReach(func() { changed <- struct{}{} })
+		n.Isolation.Watch(func() { changed <- struct{}{} })
 	}
 	lost := func(i int, want ...string) {
 		t.Helper()
 		limit := time.After(30 * time.Second)
-		for !slices.Equal(c.nodes[i].IsolatedFrom(), want) {
+		for !slices.Equal(c.nodes[i].Isolation.From(), want) {
 			select {
 			case <-changed:
 			case <-limit:
-				t.Fatalf("n%d does not reach %v, want %v", i+1, c.nodes[i].IsolatedFrom(), want)
+				t.Fatalf("n%d does not reach %v, want %v", i+1, c.nodes[i].Isolation.From(), want)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func cutOffWhereThereIsABetter(t *testing.T) {
 	n.Close(context.Background()) // nobody else tells it anything
 	c.nodes[0].Node = nil
 	told, all := 0, []placement.NodeID{1, 2}
-	n.OnReach(func() { told++ })
+	n.Isolation.Watch(func() { told++ })
 	n.coord.Up(2)
 	for _, step := range []struct {
 		what   string
@@ -40,8 +40,8 @@ func cutOffWhereThereIsABetter(t *testing.T) {
 		{"it may be dead", time.Minute, all[:1], true, nil, 4},
 	} {
 		<-time.After(step.after)
-		n.leasesChanged(step.live, step.better)
-		if got := n.IsolatedFrom(); !slices.Equal(got, step.want) || told != step.told {
+		n.Isolation.leasesChanged(step.live, step.better)
+		if got := n.Isolation.From(); !slices.Equal(got, step.want) || told != step.told {
 			t.Errorf("%s: cut off from %v, told %d times; want %v, %d", step.what, got, told, step.want, step.told)
 		}
 		if step.after == 0 {
@@ -49,10 +49,10 @@ func cutOffWhereThereIsABetter(t *testing.T) {
 		}
 	}
 	n.opt.Witness = true // has no portals
-	n.leasesChanged(all, true)
+	n.Isolation.leasesChanged(all, true)
 	<-time.After(time.Minute)
-	n.leasesChanged(all, true)
-	if got := n.IsolatedFrom(); got != nil {
+	n.Isolation.leasesChanged(all, true)
+	if got := n.Isolation.From(); got != nil {
 		t.Errorf("a witness is cut off from %v", got)
 	}
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,9 +17,6 @@ import (
 	"petal/cluster/peer/pki"
 	"petal/placement"
 )
-
-// caOwner is whose secret the authority's key is, sealed in the agreed state.
-const caOwner = "ca"
 
 // Init makes a cluster that others can join out of a server that is new or has been alone. It
 // creates the cluster's authority and the server's certificate. The node must not be running,
@@ -39,7 +37,7 @@ func Init(ctx context.Context, opt Options, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := n.makeAuthority(ctx); err != nil {
+	if err := n.Trust.makeAuthority(ctx); err != nil {
 		n.Close(ctx)
 		return err
 	}
@@ -50,84 +48,6 @@ func memberError(opt *Options, id *identity) error {
 	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Node, id.Cluster),
 		Advice: "start it, or give an empty directory"}
 }
-
-// makeAuthority gives a lone server's cluster an authority.
-func (n *Node) makeAuthority(ctx context.Context) error {
-	if _, err := n.Propose(ctx, meta.Command(&metapb.UpdateServer{Server: uint32(n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals})); err != nil {
-		return err
-	}
-	id := &identity{Cluster: hexID(n.State().ClusterID()), Node: n.self}
-	a, err := n.ensureAuthority(ctx)
-	if err != nil {
-		return err
-	}
-	own, err := a.Issue(pki.Name{Cluster: id.Cluster, Node: n.self}, n.env.Wall())
-	if err != nil {
-		return err
-	}
-	if err := own.Store(filepath.Join(n.opt.Dir, "tls")); err != nil {
-		return err
-	}
-	return id.write(n.env.FS)
-}
-
-// ensureAuthority opens the cluster's authority, and creates it if there is none. A server that
-// is alone has none until somebody needs it.
-func (n *Node) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
-	a, err := n.authority()
-	if !errors.Is(err, meta.ErrNotFound) {
-		return a, err
-	}
-	if a, err = pki.NewAuthority(n.State().ClusterID()); err != nil {
-		return nil, err
-	}
-	a.Life = n.opt.CertificateLife
-	key, err := a.KeyPEM()
-	if err != nil {
-		return nil, err
-	}
-	_, err = n.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: n.seal.Seal(caOwner, key)}))
-	return a, err
-}
-
-// authority opens the cluster's own authority.
-func (n *Node) authority() (*pki.Authority, error) {
-	cert, sealed := n.State().CA()
-	if len(cert) == 0 {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "make the cluster with `petal cluster init`"}
-	}
-	key, err := n.seal.Open(caOwner, sealed)
-	if err != nil {
-		return nil, err
-	}
-	a, err := pki.OpenAuthority(cert, key)
-	if err == nil {
-		a.Life = n.opt.CertificateLife
-	}
-	return a, err
-}
-
-// CreateToken returns a token with which up to uses servers can join before it expires. The
-// cluster stores only its hash.
-func (n *Node) CreateToken(ctx context.Context, ttl time.Duration, uses int) (token string, expires time.Time, err error) {
-	n.awaitAuthority(ctx)
-	a, err := n.authority()
-	if err != nil {
-		return "", expires, err
-	}
-	expires = n.env.Wall().Add(ttl)
-	t := peer.Token{Cluster: a.Cluster(), Fingerprint: pki.Fingerprint(a.Cert), Secret: peer.NewSecret()}
-	for _, s := range n.State().Nodes() {
-		t.Addrs = append(t.Addrs, s.Addresses...)
-	}
-	t.Addrs = t.Addrs[:min(len(t.Addrs), tokenAddrs)]
-	hash := sha256.Sum256(t.Secret[:])
-	_, err = n.Propose(ctx, meta.Command(&metapb.CreateToken{Hash: hash[:], ExpiresMs: expires.UnixMilli(), Uses: uint32(min(max(uses, 0), 1<<20))}))
-	return t.String(), expires, err
-}
-
-// tokenAddrs bounds the addresses in a token: one that is up is enough.
-const tokenAddrs = 5
 
 // JoinRequest describes a server that asks to become a member.
 type JoinRequest struct {
@@ -171,7 +91,7 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
-		done(JoinAnswer{Cluster: s.ClusterID(), Node: srv.ID, SealKey: n.seal.key(), Peers: peersOf(s, srv.ID)}, nil)
+		done(JoinAnswer{Cluster: s.ClusterID(), Node: srv.ID, SealKey: n.Trust.ring.key(), Peers: peersOf(s, srv.ID)}, nil)
 	})
 }
 
@@ -296,7 +216,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	if !n.Started() {
 		return nil, peer.ErrNotReady
 	}
-	a, err := n.authority()
+	a, err := n.Trust.authority()
 	if err != nil {
 		return nil, err
 	}
@@ -308,12 +228,12 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	if r.PublicKey, err = pki.PublicOfRequest(q.CSR); err != nil {
 		return nil, err
 	}
-	err = n.tokenError(hash)
+	err = n.Trust.tokenError(hash)
 	if err == peer.ErrTokenUnknown { // it may have been made since this server heard from a majority
 		if n.Sync(ctx) != nil {
 			return nil, peer.ErrNotReady
 		}
-		err = n.tokenError(hash)
+		err = n.Trust.tokenError(hash)
 	}
 	if err != nil {
 		who := "a node"
@@ -352,17 +272,19 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	return answer, nil
 }
 
-// tokenError returns what is wrong with a token, in words for the newcomer, as far as this
-// server's state tells. The command that adds the member checks the token again.
-func (n *Node) tokenError(hash [32]byte) error {
-	for _, t := range n.State().Tokens() {
-		switch {
-		case t.Hash != hash:
-		case n.env.Wall().After(t.Expires):
-			return peer.ErrTokenExpired
-		default:
-			return nil // used ones may be shown again by who used them
-		}
+// extra is what a newcomer says beyond what package peer has fields for.
+type extra struct {
+	Release uint32 `json:"release"`
+	Times   uint32 `json:"times"` // permille of the default intervals
+}
+
+func encodeExtra(r *JoinRequest) ([]byte, error) { return json.Marshal(extra{r.Release, r.Times}) }
+
+func decodeExtra(b []byte, r *JoinRequest) error {
+	var x extra
+	if err := json.Unmarshal(b, &x); err != nil {
+		return fmt.Errorf("the joining node's description of itself is not readable: %w", err)
 	}
-	return peer.ErrTokenUnknown
+	r.Release, r.Times = x.Release, x.Times
+	return nil
 }

@@ -46,8 +46,8 @@ func journalLoss(t *testing.T) {
 		{"nobody knows what it was", brick.Recovery{Lost: lost, LostUnknown: 1}, false, false},
 		{"and that is accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true, true},
 	} {
-		n.configuredBricks()[0].AcceptLoss = x.accept
-		if err := n.checkJournalLoss(n.configuredBricks()[0], 0, &x.rec); (err == nil) != x.ok {
+		n.bricks.all()[0].AcceptLoss = x.accept
+		if err := n.checkJournalLoss(n.bricks.all()[0], 0, &x.rec); (err == nil) != x.ok {
 			t.Errorf("%s: %v", x.name, err)
 		}
 		var given []brick.GivenUp // others have what is lost of the rest

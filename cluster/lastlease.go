@@ -3,6 +3,8 @@ package cluster
 import (
 	"errors"
 	"io/fs"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"petal/journal/vfs"
@@ -17,29 +19,35 @@ const lastLeaseName = "leased"
 // written at once.
 const lastLeaseEvery = time.Minute
 
-// recordLease keeps the file up to date. It is called when the lease begins or ends.
-func (n *Node) recordLease(leased bool) {
-	if n.env.Manual || n.net == nil {
+// lastLease maintains the file lastLeaseName.
+type lastLease struct {
+	*base
+	leased  func() bool
+	end     atomic.Int64 // end of the latest lease, on Env.Clock
+	writing sync.Mutex
+}
+
+// record keeps the file up to date. It is called when the lease begins or ends.
+func (l *lastLease) record(leased bool) {
+	if l.env.Manual || l.net == nil {
 		return
 	}
-	n.run(n.writeLastLease)
+	l.run(l.write)
 	if leased {
-		n.env.Clock.AfterFunc(lastLeaseEvery, func() {
-			if n.ctx.Err() == nil && n.Leased() {
-				n.recordLease(true)
+		l.env.Clock.AfterFunc(lastLeaseEvery, func() {
+			if l.ctx.Err() == nil && l.leased() {
+				l.record(true)
 			}
 		})
 	}
 }
 
-func (n *Node) writeLastLease() {
-	n.lastLeaseMu.Lock()
-	defer n.lastLeaseMu.Unlock()
-	n.mu.Lock()
-	over := max(0, n.env.Clock.Now()-n.leaseEnd) // who stood still notices late
-	n.mu.Unlock()
-	if err := writeFile(n.env.FS, lastLeaseName, n.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)); err != nil && n.ctx.Err() == nil {
-		n.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
+func (l *lastLease) write() {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // who stood still notices late
+	if err := writeFile(l.env.FS, lastLeaseName, l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)); err != nil && l.ctx.Err() == nil {
+		l.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
 	}
 }
 

@@ -14,7 +14,7 @@ func leasedNoLaterThanTheLease(t *testing.T) {
 	n := c.nodes[0].Node
 	end := n.env.Wall().Add(-time.Hour)
 	n.leaseChanged(n.env.Clock.Now()-time.Hour, n.State().Index())
-	n.writeLastLease()
+	n.lastLease.write()
 	if got, err := readLastLease(n.env.FS); err != nil || got.Sub(end).Abs() > 2*time.Second {
 		t.Errorf("%v, %v; want %v", got, err, end)
 	}

@@ -13,6 +13,8 @@ import (
 // hundred of them, and what happens to a server happens to all: so one command at a time is
 // under way for each kind of change, and the next one has all that came meanwhile.
 type linkChanges struct {
+	*base
+
 	mu   sync.Mutex
 	next map[replica.ProposalKind][]replica.Proposal // with an entry while a command is under way
 }
@@ -20,42 +22,37 @@ type linkChanges struct {
 // linkChangesMax bounds the changes in one command, so that it is not too large.
 const linkChangesMax = 1000
 
-// proposeLink has a change of a link agreed on. It is called again until the
+// propose has a change of a link agreed on. It is called again until the
 // change shows.
-func (n *Node) proposeLink(p replica.Proposal) {
+func (c *linkChanges) propose(p replica.Proposal) {
 	switch p.Kind {
 	case replica.Complain, replica.Slow:
 		// Whoever calls may be in the middle of being told something by the group.
-		n.env.Clock.AfterFunc(0, func() { n.complain(p) })
+		c.later(func() { c.complain(p) })
 		return
 	}
-	c := &n.changes
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.next == nil {
-		c.next = map[replica.ProposalKind][]replica.Proposal{}
-	}
-	next, underWay := c.next[p.Kind]
+	next, inFlight := c.next[p.Kind]
 	if !slices.Contains(next, p) {
 		c.next[p.Kind] = append(next, p)
 	}
-	if !underWay {
-		n.env.Clock.AfterFunc(0, func() { n.proposeLinks(p.Kind) })
+	if !inFlight {
+		c.later(func() { c.proposeBatch(p.Kind) })
 	}
 }
 
-func (n *Node) complain(p replica.Proposal) {
+func (c *linkChanges) complain(p replica.Proposal) {
 	if p.Kind == replica.Slow {
-		n.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member)
+		c.group.ComplainSlow(p.Link, p.Ver, p.By, p.Member)
 	} else {
-		n.group.Complain(p.Link, p.Ver, p.By, p.Member)
+		c.group.Complain(p.Link, p.Ver, p.By, p.Member)
 	}
 }
 
-// proposeLinks proposes the changes of a kind that have gathered, and those that gather
+// proposeBatch proposes the changes of a kind that have gathered, and those that gather
 // until it is decided after that.
-func (n *Node) proposeLinks(kind replica.ProposalKind) {
-	c := &n.changes
+func (c *linkChanges) proposeBatch(kind replica.ProposalKind) {
 	c.mu.Lock()
 	all := c.next[kind]
 	if len(all) == 0 {
@@ -64,22 +61,22 @@ func (n *Node) proposeLinks(kind replica.ProposalKind) {
 		return
 	}
 	now := min(len(all), linkChangesMax)
-	if !n.State().Supports(meta.LinkBatches) { // it knows one at a time
+	if !c.State().Supports(meta.LinkBatches) { // it knows one at a time
 		now = 1
 	}
 	c.next[kind] = all[now:]
 	c.mu.Unlock()
-	n.ProposeAsync(n.linkCommand(kind, all[:now]), func(_ *meta.State, err error) {
+	c.ProposeAsync(c.command(kind, all[:now]), func(_ *meta.State, err error) {
 		if err != nil {
-			n.opt.Log.Info("the cluster has not agreed to a change of links", "link", all[0].Link, "links", now, "change", kind, "error", err)
+			c.opt.Log.Info("the cluster has not agreed to a change of links", "link", all[0].Link, "links", now, "change", kind, "error", err)
 		}
-		n.env.Clock.AfterFunc(0, func() { n.proposeLinks(kind) })
+		c.later(func() { c.proposeBatch(kind) })
 	})
 }
 
-// linkCommand is one command for changes of a kind: the first, and the others as its More.
-func (n *Node) linkCommand(kind replica.ProposalKind, changes []replica.Proposal) *metapb.Command {
-	self, incarnation := uint32(n.self), n.incarnationNow()
+// command is one command for changes of a kind: the first, and the others as its More.
+func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Proposal) *metapb.Command {
+	self, incarnation := uint32(c.self), c.incarnation.Load()
 	switch kind {
 	case replica.Rejoined:
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Rejoined {

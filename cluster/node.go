@@ -2,15 +2,11 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/barrier"
 	"petal/cluster/brick"
@@ -20,7 +16,7 @@ import (
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/qos"
-	"petal/cluster/query"
+	"petal/cluster/replica"
 	"petal/cluster/slab"
 	"petal/cluster/volume"
 	"petal/placement"
@@ -35,71 +31,53 @@ import (
 //
 // Everything runs by callbacks of the parts; a Manual node has no goroutine.
 type Node struct {
-	opt   Options
-	env   Env
-	self  placement.NodeID
-	group *consensus.Group
-	seal  *keyring
-	pool  *slab.Pool
-	cache *cache.Cache
-	net   Transport // nil: alone
-	coord *volume.Coordinator
+	base
 
-	queries  *query.Service
-	barriers *barrier.Raiser
-	jobs     *job.Runner
+	// The parts that other packages use. They do not change after Open.
+	Trust     *Trust
+	Targets   *Targets
+	Sessions  *Sessions
+	Pacers    *Pacers
+	Isolation *Isolation
 
-	shares *qos.Node
-	pacers map[meta.ID]*qos.Pacer // under mu
+	pool         *slab.Pool
+	cache        *cache.Cache
+	coord        *volume.Coordinator
+	barriers     *barrier.Raiser
+	jobs         *job.Runner
+	folding      atomic.Bool
+	lastFold     fold
+	foldNotes    foldNotes
+	diskCopies   diskCopies
+	sourceCuts   sourceCuts
+	bricks       *brickList
+	reclaimer    *reclaimer
+	reservations *reservationTable
+	linkChanges  *linkChanges
+	lastLease    *lastLease
+	refusals     *refusalLog // of other nodes
+	up           peerTable
 
 	began      time.Duration
-	ctx        context.Context // ends with Close
 	cancel     context.CancelFunc
-	state      atomic.Pointer[meta.State]
-	storage    atomic.Pointer[storage] // once it is open
-	dataBytes  atomic.Uint64           // bytes of data in the bricks, as of a moment ago
-	folding    atomic.Bool             // this node folds an epoch node
-	lastFold   fold                    // of whoever has set folding
-	foldNotes  foldNotes               // likewise
-	diskCopies diskCopies
-	sourceCuts sourceCuts
-	readyGroup atomic.Pointer[consensus.Group] // group, once messages may be taken: the transport is there before
+	dataBytes  atomic.Uint64 // recent amount of data on the bricks
+	introduced chan struct{} // closed when the other nodes have had time to object to this start
+	ready      chan struct{} // closed when the node serves or has failed
 
-	resizing sync.Mutex // one UpdateDisk at a time; never taken under mu
-	renewal
-	applying sync.Mutex // what the member is told, in one order; taken before mu
-	up       peerTable
-	busy     sync.WaitGroup // what waits for the disk
+	// The locks are taken in this order, and before those of the parts.
+	resizing sync.Mutex // serializes UpdateDisk
+	applying sync.Mutex // orders all notifications of the replica
+	mu       sync.Mutex // protects the fields below
 
-	lastLeaseMu sync.Mutex    // the file that lastlease.go keeps
-	introduced  chan struct{} // closed when the others have had the time to object
-
-	mu           sync.Mutex
-	phase        phase
-	incarnation  uint64
-	recovery     time.Duration
-	failure      error
-	closed       bool
-	ready        chan struct{} // closed when the node serves or has failed
-	watchers     []func(*meta.State)
-	onLease      []func(bool)
-	onReach      []func()
-	isolatedFrom []placement.NodeID // for whose sake the portals are closed: see isolation.go
-	lease        lease
-	leaseEnd     time.Duration // of the last lease that there was
-	leased       bool          // as was told last
-	reservations map[meta.ID]*Reservations
-	freeing      map[placement.Key]bool // families, and nodes of them, whose space is being freed here
-	members      []Peer                 // as the transport knows them
-	changes      linkChanges
-	syncs        sharedQuery
-	refused      refusals // what logRefusal has told
-	// refusedLogins are what LoginRefused has told.
-	refusedLogins refusals
-	sessions      localSessions
-	served        servedIndex
-	expelledNow   bool               // another server has said that this one is no member any more
-	bricks        []*configuredBrick // replaced, not modified
+	phase    phase
+	recovery time.Duration
+	failure  error
+	expelled bool // another node has reported that this one was removed
+	watchers []func(*meta.State)
+	onLease  []func(bool)
+	lease    lease
+	leased   bool   // the value last passed to onLease
+	members  []Peer // the list last passed to the transport
 }
 
 // phase says how far a start has come.
@@ -127,13 +105,10 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 	if len(env.Bricks) != len(opt.Bricks) {
 		return nil, fmt.Errorf("cluster: %d bricks in the environment, %d in the options", len(env.Bricks), len(opt.Bricks))
 	}
-	n := &Node{opt: opt, env: env, began: env.Clock.Now(), ready: make(chan struct{}), reservations: map[meta.ID]*Reservations{},
-		freeing: map[placement.Key]bool{}, foldNotes: foldNotes{}, refused: refusals{}, refusedLogins: refusals{}}
-	n.shares, n.pacers = qos.NewNode(env.Clock), map[meta.ID]*qos.Pacer{}
+	n := &Node{base: base{opt: opt, env: env}, began: env.Clock.Now(), ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.diskCopies.slots = make(chan struct{}, copiesAtOnce)
 	n.state.Store(&meta.State{})
-	n.initBricks()
+	n.foldNotes, n.diskCopies.slots = foldNotes{}, make(chan struct{}, copiesAtOnce)
 	if err := n.open(); err != nil {
 		n.release()
 		return nil, err
@@ -172,9 +147,11 @@ func (n *Node) open() (err error) {
 	if err != nil {
 		return err
 	}
-	if n.seal, err = newKeyring(key); err != nil {
+	ring, err := newKeyring(key)
+	if err != nil {
 		return err
 	}
+	n.makeParts(ring)
 	blocks := n.opt.CacheBytes - n.opt.mapBytes()
 	n.pool = slab.New(blocks + n.opt.MemoryBytes)
 	n.cache = cache.New(n.pool, blocks)
@@ -185,11 +162,13 @@ func (n *Node) open() (err error) {
 	}
 	n.coord = volume.New(n.self, n.pool, n.env.Clock, n.opt.Times, n.net)
 	n.openQueries()
+	n.Isolation = &Isolation{base: &n.base, coord: n.coord}
+	n.reservations = &reservationTable{base: &n.base, barriers: n.barriers, sessions: n.Sessions, byDisk: map[meta.ID]*Reservations{}}
 	if err := n.openGroup(); err != nil {
 		return err
 	}
-	n.checkSealKey()
-	n.renew()
+	n.Trust.checkSealKey()
+	n.Trust.renew()
 	switch c := n.State().ClusterID(); {
 	case id != nil && c == (meta.ID{}):
 		if err := n.refuseWithoutState(id); err != nil {
@@ -202,11 +181,27 @@ func (n *Node) open() (err error) {
 	return n.bootstrap(id)
 }
 
+// makeParts creates the parts that must exist before the transport can call back.
+func (n *Node) makeParts(ring *keyring) {
+	b := &n.base
+	n.Trust = &Trust{base: b, ring: ring}
+	n.Sessions = &Sessions{base: b, refusals: refusalLog{base: b, recent: refusals{}}}
+	n.Targets = &Targets{base: b, ring: ring, sessions: n.Sessions}
+	n.Pacers = &Pacers{base: b, shares: qos.NewNode(n.env.Clock), byDisk: map[meta.ID]*qos.Pacer{}}
+	n.bricks = newBrickList(b)
+	n.reclaimer = &reclaimer{base: b, freeing: map[placement.Key]bool{}}
+	n.linkChanges = &linkChanges{base: b, next: map[replica.ProposalKind][]replica.Proposal{}}
+	n.lastLease = &lastLease{base: b, leased: n.Leased}
+	n.refusals = &refusalLog{base: b, recent: refusals{}}
+}
+
 func (n *Node) openGroup() (err error) {
 	n.group, err = consensus.Open(consensus.Config{
-		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Transport: raftTransport{n}, Rand: n.random(), Wall: n.env.Wall,
-		Manual: n.env.Manual, Healthy: n.healthy, OnLease: n.leaseChanged, Unreached: n.isolatedNodes, Held: n.dataBytes.Load, OnLive: n.leasesChanged, OnFail: n.fail, Log: n.opt.Log,
-		OnReservation: n.reservationChanged, Witnessed: func(c meta.ID) uint64 { return witnessedIndex(n.env.Bricks, c, n.self) },
+		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
+		Transport: raftTransport{n}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
+		Healthy: n.healthy, Unreached: n.Isolation.unreached, Held: n.dataBytes.Load,
+		Witnessed: func(c meta.ID) uint64 { return witnessedIndex(n.env.Bricks, c, n.self) },
+		OnLease:   n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
 	})
 	if err != nil {
 		return fmt.Errorf("agreed state: %w", err)
@@ -215,13 +210,6 @@ func (n *Node) openGroup() (err error) {
 	n.group.Watch(n.applyState)
 	n.applyState(n.group.State())
 	return nil
-}
-
-// random returns a source for what needs no secrecy.
-func (n *Node) random() *rand.Rand {
-	var seed [16]byte
-	n.env.Rand(seed[:])
-	return rand.New(rand.NewPCG(binary.LittleEndian.Uint64(seed[:]), binary.LittleEndian.Uint64(seed[8:])))
 }
 
 const adviceEmpty = "start the node with the directory it had before (dir), or with a backup of it; otherwise, on a node that is alone, " +
@@ -244,7 +232,7 @@ func (n *Node) bootstrap(id *identity) error {
 			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, err)
 		}
 	}
-	cluster := n.newID()
+	cluster := n.env.newID()
 	kind := metapb.ServerKind_DATA
 	if n.opt.Witness {
 		kind = metapb.ServerKind_WITNESS
@@ -252,17 +240,6 @@ func (n *Node) bootstrap(id *identity) error {
 	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], ServerName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: kind,
 		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: meta.Release, TimesPermille: n.opt.timesPermille()})
 }
-
-// newID returns a random UUID (RFC 9562 section 5.4).
-func (n *Node) newID() (id meta.ID) {
-	n.env.Rand(id[:])
-	id[6] = id[6]&0x0f | 0x40
-	id[8] = id[8]&0x3f | 0x80
-	return id
-}
-
-// State returns the present agreed state, as far as it is known here.
-func (n *Node) State() *meta.State { return n.state.Load() }
 
 // Watch registers f to be called after every change of the state, in order. f
 // must return soon and must not change the state itself.
@@ -290,13 +267,10 @@ func (n *Node) Failed() error {
 // Ready is closed when the node serves or has failed.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// Self is the server's number in the cluster.
-func (n *Node) Self() placement.NodeID { return n.self }
-
 // fail ends the node's service for good.
 func (n *Node) fail(err error) {
 	n.mu.Lock()
-	first := n.failure == nil && !n.closed
+	first := n.failure == nil && !n.closed.Load()
 	if first {
 		n.failure = err
 		if n.phase != serving {
@@ -308,24 +282,6 @@ func (n *Node) fail(err error) {
 		n.opt.Log.Error("the node has stopped serving", "error", err)
 		n.notifyLeaseWatchers()
 	}
-}
-
-// Propose has the cluster agree on a command. It returns the state after it;
-// everything here has seen it. Without a majority it fails after at most
-// Times.Lease, and leaves it open whether the command will take effect.
-func (n *Node) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
-	return n.group.Propose(ctx, cmd)
-}
-
-// Submit is Propose for a message such as *metapb.CreateTarget, if the caller does not need the resulting state.
-func (n *Node) Submit(ctx context.Context, msg proto.Message) error {
-	_, err := n.Propose(ctx, meta.Command(msg))
-	return err
-}
-
-// ProposeAsync is Propose for callers that must not wait.
-func (n *Node) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
-	n.group.ProposeAsync(cmd, done)
 }
 
 // Step does one unit of a Manual node's disk work, and reports whether there was any.

@@ -106,7 +106,7 @@ func TestNodeRestart(t *testing.T) {
 		data[i] = byte(rand.Uint32())
 	}
 	writeAt(t, v, 12345*512, data)
-	if err := n.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
+	if err := n.Targets.SetCHAP(t.Context(), "", Account{User: "u", Secret: "a secret of 12"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.Reservations(d.ID).Store(t.Context(), []byte("held"), 0, false); err != nil {
@@ -126,7 +126,7 @@ func TestNodeRestart(t *testing.T) {
 	if got := readAt(t, v, 0, 4096); !bytes.Equal(got, make([]byte, 4096)) {
 		t.Error("what was never written does not read as zeros")
 	}
-	if a, err := n.OpenCHAP("", n.State().Discovery()); err != nil || a.Secret != "a secret of 12" {
+	if a, err := n.Targets.DecryptCHAP("", n.State().Discovery()); err != nil || a.Secret != "a secret of 12" {
 		t.Errorf("CHAP account after a restart: %+v, %v", a, err)
 	}
 	if value, version := n.Reservations(d.ID).Load(); string(value) != "held" || version != 1 {
@@ -349,7 +349,7 @@ func numbersAgain(t *testing.T) {
 	n := newMemCluster(t, 2, 1).nodes
 	in := 0
 	for _, x := range n {
-		x.ServeSessions(func() map[string]int { return map[string]int{iqn: in} }, func(string) []string { return nil })
+		x.Sessions.Serve(func() map[string]int { return map[string]int{iqn: in} }, func(string) []string { return nil })
 	}
 	identities, inUse := map[meta.ID]bool{}, false
 	again := func(at int, want uint16) {
@@ -372,7 +372,7 @@ func numbersAgain(t *testing.T) {
 	again(0, 1)
 	in = 0
 	again(0, 0)
-	if err := n[0].DeleteTarget(t.Context(), iqn); err != nil {
+	if err := n[0].Targets.DeleteTarget(t.Context(), iqn); err != nil {
 		t.Fatal(err)
 	}
 	again(0, 0)

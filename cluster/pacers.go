@@ -4,6 +4,7 @@ import (
 	"context"
 	"hash/crc32"
 	"maps"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,40 +14,49 @@ import (
 	"petal/placement"
 )
 
-// Pacer returns what keeps the hosts of a disk at this node to its limits and its share. It follows the
+// Pacers enforces the I/O limits of disks at this node. It is safe for concurrent use.
+type Pacers struct {
+	*base
+	shares *qos.Node
+
+	mu     sync.Mutex
+	byDisk map[meta.ID]*qos.Pacer
+}
+
+// Of returns what keeps the hosts of a disk at this node to its limits and its share. It follows the
 // agreed state for as long as the disk lives.
-func (n *Node) Pacer(disk meta.ID) *qos.Pacer {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	p := n.pacers[disk]
+func (t *Pacers) Of(disk meta.ID) *qos.Pacer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.byDisk[disk]
 	if p != nil {
 		return p
 	}
-	b := &budget{n: n, disk: disk}
-	p = n.shares.NewPacer(b.take)
+	b := &budget{base: t.base, disk: disk}
+	p = t.shares.NewPacer(b.take)
 	b.own = p
-	if d := n.State().DiskByID(disk); d != nil {
+	if d := t.State().DiskByID(disk); d != nil {
 		p.SetLimits(qos.Limits(d.Limits))
-		n.pacers[disk] = p
+		t.byDisk[disk] = p
 	}
 	return p
 }
 
-// Pacers returns the pacers that Pacer has made, by disk. The map is the caller's.
-func (n *Node) Pacers() map[meta.ID]*qos.Pacer {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return maps.Clone(n.pacers)
+// All returns the pacers that Pacer has made, by disk. The map is the caller's.
+func (t *Pacers) All() map[meta.ID]*qos.Pacer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return maps.Clone(t.byDisk)
 }
 
-// followLimits brings the pacers up to a new state.
-func (n *Node) followLimits(s, old *meta.State) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+// apply brings the pacers up to a new state.
+func (t *Pacers) apply(s, old *meta.State) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	s.DisksSince(old, func(then, now *meta.Disk) {
 		if now == nil {
-			delete(n.pacers, then.ID)
-		} else if p := n.pacers[now.ID]; p != nil {
+			delete(t.byDisk, then.ID)
+		} else if p := t.byDisk[now.ID]; p != nil {
 			p.SetLimits(qos.Limits(now.Limits))
 		}
 	})
@@ -55,7 +65,7 @@ func (n *Node) followLimits(s, old *meta.State) {
 // budget is this node's way to the budget of a disk. The nodes that are up share the disks out between them,
 // and each keeps the budgets of its own.
 type budget struct {
-	n      *Node
+	*base
 	disk   meta.ID
 	own    *qos.Pacer
 	silent atomic.Pointer[silentKeeper]
@@ -71,28 +81,27 @@ type silentKeeper struct {
 // wait for the cluster to agree on another one. The question is the disk's ID and the amount in nanoseconds,
 // the answer the wait, all u64 and little-endian.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
-	n := b.n
-	up := upNodes(n.State())
+	up := upNodes(b.State())
 	parts := time.Duration(len(up))
 	alone := func() { done(b.own.Take(qos.Cost{amount[0] * parts, amount[1] * parts})) }
-	keeper := n.self
+	keeper := b.self
 	if len(up) > 0 {
 		keeper = up[crc32.ChecksumIEEE(b.disk[:])%uint32(len(up))].ID
 	}
-	if keeper == n.self {
+	if keeper == b.self {
 		done(b.own.Take(amount))
 		return
 	}
-	if x := b.silent.Load(); x != nil && x.node == keeper && n.env.Clock.Now() < x.until {
+	if x := b.silent.Load(); x != nil && x.node == keeper && b.env.Clock.Now() < x.until {
 		alone()
 		return
 	}
-	query.Budget.AskOneAsync(context.Background(), n.queries, keeper, query.Charge{Disk: b.disk, Amount: amount}, func(wait time.Duration, err error) {
+	query.Budget.AskOneAsync(context.Background(), b.queries, keeper, query.Charge{Disk: b.disk, Amount: amount}, func(wait time.Duration, err error) {
 		if err == nil {
 			done(wait)
 			return
 		}
-		b.silent.Store(&silentKeeper{keeper, n.env.Clock.Now() + 4*n.opt.Times.Renewal})
+		b.silent.Store(&silentKeeper{keeper, b.env.Clock.Now() + 4*b.opt.Times.Renewal})
 		alone()
 	})
 }

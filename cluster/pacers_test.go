@@ -54,7 +54,7 @@ func (c *memCluster) answersIn(d time.Duration, disk meta.ID) int64 {
 			continue
 		}
 		all.Go(func() {
-			for p, answered := s.Pacer(disk), make(chan struct{}, 1); time.Now().Before(end) && answers.Add(1) < 1e5; <-answered {
+			for p, answered := s.Pacers.Of(disk), make(chan struct{}, 1); time.Now().Before(end) && answers.Add(1) < 1e5; <-answered {
 				p.Hold(4096, new(atomic.Bool), func() { answered <- struct{}{} })
 			}
 		})

@@ -24,12 +24,12 @@ func (n *Node) openQueries() {
 		Closed: func() bool { return n.ctx.Err() != nil },
 	})
 	n.queries, n.barriers = q, &barrier.Raiser{Queries: q, State: n.State, Propose: n.ProposeAsync}
-	query.Served.Handle(q, n.served.answer)
+	query.Served.Handle(q, n.Sessions.served.answer)
 	query.Copying.Answer(q, func(query.None) query.CopyProgress { return n.copying() })
 	query.ParitySpace.Answer(q, n.parityUsage)
 	query.Sealed.Answer(q, func(f query.Freeze) uint32 { return uint32(n.SealedLinks(f.Family, time.UnixMilli(f.UnixMilli))) })
 	query.Space.Answer(q, n.ownSpace)
-	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacer(c.Disk).Take(c.Amount) })
+	query.Budget.Answer(q, func(c query.Charge) time.Duration { return n.Pacers.Of(c.Disk).Take(c.Amount) })
 	query.Clock.Answer(q, func(query.None) int64 { return n.env.Wall().UnixMilli() })
 	barrier.Handle(q, func(id replica.BarrierID, disks []replica.DiskVer, done func([]replica.LinkVer)) {
 		if st := n.storage.Load(); st != nil { // otherwise the request is repeated

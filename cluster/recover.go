@@ -136,7 +136,7 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 	if r.Leased, err = readLastLease(env.FS); err != nil {
 		return nil, err
 	}
-	r.survivor, err = consensus.OpenSurvivor(consensus.Config{FS: env.FS, Dir: "meta", Self: self, Clock: env.Clock, Times: opt.Times, Rand: (&Node{env: env}).random(), Log: opt.Log})
+	r.survivor, err = consensus.OpenSurvivor(consensus.Config{FS: env.FS, Dir: "meta", Self: self, Clock: env.Clock, Times: opt.Times, Rand: env.random(), Log: opt.Log})
 	if err != nil {
 		return nil, fmt.Errorf("agreed state: %w", err)
 	}
@@ -183,7 +183,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	for _, d := range s.Disks() {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
-	r.change.Now, r.change.NewID = r.env.Wall(), (&Node{env: r.env}).newID
+	r.change.Now, r.change.NewID = r.env.Wall(), r.env.newID
 	var err error
 	r.Salvage, err = r.survivor.Salvage(r.change)
 	return err

@@ -31,10 +31,10 @@ func TestRecoverKeys(t *testing.T) {
 			n, err := Open(options())
 			must(err)
 			d := testDisk(t, n, "data", 1<<20)
-			must(n.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
-			must(n.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
+			must(n.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: secret}))
+			must(n.Targets.SetCHAP(ctx, "", Account{User: "u", Secret: secret}))
 			must(n.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"127.0.0.1:1"}, Keep: 1}, token))
-			access, _, err := n.CreateAccess(ctx, "alice", "admin", 0)
+			access, _, err := n.Trust.CreateAccess(ctx, "alice", "admin", 0)
 			must(err)
 			must(n.Close(ctx))
 
@@ -65,13 +65,13 @@ func TestRecoverKeys(t *testing.T) {
 			must(err)
 			defer n.Close(ctx)
 			chap := n.State().Target(target).CHAP
-			if a, _ := n.OpenCHAP(target, chap); !chap.Enabled() || (a.Secret == secret) == want.Authority {
+			if a, _ := n.Targets.DecryptCHAP(target, chap); !chap.Enabled() || (a.Secret == secret) == want.Authority {
 				t.Errorf("CHAP is required: %t; the secret is %q", chap.Enabled(), a.Secret)
 			}
 			if left := len(n.State().Access()) > 0; left == want.Authority {
 				t.Errorf("the access token is left: %t", left)
 			}
-			_, _, err = n.CreateAccess(ctx, "bob", "admin", 0) // needs an authority that opens
+			_, _, err = n.Trust.CreateAccess(ctx, "bob", "admin", 0) // needs an authority that opens
 			must(err)
 		})
 	}

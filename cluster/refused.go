@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"strings"
+	"sync"
 	"time"
 
 	"petal/cluster/meta"
@@ -40,10 +41,29 @@ func (r refusals) add(k refusedKey, now time.Duration) bool {
 	return true
 }
 
+// refusalLog writes events about refusals, within the limits above.
+type refusalLog struct {
+	*base
+
+	mu     sync.Mutex
+	recent refusals
+}
+
+// log proposes an event without waiting, unless a limit is reached. It reports whether the event was within the limits.
+func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
+	l.mu.Lock()
+	admitted := !l.closed.Load() && l.recent.add(k, l.env.Clock.Now())
+	l.mu.Unlock()
+	if admitted && l.readyGroup.Load() != nil { // the transport listens before the state is open
+		l.logEvent(code, k.text, nil)
+	}
+	return admitted
+}
+
 // logRefusal writes an event about a server that was refused and can't write one itself. It
 // does not wait.
 func (n *Node) logRefusal(text string) {
-	if text = truncate(text, refusedText); n.logRefusalOnce(meta.JoinRefused, n.refused, refusedKey{"", text}) {
+	if text = truncate(text, refusedText); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
 	}
 }
@@ -51,35 +71,11 @@ func (n *Node) logRefusal(text string) {
 // LoginRefused writes an event about an initiator that was refused, from that host. It does
 // not wait. Logins and servers are counted apart, so that strangers can't keep events
 // about servers out.
-func (n *Node) LoginRefused(host, text string) {
-	n.logRefusalOnce(meta.LoginRefused, n.refusedLogins, refusedKey{host, truncate(text, loginText)})
-}
-
-func (n *Node) logRefusalOnce(code meta.EventCode, list refusals, k refusedKey) bool {
-	now := n.env.Clock.Now()
-	n.mu.Lock()
-	told := !n.closed && list.add(k, now)
-	n.mu.Unlock()
-	if told {
-		n.logEvent(code, k.text, nil)
-	}
-	return told
+func (x *Sessions) LoginRefused(host, text string) {
+	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginText)})
 }
 
 // truncate makes valid text of at most most bytes.
 func truncate(text string, most int) string {
 	return strings.ToValidUTF8(text[:min(len(text), most)], "")
-}
-
-// logEvent writes an event into the agreed state. then, if not nil, is called when that has
-// succeeded or failed.
-func (n *Node) logEvent(code meta.EventCode, text string, then func()) {
-	n.ProposeAsync(meta.Note(code, meta.AboutNode(n.self), text), func(_ *meta.State, err error) {
-		if err != nil {
-			n.opt.Log.Info("an event could not be recorded", "event", text, "error", err)
-		}
-		if then != nil {
-			then()
-		}
-	})
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"petal/cluster/barrier"
@@ -12,7 +13,7 @@ import (
 // Reservations keeps one disk's reservation value in the agreed state. It
 // satisfies lun.Reservations; package appliance asserts so.
 type Reservations struct {
-	node    *Node
+	table   *reservationTable
 	disk    meta.ID
 	watcher atomic.Pointer[func()]
 	version atomic.Uint64 // of the value that the watcher was last told of
@@ -28,7 +29,7 @@ func (r *Reservations) Load() ([]byte, uint64) {
 	if v := r.ahead.Load(); v != nil {
 		return v.Value, v.Version
 	}
-	v := r.node.State().Reservation(r.disk)
+	v := r.table.State().Reservation(r.disk)
 	return v.Value, v.Version
 }
 
@@ -37,7 +38,7 @@ func (r *Reservations) Load() ([]byte, uint64) {
 // any more. The node that revoked the rights may have failed to confirm the second, so it is
 // confirmed here. If that fails, done gets the reason.
 func (r *Reservations) Sync(done func(error)) {
-	r.node.SyncAsync(func(err error) {
+	r.table.SyncAsync(func(err error) {
 		if err != nil || r.isBarrierDone() {
 			done(err)
 			return
@@ -47,19 +48,19 @@ func (r *Reservations) Sync(done func(error)) {
 				result(nil)
 				return
 			}
-			r.awaitBarrier(r.node.State(), result)
+			r.awaitBarrier(r.table.State(), result)
 		})
 	})
 }
 
 func (r *Reservations) isBarrierDone() bool {
-	d := r.node.State().DiskByID(r.disk)
+	d := r.table.State().DiskByID(r.disk)
 	return d == nil || r.barrierDone.Load() >= d.Revoked
 }
 
 // awaitBarrier is Node.awaitBarrier, and remembers that the barrier is complete.
 func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
-	r.node.barriers.Raise(s, []meta.ID{r.disk}, r.node.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
+	r.table.barriers.Raise(s, []meta.ID{r.disk}, r.table.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
 		if d := s.DiskByID(r.disk); err == nil && d != nil {
 			for was := r.barrierDone.Load(); was < d.Revoked && !r.barrierDone.CompareAndSwap(was, d.Revoked); was = r.barrierDone.Load() {
 			}
@@ -82,7 +83,7 @@ func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, 
 
 // StoreAsync is Store for callers that must not wait.
 func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, done func(error)) {
-	r.node.ProposeAsync(meta.Command(&metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}), func(s *meta.State, err error) {
+	r.table.ProposeAsync(meta.Command(&metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}), func(s *meta.State, err error) {
 		if err != nil || r.isBarrierDone() {
 			done(err)
 			return
@@ -94,11 +95,11 @@ func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, do
 // Announce returns when all nodes serve initiators the present state, or when ctx ends. It gives
 // up on a silent node as AwaitServed does.
 func (r *Reservations) Announce(ctx context.Context) {
-	r.node.AwaitServed(ctx, r.node.State().Index())
+	r.table.sessions.AwaitServed(ctx, r.table.State().Index())
 }
 
 // Upgraded reports whether all servers can read every format of a reservation, which is so from release 3 on.
-func (r *Reservations) Upgraded() bool { return r.node.State().Supports(meta.SharedReservations) }
+func (r *Reservations) Upgraded() bool { return r.table.State().Supports(meta.SharedReservations) }
 
 // Watch registers f to be called after every change.
 func (r *Reservations) Watch(f func()) {
@@ -109,26 +110,8 @@ func (r *Reservations) Watch(f func()) {
 	r.watcher.Store(&f)
 }
 
-// reservationChanged shows the watcher each value by itself, also if several come with one state.
-// Initiators are told what each change has done, and a later value does not say that.
-func (n *Node) reservationChanged(disk meta.ID, v meta.Reservation) {
-	n.mu.Lock()
-	r := n.reservations[disk]
-	n.mu.Unlock()
-	if r != nil {
-		r.ahead.Store(&v)
-		r.tellVersion(v.Version)
-	}
-}
-
-// notifyWatcher is called when Node.State has a new value.
-func (r *Reservations) notifyWatcher(s *meta.State) {
-	r.ahead.Store(nil)
-	r.tellVersion(s.Reservation(r.disk).Version)
-}
-
-// tellVersion calls the watcher if the value has changed.
-func (r *Reservations) tellVersion(now uint64) {
+// notify calls the watcher if the value has changed.
+func (r *Reservations) notify(now uint64) {
 	if r.version.Swap(now) == now {
 		return
 	}
@@ -157,12 +140,60 @@ func (n *Node) ResetAsync(disk meta.ID, hard bool, done func(error)) {
 	})
 }
 
-// wait waits for a result.
-func wait(ctx context.Context, done <-chan error) error {
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
+// Reservations returns the reservations of a disk.
+func (n *Node) Reservations(disk meta.ID) *Reservations { return n.reservations.of(disk) }
+
+// reservationTable holds the Reservations of the disks in use at this node.
+type reservationTable struct {
+	*base
+	barriers *barrier.Raiser
+	sessions *Sessions
+
+	mu     sync.Mutex
+	byDisk map[meta.ID]*Reservations
+}
+
+func (t *reservationTable) of(disk meta.ID) *Reservations {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.byDisk[disk]
+	if r == nil {
+		r = &Reservations{table: t, disk: disk}
+		r.version.Store(t.State().Reservation(disk).Version)
+		t.byDisk[disk] = r
+	}
+	return r
+}
+
+// changed shows the watcher every value, even if one state brings several. Initiators must be notified of
+// the effect of each change, which cannot be derived from a later value.
+func (t *reservationTable) changed(disk meta.ID, v meta.Reservation) {
+	t.mu.Lock()
+	r := t.byDisk[disk]
+	t.mu.Unlock()
+	if r != nil {
+		r.ahead.Store(&v)
+		r.notify(v.Version)
+	}
+}
+
+// apply forgets deleted disks, and notifies the watchers of the values that differ between old and s.
+func (t *reservationTable) apply(s, old *meta.State) {
+	t.mu.Lock()
+	s.DisksSince(old, func(then, now *meta.Disk) {
+		if now == nil {
+			delete(t.byDisk, then.ID)
+		}
+	})
+	var changed []*Reservations
+	s.ReservationsSince(old, func(id meta.ID) {
+		if r := t.byDisk[id]; r != nil {
+			changed = append(changed, r)
+		}
+	})
+	t.mu.Unlock()
+	for _, r := range changed {
+		r.ahead.Store(nil)
+		r.notify(s.Reservation(r.disk).Version)
 	}
 }

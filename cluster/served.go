@@ -29,8 +29,8 @@ type servedQuestion struct {
 const maxServedQuestions = 256
 
 // Served records that this node serves initiators everything that was agreed on up to index.
-func (n *Node) Served(index uint64) {
-	h := &n.served
+func (x *Sessions) Served(index uint64) {
+	h := &x.served
 	var now, later []servedQuestion
 	h.mu.Lock()
 	h.index = max(h.index, index)
@@ -51,9 +51,9 @@ func (n *Node) Served(index uint64) {
 // AwaitServed waits until every node serves initiators what was agreed on up to index. It
 // returns, by number, the nodes that may serve and have not confirmed this within 2 Times.Lease.
 // It waits for a node that has died only until its death is known.
-func (n *Node) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
+func (x *Sessions) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
 	return waitFor(ctx, func(done func([]placement.NodeID, error)) {
-		query.Served.AskEach(context.Background(), n.queries, index, func(placement.NodeID, query.None) {}, func(silent []placement.NodeID) { done(silent, nil) })
+		query.Served.AskEach(context.Background(), x.queries, index, func(placement.NodeID, query.None) {}, func(silent []placement.NodeID) { done(silent, nil) })
 	})
 }
 

@@ -2,8 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"petal/cluster/meta"
@@ -14,6 +15,20 @@ import (
 // The agreed state does not say which initiators are logged in where: that changes too
 // often, and only commands that take something away need to know. They ask all nodes.
 
+// Sessions connects this node's iSCSI target with those of the other nodes. It is safe for concurrent use.
+type Sessions struct {
+	*base
+	local    atomic.Pointer[localSessions] // nil until Serve is called
+	served   servedIndex
+	refusals refusalLog
+}
+
+// localSessions holds the arguments of Sessions.Serve.
+type localSessions struct {
+	count  func() map[string]int
+	logins func(target string) []string
+}
+
 // SessionCount says how many initiators are logged in at which servers.
 type SessionCount struct {
 	// At has the sessions of each target that has any, for each server that
@@ -23,54 +38,39 @@ type SessionCount struct {
 	Silent []placement.NodeID
 }
 
-// localSessions is what this node answers of its sessions; nil: not known yet.
-type localSessions struct {
-	mu     sync.Mutex
-	count  func() map[string]int
-	logins func(target string) []string
-}
-
-func (h *localSessions) get() (count func() map[string]int, logins func(string) []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.count, h.logins
-}
-
-// ServeSessions sets how this node answers other nodes that ask about its sessions: count
+// Serve sets how this node answers other nodes that ask about its sessions: count
 // returns how many sessions each target has here, and logins which initiators are logged in to a
-// target, each once. Neither may block. Until ServeSessions is called, the node does not answer.
-func (n *Node) ServeSessions(count func() map[string]int, logins func(target string) []string) {
-	query.Sessions.Answer(n.queries, func(query.None) map[string]int { return count() })
-	query.Logins.Answer(n.queries, logins)
-	n.sessions.mu.Lock()
-	defer n.sessions.mu.Unlock()
-	n.sessions.count, n.sessions.logins = count, logins
+// target, each once. Neither may block. Until Serve is called, the node does not answer.
+func (x *Sessions) Serve(count func() map[string]int, logins func(target string) []string) {
+	query.Sessions.Answer(x.queries, func(query.None) map[string]int { return count() })
+	query.Logins.Answer(x.queries, logins)
+	x.local.Store(&localSessions{count, logins})
 }
 
-// CountSessions asks all servers how many initiators are logged in there. The answer describes a
+// Count asks all servers how many initiators are logged in there. The answer describes a
 // moment after the call, and lacks initiators that log in later. It takes at most 3 Times.Lease.
 // Without a majority the error is meta.ErrNoQuorum, because the list of servers may be out of
 // date.
-func (n *Node) CountSessions(ctx context.Context) (SessionCount, error) {
-	return waitFor(ctx, n.CountSessionsAsync)
+func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
+	return waitFor(ctx, x.CountAsync)
 }
 
-// CountSessionsAsync is CountSessions for callers that must not wait.
-func (n *Node) CountSessionsAsync(done func(SessionCount, error)) {
-	n.group.ReadIndexAsync(func(_ *meta.State, err error) { // so that the members are those of now
+// CountAsync is Count for callers that must not wait.
+func (x *Sessions) CountAsync(done func(SessionCount, error)) {
+	x.group.ReadIndexAsync(func(_ *meta.State, err error) { // so that the members are those of now
 		if err != nil {
 			done(SessionCount{}, err)
 			return
 		}
 		c := SessionCount{At: map[placement.NodeID]map[string]int{}}
-		query.Sessions.AskEach(context.Background(), n.queries, query.None{}, func(from placement.NodeID, count map[string]int) {
+		query.Sessions.AskEach(context.Background(), x.queries, query.None{}, func(from placement.NodeID, count map[string]int) {
 			c.At[from] = count
 		}, func(silent []placement.NodeID) {
 			c.Silent = silent
-			if own, _ := n.sessions.get(); own != nil {
-				c.At[n.self] = own()
+			if own := x.local.Load(); own != nil {
+				c.At[x.self] = own.count()
 			} else {
-				c.Silent = slices.Sorted(slices.Values(append(silent, n.self)))
+				c.Silent = slices.Sorted(slices.Values(append(silent, x.self)))
 			}
 			done(c, nil)
 		})
@@ -84,10 +84,10 @@ type Logins struct {
 }
 
 // Logins asks all servers which initiators are logged in to a target, like
-// CountSessions.
-func (n *Node) Logins(ctx context.Context, target string) (Logins, error) {
+// Count.
+func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
 	return waitFor(ctx, func(done func(Logins, error)) {
-		n.group.ReadIndexAsync(func(s *meta.State, err error) {
+		x.group.ReadIndexAsync(func(s *meta.State, err error) {
 			if err != nil {
 				done(Logins{}, err)
 				return
@@ -98,39 +98,22 @@ func (n *Node) Logins(ctx context.Context, target string) (Logins, error) {
 					l.Silent = append(l.Silent, srv.ID)
 				}
 			}
-			query.Logins.AskEach(context.Background(), n.queries, target, func(from placement.NodeID, names []string) {
+			query.Logins.AskEach(context.Background(), x.queries, target, func(from placement.NodeID, names []string) {
 				if len(names) > 0 {
 					l.At[from] = names
 				}
 			}, func(silent []placement.NodeID) {
 				l.Silent = append(l.Silent, silent...)
-				if _, own := n.sessions.get(); own == nil {
-					l.Silent = append(l.Silent, n.self)
-				} else if names := own(target); len(names) > 0 {
-					l.At[n.self] = names
+				if own := x.local.Load(); own == nil {
+					l.Silent = append(l.Silent, x.self)
+				} else if names := own.logins(target); len(names) > 0 {
+					l.At[x.self] = names
 				}
 				slices.Sort(l.Silent)
 				done(l, nil)
 			})
 		})
 	})
-}
-
-// waitFor calls begin and waits until that has called done.
-func waitFor[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
-	type result struct {
-		value T
-		err   error
-	}
-	c := make(chan result, 1)
-	begin(func(v T, err error) { c <- result{v, err} })
-	select {
-	case r := <-c:
-		return r.value, r.err
-	case <-ctx.Done():
-		var none T
-		return none, ctx.Err()
-	}
 }
 
 // whenAll returns what each of n steps calls when it is through, with its error. The last of them
@@ -151,4 +134,23 @@ func whenAll(n int, done func(error)) func(error) {
 		}
 		done(err)
 	}
+}
+
+// movedName is the file in the node's directory that says where sessions were sent.
+const movedName = "moved-sessions.json"
+
+// maxMoved limits its bytes.
+const maxMoved = 16 << 20
+
+// StoreMoved replaces the target's notes. They are durable when it returns nil. One call
+// may run at a time.
+func (x *Sessions) StoreMoved(notes []byte) error { return writeFile(x.env.FS, movedName, notes) }
+
+// Moved returns what StoreMoved has stored last, or nil if it never has.
+func (x *Sessions) Moved() ([]byte, error) {
+	notes, err := readFile(x.env.FS, movedName, maxMoved)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return notes, err
 }

@@ -20,25 +20,25 @@ func countSessions(t *testing.T) {
 	c := newMemCluster(t, 3, 0.5)
 	count := func(at int) SessionCount {
 		t.Helper()
-		got, err := c.nodes[at].CountSessions(t.Context())
+		got, err := c.nodes[at].Sessions.Count(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return got
 	}
-	c.nodes[0].ServeSessions(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, logins("host-a"))
-	c.nodes[1].ServeSessions(func() map[string]int { return map[string]int{"iqn.a": 1} }, logins("host-a", "a host \"b\""))
+	c.nodes[0].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, logins("host-a"))
+	c.nodes[1].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 1} }, logins("host-a", "a host \"b\""))
 	if got := count(0); !slices.Equal(got.Silent, []placement.NodeID{3}) {
 		t.Errorf("n3 does not know yet, and does not count as silent: %+v", got)
 	}
-	c.nodes[2].ServeSessions(func() map[string]int { return nil }, logins())
+	c.nodes[2].Sessions.Serve(func() map[string]int { return nil }, logins())
 	for at := range c.nodes {
 		got := count(at)
 		if len(got.Silent) > 0 || len(got.At) != 3 || got.At[1]["iqn.a"] != 2 || got.At[1]["iqn.b"] != 1 || got.At[2]["iqn.a"] != 1 || len(got.At[3]) != 0 {
 			t.Errorf("asked at n%d: %+v", at+1, got)
 		}
 	}
-	if who, err := c.nodes[2].Logins(t.Context(), "iqn.a"); err != nil || len(who.Silent) > 0 || len(who.At) != 2 || !slices.Equal(who.At[2], []string{"host-a", "a host \"b\""}) {
+	if who, err := c.nodes[2].Sessions.Logins(t.Context(), "iqn.a"); err != nil || len(who.Silent) > 0 || len(who.At) != 2 || !slices.Equal(who.At[2], []string{"host-a", "a host \"b\""}) {
 		t.Errorf("who is logged in: %+v, %v", who, err)
 	}
 	c.net.cut(2, 3, true) // n1, which leads, hears both
@@ -52,7 +52,7 @@ func countSessions(t *testing.T) {
 		t.Errorf("n2 is dead: %+v", got)
 	}
 	c.net.cut(1, 3, true)
-	if got, err := c.nodes[0].CountSessions(t.Context()); !errors.Is(err, meta.ErrNoQuorum) {
+	if got, err := c.nodes[0].Sessions.Count(t.Context()); !errors.Is(err, meta.ErrNoQuorum) {
 		t.Errorf("without a majority: %+v, %v", got, err)
 	}
 }
@@ -74,7 +74,7 @@ func TestAwaitServed(t *testing.T) { virtual(t, awaitServed) }
 
 func awaitServed(t *testing.T) {
 	c := newMemCluster(t, 3, 0.5)
-	serve := func(i int) { c.nodes[i].Watch(func(s *meta.State) { c.nodes[i].Served(s.Index()) }) }
+	serve := func(i int) { c.nodes[i].Watch(func(s *meta.State) { c.nodes[i].Sessions.Served(s.Index()) }) }
 	serve(0)
 	serve(1)
 	change := func(name string) (silent []placement.NodeID, took time.Duration) {
@@ -83,7 +83,7 @@ func awaitServed(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		silent, err := c.nodes[0].AwaitServed(t.Context(), c.nodes[0].State().Index())
+		silent, err := c.nodes[0].Sessions.AwaitServed(t.Context(), c.nodes[0].State().Index())
 		if err != nil {
 			t.Fatal(err)
 		}

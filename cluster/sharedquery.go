@@ -1,11 +1,6 @@
 package cluster
 
-import (
-	"context"
-	"sync"
-
-	"petal/cluster/meta"
-)
+import "sync"
 
 // sharedQuery answers many callers with one query. While one is under way, all callers
 // wait for the next, since its answer must be newer than their calls. Initiators cause
@@ -43,20 +38,5 @@ func (q *sharedQuery) next(query func(result func(error))) {
 		for _, done := range all {
 			done(err)
 		}
-	})
-}
-
-// Sync waits until State has all that was agreed on, through any node, before the call.
-// Without a majority the error is meta.ErrNoQuorum.
-func (n *Node) Sync(ctx context.Context) error {
-	done := make(chan error, 1)
-	n.SyncAsync(func(err error) { done <- err })
-	return wait(ctx, done)
-}
-
-// SyncAsync is Sync for callers that must not wait.
-func (n *Node) SyncAsync(done func(error)) {
-	n.syncs.call(done, func(result func(error)) {
-		n.group.ReadIndexAsync(func(_ *meta.State, err error) { result(err) })
 	})
 }

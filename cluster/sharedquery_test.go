@@ -53,9 +53,9 @@ func syncsShareQueries(t *testing.T) {
 	for range cap(answers) {
 		r.Sync(func(err error) { answers <- err })
 	}
-	r.node.syncs.mu.Lock()
-	together := len(r.node.syncs.waiting)
-	r.node.syncs.mu.Unlock()
+	r.table.syncs.mu.Lock()
+	together := len(r.table.syncs.waiting)
+	r.table.syncs.mu.Unlock()
 	if together < cap(answers)/2 {
 		t.Errorf("%d of %d wait for one query", together, cap(answers))
 	}

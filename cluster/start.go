@@ -55,41 +55,6 @@ func (n *Node) failIfRemoved() bool {
 	return len(who) > 0
 }
 
-// retry tries again a little later what needs other nodes.
-func (n *Node) retry(why error, step func()) {
-	n.opt.Log.Info("waiting for other nodes", "reason", why)
-	n.env.Clock.AfterFunc(startRetry, func() {
-		if n.ctx.Err() == nil {
-			step()
-		}
-	})
-}
-
-// proposeUntilDecided is ProposeAsync, but for as long as there is no majority it tries
-// again. done is not called if the node closes first.
-func (n *Node) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, error)) {
-	n.ProposeAsync(cmd, func(s *meta.State, err error) {
-		if errors.Is(err, meta.ErrNoQuorum) {
-			n.retry(err, func() { n.proposeUntilDecided(cmd, done) })
-			return
-		}
-		done(s, err)
-	})
-}
-
-// run calls f, which may wait for a disk, in a goroutine; in a Manual node at once.
-func (n *Node) run(f func()) {
-	if n.env.Manual {
-		f()
-		return
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if !n.closed {
-		n.busy.Go(f)
-	}
-}
-
 // start looks at the brick and asks for an incarnation.
 func (n *Node) start(s *meta.State) {
 	n.setPhase(starting)
@@ -133,7 +98,7 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
 // (R14). A brick that is missing or foreign means that the disk was replaced or is not
 // mounted; the state machine judges the rest.
 func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, err error) {
-	first := n.configuredBricks()[0]
+	first := n.bricks.all()[0]
 	o := n.brickOptions(first, 0)
 	super, err := brick.Peek(o.FS)
 	if err != nil && !errors.Is(err, brick.ErrNoBrick) {
@@ -160,7 +125,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 		return id, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", srv.Bricks[0][:]), Why: "the node has kept its data there before",
 			Advice: "mount the disk that holds it, or correct the path in the configuration; if it is lost for good, `petal serve --accept-loss-of " + first.Path + "` begins with an empty one (the only whole copy that it held is of " + s.DisksOnlyOn(n.self) + ")"}
 	default:
-		id.Brick = n.newID()
+		id.Brick = n.env.newID()
 		if err := brick.Create(o, id); err != nil {
 			return id, err
 		}
@@ -172,7 +137,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 // brickOptions are those of a brick that has that number in the agreed state.
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e := b.env
-	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number), JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.configuredBricks())),
+	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number), JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
 		DoneFor: 4 * n.opt.Times.Lease, AcceptLoss: b.AcceptLoss, HoldPrepared: true, OnLost: func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) }, OnFail: func(err error) { n.brickFailed(number, err) }, Manual: n.env.Manual, Now: n.brickClock(), Log: n.opt.Log.With("brick", b.Path)}
 	if n.opt.brick != nil {
 		n.opt.brick(&o)
@@ -203,11 +168,12 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 		n.net.SetIncarnation(incarnation)
 	}
 	n.mu.Lock()
-	if n.closed || n.failure != nil || n.expelledNow {
+	if n.closed.Load() || n.failure != nil || n.expelled {
 		n.mu.Unlock()
 		return
 	}
-	n.phase, n.incarnation, n.recovery = serving, incarnation, n.env.Clock.Now()-n.began
+	n.incarnation.Store(incarnation)
+	n.phase, n.recovery = serving, n.env.Clock.Now()-n.began
 	close(n.ready)
 	n.mu.Unlock()
 	st := n.storage.Load()
@@ -229,23 +195,24 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	n.watchSchedules()
 	n.watchFolds()
 	n.watchCopies()
-	n.resume()
+	n.reclaimer.resume()
+	n.resumeTrims()
 }
 
 // openStorage opens the brick and the replicas on it. The superblock records this start
 // before anything is served (R14).
 func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
-	first := n.configuredBricks()[0]
+	first := n.bricks.all()[0]
 	o := n.brickOptions(first, 0)
 	o.Cluster, o.Server = id.Cluster, id.Server
-	b, rec, err := openWitness(n, o, incarnation)
+	b, rec, err := n.openAndRecordStart(o, incarnation)
 	if err != nil {
 		return err
 	}
 	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
 	s.shards = n.newShards(incarnation)
 	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec, Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
-		Shards: s.shards, ReadSource: n.readSource, Propose: n.proposeLink, Log: n.opt.Log}
+		Shards: s.shards, ReadSource: n.readSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
 	}
@@ -363,12 +330,6 @@ func (n *Node) setPhase(p phase) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.phase = p
-}
-
-func (n *Node) incarnationNow() uint64 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.incarnation
 }
 
 // healthy reports whether this server may ask for a lease: it must not keep one while all

@@ -10,6 +10,96 @@ import (
 	"petal/placement"
 )
 
+// Targets changes the iSCSI targets, their LUNs and their access rules, where that takes more than proposing
+// a command. Changes are durable on return. It is safe for concurrent use.
+type Targets struct {
+	*base
+	ring     *keyring
+	sessions *Sessions
+}
+
+// MapLUN exports a disk through a target. With lun nil the lowest number is taken that
+// is free and that no other disk has had, if there is one; it is returned. With a mask,
+// only these initiators and groups see the LUN.
+func (x *Targets) MapLUN(ctx context.Context, target, disk string, lun *uint16, mask ...string) (uint16, error) {
+	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Mask: mask}, lun)
+}
+
+// ExportDisk is MapLUN for a target that is made if it is missing. With initiators it must be
+// new, only they may log in, and it goes with the disk.
+func (x *Targets) ExportDisk(ctx context.Context, target, disk string, lun *uint16, initiators []string) (uint16, error) {
+	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Make: true, Acl: initiators}, lun)
+}
+
+func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (uint16, error) {
+	if cmd.Auto = lun == nil; lun != nil {
+		cmd.Number = uint32(*lun)
+	}
+	s, err := waitFor(ctx, func(done func(*meta.State, error)) {
+		x.lunRule(cmd.Target, func(rule metapb.LunRule) {
+			cmd.LunRule = rule
+			x.ProposeAsync(meta.CommandBy(meta.CallerOf(ctx), cmd), done)
+		})
+	})
+	if err != nil {
+		return 0, err
+	}
+	if lun != nil {
+		return *lun, nil
+	}
+	id := s.Disk(cmd.Disk).ID
+	for _, l := range s.Target(cmd.Target).LUNs {
+		if l.Disk == id {
+			return l.Number, nil
+		}
+	}
+	panic("cluster: a LUN was mapped and is not there")
+}
+
+// lunRule says how a disk gets its number in a target. One that another disk has had
+// is avoided while others are free, since hosts may remember it. If the target is empty
+// and nobody is logged in to it, only those remain that were taken away in use.
+func (x *Targets) lunRule(target string, then func(metapb.LunRule)) {
+	s := x.State()
+	t := s.Target(target)
+	switch {
+	case !s.Supports(meta.LUNReuse):
+		then(metapb.LunRule_NEVER_AGAIN)
+	case t == nil:
+		then(metapb.LunRule_ANEW)
+	case len(t.LUNs) > 0 || !s.RetiredLUNs(target):
+		then(metapb.LunRule_AVOID)
+	default:
+		x.sessions.CountAsync(func(c SessionCount, err error) {
+			used := err != nil || len(c.Silent) > 0
+			for _, at := range c.At {
+				used = used || at[target] > 0
+			}
+			if used {
+				then(metapb.LunRule_AVOID)
+				return
+			}
+			then(metapb.LunRule_ANEW)
+		})
+	}
+}
+
+// UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
+func (x *Targets) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
+	return x.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && x.State().Supports(meta.LUNReuse)})
+}
+
+// SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
+// are in small letters. Once all nodes support it, they may be any text otherwise.
+func (x *Targets) SetACL(ctx context.Context, target string, initiators []string) error {
+	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(meta.FreeformACLs)})
+}
+
+// DeleteTarget removes a target that has no LUNs.
+func (x *Targets) DeleteTarget(ctx context.Context, name string) error {
+	return x.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: x.State().Supports(meta.LUNReuse)})
+}
+
 // TargetLimits replaces the lists of a meta.Target that are not nil here. An empty one is no limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
@@ -18,7 +108,7 @@ type TargetLimits struct {
 }
 
 // LimitTarget says from where initiators may log in to a target, and at which portals.
-func (n *Node) LimitTarget(ctx context.Context, target string, l TargetLimits) error {
+func (x *Targets) LimitTarget(ctx context.Context, target string, l TargetLimits) error {
 	cmd := &metapb.LimitTarget{Target: target, Servers: numbersOf(l.Nodes), PortalGroups: numbersOf(l.PortalGroups)}
 	if l.Subnets != nil {
 		cmd.Subnets = &metapb.LimitTarget_Texts{}
@@ -26,7 +116,7 @@ func (n *Node) LimitTarget(ctx context.Context, target string, l TargetLimits) e
 			cmd.Subnets.All = append(cmd.Subnets.All, p.String())
 		}
 	}
-	return n.Submit(ctx, cmd)
+	return x.Submit(ctx, cmd)
 }
 
 func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbers {
@@ -43,14 +133,14 @@ func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbe
 // RenameTarget gives a target another name, and seals its secrets for that. For inUse see
 // DeleteDisk. Without force it refuses a name under which hosts may remember other disks. If the
 // target's accounts are changed meanwhile, the error is meta.ErrStale.
-func (n *Node) RenameTarget(ctx context.Context, t *meta.Target, to string, inUse, force bool) error {
+func (x *Targets) RenameTarget(ctx context.Context, t *meta.Target, to string, inUse, force bool) error {
 	cmd := &metapb.RenameTarget{Name: t.Name, To: to, InUse: inUse, Force: force}
-	for _, x := range t.Secrets() {
-		r, err := n.sealAgain(t.Name, to, x)
+	for _, secret := range t.Secrets() {
+		r, err := x.ring.reencrypt(t.Name, to, secret)
 		if err != nil {
 			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", t.Name), Why: err.Error(), Advice: "set its CHAP secrets anew, or ask another node"}
 		}
 		cmd.Secrets = append(cmd.Secrets, r)
 	}
-	return n.Submit(ctx, cmd)
+	return x.Submit(ctx, cmd)
 }

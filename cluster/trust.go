@@ -3,6 +3,10 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,91 +17,78 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// keyOwner is whose secret the former keys are, sealed in the agreed state, and what
-// the present one is wrapped for: see package meta, trust.go.
-const keyOwner = "keys"
+// caOwner is whose secret the authority's key is, sealed in the agreed state.
+const caOwner = "ca"
 
-type sealKeyBytes = [32]byte
+// Trust manages the cluster's certificate authority, this node's certificate, the tokens, and the keys that
+// encrypt secrets in the cluster state. It is safe for concurrent use.
+type Trust struct {
+	*base
+	ring *keyring
 
-// keyring opens the secrets in the agreed state. The first key seals what is new; with
-// the others was sealed what is there from before the key was replaced.
-type keyring struct {
-	file sealKeyBytes // what the node has got when it joined, or made
-	now  atomic.Pointer[keys]
+	renewing                            sync.Mutex
+	replacing, publishing, reencrypting atomic.Bool // set while the command is being proposed
 }
 
-type keys struct {
-	wrapped, former []byte // that they come from
-	list            []sealKeyBytes
-	sealers         []*meta.Cipher
-}
-
-func newKeyring(file sealKeyBytes) (*keyring, error) {
-	k := &keyring{file: file}
-	return k, k.set(&keys{list: []sealKeyBytes{file}})
-}
-
-func (k *keyring) set(now *keys) error {
-	for _, key := range now.list {
-		s, err := meta.NewSealer(key)
-		if err != nil {
-			return err
-		}
-		now.sealers = append(now.sealers, s)
+// authority opens the cluster's own authority.
+func (x *Trust) authority() (*pki.Authority, error) {
+	cert, sealed := x.State().CA()
+	if len(cert) == 0 {
+		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "make the cluster with `petal cluster init`"}
 	}
-	k.now.Store(now)
-	return nil
+	key, err := x.ring.Open(caOwner, sealed)
+	if err != nil {
+		return nil, err
+	}
+	a, err := pki.OpenAuthority(cert, key)
+	if err == nil {
+		a.Life = x.opt.CertificateLife
+	}
+	return a, err
 }
 
-// key is the present one.
-func (k *keyring) key() sealKeyBytes { return k.now.Load().list[0] }
-
-// Seal and Open are meta.Sealer's.
-func (k *keyring) Seal(owner string, secret []byte) []byte {
-	return k.now.Load().sealers[0].Seal(owner, secret)
+// ensureAuthority opens the cluster's authority, and creates it if there is none. A server that
+// is alone has none until somebody needs it.
+func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
+	a, err := x.authority()
+	if !errors.Is(err, meta.ErrNotFound) {
+		return a, err
+	}
+	if a, err = pki.NewAuthority(x.State().ClusterID()); err != nil {
+		return nil, err
+	}
+	a.Life = x.opt.CertificateLife
+	key, err := a.KeyPEM()
+	if err != nil {
+		return nil, err
+	}
+	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: x.ring.Seal(caOwner, key)}))
+	return a, err
 }
 
-func (k *keyring) Open(owner string, sealed []byte) (secret []byte, err error) {
-	for _, s := range k.now.Load().sealers {
-		if secret, err = s.Open(owner, sealed); err == nil {
-			return secret, nil
-		}
+// makeAuthority gives a lone server's cluster an authority.
+func (x *Trust) makeAuthority(ctx context.Context) error {
+	if _, err := x.Propose(ctx, meta.Command(&metapb.UpdateServer{Server: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals})); err != nil {
+		return err
 	}
-	return nil, err
-}
-
-// follow takes the keys that a state has for this server.
-func (k *keyring) follow(own *pki.Identity, wrapped, former []byte) error {
-	if now := k.now.Load(); bytes.Equal(now.wrapped, wrapped) && bytes.Equal(now.former, former) {
-		return nil
+	id := &identity{Cluster: hexID(x.State().ClusterID()), Node: x.self}
+	a, err := x.ensureAuthority(ctx)
+	if err != nil {
+		return err
 	}
-	next := &keys{wrapped: wrapped, former: former, list: []sealKeyBytes{k.file}}
-	if len(wrapped) > 0 {
-		key, err := own.Unwrap(wrapped, keyOwner)
-		if err != nil {
-			return err
-		}
-		copy(next.list[0][:], key)
+	own, err := a.Issue(pki.Name{Cluster: id.Cluster, Node: x.self}, x.env.Wall())
+	if err != nil {
+		return err
 	}
-	if len(former) > 0 {
-		s, err := meta.NewSealer(next.list[0])
-		if err != nil {
-			return err
-		}
-		all, err := s.Open(keyOwner, former)
-		if err != nil {
-			return err
-		}
-		for ; len(all) >= len(sealKeyBytes{}); all = all[len(sealKeyBytes{}):] {
-			next.list = append(next.list, sealKeyBytes(all))
-		}
+	if err := own.Store(filepath.Join(x.opt.Dir, "tls")); err != nil {
+		return err
 	}
-	return k.set(next)
+	return id.write(x.env.FS)
 }
 
 // identity returns what the node's certificate is kept in; nil without TLS.
-func (n *Node) identity() (*tcp, *pki.Identity) {
-	t, ok := n.net.(*tcp)
+func (x *Trust) identity() (*tcp, *pki.Identity) {
+	t, ok := x.net.(*tcp)
 	if !ok || t.own == nil {
 		return nil, nil
 	}
@@ -106,14 +97,14 @@ func (n *Node) identity() (*tcp, *pki.Identity) {
 
 // takeKeys takes over the keys of a new state, and reports whether it could. That comes before
 // anybody sees the state, whose secrets may be sealed with a new key.
-func (n *Node) takeKeys(s *meta.State) bool {
-	_, own := n.identity()
-	if own == nil || s.Node(n.self) == nil {
+func (x *Trust) takeKeys(s *meta.State) bool {
+	_, own := x.identity()
+	if own == nil || s.Node(x.self) == nil {
 		return false
 	}
-	wrapped, former := s.Keys(n.self)
-	if err := n.seal.follow(own, wrapped, former); err != nil {
-		n.opt.Log.Error("the cluster's new key can't be opened here: secrets of targets can't be read, nor certificates renewed", "error", err)
+	wrapped, former := s.Keys(x.self)
+	if err := x.ring.follow(own, wrapped, former); err != nil {
+		x.opt.Log.Error("the cluster's new key can't be opened here: secrets of targets can't be read, nor certificates renewed", "error", err)
 		return false
 	}
 	return true
@@ -121,37 +112,37 @@ func (n *Node) takeKeys(s *meta.State) bool {
 
 // followKeys takes over the authority of a new state, after takeKeys. The node's certificate is
 // renewed a moment later; until then the others recognize this server by its public key.
-func (n *Node) followKeys(s *meta.State) {
-	_, own := n.identity()
-	if n.outdated(own) {
-		n.env.Clock.AfterFunc(0, func() { n.run(n.renewIfDue) })
+func (x *Trust) followKeys(s *meta.State) {
+	_, own := x.identity()
+	if x.outdated(own) {
+		x.later(func() { x.run(x.renewIfDue) })
 	}
-	if replaceable(s) || n.publicKey(s) != nil && !n.publishing.Load() { // the last member of an older release may just have been upgraded
-		n.env.Clock.AfterFunc(0, n.maintainKeys)
+	if replaceable(s) || x.publicKey(s) != nil && !x.publishing.Load() { // the last member of an older release may just have been upgraded
+		x.later(x.maintainKeys)
 	}
 }
 
 // outdated reports whether an identity is of another authority than the cluster's.
-func (n *Node) outdated(own *pki.Identity) bool {
-	cert, _ := n.State().CA()
+func (x *Trust) outdated(own *pki.Identity) bool {
+	cert, _ := x.State().CA()
 	return len(cert) > 0 && !bytes.Equal(cert, own.AuthorityPEM())
 }
 
 // renewIfDue gives this server a new certificate if it needs one. After a change of the
 // authority it disconnects the peers that the new authority does not accept.
-func (n *Node) renewIfDue() {
-	t, own := n.identity()
-	n.renewing.Lock()
-	defer n.renewing.Unlock()
-	replaced := n.outdated(own)
-	if !replaced && own.Due(n.env.Wall()) > 0 {
+func (x *Trust) renewIfDue() {
+	t, own := x.identity()
+	x.renewing.Lock()
+	defer x.renewing.Unlock()
+	replaced := x.outdated(own)
+	if !replaced && own.Due(x.env.Wall()) > 0 {
 		return
 	}
-	if err := n.renewNow(own); err != nil {
-		n.opt.Log.Error("this node's certificate could not be renewed", "until", own.NotAfter(), "error", err)
+	if err := x.renewNow(own); err != nil {
+		x.opt.Log.Error("this node's certificate could not be renewed", "until", own.NotAfter(), "error", err)
 		return
 	}
-	n.opt.Log.Info("certificate renewed", "until", own.NotAfter(), "new_authority", replaced)
+	x.opt.Log.Info("certificate renewed", "until", own.NotAfter(), "new_authority", replaced)
 	if replaced {
 		t.Recheck()
 	}
@@ -159,9 +150,9 @@ func (n *Node) renewIfDue() {
 
 // publicKey returns this server's public key if the cluster has still to learn it. It returns
 // nil if the cluster knows the key, or if some member runs a release that does not use it.
-func (n *Node) publicKey(s *meta.State) []byte {
-	_, own := n.identity()
-	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(n.self), own.Public()) {
+func (x *Trust) publicKey(s *meta.State) []byte {
+	_, own := x.identity()
+	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(x.self), own.Public()) {
 		return nil
 	}
 	return own.Public()
@@ -169,37 +160,37 @@ func (n *Node) publicKey(s *meta.State) []byte {
 
 // maintainKeys publishes this server's key, replaces the authority and seals secrets anew, as far
 // as that is due: see publicKey, replaceAuthority and reseal.
-func (n *Node) maintainKeys() {
-	s := n.State()
-	if srv := s.Node(n.self); srv == nil || srv.Incarnation == 0 {
+func (x *Trust) maintainKeys() {
+	s := x.State()
+	if srv := s.Node(x.self); srv == nil || srv.Incarnation == 0 {
 		return
 	}
-	if key := n.publicKey(s); key != nil && n.publishing.CompareAndSwap(false, true) {
-		n.ProposeAsync(meta.Command(&metapb.UpdateServer{Server: uint32(n.self), PublicKey: key}), func(*meta.State, error) { n.publishing.Store(false) }) // again in a minute
+	if key := x.publicKey(s); key != nil && x.publishing.CompareAndSwap(false, true) {
+		x.ProposeAsync(meta.Command(&metapb.UpdateServer{Server: uint32(x.self), PublicKey: key}), func(*meta.State, error) { x.publishing.Store(false) }) // again in a minute
 	}
-	n.replaceAuthority()
-	n.reseal()
+	x.replaceAuthority()
+	x.reseal()
 }
 
 // replaceAuthority makes a new authority and a new key for the cluster if a removed server knows
 // the present ones. The leader does this, once the public keys of all members are known.
-func (n *Node) replaceAuthority() {
-	s := n.State()
-	if n.ctx.Err() != nil || !replaceable(s) || n.group.Status().Leader != n.self || !n.replacing.CompareAndSwap(false, true) {
+func (x *Trust) replaceAuthority() {
+	s := x.State()
+	if x.ctx.Err() != nil || !replaceable(s) || x.group.Status().Leader != x.self || !x.replacing.CompareAndSwap(false, true) {
 		return
 	}
-	cmd, err := n.nextAuthority(s)
+	cmd, err := x.nextAuthority(s)
 	if err != nil {
-		n.replacing.Store(false)
-		n.opt.Log.Error("the cluster's authority could not be replaced: a removed node still knows its key", "error", err)
+		x.replacing.Store(false)
+		x.opt.Log.Error("the cluster's authority could not be replaced: a removed node still knows its key", "error", err)
 		return
 	}
-	n.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
-		if n.replacing.Store(false); err != nil {
-			n.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
+	x.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
+		if x.replacing.Store(false); err != nil {
+			x.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
 			return
 		}
-		n.env.Clock.AfterFunc(0, n.reseal)
+		x.later(x.reseal)
 	})
 }
 
@@ -211,8 +202,8 @@ func replaceable(s *meta.State) bool {
 }
 
 // nextAuthority is the command that replaces the authority.
-func (n *Node) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
-	present, err := n.authority()
+func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
+	present, err := x.authority()
 	if err != nil {
 		return nil, err
 	}
@@ -225,13 +216,13 @@ func (n *Node) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 		return nil, err
 	}
 	var key sealKeyBytes
-	n.env.Rand(key[:])
+	x.env.Rand(key[:])
 	sealer, err := meta.NewSealer(key)
 	if err != nil {
 		return nil, err
 	}
 	var former []byte
-	for _, k := range n.seal.now.Load().list {
+	for _, k := range x.ring.now.Load().list {
 		former = append(former, k[:]...)
 	}
 	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), SealedKey: sealer.Seal(caOwner, private), FormerKeys: sealer.Seal(keyOwner, former)}
@@ -246,29 +237,109 @@ func (n *Node) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	return cmd, nil
 }
 
-// awaitAuthority waits a little while the authority is about to be replaced, because a token
-// contains its fingerprint.
-func (n *Node) awaitAuthority(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*n.opt.Times.Lease)
-	defer cancel()
-	for tick := time.NewTicker(n.opt.Times.Tick); ; {
-		s := n.State()
-		leaving := slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return srv.Leaving })
-		if !leaving && !replaceable(s) {
-			tick.Stop()
-			return
+// renewEvery is how often a certificate's age is looked at: the calendar may be
+// set at any moment, and one that was issued by a wrong one is of no use.
+const renewEvery = time.Minute
+
+// renew gives this server a new certificate when the old one is due: whoever can
+// open the authority's key may issue its own. It counts from the next connection
+// on. It needs nobody else, so a server that was off for longer than a
+// certificate lasts has a good one before it talks to anybody.
+func (x *Trust) renew() {
+	_, own := x.identity()
+	if own == nil || x.ctx.Err() != nil {
+		return
+	}
+	x.renewIfDue()
+	x.maintainKeys()
+	next := min(own.Due(x.env.Wall()), renewEvery)
+	if next <= 0 { // it could not be renewed
+		next = renewEvery
+	}
+	x.env.Clock.AfterFunc(next+time.Second, x.renew)
+}
+
+func (x *Trust) renewNow(own *pki.Identity) error {
+	a, err := x.authority()
+	if err != nil {
+		return err
+	}
+	if err := a.Reissue(own, x.env.Wall()); err != nil {
+		return err
+	}
+	return own.Store(filepath.Join(x.opt.Dir, "tls"))
+}
+
+// resealBatch is how many secrets one command replaces.
+const resealBatch = 256
+
+// reseal seals with the present key the CHAP secrets and the tokens of replications that a former
+// one has sealed, so that a removed server's key opens none in the agreed state. The leader does this.
+func (x *Trust) reseal() {
+	s, keys := x.State(), x.ring.now.Load()
+	if len(keys.sealers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
+		return
+	}
+	cmd := &metapb.Reseal{}
+	add := func(t *meta.Target, guardOf []byte) {
+		for _, secret := range t.Secrets() {
+			if _, err := keys.sealers[0].Open(owner(t.Name, secret.Who, secret.Mutual), secret.Sealed); err == nil || len(cmd.Secrets) == resealBatch {
+				continue
+			}
+			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // one that no key opens is reported where it is needed
+				r.Target, r.GuardOf = t.Name, guardOf
+				cmd.Secrets = append(cmd.Secrets, r)
+			}
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			tick.Stop()
-			return
+	}
+	for _, t := range withDiscovery(s) {
+		add(t, nil)
+	}
+	s.StoredGuards(func(disk meta.ID, g *meta.Guard) { add(&g.Target, disk[:]) })
+	for _, r := range s.Replications() {
+		if _, err := keys.sealers[0].Open(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == resealBatch {
+			continue
 		}
+		if token, err := x.ring.Open(tokenOwner, r.Token); err == nil {
+			cmd.Secrets = append(cmd.Secrets, &metapb.Resealed{Token: true, Was: r.Token, Now: x.ring.Seal(tokenOwner, token)})
+		}
+	}
+	if len(cmd.Secrets) == 0 {
+		x.reencrypting.Store(false)
+		return
+	}
+	x.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
+		if x.reencrypting.Store(false); err == nil { // else again in a minute
+			x.later(x.reseal)
+		}
+	})
+}
+
+// checkSealKey logs an error if the key does not open the secrets in the agreed state: it is
+// damaged, or was lost and made anew. The node serves data all the same.
+func (x *Trust) checkSealKey() {
+	s := x.State()
+	var err error
+	if cert, _ := s.CA(); len(cert) > 0 {
+		_, err = x.authority()
+	}
+	for _, t := range withDiscovery(s) {
+		for _, secret := range t.Secrets() {
+			if err == nil {
+				_, err = x.ring.Open(owner(t.Name, secret.Who, secret.Mutual), secret.Sealed)
+			}
+		}
+	}
+	if errors.Is(err, meta.ErrSeal) {
+		x.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(x.opt.Dir, sealName), "hint", adviceSeal)
 	}
 }
 
-// renewal is what a node needs for it.
-type renewal struct {
-	renewing                         sync.Mutex
-	replacing, publishing, resealing atomic.Bool
+// DerivedKey returns a secret for one purpose. It is the same on all members and is stored
+// nowhere. It changes with the cluster's key, after a server was removed. It does not block.
+func (x *Trust) DerivedKey(purpose string) [32]byte {
+	key := x.ring.key()
+	h := hmac.New(sha256.New, key[:])
+	h.Write([]byte(purpose))
+	return [32]byte(h.Sum(nil))
 }

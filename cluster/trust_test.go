@@ -35,19 +35,19 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		if err := one.Submit(ctx, &metapb.CreateTarget{Name: target}); err != nil {
 			t.Fatal(err)
 		}
-		if err := one.SetCHAP(ctx, target, Account{User: "u", Secret: "secret of " + target}); err != nil {
+		if err := one.Targets.SetCHAP(ctx, target, Account{User: "u", Secret: "secret of " + target}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	account(before)
 	mutual := Account{"h", "secret of the host", "t", "secret of the target"}
-	if err := errors.Join(one.SetCHAPUser(ctx, before, "iqn.2026-11.host:a", mutual), one.SetCHAP(ctx, "", mutual)); err != nil {
+	if err := errors.Join(one.Targets.SetCHAPUser(ctx, before, "iqn.2026-11.host:a", mutual), one.Targets.SetCHAP(ctx, "", mutual)); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, removed, func(s *meta.State) bool { return s.Target(before) != nil })
 	eventually(t, one, func(s *meta.State) bool { return len(s.Conf().Voters) >= 3 })
 	old, _ := one.State().CA()
-	door := c.nodes[2].AdminTLS()
+	door := c.nodes[2].Trust.AdminTLS()
 	shown := func() [32]byte {
 		t.Helper()
 		cert, err := door.GetCertificate(nil)
@@ -56,8 +56,8 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		}
 		return sha256.Sum256(cert.Certificate[1])
 	}
-	_, believed, err := one.CreateAccess(ctx, "ci", "viewer", 0)
-	if err != nil || believed != shown() || believed != one.Authority() {
+	_, believed, err := one.Trust.CreateAccess(ctx, "ci", "viewer", 0)
+	if err != nil || believed != shown() || believed != one.Trust.Authority() {
 		t.Errorf("who administers another node does not believe it: %v", err)
 	}
 	if err := c.nodes[3].Close(ctx); err != nil {
@@ -81,16 +81,16 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	eventually(t, one, replaced)
 	eventually(t, c.nodes[2], replaced)
 	eventually(t, one, func(s *meta.State) bool { // what was there is sealed anew
-		_, old := removed.OpenCHAP(before, s.Target(before).CHAP)
-		_, user := removed.OpenCHAPUser(before, s.Target(before).Users[0])
-		_, discovery := removed.OpenCHAP("", s.Discovery())
+		_, old := removed.Targets.DecryptCHAP(before, s.Target(before).CHAP)
+		_, user := removed.Targets.DecryptCHAPUser(before, s.Target(before).Users[0])
+		_, discovery := removed.Targets.DecryptCHAP("", s.Discovery())
 		return old != nil && user != nil && discovery != nil
 	})
-	if a, err := one.OpenCHAPUser(before, one.State().Target(before).Users[0]); err != nil || a != mutual {
+	if a, err := one.Targets.DecryptCHAPUser(before, one.State().Target(before).Users[0]); err != nil || a != mutual {
 		t.Errorf("the account of a host under the new key: %v, %v", a, err)
 	}
 	account(after)
-	if now := shown(); now == believed || now != one.Authority() {
+	if now := shown(); now == believed || now != one.Trust.Authority() {
 		t.Error("who administers over the network still believes what the removed server can sign")
 	}
 	s := one.State()
@@ -98,10 +98,10 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		t.Error("no event tells of it")
 	}
 	_, sealed := s.CA()
-	if _, err := removed.seal.Open(caOwner, sealed); err == nil {
+	if _, err := removed.Trust.ring.Open(caOwner, sealed); err == nil {
 		t.Error("the removed server opens the key of the new authority")
 	}
-	if _, err := removed.OpenCHAP(after, s.Target(after).CHAP); err == nil {
+	if _, err := removed.Targets.DecryptCHAP(after, s.Target(after).CHAP); err == nil {
 		t.Error("the removed server opens a secret that was set since")
 	}
 
@@ -123,7 +123,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	next.Name, next.Dir, next.Listener = "n5", filepath.Join(filepath.Dir(next.Dir), "n5"), listen(t, 4)
 	next.Bricks = []BrickOptions{{Path: next.Dir + "-brick", Journal: 64 << 20, Capacity: 256 << 20}}
 	c.opts, c.nodes = append(c.opts, next), append(c.nodes, nil)
-	token, _, err := c.nodes[2].CreateToken(ctx, time.Hour, 1)
+	token, _, err := c.nodes[2].Trust.CreateToken(ctx, time.Hour, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	for _, i := range []int{0, 2, 3, 4} {
 		n := c.nodes[i]
 		for _, target := range []string{before, after} {
-			if a, err := n.OpenCHAP(target, n.State().Target(target).CHAP); err != nil || a.Secret != "secret of "+target {
+			if a, err := n.Targets.DecryptCHAP(target, n.State().Target(target).CHAP); err != nil || a.Secret != "secret of "+target {
 				t.Errorf("node %d reads the secret of %s: %q, %v", i+1, target, a.Secret, err)
 			}
 		}
@@ -214,11 +214,11 @@ func tokensAreSealedAnew(t *testing.T) {
 	if err := n.SetReplication(t.Context(), meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}, "its token"); err != nil {
 		t.Fatal(err)
 	}
-	former := n.seal.now.Load().sealers[0]
-	if err := n.seal.set(&keys{list: []sealKeyBytes{{1}, n.seal.key()}}); err != nil {
+	former := n.Trust.ring.now.Load().sealers[0]
+	if err := n.Trust.ring.set(&keys{list: []sealKeyBytes{{1}, n.Trust.ring.key()}}); err != nil {
 		t.Fatal(err)
 	}
-	n.reseal()
+	n.Trust.reseal()
 	eventually(t, n, func(s *meta.State) bool {
 		_, err := former.Open(tokenOwner, s.Replication(d.ID).Token)
 		return err != nil

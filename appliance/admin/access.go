@@ -39,7 +39,7 @@ func (a tokens) describeAccess(t meta.Access) api.Access {
 	switch {
 	case t.Expired(time.Now()):
 		out.State = "expired"
-	case t.Authority != a.node.Authority():
+	case t.Authority != a.node.Trust.Authority():
 		out.State = "outdated"
 	}
 	return out
@@ -50,7 +50,7 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 	if n.Seconds < 0 || n.Seconds > int64(maxAccessLife/time.Second) {
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token can't be valid for %d seconds", n.Seconds), Advice: "leave out the time for a token that is valid until it is removed"}
 	}
-	secret, authority, err := a.node.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
+	secret, authority, err := a.node.Trust.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
@@ -88,7 +88,7 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 	if a.conf.Cluster.Listen == "" {
 		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes", Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and start it again"}
 	}
-	token, expires, err := a.node.CreateToken(ctx, life, uses)
+	token, expires, err := a.node.Trust.CreateToken(ctx, life, uses)
 	if err != nil {
 		return api.Token{}, apierr.From(err)
 	}

@@ -218,7 +218,7 @@ func (a *core) dropDefaultTarget(ctx context.Context, disk string) error {
 	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
 		return nil
 	}
-	return a.publish(ctx, a.node.DeleteTarget(ctx, t.Name))
+	return a.publish(ctx, a.node.Targets.DeleteTarget(ctx, t.Name))
 }
 
 func describeLimits(l meta.Limits) *api.Limits {

@@ -60,7 +60,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	if source == nil {
 		return apierr.From(meta.NoDisk(spec.FromDisk))
 	}
-	g, skipped, err := node.GuardOf(s, source)
+	g, skipped, err := node.Targets.GuardOf(s, source)
 	if spec.Guard = g; err != nil || spec.Target == "" {
 		return apierr.From(err)
 	}
@@ -85,9 +85,9 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	target := cmp.Or(targetName(w.target), a.defaultTarget(name))
 	switch g = w.inherits(ctx, name, g); {
 	case g == nil:
-		_, err = a.node.ExportDisk(ctx, target, name, w.lun, w.initiators)
+		_, err = a.node.Targets.ExportDisk(ctx, target, name, w.lun, w.initiators)
 	case !g.Closed || w.target != "":
-		_, err = a.node.ExportGuarded(ctx, target, name, w.lun, g)
+		_, err = a.node.Targets.ExportGuarded(ctx, target, name, w.lun, g)
 	}
 	if err == nil {
 		warnInherited(ctx, name, g)
@@ -138,7 +138,7 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	if len(s.Exports(d.ID)) > 0 {
 		return ""
 	}
-	g, _, err := node.GuardOf(s, d)
+	g, _, err := node.Targets.GuardOf(s, d)
 	switch {
 	case err != nil:
 		return err.Error()

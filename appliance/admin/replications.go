@@ -213,10 +213,10 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 // exportTakenOver exports a disk that has been taken over. It is never open unless the request says so.
 func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.Takeover) error {
 	s := a.node.State()
-	g, _, err := a.node.GuardOf(s, d)
+	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
 		g = &cluster.Guard{Closed: true}
-		err = a.node.StoreGuard(ctx, d.ID, g) // for its clones, if it stays unexported
+		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // for its clones, if it stays unexported
 	}
 	if err != nil || t.NoExport {
 		return apierr.From(err)
@@ -225,7 +225,7 @@ func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.T
 	// has rules of its own which contradict those of the source, they are the ones for this cluster.
 	request := exportRequest{initiators: t.Initiators, open: t.Open}
 	own := s.Target(a.defaultTarget(d.Name))
-	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.CheckGuarded(own.Name, g) != nil {
+	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.Targets.CheckGuarded(own.Name, g) != nil {
 		request.open = true
 		api.Warn(ctx, fmt.Sprintf("disk %s has the access rules of the existing target %s, not those of its source", d.Name, own.Name))
 	}

@@ -58,7 +58,7 @@ func (a targets) LimitTarget(ctx context.Context, name string, l api.TargetLimit
 	if err := checkOffered(state, *t, limits); err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, t.Name, "subnets or portals", a.node.LimitTarget(ctx, t.Name, limits))
+	return a.afterAccessChange(ctx, t.Name, "subnets or portals", a.node.Targets.LimitTarget(ctx, t.Name, limits))
 }
 
 // parseList converts a list, if there is one, and removes duplicates.
@@ -144,7 +144,7 @@ func (a targets) SetCHAP(ctx context.Context, name string, account api.CHAPAccou
 	if _, err := a.Target(ctx, name); err != nil {
 		return api.Target{}, err
 	}
-	t, err := a.afterAccessChange(ctx, name, "chap", a.node.SetCHAP(ctx, name, cluster.Account(account)))
+	t, err := a.afterAccessChange(ctx, name, "chap", a.node.Targets.SetCHAP(ctx, name, cluster.Account(account)))
 	warnOnlyUsers(ctx, t)
 	return t, err
 }
@@ -157,7 +157,7 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	if err := checkAccount(account); err != nil {
 		return err
 	}
-	return a.commit(ctx, a.node.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
+	return a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
 }
 
 // checkAccount makes the checks that the cluster can't make, because it sees only sealed secrets.
@@ -194,7 +194,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 	if err != nil {
 		return api.Target{}, err
 	}
-	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.SetCHAPUser(ctx, name, list[0], cluster.Account(account)))
+	t, err := a.afterChange(ctx, name, "chap for "+list[0], a.node.Targets.SetCHAPUser(ctx, name, list[0], cluster.Account(account)))
 	if len(t.Users) == 1 {
 		warnOnlyUsers(ctx, t)
 	}

@@ -123,7 +123,7 @@ func (a *core) publish(ctx context.Context, err error) error {
 	if err != nil {
 		return apierr.From(err)
 	}
-	silent, err := a.node.AwaitServed(ctx, s.Index())
+	silent, err := a.node.Sessions.AwaitServed(ctx, s.Index())
 	if err != nil {
 		return apierr.From(err)
 	}

@@ -28,7 +28,7 @@ func (a sessions) Logins(ctx context.Context, name string) ([]api.Login, error) 
 	if err != nil {
 		return nil, err
 	}
-	in, err := a.node.Logins(ctx, t.Name)
+	in, err := a.node.Sessions.Logins(ctx, t.Name)
 	if err != nil {
 		return nil, apierr.From(err)
 	}
@@ -69,7 +69,7 @@ const (
 // been removed with force: it is told, and gets I/O errors. cutOff says that a host has lost its
 // session without logging out. Such a host may come back with writes that it still holds.
 func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
-	count, err := a.node.CountSessions(ctx)
+	count, err := a.node.Sessions.Count(ctx)
 	if err != nil {
 		return false, apierr.From(err)
 	}

@@ -86,19 +86,19 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string) error {
 	t := s.Target(name)
 	if t == nil {
-		_, err := a.node.ExportDisk(ctx, name, d.Name, nil, hosts)
+		_, err := a.node.Targets.ExportDisk(ctx, name, d.Name, nil, hosts)
 		return err
 	}
 	mask := hosts
 	if !hasOtherDisks(t, d) {
-		if err := a.node.SetACL(ctx, name, hosts); err != nil {
+		if err := a.node.Targets.SetACL(ctx, name, hosts); err != nil {
 			return err
 		}
 		mask = nil
 	}
 	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk == d.ID })
 	if at < 0 {
-		_, err := a.node.MapLUN(ctx, name, d.Name, nil, mask...)
+		_, err := a.node.Targets.MapLUN(ctx, name, d.Name, nil, mask...)
 		return err
 	}
 	l := t.LUNs[at]

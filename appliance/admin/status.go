@@ -117,7 +117,7 @@ func offerProblems(s *meta.State) (out []string) {
 // clusterStatus returns the state of the cluster as this node knows it.
 func (a status) clusterStatus(s *meta.State) api.Cluster {
 	agreed := a.node.RaftStatus()
-	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{}, Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.IsolatedFrom(),
+	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{}, Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
 		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release()}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)

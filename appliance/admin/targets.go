@@ -87,11 +87,11 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 		return err
 	}
 	for _, l := range t.LUNs {
-		if err := a.node.UnmapLUN(ctx, name, l.Number, inUse); err != nil {
+		if err := a.node.Targets.UnmapLUN(ctx, name, l.Number, inUse); err != nil {
 			return a.publish(ctx, err)
 		}
 	}
-	return a.commit(ctx, a.node.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
+	return a.commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
 // checkTargetUnused returns a target if no initiator uses it, or in any case with force. inUse
@@ -111,7 +111,7 @@ func (a targets) MapLUN(ctx context.Context, name string, lun *uint16, disk stri
 		return api.Target{}, err
 	}
 	before := a.node.State()
-	if _, err = a.node.MapLUN(ctx, name, disk, lun, mask...); err == nil {
+	if _, err = a.node.Targets.MapLUN(ctx, name, disk, lun, mask...); err == nil {
 		warnNotApplied(ctx, before, a.node.State(), name, disk)
 		a.warnAboutExport(ctx, name, disk)
 	}
@@ -124,7 +124,7 @@ func (a targets) UnmapLUN(ctx context.Context, name string, lun uint16, force bo
 	if err != nil {
 		return err
 	}
-	_, err = a.afterChange(ctx, name, fmt.Sprintf("unmapped %d", lun), a.node.UnmapLUN(ctx, name, lun, inUse))
+	_, err = a.afterChange(ctx, name, fmt.Sprintf("unmapped %d", lun), a.node.Targets.UnmapLUN(ctx, name, lun, inUse))
 	return err
 }
 
@@ -134,7 +134,7 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 	if err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, name, "access list", a.node.SetACL(ctx, name, list))
+	return a.afterAccessChange(ctx, name, "access list", a.node.Targets.SetACL(ctx, name, list))
 }
 
 // findTarget returns the target with a name as people type it.
@@ -158,7 +158,7 @@ func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (a
 	if err != nil {
 		return api.Target{}, err
 	}
-	now, err := a.afterChange(ctx, to, "renamed from "+name, a.node.RenameTarget(ctx, t, to, inUse, r.Force))
+	now, err := a.afterChange(ctx, to, "renamed from "+name, a.node.Targets.RenameTarget(ctx, t, to, inUse, r.Force))
 	state := a.node.State()
 	for _, l := range t.LUNs {
 		if err == nil && state.Mistaken(l.Disk, meta.Export{Target: to, LUN: l.Number}) {

@@ -91,7 +91,7 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 	if d == nil || len(s.Guards(d.ID)) == 0 {
 		return nil
 	}
-	g, _, err := a.node.GuardOf(s, d)
+	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err != nil { // --to and --open work even if the secrets cannot be read
 		return &cluster.Guard{Closed: true}
 	}
@@ -104,7 +104,7 @@ func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) 
 	x, s := h.Access, node.State()
 	if d := s.Disk(h.Disk); d != nil {
 		if snap := s.Snapshot(d.ID, h.Snapshot); snap != nil && meta.UUID(snap.AsDisk().ID) == h.ID && !d.Replica {
-			if g, _, err := node.GuardOf(s, d); g != nil && err == nil {
+			if g, _, err := node.Targets.GuardOf(s, d); g != nil && err == nil {
 				return g, nil
 			}
 		}
@@ -154,10 +154,10 @@ func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster
 		return nil
 	}
 	// Rules that mean the same stay: those of a disk that has yielded still name its groups and portals.
-	if old, _, err := node.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
+	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
 		return nil
 	}
-	if err := node.StoreGuard(ctx, d.ID, g); err != nil {
+	if err := node.Targets.StoreGuard(ctx, d.ID, g); err != nil {
 		return apierr.From(fmt.Errorf("cannot store the access rules of disk %q: %w", disk, err))
 	}
 	return nil

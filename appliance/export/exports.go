@@ -110,7 +110,7 @@ func New(c Config) *Exporter {
 		units: map[meta.ID]*unit{}, targets: map[string]*exportedTarget{}, problems: map[string]exportError{}}
 	e.names.Store(e.state)
 	c.Target.Log, c.Target.Current, c.Target.Moving = c.Log, e.upToDate, e.moving(c.Times)
-	c.Target.Refused = func(r target.Refusal) { c.Node.LoginRefused(r.Host, r.Text) }
+	c.Target.Refused = func(r target.Refusal) { c.Node.Sessions.LoginRefused(r.Host, r.Text) }
 	e.server = target.New(c.Target)
 	return e
 }
@@ -130,7 +130,7 @@ func (e *Exporter) Apply(state *meta.State) {
 	if e.state.Index() >= state.Index() {
 		return
 	}
-	defer func() { e.node.Served(state.Index()) }()
+	defer func() { e.node.Sessions.Served(state.Index()) }()
 	if member := state.Node(e.node.Self()); member == nil || member.Kind == meta.Witness {
 		return // this node serves no disks
 	}
@@ -280,7 +280,7 @@ func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
 	}
 	u := &unit{disk: d, volume: volume}
 	u.Unit, err = lun.NewUnit(lun.UnitConfig{Disk: volume, Reservations: reservations{e.node.Reservations(d.ID)}, UUID: d.ID, Name: d.Name,
-		Pacer: e.node.Pacer(d.ID),
+		Pacer: e.node.Pacers.Of(d.ID),
 		Space: func(done func(lun.Space)) { e.space(d.ID, done) },
 		Ports: func(port uint16) (here, down bool) { return portOwner(e.node.State(), e.node.Self(), port) },
 		Reset: func(hard bool, done func(error)) { e.reset(u, d.ID, hard, done) }, Copier: e.copier})
@@ -365,7 +365,7 @@ func (e *Exporter) removeTarget(name string) {
 }
 
 func (e *Exporter) applyDiscovery(state *meta.State) {
-	chap, err := e.node.OpenCHAP("", state.Discovery())
+	chap, err := e.node.Targets.DecryptCHAP("", state.Discovery())
 	if err == nil {
 		err = e.server.SetDiscovery(chapOf(chap))
 	}

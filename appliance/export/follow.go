@@ -16,7 +16,7 @@ import (
 // Start serves the portals of Config on the given listeners, which are in the same order, and applies
 // the current state. The portals stay closed while the node has no lease.
 func (e *Exporter) Start(listeners []net.Listener) {
-	e.node.ServeSessions(e.SessionCounts, e.loginsTo)
+	e.node.Sessions.Serve(e.SessionCounts, e.loginsTo)
 	e.server.Suspend()
 	e.suspended = true
 	query.Target.Handle(e.node.Queries(), func(question []byte, reply query.Reply[[]byte]) {
@@ -29,7 +29,7 @@ func (e *Exporter) Start(listeners []net.Listener) {
 	}
 	e.node.Watch(func(*meta.State) { e.wakeFollower() })
 	e.node.OnLease(func(bool) { e.wakeFollower() })
-	e.node.OnReach(e.wakeFollower)
+	e.node.Isolation.Watch(e.wakeFollower)
 	e.applyState()
 }
 
@@ -74,10 +74,10 @@ const retryPortals = time.Second
 //	no lease   drop sessions and close portals at once; then the rest
 //	lease      first apply the state that the lease begins with; then open the portals
 func (e *Exporter) applyState() {
-	leased := serves(e.node)
+	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
 		why := "no lease: the portals are closed until the cluster gives one"
-		if lost := e.node.IsolatedFrom(); len(lost) > 0 {
+		if lost := e.node.Isolation.From(); len(lost) > 0 {
 			why = "another node reaches " + strings.Join(lost, " and ") + ", and this one does not: the portals are closed until it does"
 		}
 		e.log.Warn(why)
@@ -96,16 +96,11 @@ func (e *Exporter) applyState() {
 }
 
 // serves reports whether a node may have sessions and can serve them as well as other nodes.
-func serves(n interface {
-	Leased() bool
-	IsolatedFrom() []string
-}) bool {
-	return n.Leased() && len(n.IsolatedFrom()) == 0
-}
+func serves(leased bool, isolatedFrom []string) bool { return leased && len(isolatedFrom) == 0 }
 
 // portalsMissing reports whether a portal that should be open is not.
 func (e *Exporter) portalsMissing() bool {
-	return serves(e.node) && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
+	return serves(e.node.Leased(), e.node.Isolation.From()) && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
 }
 
 // upToDate makes the target serve at least everything that any node had agreed on before the

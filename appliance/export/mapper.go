@@ -39,7 +39,7 @@ func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, of
 // is shorter than the life of an ordinary command.
 func newCopier(node *cluster.Node, t times.Times) *lun.Copier {
 	return lun.NewCopier(lun.CopierConfig{
-		Key:    func() [32]byte { return node.DerivedKey("ROD tokens") },
+		Key:    func() [32]byte { return node.Trust.DerivedKey("ROD tokens") },
 		Window: t.Command * 3 / 4,
 		Mapper: mapper{node},
 	})

@@ -16,14 +16,14 @@ import (
 // rights says who may log in to a target, how and where. It fails if a secret can't be opened.
 func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
 	t := x.target
-	chap, err := e.node.OpenCHAP(t.Name, t.CHAP)
+	chap, err := e.node.Targets.DecryptCHAP(t.Name, t.CHAP)
 	if err != nil {
 		return target.Target{}, err
 	}
 	out := target.Target{Device: x.device, ACL: e.state.Initiators(t.ACL...), Closed: len(t.ACL) > 0, Subnets: t.Subnets, CHAP: chapOf(chap),
 		Offered: func(tag uint16) bool { return offeredAt(t, tag) }}
 	for _, u := range t.Users {
-		if chap, err = e.node.OpenCHAPUser(t.Name, u); err != nil {
+		if chap, err = e.node.Targets.DecryptCHAPUser(t.Name, u); err != nil {
 			return target.Target{}, err
 		}
 		out.Users = append(out.Users, target.User{Name: u.Who, Initiators: e.state.Initiators(u.Who), CHAP: chapOf(chap)})

@@ -7,9 +7,6 @@ type reach struct {
 	cutOff []string
 }
 
-func (r reach) Leased() bool           { return r.leased }
-func (r reach) IsolatedFrom() []string { return r.cutOff }
-
 // TestServes: without a lease, or cut off from whom others reach, a node is no place
 // for hosts.
 func TestServes(t *testing.T) {
@@ -18,7 +15,7 @@ func TestServes(t *testing.T) {
 		false: {{}, {leased: true, cutOff: []string{"n2"}}, {cutOff: []string{"n2"}}},
 	} {
 		for _, n := range nodes {
-			if got := serves(n); got != want {
+			if got := serves(n.leased, n.cutOff); got != want {
 				t.Errorf("%+v: %t", n, got)
 			}
 		}

@@ -44,8 +44,8 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 
 // moving connects the target with those of the other nodes, so that they can move sessions.
 func (e *Exporter) moving(t times.Times) target.Moving {
-	stored, err := e.node.MovedSessions()
-	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.StoreMovedSessions, Patience: HostTimeout(t),
+	stored, err := e.node.Sessions.Moved()
+	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.Sessions.StoreMoved, Patience: HostTimeout(t),
 		Ask: func(ctx context.Context, node uint32, question []byte) ([]byte, error) {
 			return query.Target.AskOne(ctx, e.node.Queries(), placement.NodeID(node), question)
 		}}

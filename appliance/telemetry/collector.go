@@ -215,7 +215,7 @@ var (
 
 // collectLimits tells of the disks that have limits, or have waited for others.
 func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
-	pacers := c.Node.Pacers()
+	pacers := c.Node.Pacers.All()
 	for _, d := range c.Node.State().Disks() {
 		limit := func(kind string, n float64) {
 			if n > 0 {

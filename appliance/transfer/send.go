@@ -193,7 +193,7 @@ func retry(ctx context.Context, timeout time.Duration, do func() error) error {
 // secrets, the rules of a disk that requires CHAP are Closed.
 func accessOf(node *cluster.Node, d *meta.Disk, secrets bool) *stream.Access {
 	s := node.State()
-	g, _, err := node.GuardOf(s, d)
+	g, _, err := node.Targets.GuardOf(s, d)
 	switch g = g.Portable(s); {
 	case err != nil: // the data can be sent even if the secrets cannot be read
 		return &stream.Access{Closed: true}

@@ -1,0 +1,167 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"petal/cluster/consensus"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/query"
+	"petal/placement"
+)
+
+// base holds what all parts of a node share: the machine, the cluster state and the means to change it, and
+// the connections to other nodes. A part embeds *base and keeps its own state under its own lock. It does
+// not receive the Node, so that it cannot reach into other parts.
+type base struct {
+	opt Options
+	env Env
+	ctx context.Context // ends with Close
+
+	// These fields are set while the node opens.
+	self    placement.NodeID
+	net     Transport // nil if the node is alone
+	queries *query.Service
+	group   *consensus.Group
+
+	readyGroup  atomic.Pointer[consensus.Group] // group, for callbacks of the transport, which starts earlier
+	state       atomic.Pointer[meta.State]
+	storage     atomic.Pointer[storage] // nil until the first brick is open, and on a witness
+	incarnation atomic.Uint64           // 0 until the node serves
+	syncs       sharedQuery
+
+	closing sync.Mutex // orders run and markClosed
+	closed  atomic.Bool
+	busy    sync.WaitGroup // goroutines started by run
+}
+
+// State returns the present agreed state, as far as it is known here.
+func (b *base) State() *meta.State { return b.state.Load() }
+
+// Self is the server's number in the cluster.
+func (b *base) Self() placement.NodeID { return b.self }
+
+// Propose has the cluster agree on a command. It returns the state after it;
+// everything here has seen it. Without a majority it fails after at most
+// Times.Lease, and leaves it open whether the command will take effect.
+func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
+	return b.group.Propose(ctx, cmd)
+}
+
+// Submit is Propose for a message such as *metapb.CreateTarget, if the caller does not need the resulting state.
+func (b *base) Submit(ctx context.Context, msg proto.Message) error {
+	_, err := b.Propose(ctx, meta.Command(msg))
+	return err
+}
+
+// ProposeAsync is Propose for callers that must not wait.
+func (b *base) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
+	b.group.ProposeAsync(cmd, done)
+}
+
+// proposeUntilDecided is ProposeAsync, but for as long as there is no majority it tries
+// again. done is not called if the node closes first.
+func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, error)) {
+	b.ProposeAsync(cmd, func(s *meta.State, err error) {
+		if errors.Is(err, meta.ErrNoQuorum) {
+			b.retry(err, func() { b.proposeUntilDecided(cmd, done) })
+			return
+		}
+		done(s, err)
+	})
+}
+
+// retry tries again a little later what needs other nodes.
+func (b *base) retry(why error, step func()) {
+	b.opt.Log.Info("waiting for other nodes", "reason", why)
+	b.env.Clock.AfterFunc(startRetry, func() {
+		if b.ctx.Err() == nil {
+			step()
+		}
+	})
+}
+
+// Sync waits until State has all that was agreed on, through any node, before the call.
+// Without a majority the error is meta.ErrNoQuorum.
+func (b *base) Sync(ctx context.Context) error {
+	done := make(chan error, 1)
+	b.SyncAsync(func(err error) { done <- err })
+	return wait(ctx, done)
+}
+
+// SyncAsync is Sync for callers that must not wait.
+func (b *base) SyncAsync(done func(error)) {
+	b.syncs.call(done, func(result func(error)) {
+		b.group.ReadIndexAsync(func(_ *meta.State, err error) { result(err) })
+	})
+}
+
+// logEvent writes an event into the agreed state. then, if not nil, is called when that has
+// succeeded or failed.
+func (b *base) logEvent(code meta.EventCode, text string, then func()) {
+	b.ProposeAsync(meta.Note(code, meta.AboutNode(b.self), text), func(_ *meta.State, err error) {
+		if err != nil {
+			b.opt.Log.Info("an event could not be recorded", "event", text, "error", err)
+		}
+		if then != nil {
+			then()
+		}
+	})
+}
+
+// run calls f, which may wait for a drive, in a goroutine that Close waits for. A Manual node calls f directly.
+func (b *base) run(f func()) {
+	if b.env.Manual {
+		f()
+		return
+	}
+	b.closing.Lock()
+	defer b.closing.Unlock()
+	if !b.closed.Load() {
+		b.busy.Go(f)
+	}
+}
+
+// later calls f soon, outside the callback and the locks that the caller is in.
+func (b *base) later(f func()) { b.env.Clock.AfterFunc(0, f) }
+
+// markClosed stops run from starting goroutines. It reports whether the node was open.
+func (b *base) markClosed() bool {
+	b.closing.Lock()
+	defer b.closing.Unlock()
+	return !b.closed.Swap(true)
+}
+
+// waitFor calls begin and waits until that has called done.
+func waitFor[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+	c := make(chan result, 1)
+	begin(func(v T, err error) { c <- result{v, err} })
+	select {
+	case r := <-c:
+		return r.value, r.err
+	case <-ctx.Done():
+		var none T
+		return none, ctx.Err()
+	}
+}
+
+// wait waits for a result.
+func wait(ctx context.Context, done <-chan error) error {
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (b *base) newID() meta.ID { return b.env.newID() }
