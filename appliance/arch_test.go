@@ -57,7 +57,8 @@ cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cl
 cluster/volume/volumetest
 cluster/query             > cluster/meta, cluster/qos, cluster/times, cluster/wire, placement
 cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cluster/replica, cluster/wire, placement
-cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement
+cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/times, cluster/volume, placement
+cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot
 cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
 cluster/explore           > cluster/link, placement
 
@@ -76,8 +77,8 @@ appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
 appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config, appliance/export, appliance/health, appliance/offline
-appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream
-appliance/admin           > cluster, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
+appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream, cluster/meta/metapb
+appliance/admin           > cluster, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer, cluster/job
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config, appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer, appliance/web
 appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli

@@ -38,7 +38,7 @@ func absentSourceIsNotLost(t *testing.T) {
 	d.must(err)
 	s.Node = n
 	d.leased(0)
-	d.must(s.DeleteSnapshot(t.Context(), "data", source.Snapshot))
+	d.must(s.Snapshots().Delete(t.Context(), "data", source.Snapshot))
 	<-time.After(10 * s.opt.Times.Lease)
 
 	d.kill(0)

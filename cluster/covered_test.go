@@ -28,13 +28,13 @@ func deletedSnapshotsTakeNothing(t *testing.T) {
 	}
 	snapshot := func(name string) {
 		t.Helper()
-		if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil); err != nil {
+		if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	remove := func(name string) {
 		t.Helper()
-		if err := n.DeleteSnapshot(t.Context(), "data", name); err != nil {
+		if err := n.Snapshots().Delete(t.Context(), "data", name); err != nil {
 			t.Fatal(err)
 		}
 	}

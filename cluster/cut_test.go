@@ -42,7 +42,7 @@ func snapshots(t *testing.T) {
 	}
 	a, b := c.volume(0, "a"), c.volume(2, "b")
 	first, second := write(a, 1, 0), write(b, 2, 0)
-	s, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}, {Disk: "b", Snapshot: "one"}}, []string{"by=test"})
+	s, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}, {Disk: "b", Snapshot: "one"}}, []string{"by=test"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func snapshots(t *testing.T) {
 	check("the clone", clone, first, fourth)
 	check("the snapshot below it", of("a", "one"), first, zeros)
 
-	if _, err = n.Snapshot(t.Context(), []CutDisk{{Disk: "a", Snapshot: "two", BackTo: "one"}}, nil); err != nil {
+	if _, err = n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "two", BackTo: "one"}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	check("disk a after it was rolled back", a, first, zeros)
@@ -79,12 +79,12 @@ func snapshots(t *testing.T) {
 	check("disk a at another node", c.volume(2, "a"), fifth, zeros)
 
 	// A clone is written to, and the first disk goes on as that, and has its snapshot.
-	if _, err = n.Snapshot(t.Context(), []CutDisk{{Disk: "clone", Snapshot: "three"}}, nil); err != nil {
+	if _, err = n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "clone", Snapshot: "three"}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []CutDisk{{Disk: "a", TakenFrom: "clone"}, {Disk: "clone", TakenFrom: "a"}, {Disk: "a", TakenFrom: "clone"}} {
 		x.BackTo = "three"
-		if _, err = n.Snapshot(t.Context(), []CutDisk{x}, nil); err != nil {
+		if _, err = n.Snapshots().Take(t.Context(), []CutDisk{x}, nil); err != nil {
 			t.Fatal(err)
 		}
 		check("the snapshot that "+x.Disk+" has taken over", of(x.Disk, "three"), first, fourth)
@@ -101,9 +101,9 @@ func snapshots(t *testing.T) {
 		err  error
 		kind error
 	}{
-		{"a snapshot of another family", second1(n.Snapshot(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), meta.ErrNotFound},
-		{"a name that there is", second1(n.Snapshot(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}}, nil)), meta.ErrExists},
-		{"a disk that there is not", second1(n.Snapshot(t.Context(), []CutDisk{{Disk: "c", Snapshot: "one"}}, nil)), meta.ErrNotFound},
+		{"a snapshot of another family", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), meta.ErrNotFound},
+		{"a name that there is", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}}, nil)), meta.ErrExists},
+		{"a disk that there is not", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "c", Snapshot: "one"}}, nil)), meta.ErrNotFound},
 		{"a disk with snapshots is deleted", n.DeleteDisk(t.Context(), "a", false, false), meta.ErrInUse},
 	} {
 		if !errors.Is(x.err, x.kind) {

@@ -12,14 +12,14 @@ import (
 
 func (d *modelled) snapshot(name string) {
 	d.t.Helper()
-	_, err := d.nodes[0].Snapshot(d.t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
+	_, err := d.nodes[0].Snapshots().Take(d.t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
 	d.must(err)
 }
 
 func (d *modelled) deleteSnapshots(names ...string) {
 	d.t.Helper()
 	for _, name := range names {
-		d.must(d.nodes[0].DeleteSnapshot(d.t.Context(), "data", name))
+		d.must(d.nodes[0].Snapshots().Delete(d.t.Context(), "data", name))
 	}
 }
 
@@ -56,7 +56,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.hasEpochNodes(3)
 	d.holds("data", d.want)
 	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxEpochs + 19)})
-	_, err := d.nodes[0].Snapshot(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
+	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
 	d.must(err)
 
 	d.start(2)
@@ -85,7 +85,7 @@ func missedDropIsFreed(t *testing.T) {
 	}
 	isolate(true)
 	d.without(2)
-	_, err := d.nodes[0].Snapshot(t.Context(), []CutDisk{{Disk: "data", BackTo: "one"}}, nil)
+	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "one"}}, nil)
 	d.must(err)
 	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return len(s.Family(d.family).Nodes) == 2 })
 	isolate(false)

@@ -32,7 +32,7 @@ func copyDisk(t *testing.T) {
 	if err := <-volumetest.Write(data, 8<<20, volumetest.Pattern(99, 512), false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: "then"}}, nil); err != nil {
+	if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", Snapshot: "then"}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "copy", FromDisk: "data", FromSnapshot: "then", Copy: true, Scheme: "mirror3"}); err != nil {

@@ -68,7 +68,7 @@ func (d *modelled) held() (sum int) {
 func (d *modelled) merged(nodes, extra int) {
 	d.t.Helper()
 	for began, most := time.Now(), d.held()+extra; len(d.nodes[0].State().Family(d.family).Nodes) > nodes; <-time.After(5 * time.Millisecond) {
-		if used := d.held(); used > most || time.Since(began) > 3*mergeBrickIn {
+		if used := d.held(); used > most || time.Since(began) > 150*time.Second {
 			d.t.Fatalf("after %v the merge is not done, and the bricks hold %d KiB more than before", time.Since(began), (used-most+extra)>>10)
 		}
 	}
@@ -89,7 +89,7 @@ func TestMergeOnFullBricks(t *testing.T) {
 				d.deleteSnapshots("one")
 				began := time.Now()
 				d.merged(2, nodes*4<<20)
-				if took := time.Since(began); nodes > 1 && took < mergeBrickIn/2 {
+				if took := time.Since(began); nodes > 1 && took < 25*time.Second {
 					t.Errorf("the merge moved a whole brick in %v, so it held much of the space that hosts need", took)
 				}
 				d.holds("data", d.want)
@@ -283,7 +283,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.deleteSnapshots("one")
 	troubles := func(s *memServer) int {
 		return len(slices.DeleteFunc(s.State().Troubles(meta.FoldTrouble), func(t *meta.Trouble) bool {
-			return !strings.HasPrefix(t.Text, "deleted snapshots of disk data keep their space: a block cannot be read") || !strings.HasSuffix(t.Text, "cluster")
+			return !strings.HasPrefix(t.Text, "the merge of deleted snapshots of disk data is failing: a block cannot be read") || !strings.HasSuffix(t.Advice, "cluster")
 		}))
 	}
 	d.reaches("troubles", 2, troubles)
@@ -293,7 +293,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.holds("data", d.want)
 	d.reaches("troubles", 0, troubles)
 	if !slices.ContainsFunc(d.nodes[0].State().Events(), func(e *meta.Event) bool {
-		return e.Text == "deleted snapshots of disk data no longer wait to be merged"
+		return e.Text == "the merge of deleted snapshots of disk data works again"
 	}) {
 		t.Error("no event says that the wait is over")
 	}

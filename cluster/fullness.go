@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
@@ -57,45 +59,48 @@ func Fullest(s *meta.State) map[uint32]int {
 	return out
 }
 
-// watchSpace has the cluster told when one of this server's bricks fills up. Writes to new
-// places fail at all nodes when it is full, however empty the others are.
-func (n *Node) watchSpace() {
-	st := n.storage.Load()
-	if st == nil || n.ctx.Err() != nil {
-		return
+// spaceJob returns the job that tells the cluster when one of this node's bricks fills up. When one brick is full,
+// writes that need new space fail at all nodes, however empty the other bricks are.
+func spaceJob(n *Node) job.Job {
+	every := n.opt.Times.Admission
+	items := func() []job.Item { return spaceItems(n) }
+	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every}
+}
+
+// spaceItems lists the bricks whose space is not as the cluster state says. It also measures the node's data, and
+// closes the bricks that have been removed.
+func spaceItems(n *Node) (items []job.Item) {
+	st, s := n.storage.Load(), n.State()
+	self := s.Node(n.self)
+	if st == nil || self == nil || !s.Supports(meta.SeveralBricks) {
+		return nil
 	}
-	defer n.env.Clock.AfterFunc(n.opt.Times.Admission, func() { n.run(n.watchSpace) })
-	s := n.State()
-	srv := s.Node(n.self)
-	if srv == nil || !s.Supports(meta.SeveralBricks) {
-		return
-	}
-	known, held := srv.AllBricks(), uint64(0)
+	all, held := self.AllBricks(), uint64(0)
 	for _, b := range st.bricks {
 		space := b.space(s)
 		held += space.Used
-		at := slices.IndexFunc(known, func(k meta.Brick) bool { return k.Number == b.number })
-		switch {
-		case at < 0:
+		at := slices.IndexFunc(all, func(k meta.Brick) bool { return k.Number == b.number })
+		if at < 0 {
 			n.closeRemoved(b)
-		case b.Failed() == nil:
-			n.reportSpace(b, &known[at], space.Used, space.Total)
+			continue
 		}
+		known, path, total := all[at], b.conf.Path, space.Total
+		full := fullness(space.Used, total, known.Full)
+		resized := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // other users of its file system can cause that
+		if b.Failed() != nil || full == known.Full && !resized && path == known.Path {
+			continue
+		}
+		cmd := meta.Command(&metapb.BrickSpace{
+			Server: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
+		})
+		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
+		items = append(items, job.Item{Subject: fmt.Sprint(b.number), Name: name, Run: func(t *job.Task) error {
+			_, err := job.Call(t, func(done func(*meta.State, error)) { n.ProposeAsync(cmd, done) })
+			return err
+		}})
 	}
 	n.dataBytes.Store(held)
-}
-
-// reportSpace tells the cluster of a brick's space if what is known of it has changed.
-func (n *Node) reportSpace(b openBrick, known *meta.Brick, used, total uint64) {
-	grown := max(total, known.Capacity)-min(total, known.Capacity) > total/20 // or shrunk: what it shares a file system with counts
-	path := b.conf.Path
-	if now := fullness(used, total, known.Full); now != known.Full || grown || path != known.Path {
-		n.ProposeAsync(meta.Command(&metapb.BrickSpace{Server: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(now), Bytes: total}), func(_ *meta.State, err error) {
-			if err != nil {
-				n.opt.Log.Info("the cluster could not be told that the brick fills up; trying again", "error", err)
-			}
-		})
-	}
+	return items
 }
 
 // logSpace writes into this server's log what is new about anybody's bricks.

@@ -73,7 +73,7 @@ func fullBrickIsTold(t *testing.T) {
 			told = append(told, e.Text)
 		}
 	}
-	if !slices.Equal(told, []string{"the brick of node n3 is more than 80 % full", "the brick of node n3 has room again"}) {
+	if !slices.Equal(told, []string{"the brick of node n3 is more than 80% full", "the brick of node n3 has room again"}) {
 		t.Errorf("%q", told)
 	}
 }

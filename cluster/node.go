@@ -18,6 +18,7 @@ import (
 	"petal/cluster/qos"
 	"petal/cluster/replica"
 	"petal/cluster/slab"
+	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/placement"
 )
@@ -45,11 +46,7 @@ type Node struct {
 	coord        *volume.Coordinator
 	barriers     *barrier.Raiser
 	jobs         *job.Runner
-	folding      atomic.Bool
-	lastFold     fold
-	foldNotes    foldNotes
-	diskCopies   diskCopies
-	sourceCuts   sourceCuts
+	snapshots    *snapshot.Manager
 	bricks       *brickList
 	reclaimer    *reclaimer
 	reservations *reservationTable
@@ -108,7 +105,6 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 	n := &Node{base: base{opt: opt, env: env}, began: env.Clock.Now(), ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.state.Store(&meta.State{})
-	n.foldNotes, n.diskCopies.slots = foldNotes{}, make(chan struct{}, copiesAtOnce)
 	if err := n.open(); err != nil {
 		n.release()
 		return nil, err
@@ -164,6 +160,7 @@ func (n *Node) open() (err error) {
 	n.openQueries()
 	n.Isolation = &Isolation{base: &n.base, coord: n.coord}
 	n.reservations = &reservationTable{base: &n.base, barriers: n.barriers, sessions: n.Sessions, byDisk: map[meta.ID]*Reservations{}}
+	n.snapshots = snapshot.New(snapshotConfig(n))
 	if err := n.openGroup(); err != nil {
 		return err
 	}

@@ -161,7 +161,7 @@ func sealedSnapshots(t *testing.T) {
 	d := newModelled(t, 3, "parity:2+1", size, time.Minute)
 	n, first := d.nodes[0], slices.Clone(d.want)
 	for i, name := range []string{"one", "two"} {
-		_, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
+		_, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", Snapshot: name}}, nil)
 		d.must(err)
 		d.write(0, size/2)
 		d.takes(size, (size+i*size/2)*3/2)
@@ -170,9 +170,9 @@ func sealedSnapshots(t *testing.T) {
 	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: "one"})
 	d.holds("clone", first)
 	d.propose(&metapb.DeleteDisk{Name: "clone"})
-	d.must(n.DeleteSnapshot(t.Context(), "data", "one"))
+	d.must(n.Snapshots().Delete(t.Context(), "data", "one"))
 	d.takes(0, (size+size/2)*3/2)
-	d.must(n.DeleteSnapshot(t.Context(), "data", "two"))
+	d.must(n.Snapshots().Delete(t.Context(), "data", "two"))
 	d.takes(0, size*3/2)
 	d.holds("data", d.want)
 }

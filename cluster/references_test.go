@@ -26,14 +26,14 @@ func (d *modelled) byMap(disk string) { d.propose(&metapb.UpdateDisk{Name: disk,
 func (d *modelled) source(n *memServer, disk string, off, length int) meta.Source {
 	id := d.nodes[0].State().Disk(disk).ID
 	name, _ := waitFor(d.t.Context(), func(done func(string, error)) {
-		n.SourceAsync(id, []Range{{uint64(off), uint64(length)}}, func(name string) { done(name, nil) })
+		n.Snapshots().SourceAsync(id, []Range{{uint64(off), uint64(length)}}, func(name string) { done(name, nil) })
 	})
 	return meta.Source{Disk: id, Snapshot: name}
 }
 
 func (d *modelled) refer(n *memServer, from meta.Source, off int, disk string, to, length int) (bool, error) {
 	return waitFor(d.t.Context(), func(done func(bool, error)) {
-		n.ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{uint64(to), uint64(length)}, from, uint64(off), done)
+		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{uint64(to), uint64(length)}, from, uint64(off), done)
 	})
 }
 
@@ -91,7 +91,7 @@ func references(t *testing.T) {
 	}
 	d.holds("data", d.want)
 
-	d.must(d.nodes[0].DeleteSnapshot(t.Context(), "data", source.Snapshot))
+	d.must(d.nodes[0].Snapshots().Delete(t.Context(), "data", source.Snapshot))
 	d.sourcesGo()
 	d.reads(d.want)
 	d.takes(2*(4*mebi-128<<10), 0)
@@ -144,7 +144,7 @@ func referencesOfAnotherDisk(t *testing.T) {
 	if err := remove(); !errors.Is(err, meta.ErrInUse) {
 		t.Fatalf("deleting the source's disk: %v", err)
 	}
-	d.must(n.DeleteSnapshot(t.Context(), "data", source.Snapshot))
+	d.must(n.Snapshots().Delete(t.Context(), "data", source.Snapshot))
 	d.sourcesGo()
 	d.must(remove())
 	d.holds("mirror", want)
@@ -281,7 +281,7 @@ func rottenSourceGoes(t *testing.T) {
 	d.rot(1, 3)
 	const bad = placement.ChunkSize + 3*placement.BlockSize
 	d.write(bad, placement.BlockSize)
-	d.must(d.nodes[0].DeleteSnapshot(t.Context(), "data", source.Snapshot))
+	d.must(d.nodes[0].Snapshots().Delete(t.Context(), "data", source.Snapshot))
 	d.sourcesGo()
 	d.lacksOnly("data", 3*mebi+bad)
 }

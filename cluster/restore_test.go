@@ -50,7 +50,7 @@ func (x *restoreTest) create(spec DiskSpec) {
 
 func (x *restoreTest) cut(d CutDisk) {
 	x.t.Helper()
-	_, err := x.nodes[0].Snapshot(x.t.Context(), []CutDisk{d}, nil)
+	_, err := x.nodes[0].Snapshots().Take(x.t.Context(), []CutDisk{d}, nil)
 	x.must(err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // scheduling is a cluster in virtual time with the disks "data" and "log".
@@ -36,7 +37,8 @@ func (c scheduling) must(err error) {
 
 func (c scheduling) set(name string, keep int, disks ...meta.ID) {
 	c.t.Helper()
-	c.must(c.nodes[0].SetSchedule(c.t.Context(), &meta.Schedule{Name: name, Disks: disks, Every: time.Minute, Keep: meta.Keep{Last: keep}}))
+	x := meta.Schedule{Name: name, Disks: disks, Every: time.Minute, Keep: meta.Keep{Last: keep}}
+	c.must(second1(c.nodes[0].Propose(c.t.Context(), meta.Command(x.Command()))))
 }
 
 // pass lets time pass until the middle of a later minute.
@@ -110,7 +112,7 @@ func TestScheduleFails(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)
 		n, ctx := c.nodes[0], t.Context()
-		_, err := n.Snapshot(ctx, []CutDisk{{Disk: "data", Snapshot: "base"}}, nil)
+		_, err := n.Snapshots().Take(ctx, []CutDisk{{Disk: "data", Snapshot: "base"}}, nil)
 		c.must(err)
 		for i := 0; err == nil; i++ { // until the disk has reached its limit
 			_, err = n.CreateDisk(ctx, DiskSpec{Name: fmt.Sprint("clone", i), FromDisk: "data", FromSnapshot: "base"})
@@ -126,7 +128,7 @@ func TestScheduleFails(t *testing.T) {
 			t.Error("the state does not have the failure")
 		}
 
-		c.must(n.RemoveSchedule(ctx, "c"))
+		c.must(second1(n.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: "c"}))))
 		for i := range 9 {
 			c.must(n.DeleteDisk(ctx, fmt.Sprint("clone", i), false, false))
 		}
@@ -163,37 +165,4 @@ func TestWrongClockIsReported(t *testing.T) {
 			c.told("clock", events...)
 		}
 	})
-}
-
-// TestExpiredWithWrongClocks: a daily snapshot is made and pruned for some weeks, during three days of
-// which the clock is wrong by a year.
-func TestExpiredWithWrongClocks(t *testing.T) {
-	for _, years := range []int{-1, 1} {
-		var all []*meta.Snapshot
-		for day := range 30 {
-			at := time.Date(2026, 3, 1+day, 0, 0, 0, 0, time.UTC)
-			if day >= 10 && day < 13 {
-				at = at.AddDate(years, 0, 0)
-			}
-			all = slices.Insert(all, 0, &meta.Snapshot{Name: fmt.Sprint(day), Created: at})
-			gone := expired(all, meta.Keep{Daily: 7})
-			all = slices.DeleteFunc(all, func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
-			for i := range min(7, day+1) {
-				if i >= len(all) || all[i].Name != fmt.Sprint(day-i) {
-					t.Fatalf("%+d years: on day %d the snapshot of day %d is gone", years, day, day-i)
-				}
-			}
-			if len(all) > 14 || day >= 19 && len(all) != 7 {
-				t.Errorf("%+d years: %d snapshots are kept on day %d", years, len(all), day)
-			}
-		}
-	}
-	month := func(year, m int) *meta.Snapshot {
-		return &meta.Snapshot{Created: time.Date(year, time.Month(m), 9, 0, 0, 0, 0, time.UTC)}
-	}
-	for _, wrong := range []int{1970, 2040} { // for a few minutes in March
-		if gone := expired([]*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}, meta.Keep{Monthly: 3}); len(gone) > 0 {
-			t.Errorf("a snapshot from %d displaces that of %v", wrong, gone[0].Created)
-		}
-	}
 }

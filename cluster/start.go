@@ -191,10 +191,8 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 		}
 	}
 	n.confirmStart(incarnation)
-	n.watchSpace()
-	n.watchSchedules()
-	n.watchFolds()
-	n.watchCopies()
+	n.jobs.Add(spaceJob(n))
+	n.snapshots.Start()
 	n.reclaimer.resume()
 	n.resumeTrims()
 }
@@ -212,7 +210,7 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
 	s.shards = n.newShards(incarnation)
 	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec, Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
-		Shards: s.shards, ReadSource: n.readSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
+		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
 	}

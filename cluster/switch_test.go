@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
+	"petal/cluster/snapshot"
 	"petal/cluster/volume"
 	"petal/cluster/volume/volumetest"
 	"petal/cluster/wire"
@@ -78,19 +81,30 @@ func (n *Node) copyTo(to string, disk meta.ID, snapshot, since string) error {
 			return err
 		}
 		for _, c := range found {
-			for _, r := range runsOf(c, from.Size()) {
-				for r.len > 0 {
-					done := make(chan error, 1)
-					copyRun(from, into, &r, func(err error) { done <- err })
-					if err := <-done; err != nil {
-						return err
-					}
-				}
+			first, end := bits.TrailingZeros(uint(c.Mask)), bits.Len(uint(c.Mask))
+			off := uint64(c.Chunk)*placement.ChunkSize + uint64(first)*placement.BlockSize
+			r := <-volumetest.Read(from, off, int(min(uint64(end-first)*placement.BlockSize, from.Size()-off)))
+			if r.Err != nil {
+				return r.Err
+			}
+			if err := <-volumetest.Write(into, off, r.Data, true); err != nil {
+				return err
 			}
 		}
 		at = next
 	}
 	return nil
+}
+
+// switchTo switches the disk "data" to another one, and calls last while hosts wait.
+func (n *Node) switchTo(ctx context.Context, to, name string, last func(context.Context) error) error {
+	x, err := job.Wait(ctx, func(done func(*snapshot.Switch, error)) { n.Snapshots().BeginSwitch("data", to, name, done) })
+	if err != nil {
+		return err
+	}
+	ended := make(chan error, 1)
+	x.End(last(ctx), func(err error) { ended <- err })
+	return <-ended
 }
 
 // TestSwitchDisk: while hosts use a disk through all nodes, it goes from two copies to three and back,
@@ -128,13 +142,13 @@ func switchDisk(t *testing.T) {
 		if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "copy", Size: 1 << 20, BlockSize: 512, Scheme: other}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: first}}, nil); err != nil {
+		if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", Snapshot: first}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.copyTo("copy", disk.ID, first, ""); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.SwitchDisk(t.Context(), "data", "copy", last, func(context.Context) error { return n.copyTo("copy", disk.ID, last, first) }); err != nil {
+		if err := n.switchTo(t.Context(), "copy", last, func(context.Context) error { return n.copyTo("copy", disk.ID, last, first) }); err != nil {
 			t.Fatal(err)
 		}
 		if now := scheme(); now.String() != other || n.State().Disk("copy") != nil {
@@ -159,7 +173,7 @@ func switchDisk(t *testing.T) {
 			t.Errorf("snapshot %s is not as it was: %v", x.Name, r.Err)
 		}
 	}
-	if _, err := n.Snapshot(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, meta.ErrInvalid) {
+	if _, err := n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first0"}}, nil); !errors.Is(err, meta.ErrInvalid) {
 		t.Errorf("the disk goes back to another family: %v", err)
 	}
 	if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "old", FromDisk: "data", FromSnapshot: "first0"}); err != nil {
@@ -208,7 +222,7 @@ func switchTakesTooLong(t *testing.T) {
 	} {
 		began := time.Now()
 		read := make(chan time.Duration, 1)
-		err := n.SwitchDisk(t.Context(), "data", x.to, fmt.Sprint("s", i), func(ctx context.Context) error {
+		err := n.switchTo(t.Context(), x.to, fmt.Sprint("s", i), func(ctx context.Context) error {
 			go func() {
 				if r := <-volumetest.Read(v, 0, len(want)); r.Err != nil || !bytes.Equal(r.Data, want) {
 					t.Errorf("a read that has waited: %v", r.Err)
@@ -268,7 +282,7 @@ func switchSettlesWrites(t *testing.T) {
 	if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "copy", Size: 1 << 20, BlockSize: 512, Scheme: "mirror3"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.SwitchDisk(t.Context(), "data", "copy", "last", func(context.Context) error { return n.copyTo("copy", disk.ID, "last", "") }); err != nil {
+	if err := n.switchTo(t.Context(), "copy", "last", func(context.Context) error { return n.copyTo("copy", disk.ID, "last", "") }); err != nil {
 		t.Fatal(err)
 	}
 	c.net.cut(from, to, true) // so the other node learns that it has no answer

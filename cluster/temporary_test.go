@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/snapshot"
 )
 
 // A temporary snapshot stays for as long as it is reserved. It is deleted when it is released, when its owner restarts,
@@ -18,16 +19,16 @@ func temporarySnapshots(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, end := range []func(TemporarySnapshot){
-		func(x TemporarySnapshot) { x.Release() },
-		func(TemporarySnapshot) { c.kill(2); c.start(2) },
-		func(TemporarySnapshot) { c.kill(2) },
+	for _, end := range []func(snapshot.Temporary){
+		func(x snapshot.Temporary) { x.Release() },
+		func(snapshot.Temporary) { c.kill(2); c.start(2) },
+		func(snapshot.Temporary) { c.kill(2) },
 	} {
 		c.settled()
 		owner := c.nodes[2].Node
 		eventually(t, owner, func(s *meta.State) bool { return s.Disk("data") != nil })
-		x := ReserveSnapshot(owner, "export")
-		if _, err := owner.Snapshot(t.Context(), []CutDisk{{Disk: "data", Snapshot: x.Name}}, []string{x.Label}); err != nil {
+		x := owner.Snapshots().Reserve("export")
+		if _, err := owner.Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", Snapshot: x.Name}}, []string{x.Label}); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(20 * time.Second) // virtual time, and longer than the snapshots of finished copies stay

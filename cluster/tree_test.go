@@ -88,7 +88,7 @@ func (m *treeModel) act() {
 	off := m.rng.IntN(len(data)/512) * 512
 	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
 	cut := func(c CutDisk) bool { // it may be refused while links open, and has changed nothing then
-		_, err := n.Snapshot(ctx, []CutDisk{c}, nil)
+		_, err := n.Snapshots().Take(ctx, []CutDisk{c}, nil)
 		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) && !errors.Is(err, meta.ErrNotYet) {
 			m.must(err)
 		}
@@ -110,7 +110,7 @@ func (m *treeModel) act() {
 		m.byMap(fresh)
 		m.all[fresh] = slices.Clone(m.all[name])
 	case x == 4 && isSnapshot:
-		m.must(n.DeleteSnapshot(ctx, disk, snapshot))
+		m.must(n.Snapshots().Delete(ctx, disk, snapshot))
 		delete(m.all, name)
 	case x == 4 && len(n.State().Disks()) > 1:
 		err := n.DeleteDisk(ctx, disk, false, true)
@@ -160,7 +160,7 @@ func (m *treeModel) sources() (all []*meta.Snapshot) {
 }
 
 func (m *treeModel) deleteSource(x *meta.Snapshot) {
-	if err := m.nodes[0].DeleteSnapshot(m.t.Context(), m.nodes[0].State().DiskByID(x.Disk).Name, x.Name); !errors.Is(err, meta.ErrNotFound) {
+	if err := m.nodes[0].Snapshots().Delete(m.t.Context(), m.nodes[0].State().DiskByID(x.Disk).Name, x.Name); !errors.Is(err, meta.ErrNotFound) {
 		m.must(err)
 	}
 }

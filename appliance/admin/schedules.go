@@ -8,6 +8,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/appliance/health"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 )
 
 // schedules manages snapshot schedules.
@@ -40,7 +41,8 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 		}
 		x.Disks = append(x.Disks, d.ID)
 	}
-	if err := a.publish(ctx, a.node.SetSchedule(ctx, x)); err != nil {
+	_, err := a.node.Propose(ctx, meta.Command(x.Command()))
+	if err := a.publish(ctx, err); err != nil {
 		return api.Schedule{}, err
 	}
 	a.log.Info("schedule set", "name", in.Name, "disks", in.Disks, "every", x.Every)
@@ -48,5 +50,6 @@ func (a schedules) SetSchedule(ctx context.Context, in api.Schedule) (api.Schedu
 }
 
 func (a schedules) DeleteSchedule(ctx context.Context, name string) error {
-	return a.commit(ctx, a.node.RemoveSchedule(ctx, name), "schedule deleted", "name", name)
+	_, err := a.node.Propose(ctx, meta.Command(&metapb.RemoveSchedule{Name: name}))
+	return a.commit(ctx, err, "schedule deleted", "name", name)
 }

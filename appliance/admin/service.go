@@ -18,6 +18,7 @@ import (
 	"petal/appliance/telemetry"
 	"petal/appliance/transfer"
 	"petal/cluster"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 	"petal/cluster/times"
@@ -157,9 +158,9 @@ const cutTimeout = 5 * time.Second
 // cutDisks makes a cut that lasts when it returns.
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
 	for end := time.Now().Add(cutTimeout); ; {
-		state, err := a.node.Snapshot(ctx, disks, labels)
-		passing := errors.Is(err, cluster.ErrBarrier) || errors.Is(err, meta.ErrStale) || errors.Is(err, meta.ErrNotYet)
-		if !passing || time.Now().After(end) {
+		state, err := a.node.Snapshots().Take(ctx, disks, labels)
+		// Without a quorum it is unknown whether the cut has taken effect, and a rollback must not happen twice.
+		if !job.Temporary(err) || errors.Is(err, meta.ErrNoQuorum) || time.Now().After(end) {
 			return state, a.publish(ctx, err)
 		}
 		select {

@@ -125,7 +125,7 @@ func timestampName(s *meta.State, prefix string, disks []string, now time.Time) 
 }
 
 func (a snapshots) DeleteSnapshot(ctx context.Context, disk, name string) error {
-	return a.commit(ctx, a.node.DeleteSnapshot(ctx, disk, name), "snapshot deleted", "disk", disk, "name", name)
+	return a.commit(ctx, a.node.Snapshots().Delete(ctx, disk, name), "snapshot deleted", "disk", disk, "name", name)
 }
 
 func (a snapshots) RollBack(ctx context.Context, disk string, r api.Rollback) (api.Disk, error) {
@@ -159,9 +159,9 @@ const (
 const cleanupTimeout = 3 * time.Second
 
 // withSnapshot makes a temporary snapshot of a disk, calls use with its name, and deletes the snapshot unless a copy is
-// reading it. If that fails, or this node dies, the cluster deletes it later (see cluster.ReserveSnapshot).
+// reading it. If that fails, or this node dies, the cluster deletes it later (see snapshot.Manager.Reserve).
 func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(snapshot string) error) error {
-	x := cluster.ReserveSnapshot(a.node, purpose)
+	x := a.node.Snapshots().Reserve(purpose)
 	defer x.Release()
 	if _, err := a.cutDisks(ctx, []cluster.CutDisk{{Disk: disk, Snapshot: x.Name}}, []string{x.Label}); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(
 	if purpose != forCopy || err != nil {
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		_ = a.node.DeleteSnapshot(cleanup, disk, x.Name) // the cluster tries again
+		_ = a.node.Snapshots().Delete(cleanup, disk, x.Name) // the cluster tries again
 	}
 	return err
 }

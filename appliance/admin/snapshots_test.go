@@ -30,7 +30,7 @@ func TestDescribeAmongMany(t *testing.T) {
 		for i := range cut {
 			cut[i].Snapshot = fmt.Sprint("s", n)
 		}
-		must(a.node.Snapshot(ctx, cut, nil))
+		must(a.node.Snapshots().Take(ctx, cut, nil))
 	}
 	must(a.node.CreateDisk(ctx, cluster.DiskSpec{Name: "clone", FromDisk: "d7", FromSnapshot: "s3"}))
 

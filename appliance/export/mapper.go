@@ -21,18 +21,18 @@ func (m mapper) Freeze(unit [16]byte, ranges []lun.Range, done func(string)) {
 	for _, r := range ranges {
 		all = append(all, cluster.Range(r))
 	}
-	m.node.SourceAsync(unit, all, done)
+	m.node.Snapshots().SourceAsync(unit, all, done)
 }
 
 func (m mapper) Image(unit [16]byte, image string) lun.Disk {
-	if v := m.node.SourceVolume(meta.Source{Disk: unit, Snapshot: image}); v != nil {
+	if v := m.node.Snapshots().SourceVolume(meta.Source{Disk: unit, Snapshot: image}); v != nil {
 		return v
 	}
 	return nil
 }
 
 func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, off uint64, done func(bool, error)) {
-	m.node.ReferAsync(to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
+	m.node.Snapshots().ReferAsync(to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
 }
 
 // newCopier returns the copy manager of a node. Its tokens are valid at all nodes, and its window

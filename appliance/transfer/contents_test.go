@@ -22,7 +22,7 @@ func TestBaseSnapshotDeletedDuringListing(t *testing.T) {
 	for disk, replaced := range map[string]bool{"deleted": false, "replaced": true} {
 		cut := []cluster.CutDisk{{Disk: disk, Snapshot: "one"}}
 		must(node.CreateDisk(ctx, cluster.DiskSpec{Name: disk, Size: 1 << 20, BlockSize: 512}))
-		must(node.Snapshot(ctx, cut, nil))
+		must(node.Snapshots().Take(ctx, cut, nil))
 		c, err := openContents(node, disk, api.Contents{Since: "one"})
 		must(c, err)
 		must(nil, <-volumetest.Write(c.volume, 0, volumetest.Pattern(1, 4096), false))
@@ -30,8 +30,8 @@ func TestBaseSnapshotDeletedDuringListing(t *testing.T) {
 			if err != nil {
 				break
 			}
-			if must(nil, node.DeleteSnapshot(ctx, disk, "one")); replaced {
-				must(node.Snapshot(ctx, cut, nil))
+			if must(nil, node.Snapshots().Delete(ctx, disk, "one")); replaced {
+				must(node.Snapshots().Take(ctx, cut, nil))
 			}
 		}
 		if refused, ok := errors.AsType[*api.Error](err); !ok || refused.Kind != api.NotFound {

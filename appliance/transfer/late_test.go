@@ -27,7 +27,7 @@ func TestLateAndFailing(t *testing.T) {
 	}
 	d, err := node.CreateDisk(ctx, cluster.DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512})
 	must(nil, err)
-	must(node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
+	must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "sent"}}, nil))
 	sent := node.State().Snapshot(d.ID, "sent")
 	must(nil, node.SetReplication(ctx, meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there:1"}, Keep: 1}, "token"))
 	must(nil, node.Submit(ctx, node.State().Replication(d.ID).Note(meta.Replicated{Sent: sent.Cut, SentAt: sent.Created})))
@@ -42,8 +42,8 @@ func TestLateAndFailing(t *testing.T) {
 
 	says(problemsAt(node.State(), after(1000), after(1000)), "") // nothing is promised
 	daily := &meta.Schedule{Name: "daily", Disks: []meta.ID{d.ID}, Every: 24 * time.Hour, Keep: meta.Keep{Last: 1}}
-	must(node.Snapshot(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
-	must(nil, node.SetSchedule(ctx, daily))
+	must(node.Snapshots().Take(ctx, []cluster.CutDisk{{Disk: "data", Snapshot: "scheduled"}}, []string{meta.ScheduleLabel + "daily"}))
+	must(node.Propose(ctx, meta.Command(daily.Command())))
 	s := node.State()
 	says(problemsAt(s, after(35), after(35)), "")
 	says(problemsAt(s, after(37), after(37)), late)

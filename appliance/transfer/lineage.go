@@ -7,6 +7,7 @@ import (
 	"petal/appliance/apierr"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
 	"petal/placement"
 )
 
@@ -77,5 +78,6 @@ func freeSnapshotName(ctx context.Context, node *cluster.Node, disk, name, conte
 	}
 	const longest = 36 // leaves room for the time and a number
 	to := s.UnusedSnapshotName(name[:min(len(name), longest)]+"-"+old.Created.UTC().Format("2006-01-02T15:04:05Z"), d.ID)
-	return apierr.From(node.RenameSnapshot(ctx, disk, name, to))
+	_, err := node.Propose(ctx, meta.Command(&metapb.RenameSnapshot{Disk: disk, Name: name, To: to}))
+	return apierr.From(err)
 }

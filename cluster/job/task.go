@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -87,26 +88,47 @@ func Call[T any](t *Task, begin func(done func(T, error))) (T, error) {
 	return result, err
 }
 
-// All begins n operations concurrently, waits for all of them, and returns the first error. See Await.
+// Wait is Call for a caller that is not a task. It blocks until the operation completes or ctx is canceled.
+func Wait[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
+	var result, none T
+	completed := make(chan error, 1)
+	begin(func(v T, err error) {
+		result = v
+		completed <- err
+	})
+	select {
+	case err := <-completed:
+		return result, err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+}
+
+// Join begins n operations concurrently. When all have completed, it calls done with the first error.
+func Join(n int, begin func(i int, done func(error)), done func(error)) {
+	var completed atomic.Int64
+	var first atomic.Pointer[error]
+	for i := range n {
+		begin(i, func(err error) {
+			if err != nil {
+				first.CompareAndSwap(nil, &err)
+			}
+			if int(completed.Add(1)) == n {
+				done(*cmp.Or(first.Load(), &err))
+			}
+		})
+	}
+	if n == 0 {
+		done(nil)
+	}
+}
+
+// All is Await for n concurrent operations. See Join.
 func (t *Task) All(n int, begin func(i int, done func(error))) error {
 	if n == 0 {
 		return nil
 	}
-	var ended atomic.Int64
-	var first atomic.Pointer[error]
-	return t.Await(func(done func(error)) {
-		for i := range n {
-			begin(i, func(err error) {
-				if err != nil {
-					first.CompareAndSwap(nil, &err)
-				}
-				if int(ended.Add(1)) == n {
-					first.CompareAndSwap(nil, new(error))
-					done(*first.Load())
-				}
-			})
-		}
-	})
+	return t.Await(func(done func(error)) { Join(n, begin, done) })
 }
 
 // Each calls do for the numbers from 0 to n-1, at most limit of them concurrently. Each call receives its own Task.

@@ -45,6 +45,7 @@ const (
 	Scrubs                        // nor this: everything is scrubbed, again and again
 	Hosts                         // nor this: clustered hosts take a reservation from each other, and write heartbeats
 	References                    // nor this: hosts copy by map
+	Schedules                     // nor this: a schedule takes snapshots, while all wall clocks skip minutes
 
 	// Benign faults harm no durable byte: any number of them, anywhere, at any
 	// time must not lose anything.
@@ -52,7 +53,7 @@ const (
 )
 
 var faultNames = [...]string{
-	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts", "references",
+	"power-off", "kill", "power-cut", "pause", "reset", "cut", "cut-one-way", "cut-data", "isolate", "slow-edge", "slow-disk", "lossy-raft", "clock-jump", "refuse", "revoke", "resize", "churn", "rot", "dead-disk", "map-error", "members", "rot-journal", "drain", "balance", "lost", "bricks", "lose-brick", "snapshots", "scrubs", "hosts", "references", "schedules",
 }
 
 func (f Faults) String() string {

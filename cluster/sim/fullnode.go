@@ -33,6 +33,11 @@ func (s *Sim) bootFull(m *machine) (process, error) {
 		return nil, err
 	}
 	w.node = node
+	node.Watch(func(st *meta.State) {
+		if !w.life.over {
+			s.observe(st)
+		}
+	})
 	node.OnLease(func(leased bool) {
 		if !w.life.over && !leased { // its sessions end
 			s.clientsOf(m)

@@ -58,13 +58,17 @@ var mutations = []mutation{
 	{"cut-without-hold", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case false:\n"},
 	{"copied-while-read", "Cuts", "cluster/replica/do.go", "	case t.d.readsHeld || t.d.held && op.Kind != Read:\n", "	case t.d.held && op.Kind != Read:\n"},
 	{"reads-while-behind-a-cut", "Cuts", "cluster/replica/view.go", "return f.seen.Load() >= uint32(f.next) }", "return false }"},
-	{"folded-before-it-is-written", "Cuts", "cluster/folds.go", "len(x.todo) == 0 && next <= x.at; {", "true; {"},
-	{"erased-before-it-is-moved", "Cuts", "cluster/folds.go", "	if x.seals {\n		withSeals()", "	if true {\n		erase(nil)"},
+	{"merged-before-it-is-written", "Cuts", "cluster/snapshot/merge.go", "if len(runs) == 0 && p.next <= x.at {", "if true {"},
+	{"merged-despite-an-error", "Jobs", "cluster/snapshot/merge.go", "		err := do(t, runs[i])\n", "		_ = do(t, runs[i])\n		var err error\n"},
+	{"copy-misses-the-last-changes", "Jobs", "cluster/snapshot/copy.go", "d, pass-1)", "d, pass)"},
+	{"switched-despite-an-error", "Jobs", "cluster/snapshot/copy.go", "x.End(copied, done)", "_ = copied; x.End(nil, done)"},
+	{"schedule-keeps-too-few", "Jobs", "cluster/snapshot/retention.go", "max(1, keep.Last)", "1"},
+	{"erased-before-it-is-moved", "Cuts", "cluster/snapshot/merge.go", "	if !x.sealed {\n", "	if false {\n"},
 	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},
-	{"source-was-written", "References", "cluster/references.go", "		case !same:\n", "		case false:\n"},
-	{"referred-without-barrier", "References", "cluster/references.go", "x.n.barriers.Raise(s, []meta.ID{x.disk}, x.n.opt.Times.Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })", "x.confirm(nil)"},
-	{"referred-without-second-look", "References", "cluster/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
-	{"ended-before-it-is-written", "References", "cluster/folds.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
+	{"source-was-written", "References", "cluster/snapshot/references.go", "		case !same:\n", "		case false:\n"},
+	{"referred-without-barrier", "References", "cluster/snapshot/references.go", "x.m.c.Barriers.Raise(s, []meta.ID{x.disk},", "x.m.c.Barriers.Raise(s, []meta.ID{{}},"},
+	{"referred-without-second-look", "References", "cluster/snapshot/references.go", "x.done(blank && d != nil", "x.done(d != nil"},
+	{"ended-before-it-is-written", "References", "cluster/snapshot/merge.go", "r.Ending && c < r.End &&", "r.Ending && c < r.End-1 &&"},
 	{"reference-is-no-change", "References", "cluster/replica/mapped.go", "	if epoch&Written != 0 {\n", "	if true {\n"},
 	{"revoked-but-resent", "B", "cluster/volume/chunkop.go", "	if st.revoked > p.VVer {", "	if false {"},
 	{"failed-journal-write-counts", "D.4", "journal/commit.go", "	clear(c.vec)\n	if err != nil {\n", "	clear(c.vec)\n	if false {\n"},
@@ -89,6 +93,9 @@ var mutations = []mutation{
 	{"scrub-ignores-writes", "Scrub", "cluster/keeper/scrub.go", ":= x.watched(f, look)\n	if err == nil &&", ":= look()\n	if false &&"},
 	{"scrub-leaves-parity-out", "Scrub", "cluster/keeper/scrubshards.go", "			if c.Bad != 0 {", "			if c.Bad != 0 && i < x.K {"},
 }
+
+// jobFaults interrupt copies, merges and schedules.
+const jobFaults = Snapshots | Schedules | Kill | Pause | Reset | Isolate | CutData | LossyRaft
 
 // foundBy names the tests for the bugs that need more at once than fresh seeds bring about.
 var foundBy = map[string]string{
@@ -142,6 +149,9 @@ func TestMutations(t *testing.T) {
 			}
 			if m.rule == "Hosts" { // without Revoke, whose promise the clients check
 				cmd.Args = append(cmd.Args, "-faults="+hostFaults.String())
+			}
+			if m.rule == "Jobs" {
+				cmd.Args = append(cmd.Args, "-faults="+jobFaults.String())
 			}
 			if m.rule == "References" {
 				cmd.Args = append(cmd.Args, "-faults="+referenceFaults.String())

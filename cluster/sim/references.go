@@ -128,7 +128,7 @@ func (x *mapper) insist(a *area, send func(v fullVolume, end func(error)), then 
 	x.try(func(w *fullNode, end func(error)) {
 		v, err := w.node.Volume(a.disk)
 		if a.snapshot != "" {
-			v = w.node.SourceVolume(meta.Source{Disk: a.disk, Snapshot: a.snapshot})
+			v = w.node.Snapshots().SourceVolume(meta.Source{Disk: a.disk, Snapshot: a.snapshot})
 		}
 		if v == nil || err != nil {
 			end(errBusy)
@@ -239,7 +239,7 @@ func (x *mapper) cut(a *area, then func()) {
 			end(errBusy)
 			return
 		}
-		w.node.SnapshotAsync([]cluster.CutDisk{{Disk: d.Name, Snapshot: name}}, labels, func(_ *meta.State, err error) { end(harmless(err)) })
+		w.node.Snapshots().TakeAsync([]cluster.CutDisk{{Disk: d.Name, Snapshot: name}}, labels, func(_ *meta.State, err error) { end(harmless(err)) })
 	}, func(err error) {
 		if err == nil {
 			x.kept = append(x.kept, &area{a.disk, name, a.off, slices.Clone(a.want)})
@@ -290,7 +290,7 @@ func (x *mapper) copyTo(to *area, then func()) {
 	find := func() {
 		var name string
 		x.try(func(w *fullNode, end func(error)) {
-			w.node.SourceAsync(c.from.disk, []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}, func(found string) { name = found; end(nil) })
+			w.node.Snapshots().SourceAsync(c.from.disk, []cluster.Range{{Off: c.from.off + uint64(c.off), N: uint64(n)}}, func(found string) { name = found; end(nil) })
 		}, func(err error) {
 			if c.source = (meta.Source{Disk: c.from.disk, Snapshot: name}); err != nil || name == "" {
 				then()
@@ -330,7 +330,7 @@ func (c *mapping) refer(then func()) {
 	}
 	c.s.tracef("mapper %d: %d bytes at %d of disk %d are to refer to %d@%s at %d", c.id, len(c.data), c.to.off+uint64(c.at), c.to.disk[0], c.source.Disk[0], c.source.Snapshot, c.from.off+uint64(c.off))
 	c.try(func(w *fullNode, end func(error)) {
-		w.node.ReferAsync(c.to.disk, cluster.Range{Off: c.to.off + uint64(c.at), N: uint64(len(c.data))}, c.source, c.from.off+uint64(c.off), func(ok bool, err error) {
+		w.node.Snapshots().ReferAsync(c.to.disk, cluster.Range{Off: c.to.off + uint64(c.at), N: uint64(len(c.data))}, c.source, c.from.off+uint64(c.off), func(ok bool, err error) {
 			made = ok
 			end(err)
 		})

@@ -27,7 +27,8 @@ const (
 // Run makes a run.
 func Run(cfg Config) *Report {
 	s := newSim(cfg)
-	return s.run(s.form, s.work1, s.quiet, s.heal, s.readAll, s.readSnapshots, s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.audit, s.judge)
+	return s.run(s.form, s.work1, s.quiet, s.heal, s.finishCopy, s.finishSchedule, s.readAll, s.readSnapshots,
+		s.endReferences, s.deleteSnapshots, s.readAreas, s.upkeep.rest, s.upkeep.scrubAll, s.upkeep.rest, s.jobsRecover, s.audit, s.judge)
 }
 
 // run goes through phases until one fails.
@@ -145,7 +146,11 @@ func (s *Sim) chooseFaults(rng *rand.Rand, machinesToo bool) {
 	if s.cfg.Seed >= referencesFrom && s.e.rng("references").IntN(2) == 0 {
 		s.cfg.Faults |= References
 	}
+	if s.cfg.Seed >= schedulesFrom && s.e.rng("schedules").IntN(3) == 0 {
+		s.cfg.Faults |= Schedules
+	}
 	if s.cfg.Bare {
+		s.cfg.Faults &^= Schedules
 		s.cfg.Faults &^= Refuse | Revoke | DeadDisk | MapError | Members | RotJournal | Drain | Balance | Lost | Bricks | LoseBrick | Snapshots | Hosts | References
 	}
 }
@@ -293,6 +298,9 @@ func (s *Sim) work1() {
 	if s.cfg.Faults&References != 0 {
 		s.startMappers()
 	}
+	if s.cfg.Faults&Schedules != 0 {
+		s.startSchedule()
+	}
 	s.faults.choose(s.work.link)
 	for i := range s.cfg.Clients {
 		c := &client{s: s, id: i, rng: s.e.rng(fmt.Sprint("client ", i)), node: s.machines[i%len(s.machines)].id}
@@ -307,6 +315,9 @@ func (s *Sim) work1() {
 	}
 	if s.cfg.Faults&Snapshots != 0 {
 		s.snapshotsAlways(s.e.rng("snapshot times"), end)
+	}
+	if s.cfg.Faults&Schedules != 0 {
+		s.skipMinutes(s.e.rng("minutes"), end)
 	}
 	if s.cfg.Faults&Scrubs != 0 {
 		s.upkeep.scrubAlways()

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/times"
 	"petal/placement"
 )
@@ -51,7 +52,7 @@ type Counts struct {
 	Refusals, MapErrors, Barriers, Resizes, Churns                       int
 	Joins, Leaves, JournalRots, Replaced, Checks                         int
 	Drains, Balances, Losses, Moves, Bricks, LostBricks, Snapshots       int
-	Switches, References, Declined, GivenUp                              int
+	Switches, Scheduled, References, Declined, GivenUp                   int
 	Takeovers, Repeated, Releases, Barred, Heartbeats, Aborts, Recovered int
 	Sealed, Resealed, Rebuilt, Collected, Scrubbed                       int // chunks
 	Mended, DegradedReads                                                int
@@ -85,8 +86,12 @@ type Sim struct {
 
 	snapshots []*snapshot
 	mappers   []*mapper
-	copier    *copier // the last one
-	firstGMap uint32  // of the disk, when it was made
+	firstGMap uint32 // of the disk, when it was made
+
+	observed   *meta.State // the newest state that any node has applied
+	scheduled  []*snapshot // that the schedule has taken, oldest first
+	lastUnheld int64       // the time in the history at which a state was last observed without a hold on the disk
+	late       *machine    // see delayAnswers
 
 	scheme    placement.Scheme
 	times     times.Times
@@ -200,6 +205,7 @@ func (c *Counts) add(o *Counts) {
 	c.LostBricks += o.LostBricks
 	c.Snapshots += o.Snapshots
 	c.Switches += o.Switches
+	c.Scheduled += o.Scheduled
 	c.References += o.References
 	c.Declined += o.Declined
 	c.GivenUp += o.GivenUp

@@ -186,6 +186,7 @@ func TestLaterFaults(t *testing.T) {
 		{RotJournal | Kill, func(c *Counts) []int { return []int{c.Kills, c.JournalRots} }},
 		{Drain | Balance | Kill, func(c *Counts) []int { return []int{c.Drains, c.Balances, c.Moves} }},
 		{Snapshots | Kill | LossyRaft, func(c *Counts) []int { return []int{c.Snapshots, c.Switches, c.Kills} }},
+		{Schedules | Kill | ClockJump, func(c *Counts) []int { return []int{max(0, c.Scheduled-scheduleKeep), c.Kills} }},
 		{Bricks | LoseBrick | Kill, func(c *Counts) []int { return []int{c.Bricks, c.LostBricks, c.Drains, c.Moves} }},
 	} {
 		t.Run(x.faults.String(), func(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 type snapshot struct {
 	name      string
 	call, ret int64 // as an attempt's
+	scheduled bool  // its name is not valid for a disk
 }
 
 // snapshotsMost bounds those of a run, each of which is read at the end.
@@ -52,21 +53,16 @@ func (s *Sim) snapshotsAlways(rng *rand.Rand, until time.Duration) {
 	s.e.after(between(rng, 0, s.scaled(4*time.Second)), nil, nil, func() { s.snapshotsAlways(rng, until) })
 }
 
-// newSnapshot returns one that is about to be made.
-func (s *Sim) newSnapshot() *snapshot {
-	snap := &snapshot{name: fmt.Sprint("s", len(s.snapshots)), call: s.history.now(), ret: forever}
-	s.snapshots = append(s.snapshots, snap)
-	return snap
-}
-
+// snapshot takes a snapshot through a machine.
 func (s *Sim) snapshot(m *machine, done func(*snapshot, error)) {
 	w, ok := m.proc.(*fullNode)
 	if !ok {
 		return
 	}
-	snap := s.newSnapshot()
+	snap := &snapshot{name: fmt.Sprint("s", len(s.snapshots)), call: s.history.now(), ret: forever}
+	s.snapshots = append(s.snapshots, snap)
 	s.tracef("snapshot %s: through %d", snap.name, m.id)
-	w.node.SnapshotAsync([]cluster.CutDisk{{Disk: diskName, Snapshot: snap.name}}, nil, func(_ *meta.State, err error) {
+	w.node.Snapshots().TakeAsync([]cluster.CutDisk{{Disk: diskName, Snapshot: snap.name}}, nil, func(_ *meta.State, err error) {
 		if w.life.over {
 			return
 		}
@@ -143,7 +139,7 @@ func (s *Sim) deleteSnapshots() {
 		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Nodes)
 		return
 	}
-	if s.cfg.Faults&Snapshots != 0 {
+	if s.cfg.Faults&(Snapshots|Schedules) != 0 {
 		s.until(s.scaled(40*time.Second), func() bool { return false }) // what is covered is erased
 		s.readAll()                                                     // what was written is where it was
 	}
@@ -163,7 +159,7 @@ func (s *Sim) readSnapshots() {
 			continue
 		}
 		id := [16]byte{3, byte(len(snap.name)), snap.name[1], snap.name[len(snap.name)-1]}
-		if i%2 == 0 {
+		if i%2 == 0 && !snap.scheduled {
 			s.propose(m, meta.Command(&metapb.CreateDisk{Id: id[:], Name: snap.name, FromDisk: diskName, FromSnapshot: snap.name}))
 		}
 		if s.failed() {

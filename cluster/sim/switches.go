@@ -2,204 +2,132 @@ package sim
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
-	"petal/cluster/replica"
-	"petal/placement"
 )
 
-// copyName is the name of the one copy of the disk that there is at a time.
+// copyName is the name of the copy of the disk. There is at most one at a time.
 const copyName = "copy"
 
-// copier is a process that copies the disk and then has it go on as the copy.
-type copier struct {
-	s     *Sim
-	m     *machine
-	w     *fullNode
-	ended bool
-}
-
-// switchDisk has a machine copy the disk, while it is used, and switch to the copy. What another
-// process has left of one is deleted.
+// switchDisk asks the cluster to copy the disk while hosts use it, and to switch to the copy. If there already is a
+// copy, it sometimes deletes that one instead.
 func (s *Sim) switchDisk(m *machine, rng *rand.Rand) {
-	w, ok := m.proc.(*fullNode)
-	if !ok || s.copier != nil && !s.copier.ended && !s.copier.w.life.over {
-		return
-	}
-	st := w.node.State()
-	if st.Disk(copyName) != nil {
-		s.command(m, deleteDisk(copyName))
+	if m.proc.state().Disk(copyName) != nil {
+		if rng.IntN(4) == 0 {
+			s.command(m, deleteDisk(copyName))
+		}
 		return
 	}
 	links, scheme := s.links(), s.scheme
-	if s.cfg.Faults&harmful == 0 { // else the other copies of what the victim holds are spared
+	if s.cfg.Faults&harmful == 0 { // otherwise the faults must spare the other copies of the victim's data
 		links = []uint32{0, 16, 32}[rng.IntN(3)]
 		if scheme = s.upkeep.nextScheme(); scheme.Seals() {
 			links = max(links, 16)
 		}
 	}
-	x := &copier{s: s, m: m, w: w}
-	s.copier = x
 	id := [16]byte{5}
 	for i := range 4 {
-		id[4+i] = byte(rng.Uint32())
+		id[1+i] = byte(rng.Uint32())
 	}
-	disk := st.Disk(diskName)
 	s.tracef("copy: through %d, %v, %d links", m.id, scheme, links)
-	m.proc.propose(meta.Command(&metapb.CreateDisk{
-		Id: id[:], Name: copyName, Size: disk.Size, BlockSize: uint32(disk.BlockSize), Scheme: scheme.String(), Links: links,
-	}), func(_ *meta.State, err error) {
-		if x.failed(err) {
-			return
-		}
-		s.snapshot(m, func(first *snapshot, err error) {
-			if !x.failed(err) {
-				x.copy(first.name, "", func(err error) { x.switchTo(first, err) })
-			}
-		})
-	})
-	m.kick()
+	s.command(m, meta.Command(&metapb.CreateDisk{
+		Id: id[:], Name: copyName, FromDisk: diskName, Copy: true, Replaces: true, Scheme: scheme.String(), Links: links,
+	}))
 }
 
-// failed reports whether the copier is to give up.
-func (x *copier) failed(err error) bool {
-	if x.w.life.over {
-		return true
-	}
-	if err != nil {
-		x.s.tracef("copy: through %d: %v", x.m.id, err)
-		x.ended = true
-	}
-	return err != nil
-}
-
-// switchTo has the disk go on as the copy, which has what the first snapshot has.
-func (x *copier) switchTo(first *snapshot, err error) {
-	if x.failed(err) {
+// observe is called with every state that a node applies. It follows the work of the cluster's jobs, in the states
+// that no node has applied before.
+func (s *Sim) observe(now *meta.State) {
+	before := s.observed
+	if now.Disk(diskName) == nil || before != nil && now.Index() <= before.Index() {
 		return
 	}
-	last := x.s.newSnapshot()
-	x.loseAnswers()
-	x.w.node.SwitchDiskAsync(diskName, copyName, last.name, func(copied func(error)) {
-		x.copy(last.name, first.name, func(err error) {
-			x.s.faults.deafen()
-			copied(err)
-		})
-	}, func(_ *meta.State, err error) {
-		if x.failed(err) {
-			return
-		}
-		last.ret, x.ended = x.s.history.now(), true
-		x.s.report.Counts.Switches++
-		x.s.tracef("copy: through %d: the disk goes on as the copy", x.m.id)
-	})
-	x.m.kick()
+	if s.observed = now; before != nil {
+		s.observeCopy(before, now)
+		s.observeSchedule(before, now)
+	}
 }
 
-// loseAnswers has a machine get all answers late until hosts' commands wait for the switch, and then
-// resets all connections. So it has to ask in the old family which writes were done.
-func (x *copier) loseAnswers() {
-	n := x.s.faults
-	if !n.has(Reset) || n.over {
+// observeCopy counts the switches, and brings about the faults that are hardest for a switch.
+func (s *Sim) observeCopy(before, now *meta.State) {
+	was, d, to := before.Disk(diskName), now.Disk(diskName), now.Disk(copyName)
+	if d.Family != was.Family {
+		s.report.Counts.Switches++
+		s.tracef("copy: the disk continues as the copy")
+	}
+	began := func(pass uint32) bool {
+		return now.Snapshot(d.ID, to.PassSnapshot(pass)) != nil && before.Snapshot(d.ID, to.PassSnapshot(pass)) == nil
+	}
+	switch {
+	case to == nil || to.Copy.Waits != "" || d.ReadsHeld && !was.ReadsHeld:
+		s.faults.loseAnswers()
+	case d.ReadsHeld && began(to.Copy.Pass+1):
+		s.faults.deafen()
+	case began(to.Copy.Pass):
+		s.faults.delayAnswers()
+	}
+}
+
+// delayAnswers makes the machine of one client get all answers late, until loseAnswers.
+func (n *nemesis) delayAnswers() {
+	s := n.s
+	if !n.has(Reset) || n.over || s.late != nil {
 		return
 	}
-	late := x.s.machine(x.s.clients[n.looks.IntN(len(x.s.clients))].node)
-	for _, m := range x.s.machines {
-		if m != late {
-			x.s.net.edge(m.id, late.id).slow = x.s.scaled(40 * time.Millisecond)
+	s.late = s.machine(s.clients[n.looks.IntN(len(s.clients))].node)
+	for _, m := range s.machines {
+		if m != s.late {
+			s.net.edge(m.id, s.late.id).slow = s.scaled(40 * time.Millisecond)
 		}
 	}
-	var look func()
-	look = func() {
-		over := n.over || x.ended || x.w.life.over
-		if !over && !x.s.state().Disk(diskName).ReadsHeld {
-			x.s.e.after(100*time.Microsecond, nil, nil, look)
-			return
-		}
-		for i, a := range x.s.machines {
+}
+
+// loseAnswers resets all connections if answers are being delayed. After the switch, the machine that has missed them
+// has to ask in the old family which of its writes were carried out.
+func (n *nemesis) loseAnswers() {
+	s, late := n.s, n.s.late
+	if s.late = nil; late == nil || n.over {
+		return
+	}
+	s.e.after(0, nil, nil, func() {
+		for i, a := range s.machines {
 			if a != late {
-				x.s.net.heal(a.id, late.id)
+				s.net.heal(a.id, late.id)
 			}
-			for _, b := range x.s.machines[:i] {
-				x.s.net.reset(a.id, b.id)
+			for _, b := range s.machines[:i] {
+				s.net.reset(a.id, b.id)
 			}
 		}
-	}
-	look()
+	})
 }
 
-// deafen may have a machine not hear that the disk has switched, while it serves on until its lease ends.
+// deafen may keep a machine from hearing that the disk has switched, while it serves until its lease ends.
 func (n *nemesis) deafen() {
-	if n.has(LossyRaft) && !n.over && n.looks.IntN(2) == 0 {
-		n.later(n.s.times.Lease, n.each(n.target(), func(way *edge) { way.lossy = 1 }))
+	if !n.has(LossyRaft) || n.looks.IntN(2) == 0 {
+		return
 	}
+	n.s.e.after(between(n.looks, 0, 20*time.Millisecond), nil, nil, func() {
+		if !n.over {
+			n.later(n.s.times.Lease, n.each(n.target(), func(way *edge) { way.lossy = 1 }))
+		}
+	})
 }
 
-// copy writes to the copy what a snapshot has, or what has changed since an earlier one.
-func (x *copier) copy(snapshot, since string, done func(error)) {
-	st := x.w.node.State()
-	disk := st.Disk(diskName)
-	snap, into := st.Snapshot(disk.ID, snapshot), st.Disk(copyName)
-	var after placement.Epoch
-	if since != "" {
-		earlier := st.Snapshot(disk.ID, since)
-		if earlier == nil {
-			done(meta.NoDisk(since))
-			return
-		}
-		after = earlier.Epoch
+// finishCopy checks that a copy completes once the faults have ended, and that the cluster deletes its snapshots.
+func (s *Sim) finishCopy() {
+	finished := func() bool {
+		st := s.state()
+		return st.Disk(copyName) == nil && !slices.ContainsFunc(st.Snapshots(st.Disk(diskName).ID), (*meta.Snapshot).ForCopy)
 	}
-	if snap == nil || into == nil { // somebody has deleted it
-		done(meta.NoDisk(copyName))
+	if finished() {
 		return
 	}
-	from, err := x.w.node.SnapshotVolume(snap)
-	if err != nil {
-		done(err)
+	if !s.until(healWithin, finished) {
+		s.failf("the copy of the disk does not complete, or leaves snapshots behind:\n%s", s.jobStatus())
 		return
 	}
-	to, err := x.w.node.Volume(into.ID)
-	if err != nil {
-		done(err)
-		return
-	}
-	left, first := 1, error(nil)
-	part := func(err error) {
-		if err != nil && first == nil {
-			first = err
-		}
-		if left--; left == 0 && !x.w.life.over {
-			done(first)
-		}
-	}
-	var list func(at placement.Chunk)
-	list = func(at placement.Chunk) {
-		from.ChangedAsync(after, at, func(found []replica.MappedChunk, next placement.Chunk, err error) {
-			for _, c := range found {
-				for i := range placement.BlocksPerChunk {
-					if c.Mask>>i&1 == 0 {
-						continue
-					}
-					left++
-					off := uint64(c.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
-					fullVolume{x.w, from}.read(off, placement.BlockSize, func(p []byte, err error) {
-						if err != nil {
-							part(err)
-							return
-						}
-						fullVolume{x.w, to}.write(off, p, part)
-					})
-				}
-			}
-			if err == nil && next > at {
-				list(next)
-				return
-			}
-			part(err)
-		})
-		x.m.kick()
-	}
-	list(0)
+	s.heal()
 }

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"fmt"
@@ -40,6 +40,39 @@ func TestExpired(t *testing.T) {
 		}
 		if again := expired(slices.DeleteFunc(slices.Clone(all), func(x *meta.Snapshot) bool { return slices.Contains(gone, x) }), c.keep); len(again) > 0 {
 			t.Errorf("%+v deletes more when it looks again: %v", c.keep, fmt.Sprint(len(again)))
+		}
+	}
+}
+
+// TestExpiredWithWrongClocks: a daily snapshot is made and pruned for some weeks, during three days of
+// which the clock is wrong by a year.
+func TestExpiredWithWrongClocks(t *testing.T) {
+	for _, years := range []int{-1, 1} {
+		var all []*meta.Snapshot
+		for day := range 30 {
+			at := time.Date(2026, 3, 1+day, 0, 0, 0, 0, time.UTC)
+			if day >= 10 && day < 13 {
+				at = at.AddDate(years, 0, 0)
+			}
+			all = slices.Insert(all, 0, &meta.Snapshot{Name: fmt.Sprint(day), Created: at})
+			gone := expired(all, meta.Keep{Daily: 7})
+			all = slices.DeleteFunc(all, func(x *meta.Snapshot) bool { return slices.Contains(gone, x) })
+			for i := range min(7, day+1) {
+				if i >= len(all) || all[i].Name != fmt.Sprint(day-i) {
+					t.Fatalf("%+d years: on day %d the snapshot of day %d is gone", years, day, day-i)
+				}
+			}
+			if len(all) > 14 || day >= 19 && len(all) != 7 {
+				t.Errorf("%+d years: %d snapshots are kept on day %d", years, len(all), day)
+			}
+		}
+	}
+	month := func(year, m int) *meta.Snapshot {
+		return &meta.Snapshot{Created: time.Date(year, time.Month(m), 9, 0, 0, 0, 0, time.UTC)}
+	}
+	for _, wrong := range []int{1970, 2040} { // for a few minutes in March
+		if gone := expired([]*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}, meta.Keep{Monthly: 3}); len(gone) > 0 {
+			t.Errorf("a snapshot from %d displaces that of %v", wrong, gone[0].Created)
 		}
 	}
 }

@@ -1,0 +1,207 @@
+package snapshot
+
+import (
+	"bytes"
+	"errors"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/replica"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+// blockRun is a run of adjacent blocks in one chunk.
+type blockRun struct {
+	off uint64 // bytes
+	len int    // bytes
+}
+
+// runsOf returns the runs of a chunk's blocks that lie before the end of a disk of size bytes.
+func runsOf(c replica.MappedChunk, size uint64) (runs []blockRun) {
+	for i := 0; i < placement.BlocksPerChunk; i++ {
+		n := 0
+		for i+n < placement.BlocksPerChunk && c.Mask>>(i+n)&1 != 0 {
+			n++
+		}
+		off := uint64(c.Chunk)*placement.ChunkSize + uint64(i)*placement.BlockSize
+		if n > 0 && off < size {
+			runs = append(runs, blockRun{off, int(min(uint64(n)*placement.BlockSize, size-off))})
+		}
+		i += n
+	}
+	return runs
+}
+
+// chunk returns the run's chunk and blocks. The run consists of whole blocks.
+func (r *blockRun) chunk() replica.MappedChunk {
+	first := int(r.off % placement.ChunkSize / placement.BlockSize)
+	return replica.MappedChunk{Chunk: placement.Chunk(r.off / placement.ChunkSize), Mask: placement.Span(first, r.len/placement.BlockSize)}
+}
+
+// advance removes n bytes from the beginning of the run.
+func (r *blockRun) advance(n int) { r.off, r.len = r.off+uint64(n), r.len-n }
+
+// page is a part of a list of chunks. The next part begins at the chunk next.
+type page struct {
+	found []replica.MappedChunk
+	next  placement.Chunk
+}
+
+// changed returns the next chunks of v that were written since an epoch. With epoch 0 it lists all that hold data.
+func changed(t *job.Task, v *volume.Volume, since placement.Epoch, from placement.Chunk) (page, error) {
+	return job.Call(t, func(done func(page, error)) {
+		v.ChangedAsync(since, from, func(found []replica.MappedChunk, next placement.Chunk, err error) { done(page{found, next}, err) })
+	})
+}
+
+func isUnreadable(err error) bool {
+	_, is := errors.AsType[*volume.MediumError](err)
+	return is
+}
+
+// unreadable is the message for a block that blockCopier cannot read and must not mark as lost.
+const unreadable = "a block cannot be read, and a node or drive that is down may have a good copy"
+
+// blockCopier copies blocks from one volume to the same offsets of another one.
+type blockCopier struct {
+	m        *Manager
+	from, to *volume.Volume
+	gmap     uint32 // the placement that from reads
+
+	// onLoss, if not nil, is called after blocks were marked as lost. They count as copied only when it has succeeded.
+	onLoss func(*job.Task) error
+}
+
+// copy copies a run, and removes the blocks from it that are durable. Blocks without a good copy are marked as lost in
+// the destination, so the loss moves with the block and the work continues. But copy returns the volume.MediumError
+// while a node that is away may have the block, or while a node is too old to mark blocks.
+func (c *blockCopier) copy(t *job.Task, r *blockRun) error {
+	for r.len > 0 {
+		err := c.copyPrefix(t, r)
+		bad, ok := errors.AsType[*volume.MediumError](err)
+		switch s := c.m.c.State(); {
+		case !ok || bad.Offline:
+		case bad.Off > r.off:
+			before := blockRun{r.off, int(bad.Off - r.off)}
+			err = c.copy(t, &before)
+			r.advance(int(before.off - r.off))
+		case s.Supports(meta.MovingMerges) && !s.AwaitsCopies(c.gmap):
+			err = c.confirmLoss(t, s, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// confirmLoss handles a run whose first block was unreadable in the state before. A drive may fail for a moment, so it
+// reads the run again a lease later, and marks the first blocks as lost if they are still unreadable. It may succeed
+// without progress.
+func (c *blockCopier) confirmLoss(t *job.Task, before *meta.State, r *blockRun) error {
+	if err := t.Sleep(c.m.c.Times.Lease); err != nil {
+		return err
+	}
+	err := c.copyPrefix(t, r)
+	bad, ok := errors.AsType[*volume.MediumError](err)
+	if !ok || bad.Offline {
+		return err
+	}
+	if bad.Off > r.off || c.m.c.State().Versions(c.gmap) != before.Versions(c.gmap) { // a member may have left meanwhile
+		return nil
+	}
+	lost := min(int(bad.N), r.len)
+	if err := t.Await(func(done func(error)) { c.to.Lose(r.off, lost, done) }); err != nil {
+		return err
+	}
+	c.m.c.Log.Error("blocks without a good copy stay unreadable after a merge or a copy", "offset", r.off, "bytes", lost)
+	if c.onLoss != nil {
+		if err := c.onLoss(t); err != nil {
+			return err
+		}
+	}
+	r.advance(lost)
+	return nil
+}
+
+// copyPrefix reads a run, and copies its first blocks: either blocks of zeros, which it unmaps, or blocks of data. It
+// removes them from the run when they are durable.
+func (c *blockCopier) copyPrefix(t *job.Task, r *blockRun) error {
+	n, err := job.Call(t, func(done func(int, error)) {
+		off := r.off
+		c.from.Read(off, r.len, func(vec [][]byte, lent any, err error) {
+			if err != nil {
+				done(0, err)
+				return
+			}
+			n, zero := uniformPrefix(vec)
+			written := func(err error) { done(n, err) }
+			if zero {
+				c.from.Release(lent)
+				c.to.Zero(off, uint64(n), true, written)
+				return
+			}
+			into, loan, err := c.to.Reserve(off, n)
+			if err == nil {
+				copyVec(into, vec)
+			}
+			c.from.Release(lent)
+			if err != nil {
+				done(0, err)
+				return
+			}
+			c.to.Write(loan, true, written)
+		})
+	})
+	if err == nil {
+		r.advance(n)
+	}
+	return err
+}
+
+var zeroBlock [placement.BlockSize]byte
+
+// uniformPrefix returns the length in bytes of the first blocks of vec that are either all zeros or all not.
+func uniformPrefix(vec [][]byte) (n int, zero bool) {
+	for _, part := range vec {
+		for len(part) > 0 {
+			b := part[:min(len(part), placement.BlockSize)]
+			part = part[len(b):]
+			z := bytes.Equal(b, zeroBlock[:len(b)])
+			if n == 0 {
+				zero = z
+			}
+			if z != zero {
+				return n, zero
+			}
+			n += len(b)
+		}
+	}
+	return n, zero
+}
+
+// copyVec fills to with the first bytes of from.
+func copyVec(to, from [][]byte) {
+	var rest []byte
+	for _, b := range to {
+		for len(b) > 0 {
+			if len(rest) == 0 {
+				rest, from = from[0], from[1:]
+			}
+			n := copy(b, rest)
+			b, rest = b[n:], rest[n:]
+		}
+	}
+}
+
+// read fills buf from a volume.
+func read(v *volume.Volume, off uint64, buf []byte, done func(error)) {
+	v.Read(off, len(buf), func(vec [][]byte, lent any, err error) {
+		if err == nil {
+			copyVec([][]byte{buf}, vec)
+			v.Release(lent)
+		}
+		done(err)
+	})
+}

@@ -1,0 +1,61 @@
+package snapshot
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+)
+
+// Temporary is the name and label of a snapshot that lasts only as long as a request to this node.
+type Temporary struct {
+	Name, Label string
+	// Release lets the cluster delete the snapshot. It may be called from any goroutine.
+	Release func()
+}
+
+// Reserve reserves a name that begins with purpose for a temporary snapshot, which the caller then takes. The cluster
+// deletes the snapshot within about one lease after it is released, this node restarts, or this node is declared down,
+// but not while a copy of a disk reads it. No clock is involved.
+//
+// While a node of petal 0.2 is a member, that node may also delete the snapshot after 10 seconds.
+func (m *Manager) Reserve(purpose string) Temporary {
+	id := m.c.NewID()
+	name := fmt.Sprintf("%s-%x", purpose, id[:6])
+	m.reserved.Store(name, true)
+	return Temporary{Name: name, Label: meta.TemporaryLabel(m.c.Self), Release: func() { m.reserved.Delete(name) }}
+}
+
+// cleanupItems lists the temporary snapshots that this node has released, or took before it restarted. On the leading
+// node it adds the temporary snapshots of nodes that are down or removed, the snapshots that disk copies and references
+// no longer need, and the disks that need a cut before their references can end.
+func (m *Manager) cleanupItems() (items []job.Item) {
+	s, leads := m.c.State(), m.c.Leads()
+	needless := slices.DeleteFunc(s.TemporarySnapshots(), func(x *meta.Snapshot) bool {
+		owner, _ := x.Owner()
+		if owner == m.c.Self {
+			_, reserved := m.reserved.Load(x.Name)
+			return reserved
+		}
+		return !leads || s.Node(owner) != nil && s.Node(owner).Down.IsZero()
+	})
+	add := func(d *meta.Disk, snapshot string, run func(*job.Task) error) {
+		name := "the cleanup of internal snapshots of disk " + d.Name
+		items = append(items, job.Item{Subject: fmt.Sprintf("%x", d.ID), Name: name, Key: snapshot, Run: run})
+	}
+	if leads {
+		needless = slices.Concat(needless, s.NeedlessSnapshots(m.c.Wall()), s.NeedlessSources(m.c.Wall()))
+		for _, d := range s.Disks() {
+			if s.AwaitsCut(d) {
+				add(d, "", func(t *job.Task) error {
+					return explain("it cannot pause writes", m.take(t, []CutDisk{{Disk: d.Name}}))
+				})
+			}
+		}
+	}
+	for _, x := range needless {
+		add(s.DiskByID(x.Disk), x.Name, func(t *job.Task) error { return explain("it cannot delete a snapshot", m.delete(t, s, x)) })
+	}
+	return items
+}

@@ -1,0 +1,362 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/replica"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+const (
+	// chunksInFlight is how many chunks are copied concurrently, for all disks together. Each is followed by a rest
+	// that is as long as the chunk took, so hosts that keep the drives busy slow the copies down.
+	chunksInFlight = 16
+	// fewBytes may be copied while hosts wait, even if the previous pass took longer than hosts may wait.
+	fewBytes = 1 << 20
+
+	copyTimeoutLeases = 15 // how long a step is retried before the copy counts as failed
+	copyPauseLeases   = 5  // the pause after such a failure, and after a switch that took too long
+)
+
+// copyItems lists the disks that are being copied (see meta.DiskCopy). If two nodes work on one copy for a moment, the
+// cluster accepts writes only from the node that began last.
+func (m *Manager) copyItems() (items []job.Item) {
+	s := m.c.State()
+	for _, d := range s.Copies() {
+		c := &copier{m: m, id: d.ID}
+		items = append(items, job.Item{
+			Subject: fmt.Sprintf("%x", d.ID), Name: fmt.Sprintf("the copy of disk %s to %s", s.DiskByID(d.Copy.Of).Name, d.Name),
+			Space: c.space, Failed: c.recordFailure,
+			Run: func(t *job.Task) error { return explainCopy(c.copyDisk(t)) },
+		})
+	}
+	return items
+}
+
+// explainCopy puts the result of a copy into words for the administrator.
+func explainCopy(err error) error {
+	switch {
+	case errors.Is(err, syscall.ENOSPC):
+		return job.NoSpace("a node is nearly full, and the rest of its space is for hosts")
+	case isUnreadable(err):
+		return job.Explain(err, unreadable, "bring it back, or remove it from the cluster")
+	}
+	return err
+}
+
+// copier is an attempt at the copy of a disk.
+type copier struct {
+	m   *Manager
+	id  meta.ID        // of the new disk
+	run uint64         // the meta.DiskCopy.Run of this attempt; 0 before it has claimed the copy
+	to  *volume.Volume // the new disk; it accepts writes only during that run
+
+	hurries  bool          // it does not give way to hosts, because they wait for it or write faster than it copies
+	deadline time.Duration // not 0 while hosts wait for a switch
+	copied   atomic.Int64  // bytes in the current pass
+
+	lossReported atomic.Bool // an event says that the copy has unreadable blocks
+}
+
+// space leaves the last space of the nodes to hosts.
+func (c *copier) space() error {
+	s := c.m.c.State()
+	if d := s.DiskByID(c.id); d != nil && s.FullHolder(d) != nil {
+		return job.NoSpace(fmt.Sprintf("node %s is nearly full", s.FullHolder(d).Name))
+	}
+	return nil
+}
+
+// claim takes the copy over. The cluster then refuses the writes of earlier attempts.
+func (c *copier) claim(t *job.Task) (err error) {
+	d := c.m.c.State().DiskByID(c.id)
+	if d == nil || d.Copy == nil {
+		return job.ErrInterrupted
+	}
+	if _, err := c.m.propose(t, meta.Command(&metapb.StepCopy{Disk: c.id[:], Run: d.Copy.Run, Begin: true})); err != nil {
+		return job.ErrInterrupted // there is no quorum, or another node is working on the copy
+	}
+	c.run = d.Copy.Run + 1
+	c.to, err = c.m.c.Volumes.Volume(c.m.c.State(), c.id)
+	return err
+}
+
+// disks returns the new disk and its source. It returns job.ErrInterrupted if the copy has ended or belongs to another node.
+func (c *copier) disks() (d, source *meta.Disk, err error) {
+	s := c.m.c.State()
+	if d = s.DiskByID(c.id); d == nil || d.Copy == nil || d.Copy.Run != c.run || !c.m.c.Leads() {
+		return nil, nil, job.ErrInterrupted
+	}
+	return d, s.DiskByID(d.Copy.Of), nil
+}
+
+// step records the progress of the copy in the cluster state.
+func (c *copier) step(t *job.Task, x *metapb.StepCopy) error {
+	x.Disk, x.Run = c.id[:], c.run
+	_, err := c.m.propose(t, meta.Command(x))
+	return err
+}
+
+// recordFailure writes into the cluster state why the copy waits. That also stops slowing down the source's writes.
+func (c *copier) recordFailure(t *job.Task, cause error) {
+	if c.run == 0 && c.claim(t) != nil {
+		return
+	}
+	if d, _, err := c.disks(); err == nil {
+		c.m.c.Log.Warn("the copy of a disk waits", "disk", d.Name, "error", cause)
+		_ = c.step(t, &metapb.StepCopy{Pass: d.Copy.Pass, At: d.Copy.At, Waits: cause.Error()}) // the next failure repeats it
+	}
+}
+
+// copyDisk copies one pass after another, until the copy is complete.
+func (c *copier) copyDisk(t *job.Task) error {
+	if err := c.claim(t); err != nil {
+		return err
+	}
+	previous, failedSwitches := int64(0), 0 // previous is the number of bytes in the previous pass
+	for {
+		d, _, err := c.disks()
+		if err != nil {
+			return err
+		}
+		snap, err := c.takeSnapshot(t, d)
+		if err != nil {
+			return err
+		}
+		c.hurries = d.Copy.Pass > 2
+		if err := c.pass(t, d, d.Copy.Pass, d.Copy.At); err != nil {
+			return err
+		}
+		if !d.Copy.Replaces {
+			return c.step(t, &metapb.StepCopy{Whole: true})
+		}
+		_, source, err := c.disks()
+		if err != nil {
+			return err
+		}
+		copied, slowed := c.copied.Load(), source.Slowed
+		littleChanged := c.m.c.Wall().Sub(snap.Created) < c.m.c.Times.Admission/4 || copied < fewBytes && d.Copy.At == 0
+		if littleChanged || slowed >= meta.MaxSlowed {
+			// If the switch has taken its snapshot, now or in an earlier attempt, that is the snapshot of the next pass.
+			if err := c.switchDisk(t, d, source); !job.Temporary(err) && !errors.Is(err, meta.ErrExists) {
+				return err
+			}
+			if err := t.Sleep(copyPauseLeases * c.m.c.Times.Lease << min(failedSwitches, 5)); err != nil { // hosts have waited in vain
+				return err
+			}
+			failedSwitches++
+		}
+		if c.hurries && previous > 0 && copied > previous/2 {
+			slowed = max(time.Millisecond, 2*slowed)
+		}
+		if err := c.step(t, &metapb.StepCopy{Pass: d.Copy.Pass + 1, SlowedUs: uint64(slowed.Microseconds())}); err != nil {
+			return err
+		}
+		if err := t.CheckSpace(); err != nil {
+			return err
+		}
+		previous = copied
+	}
+}
+
+// switchDisk copies the last changes while hosts wait, and makes the source continue with the data of the copy.
+func (c *copier) switchDisk(t *job.Task, d, source *meta.Disk) error {
+	last := d.Copy.Pass + 1
+	x, err := job.Call(t, func(done func(*Switch, error)) { c.m.BeginSwitch(source.Name, d.Name, d.PassSnapshot(last), done) })
+	if err != nil {
+		return err
+	}
+	c.hurries, c.deadline = true, t.Now()+c.m.c.Times.Admission
+	copied := c.pass(t, d, last, 0)
+	c.deadline = 0
+	return t.Await(func(done func(error)) { x.End(copied, done) })
+}
+
+// takeSnapshot returns the snapshot of the current pass, and takes it first if it does not exist.
+func (c *copier) takeSnapshot(t *job.Task, d *meta.Disk) (*meta.Snapshot, error) {
+	name := d.PassSnapshot(d.Copy.Pass)
+	err := c.retry(t, func() error {
+		_, source, err := c.disks()
+		if err != nil || c.m.c.State().Snapshot(source.ID, name) != nil {
+			return err
+		}
+		return except(meta.ErrExists, c.m.take(t, []CutDisk{{Disk: source.Name, Snapshot: name}}, d.CopyLabel()))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return passSnapshot(c.m.c.State(), d, d.Copy.Pass)
+}
+
+// passSnapshot returns the snapshot of a pass. Its epoch may change when other snapshots are deleted.
+func passSnapshot(s *meta.State, d *meta.Disk, pass uint32) (*meta.Snapshot, error) {
+	if x := s.Snapshot(d.Copy.Of, d.PassSnapshot(pass)); x != nil {
+		return x, nil
+	}
+	return nil, fmt.Errorf("snapshot %s has been deleted: delete the copy, and start it again", d.PassSnapshot(pass))
+}
+
+// pass copies the contents of the snapshot of a pass, or after the first pass the changes since the previous one. It
+// begins at the offset begin. It records its position every one and a half leases, so that another node can continue.
+func (c *copier) pass(t *job.Task, d *meta.Disk, pass uint32, begin uint64) error {
+	blocks, err := c.open(d, pass)
+	if err != nil {
+		return err
+	}
+	c.copied.Store(0)
+	interval, size := 3*c.m.c.Times.Lease/2, blocks.from.Size()
+	due := t.Now() + interval
+	for p := (page{next: placement.Chunk(begin / placement.ChunkSize)}); uint64(p.next)*placement.ChunkSize < size; {
+		if p, err = c.list(t, blocks, d, pass, p.next); err != nil {
+			return err
+		}
+		for left := p.found; len(left) > 0; {
+			at := uint64(left[0].Chunk) * placement.ChunkSize
+			if t.Progress(at, size); t.Now() >= due {
+				if err := c.checkpoint(t, pass, at); err != nil {
+					return err
+				}
+				due = t.Now() + interval
+			}
+			if left, err = c.copyUntil(t, due, blocks, left); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// open returns the blockCopier for a pass.
+func (c *copier) open(d *meta.Disk, pass uint32) (*blockCopier, error) {
+	s := c.m.c.State()
+	snap, err := passSnapshot(s, d, pass)
+	if err != nil {
+		return nil, err
+	}
+	from, err := c.m.c.Volumes.Snapshot(s, snap)
+	if err != nil {
+		return nil, err
+	}
+	return &blockCopier{m: c.m, from: from, to: c.to, gmap: s.Family(snap.Family).GMap, onLoss: c.reportLoss}, nil
+}
+
+// list returns the next chunks of a pass.
+func (c *copier) list(t *job.Task, blocks *blockCopier, d *meta.Disk, pass uint32, from placement.Chunk) (p page, err error) {
+	err = c.retry(t, func() (err error) {
+		var since placement.Epoch
+		if pass > 1 {
+			previous, err := passSnapshot(c.m.c.State(), d, pass-1)
+			if err != nil {
+				return err
+			}
+			since = previous.Epoch
+		}
+		p, err = changed(t, blocks.from, since, from)
+		return err
+	})
+	return p, err
+}
+
+// checkpoint records that a pass has copied everything before an offset.
+func (c *copier) checkpoint(t *job.Task, pass uint32, at uint64) error {
+	if err := c.step(t, &metapb.StepCopy{Pass: pass, At: at}); err != nil {
+		return err
+	}
+	if c.copied.Load() > 0 {
+		t.Recovered()
+	}
+	return t.CheckSpace()
+}
+
+// copyUntil copies chunks concurrently, and begins none after the time end. It returns the chunks from the first one
+// on that it has not copied.
+func (c *copier) copyUntil(t *job.Task, end time.Duration, blocks *blockCopier, chunks []replica.MappedChunk) ([]replica.MappedChunk, error) {
+	limit := chunksInFlight
+	if !c.hurries {
+		limit = max(1, limit/max(1, len(c.m.c.State().Copies())))
+	}
+	begun := make([]bool, len(chunks)+1)
+	err := t.Each(len(chunks), limit, func(t *job.Task, i int) error {
+		if begun[i] = t.Now() < end; !begun[i] {
+			return nil
+		}
+		return c.copyChunk(t, blocks, chunks[i])
+	})
+	if err != nil {
+		return nil, err
+	}
+	return chunks[slices.Index(begun, false):], nil
+}
+
+// copyChunk copies the listed blocks of a chunk. Unless the copier hurries, it keeps to the node's rate of copying, and
+// rests afterwards for as long as the chunk took.
+func (c *copier) copyChunk(t *job.Task, blocks *blockCopier, x replica.MappedChunk) error {
+	runs := runsOf(x, blocks.from.Size())
+	for i := 0; i < len(runs) && !c.hurries; {
+		if wait := c.m.c.Throttle(runs[i].len); wait == 0 {
+			i++
+		} else if err := t.Sleep(wait); err != nil {
+			return err
+		}
+	}
+	began := t.Now()
+	for _, r := range runs {
+		c.copied.Add(int64(r.len))
+		if err := c.retry(t, func() error { return blocks.copy(t, &r) }); err != nil {
+			return err
+		}
+	}
+	if c.hurries {
+		return nil
+	}
+	return t.Sleep(t.Now() - began)
+}
+
+// retry repeats a step that fails with a temporary error, as long as the copy belongs to this attempt.
+func (c *copier) retry(t *job.Task, do func() error) error {
+	timeout := copyTimeoutLeases * c.m.c.Times.Lease
+	if c.deadline != 0 {
+		if timeout = c.deadline - t.Now(); timeout <= 0 {
+			return context.DeadlineExceeded
+		}
+	}
+	return t.Retry(timeout, func() error {
+		err := do()
+		if _, _, over := c.disks(); over != nil {
+			return over
+		}
+		return err
+	})
+}
+
+// reportLoss writes an event which says that the copy has unreadable blocks. The blocks do not count as copied before
+// that, so a copy is never complete without the event, even if another node takes it over.
+func (c *copier) reportLoss(t *job.Task) error {
+	d, source, err := c.disks()
+	if err != nil || c.lossReported.Load() {
+		return err
+	}
+	name, cause := d.Name, "its source "+source.Name+" has no good copy of them"
+	if d.Copy.Replaces {
+		name, cause = source.Name, "they had no good copy when its data was copied"
+	}
+	// The command line finds the event by the ID. The text has no offset, so that the log drops repetitions.
+	id := c.id
+	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %x-%x-%x-%x-%x): "+
+		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	if _, err := c.m.propose(t, meta.Note(meta.CopyLoss, meta.AboutDisk(d), text)); err != nil {
+		return err
+	}
+	c.lossReported.Store(true)
+	return nil
+}

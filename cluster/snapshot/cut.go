@@ -1,0 +1,205 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"petal/cluster/barrier"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// CutDisk says what a cut does with one disk.
+type CutDisk struct {
+	Disk     string
+	Snapshot string // name for the disk's contents before the cut; if empty, no snapshot keeps them
+	BackTo   string // snapshot to which the disk is rolled back; if empty, the disk keeps its contents
+
+	// TakenFrom names another disk of the same family that owns the snapshot BackTo. The cut gives the snapshot to
+	// this disk.
+	TakenFrom string
+
+	Replica metapb.ReplicaRule // with the zero value, a disk that is rolled back must not be a replica
+
+	// OfCut and Created identify the original cut of a snapshot that was received from elsewhere. They are zero for a
+	// new snapshot.
+	OfCut   meta.ID
+	Created time.Time
+}
+
+// Take takes snapshots of disks, all at the same moment, or rolls disks back. Writes wait for it, and reads continue.
+// If a write to one of the disks was acknowledged before another write was sent, the snapshots contain the second write
+// only if they contain the first.
+//
+// The result is durable on return. If the nodes take too long, the error is job.Temporary and nothing has changed.
+func (m *Manager) Take(ctx context.Context, disks []CutDisk, labels []string) (*meta.State, error) {
+	return job.Wait(ctx, func(done func(*meta.State, error)) {
+		(&cut{m: m, caller: meta.CallerOf(ctx), cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
+	})
+}
+
+// TakeAsync is Take for callers that must not block.
+func (m *Manager) TakeAsync(disks []CutDisk, labels []string, done func(*meta.State, error)) {
+	(&cut{m: m, cmd: &metapb.Cut{Labels: labels}, done: done}).begin(disks)
+}
+
+// Delete deletes a snapshot of a disk. Its clones stay, and the space that nothing else needs is freed in the
+// background. The deletion is durable on return.
+func (m *Manager) Delete(ctx context.Context, disk, name string) error {
+	cmd := meta.CommandBy(meta.CallerOf(ctx), &metapb.DeleteSnapshot{Disk: disk, Name: name})
+	_, err := job.Wait(ctx, func(done func(*meta.State, error)) { m.c.Propose(cmd, done) })
+	return err
+}
+
+// cut is a cut in progress. It has these steps:
+//
+//	probe the members -> hold writes -> wait for the writes in flight (settle) -> propose the cut (commit)
+//
+// With cmd.HoldOn, reads are held too, and the hold continues after the cut.
+type cut struct {
+	m      *Manager
+	caller string // for the events; see meta.WithCaller
+	cmd    *metapb.Cut
+	done   func(*meta.State, error)
+
+	disks    []meta.ID
+	barriers []*barrier.Barrier
+}
+
+// begin checks the request and starts the cut.
+func (c *cut) begin(disks []CutDisk) {
+	s, id := c.m.c.State(), c.m.c.NewID()
+	c.cmd.Cut = id[:]
+	hold := &metapb.Hold{Cut: id[:], Reads: c.cmd.HoldOn}
+	for _, x := range disks {
+		encoded, err := x.encode(s)
+		if err != nil {
+			c.done(nil, err)
+			return
+		}
+		c.cmd.Disks, c.disks = append(c.cmd.Disks, encoded), append(c.disks, meta.ID(encoded.Disk))
+		hold.Disks = append(hold.Disks, encoded.Disk)
+	}
+	c.probe(s, func(err error) {
+		if err != nil {
+			c.done(nil, err)
+			return
+		}
+		c.m.c.Propose(meta.Command(hold), func(s *meta.State, err error) {
+			if err != nil {
+				c.done(nil, err)
+				return
+			}
+			c.settle(s)
+		})
+	})
+}
+
+// encode checks x against the state, and returns it as a part of the command.
+func (x CutDisk) encode(s *meta.State) (*metapb.CutDisk, error) {
+	d := s.Disk(x.Disk)
+	if d == nil {
+		return nil, meta.NoDisk(x.Disk)
+	}
+	if err := s.CheckCut(d, x.Snapshot, ""); err != nil {
+		return nil, err
+	}
+	p, owner := &metapb.CutDisk{Disk: d.ID[:], Snapshot: x.Snapshot, BackTo: x.BackTo, Replica: x.Replica}, d
+	if x.TakenFrom != "" {
+		if owner = s.Disk(x.TakenFrom); owner == nil {
+			return nil, meta.NoDisk(x.TakenFrom)
+		}
+	}
+	if owner != d {
+		p.TakenFrom = owner.ID[:]
+	}
+	if x.OfCut != (meta.ID{}) {
+		p.OfCut, p.CreatedMs = x.OfCut[:], x.Created.UnixMilli()
+	}
+	return p, s.CheckCut(owner, "", x.BackTo)
+}
+
+// byGMap groups the disks by their placement. It leaves out disks that have been deleted.
+func (c *cut) byGMap(s *meta.State) (groups [][]meta.ID) {
+	at := map[uint32]int{}
+	for _, id := range c.disks {
+		d := s.DiskByID(id)
+		if d == nil {
+			continue
+		}
+		gmap := s.Family(d.Family).GMap
+		if _, seen := at[gmap]; !seen {
+			at[gmap], groups = len(groups), append(groups, nil)
+		}
+		groups[at[gmap]] = append(groups[at[gmap]], id)
+	}
+	return groups
+}
+
+// probe checks that all members answer, so that writes are not held for a cut that will fail. One disk of each
+// placement is enough, because the same members answer for all.
+func (c *cut) probe(s *meta.State, done func(error)) {
+	groups := c.byGMap(s)
+	for i := range groups {
+		groups[i] = groups[i][:1]
+	}
+	c.awaitBarriers(s, groups, done)
+}
+
+// settle waits until all writes that were admitted before the hold are committed, and then commits the cut.
+func (c *cut) settle(s *meta.State) {
+	c.awaitBarriers(s, c.byGMap(s), func(err error) {
+		if err != nil {
+			c.abort(err)
+			return
+		}
+		c.commit()
+	})
+}
+
+// awaitBarriers raises one barrier for each group, and waits for all of them.
+func (c *cut) awaitBarriers(s *meta.State, groups [][]meta.ID, done func(error)) {
+	c.barriers = make([]*barrier.Barrier, len(groups))
+	job.Join(len(groups), func(i int, done func(error)) {
+		c.m.c.Barriers.Raise(s, groups[i], c.m.c.Times.Admission, func(b *barrier.Barrier, err error) {
+			c.barriers[i] = b
+			done(err)
+		})
+	}, done)
+}
+
+// commit proposes the cut. If a link has changed since its barrier completed, it settles again. That cannot continue
+// forever, because the leader ends a hold that lasts too long.
+func (c *cut) commit() {
+	s := c.m.c.State()
+	c.cmd.Versions = nil
+	for _, b := range c.barriers {
+		d := s.DiskByID(b.Disk)
+		if d == nil {
+			continue
+		}
+		if len(b.Missing(s)) > 0 {
+			c.settle(s)
+			return
+		}
+		gmap := s.Family(d.Family).GMap
+		c.cmd.Versions = append(c.cmd.Versions, &metapb.GMapVersions{Gmap: gmap, Sum: s.Versions(gmap)})
+	}
+	c.m.c.Propose(meta.CommandBy(c.caller, c.cmd), func(s *meta.State, err error) {
+		switch {
+		case errors.Is(err, meta.ErrNotYet):
+			c.settle(c.m.c.State())
+		case err != nil:
+			c.abort(err)
+		default:
+			c.done(s, nil)
+		}
+	})
+}
+
+// abort releases the hold. If that proposal fails, the leader releases it.
+func (c *cut) abort(err error) {
+	c.m.c.Propose(meta.Command(&metapb.ReleaseHold{Cut: c.cmd.Cut}), func(*meta.State, error) { c.done(nil, err) })
+}

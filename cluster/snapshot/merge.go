@@ -1,0 +1,313 @@
+package snapshot
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/replica"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+const (
+	// movesInFlight is how many runs of blocks move out of a child concurrently. A merge needs space for as many chunks.
+	movesInFlight = 16
+	// runsInFlight is the same for the other kinds of merges.
+	runsInFlight = 32
+	// referencesPerPage is how many chunks of references are listed at a time, and written again after a failure.
+	referencesPerPage = 1024
+	// brickMergeTime is the least time in which a merge moves as many bytes as a nearly full brick holds.
+	brickMergeTime = 50 * time.Second
+)
+
+// mergeItems lists the merges that are due (see meta.Fold). They run one at a time. If two nodes run the same merge for
+// a moment, they write the same data.
+func (m *Manager) mergeItems() (items []job.Item) {
+	s := m.c.State()
+	names := map[placement.Family]string{}
+	for _, d := range slices.Backward(s.Disks()) {
+		names[d.Family] = d.Name
+	}
+	for _, f := range s.Families() {
+		for _, x := range s.Folds(f) {
+			if names[f.ID] == "" {
+				names[f.ID] = formerDisk(s, f.ID)
+			}
+			items = append(items, job.Item{
+				Subject: fmt.Sprint(uint32(f.ID)), Name: "the merge of deleted snapshots of disk " + names[f.ID], Key: x, Lane: MergeJob,
+				Space: func() error {
+					if s := m.c.State(); isDue(s, x) && s.FoldAwaitsSpace(x) {
+						return explainMerge(x, syscall.ENOSPC)
+					}
+					return nil
+				},
+				Run: func(t *job.Task) error { return explainMerge(x, m.merge(t, x)) },
+			})
+		}
+	}
+	return items
+}
+
+// formerDisk returns the name of a disk that has switched to another family, and still has a snapshot in f.
+func formerDisk(s *meta.State, f placement.Family) string {
+	for _, d := range s.Disks() {
+		if slices.ContainsFunc(s.Snapshots(d.ID), func(x *meta.Snapshot) bool { return x.Family == f }) {
+			return d.Name
+		}
+	}
+	return "(deleted)"
+}
+
+func isDue(s *meta.State, x meta.Fold) bool { return slices.Contains(s.Folds(s.Family(x.Family)), x) }
+
+// explainMerge puts the result of a merge into words for the administrator.
+func explainMerge(x meta.Fold, err error) error {
+	switch {
+	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
+		return job.ErrInterrupted
+	case errors.Is(err, syscall.ENOSPC) && x.Itself():
+		return job.NoSpace("copies that hosts have made from them need their own space, and a brick is nearly full")
+	case errors.Is(err, syscall.ENOSPC):
+		return job.Explain(err, "the file system of a brick is completely full", "free some MiB in it, delete or unmap data, or add space")
+	case isUnreadable(err):
+		return job.Explain(err, unreadable, "bring it back, or remove it from the cluster")
+	}
+	return err
+}
+
+// mergePosition says how far the last merge has come, so that it need not start over after a failure.
+type mergePosition struct {
+	meta.Fold
+	at placement.Chunk // the chunks before it are done
+
+	// skipped is the error because of which some blocks before at could not move out of the child. The other blocks
+	// still move and free their space, but the merge needs another pass.
+	skipped error
+}
+
+// merge is an attempt at a merge. It may stop at any time, because nothing reads what it has written until the cluster
+// has agreed that the merge is complete.
+type merge struct {
+	*mergePosition
+	blockCopier // from and to are the same volume, which reads the child and writes into the epoch
+	task        *job.Task
+	sealed      bool // the scheme has parity
+}
+
+// merge makes one attempt at a merge.
+func (m *Manager) merge(t *job.Task, fold meta.Fold) error {
+	s := m.c.State()
+	if !isDue(s, fold) {
+		return job.ErrInterrupted
+	}
+	v, err := m.c.Volumes.Fold(s, fold)
+	if err != nil {
+		return err
+	}
+	if m.merged.Fold != fold {
+		m.merged = mergePosition{Fold: fold}
+	}
+	gmap := s.Family(fold.Family).GMap
+	x := &merge{&m.merged, blockCopier{m: m, from: v, to: v, gmap: gmap}, t, s.GMap(gmap).Scheme.Seals()}
+	switch {
+	case x.Stays:
+		return x.eraseCovered(s)
+	case x.Itself():
+		err = x.sweep(x.endingReferences, runsInFlight, x.rewrite)
+	default:
+		err = x.sweep(x.changedSince(x.Into), movesInFlight, x.move)
+	}
+	if err != nil {
+		return err
+	}
+	if err, x.skipped = x.skipped, nil; err != nil {
+		return err
+	}
+	end := &metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}
+	if _, err := m.propose(t, meta.Command(end)); err != nil {
+		return err
+	}
+	m.c.Jobs.Wake(MergeJob) // the family may have another merge
+	return nil
+}
+
+// eraseCovered erases the blocks that no child reads from an epoch whose children stay. Hosts keep covering blocks, so
+// this is repeated, and the more rarely the longer it takes.
+//
+// If only one disk reads the epoch, the blocks that are not covered first move into the disk's own epoch, where the
+// chunks have most of their blocks. If that fails, the blocks that have moved can still be erased.
+func (x *merge) eraseCovered(s *meta.State) error {
+	began := x.task.Now()
+	if disk := x.soleReader(s); disk != nil {
+		cover := func(t *job.Task, r blockRun) error { return x.cover(t, disk, r) }
+		if err := x.sweep(x.changedSince(0), runsInFlight, cover); err == job.ErrInterrupted {
+			return err
+		}
+		x.at = 0
+	}
+	err := x.sweep(x.changedSince(x.Into), runsInFlight, func(t *job.Task, r blockRun) error {
+		return t.Await(func(done func(error)) { x.to.Zero(r.off, uint64(r.len), true, done) })
+	})
+	x.task.Postpone(max(8*x.m.c.Times.Lease, 10*(x.task.Now()-began)))
+	return err
+}
+
+// soleReader returns the only disk that reads the epoch, if blocks may move into it, and otherwise nil.
+func (x *merge) soleReader(s *meta.State) *volume.Volume {
+	d := s.SoleReader(x.Fold)
+	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil { // sealed blocks would become copies
+		return nil
+	}
+	v, _ := x.m.c.Volumes.Volume(s, d.ID) // nil if the disk was just deleted
+	return v
+}
+
+// lister returns the page of a list that begins at a chunk. At the end of the list the page is empty and does not advance.
+type lister func(from placement.Chunk) (page, error)
+
+// changedSince lists the chunks that the child has, or those that are covered if the children stay. With epoch 0 it
+// lists all chunks.
+func (x *merge) changedSince(epoch placement.Epoch) lister {
+	return func(from placement.Chunk) (page, error) { return changed(x.task, x.from, epoch, from) }
+}
+
+// endingReferences lists the chunks of the references that are ending.
+func (x *merge) endingReferences(from placement.Chunk) (page, error) {
+	s, p := x.m.c.State(), page{next: from}
+	if !isDue(s, x.Fold) {
+		return p, job.ErrInterrupted
+	}
+	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {
+		for c := max(p.next, r.At); r.Ending && c < r.End && len(p.found) < referencesPerPage; c++ {
+			p.found, p.next = append(p.found, replica.MappedChunk{Chunk: c, Mask: placement.Full}), c+1
+		}
+	}
+	return p, nil
+}
+
+// sweep calls do for all listed runs from the current position on, in batches of n, and then resets the position.
+func (x *merge) sweep(list lister, n int, do func(*job.Task, blockRun) error) error {
+	for {
+		p, err := list(x.at)
+		if err != nil {
+			return err
+		}
+		var runs []blockRun
+		for _, c := range p.found {
+			runs = append(runs, runsOf(c, x.from.Size())...)
+		}
+		if len(runs) == 0 && p.next <= x.at {
+			x.at = 0
+			return nil
+		}
+		for batch := range slices.Chunk(runs, n) {
+			if err := x.batch(batch, do); err != nil {
+				return err
+			}
+		}
+		x.at = p.next
+	}
+}
+
+// batch calls do for some runs concurrently, and then rests for at least as long as that took.
+func (x *merge) batch(runs []blockRun, do func(*job.Task, blockRun) error) error {
+	began, bytes, skipped := x.task.Now(), 0, make([]error, len(runs))
+	for _, r := range runs {
+		bytes += r.len
+	}
+	err := x.task.Each(len(runs), len(runs), func(t *job.Task, i int) error {
+		err := do(t, runs[i])
+		if x.Moves() && (errors.Is(err, syscall.ENOSPC) || isUnreadable(err)) {
+			skipped[i], err = err, nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if x.skipped = cmp.Or(append(skipped, x.skipped)...); x.skipped == nil && !x.Stays {
+		x.task.Recovered()
+	}
+	return x.task.Sleep(max(x.task.Now()-began, x.leastRest(bytes)))
+}
+
+// leastRest returns how long a merge pauses after it has moved some bytes, if bricks are filling up. A head learns
+// late how much room the other members have, and a member that gets a record without room for it has to leave the link.
+//
+// Erased blocks become free only when they are destaged, about a second later. So a merge holds the space of what it
+// moves in that time, and its rate is limited to a part of each such brick. That only slows down very small bricks.
+func (x *merge) leastRest(bytes int) (rest time.Duration) {
+	s := x.m.c.State()
+	if !x.Moves() || s.Family(x.Family) == nil || len(s.DataNodes()) == 1 {
+		return 0
+	}
+	if s.FullHolder(x.AsDisk()) != nil {
+		rest = x.m.c.Times.Renewal / 4
+	}
+	for _, v := range s.DataNodes() {
+		for _, b := range v.AllBricks() {
+			if b.Full > 0 && b.Capacity > 0 {
+				rest = max(rest, time.Duration(bytes)*brickMergeTime/time.Duration(b.Capacity))
+			}
+		}
+	}
+	return rest
+}
+
+// rewrite writes blocks into the epoch as they are read through the child or through references.
+func (x *merge) rewrite(t *job.Task, r blockRun) error { return x.copy(t, &r) }
+
+// move moves blocks from the child into the epoch. Sealed blocks keep their shards, and only their seals move.
+func (x *merge) move(t *job.Task, r blockRun) (err error) {
+	if !x.m.c.State().Supports(meta.MovingMerges) {
+		return x.rewrite(t, r)
+	}
+	if !x.sealed {
+		err = x.rewrite(t, r)
+	}
+	if x.sealed || isUnreadable(err) { // a block that is already marked as lost has a seal, and need not wait for any node
+		err = x.moveWithSeals(t, r)
+	}
+	if err != nil {
+		return err
+	}
+	return t.Await(func(done func(error)) { x.to.Erase(r.off, r.len, done) })
+}
+
+// moveWithSeals gives the epoch the seals of a run, and copies the blocks that have none.
+func (x *merge) moveWithSeals(t *job.Task, r blockRun) error {
+	moved, err := job.Call(t, func(done func(placement.Mask, error)) { x.to.MoveSeals(r.off, r.len, done) })
+	if err != nil {
+		return err
+	}
+	rest := r.chunk()
+	rest.Mask &^= moved
+	for _, r := range runsOf(rest, x.from.Size()) {
+		if err := x.rewrite(t, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cover makes a disk write blocks of the epoch to itself. It compares before it writes, so a concurrent write by a host
+// wins. A run with an unreadable block stays where it is.
+func (x *merge) cover(t *job.Task, disk *volume.Volume, r blockRun) error {
+	data := make([]byte, r.len)
+	err := t.Await(func(done func(error)) { read(x.from, r.off, data, done) })
+	if isUnreadable(err) {
+		return nil
+	}
+	for at := 0; at < r.len && err == nil; at += placement.BlockSize {
+		b := data[at : at+placement.BlockSize]
+		_, err = job.Call(t, func(done func(int, error)) { disk.CompareAndWrite(r.off+uint64(at), b, b, done) })
+	}
+	return err
+}

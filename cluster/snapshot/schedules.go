@@ -1,0 +1,138 @@
+package snapshot
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// clockSlack is how far the newest snapshot may lie in the future without a new one being due. The node that took it
+// may have a clock that is slightly ahead.
+const clockSlack = time.Minute
+
+// scheduleItems lists two items for each schedule, which fail and are retried separately. One takes the snapshot that
+// is due, and the other deletes the expired ones.
+//
+// If two nodes run the job for a moment, the second snapshot is refused, because its name follows from the time at
+// which it is due.
+func (m *Manager) scheduleItems() (items []job.Item) {
+	s, now := m.c.State(), m.c.Wall()
+	all := s.AllSchedules()
+	grouped := map[meta.ID]bool{} // disks that a schedule takes together with other disks
+	for _, x := range all {
+		for _, id := range x.Disks {
+			grouped[id] = grouped[id] || len(x.Disks) > 1
+		}
+	}
+	for _, x := range all {
+		var lane any = x.Disks[0] // a disk can be in only one cut at a time
+		if grouped[x.Disks[0]] {
+			lane = ScheduleJob
+		}
+		subject := s.ScheduleSubject(x)
+		_, due := dueAt(s, x, now)
+		create := job.Item{Subject: subject, Name: "schedule " + subject, Key: "create", Lane: lane, Idle: !due}
+		create.Run = m.scheduleStep(subject, "it cannot create a snapshot", m.takeDue)
+		prune := job.Item{Subject: subject, Name: create.Name, Key: "prune", Idle: len(prunable(s, x)) == 0}
+		prune.Run = m.scheduleStep(subject, "it cannot delete an expired snapshot", m.prune)
+		items = append(items, create, prune)
+	}
+	return items
+}
+
+// scheduleStep returns an attempt that calls step with the current version of a schedule. failure begins the message
+// of an error.
+func (m *Manager) scheduleStep(subject, failure string, step func(*job.Task, *meta.State, *meta.Schedule) error) func(*job.Task) error {
+	return func(t *job.Task) error {
+		s := m.c.State()
+		all := s.AllSchedules()
+		i := slices.IndexFunc(all, func(x *meta.Schedule) bool { return s.ScheduleSubject(x) == subject })
+		if i < 0 {
+			return job.ErrInterrupted
+		}
+		return explain(failure, step(t, s, all[i]))
+	}
+}
+
+// explain says which step has failed with err, if err is not nil. It drops the hint of a temporary error, which only
+// advises to try again.
+func explain(failure string, err error) error {
+	if err == nil {
+		return nil
+	}
+	hint := meta.HintOf(err)
+	if job.Temporary(err) {
+		hint = ""
+	}
+	return job.Explain(err, failure+": "+strings.TrimPrefix(err.Error(), "cluster: "), hint)
+}
+
+// takeDue takes the snapshot of a schedule, if one is due.
+func (m *Manager) takeDue(t *job.Task, s *meta.State, x *meta.Schedule) error {
+	at, due := dueAt(s, x, m.c.Wall())
+	if !due {
+		return nil
+	}
+	name := s.UnusedSnapshotName(x.Name+"-"+at.UTC().Format("2006-01-02T15:04Z"), x.Disks...)
+	var disks []CutDisk
+	for _, id := range x.Disks {
+		d := s.DiskByID(id)
+		if d.Held { // by another cut
+			return job.ErrInterrupted
+		}
+		disks = append(disks, CutDisk{Disk: d.Name, Snapshot: name})
+	}
+	return except(meta.ErrExists, m.take(t, disks, meta.ScheduleLabel+x.Name))
+}
+
+// prune deletes the expired snapshots of a schedule.
+func (m *Manager) prune(t *job.Task, s *meta.State, x *meta.Schedule) error {
+	old := prunable(s, x)
+	return t.Each(len(old), len(old), func(t *job.Task, i int) error { return m.delete(t, s, old[i]) })
+}
+
+// delete deletes a snapshot that was found in s, unless it is already gone.
+func (m *Manager) delete(t *job.Task, s *meta.State, x *meta.Snapshot) error {
+	_, err := m.propose(t, meta.Command(&metapb.DeleteSnapshot{Disk: s.DiskByID(x.Disk).Name, Name: x.Name}))
+	return except(meta.ErrNotFound, err)
+}
+
+// except returns nil if err is a refusal which shows that another node has already done the work, and otherwise err.
+func except(refusal meta.Kind, err error) error {
+	if errors.Is(err, refusal) {
+		return nil
+	}
+	return err
+}
+
+// prunable returns the expired snapshots of a schedule, except those that a replication or a running copy still reads.
+func prunable(s *meta.State, x *meta.Schedule) (out []*meta.Snapshot) {
+	for _, id := range x.Disks {
+		to := s.CopyOf(id)
+		out = append(out, slices.DeleteFunc(expired(s.Scheduled(id, x.Name), x.Keep), func(snap *meta.Snapshot) bool {
+			return s.Replicates(snap) || to != nil && to.Copy.Snapshot == snap.Name && to.Copy.Waits == ""
+		})...)
+	}
+	return out
+}
+
+// dueAt returns the latest time for which a schedule wants a snapshot, and whether one of its disks lacks that snapshot.
+// The times are multiples of Every, so a day begins at midnight UTC. Of the snapshots that were missed while the cluster
+// was off, only the last one is taken. A snapshot is also due if the newest one is from a later period, which means
+// that a clock has been set back.
+func dueAt(s *meta.State, x *meta.Schedule, now time.Time) (at time.Time, due bool) {
+	at = now.Truncate(x.Every)
+	return at, slices.ContainsFunc(x.Disks, func(id meta.ID) bool {
+		made := s.Scheduled(id, x.Name)
+		if len(made) == 0 {
+			return true
+		}
+		newest := made[0].Created
+		return newest.Before(at) || !newest.Before(at.Add(x.Every)) && newest.After(now.Add(clockSlack))
+	})
+}

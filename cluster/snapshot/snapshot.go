@@ -1,0 +1,106 @@
+// Package snapshot takes snapshots of disks, and does the work that is built on them.
+//
+//	cut.go         takes snapshots and rolls disks back
+//	switch.go      makes a disk continue with the data of its copy
+//	references.go  copies ranges by reference, for hosts' offloaded copies
+//	schedules.go   job "schedule": takes the snapshots that are due and deletes expired ones (retention.go)
+//	merge.go       job "merge": frees the space of deleted snapshots that other data is built on
+//	copy.go        job "copy": copies disks, also to change their scheme
+//	cleanup.go     job "cleanup": deletes the snapshots that petal took for its own use
+//
+// All progress is in the cluster state or on the bricks. The first node that is up runs the jobs, and when it fails
+// the next one continues. Two nodes may both run a job for a moment; each job explains why that is safe.
+//
+// Cuts and references use callbacks instead of a job.Task, because they serve requests that are not jobs.
+package snapshot
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"petal/cluster/barrier"
+	"petal/cluster/job"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/cluster/times"
+	"petal/cluster/volume"
+	"petal/placement"
+)
+
+// The names of the jobs.
+const (
+	ScheduleJob = meta.ScheduleTrouble // the subject of an item is meta.State.ScheduleSubject
+	MergeJob    = meta.FoldTrouble     // the number of the family
+	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
+	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
+)
+
+// Config has the parameters of a Manager. All are required.
+type Config struct {
+	Self     placement.NodeID
+	Jobs     *job.Runner
+	Volumes  *volume.Coordinator
+	Barriers *barrier.Raiser
+	Clock    times.Clock
+	Times    times.Times
+	Wall     func() time.Time
+	Log      *slog.Logger
+
+	State func() *meta.State
+	NewID func() meta.ID
+	// Propose proposes a command, and calls done when this node has applied it or the proposal has failed.
+	Propose func(cmd *metapb.Command, done func(*meta.State, error))
+	// Leads reports whether this node runs the jobs of the whole cluster.
+	Leads func() bool
+	// Throttle charges bytes to the node's limit on copying and returns 0, or returns how long to wait before asking
+	// again. It is called only on nodes that hold data.
+	Throttle func(bytes int) time.Duration
+}
+
+// Manager is this package's part of one node. Its methods are safe for concurrent use.
+type Manager struct {
+	c Config
+
+	reserved sync.Map      // the names of the temporary snapshots that requests to this node are using
+	merged   mergePosition // belongs to the merge that is running
+
+	mu         sync.Mutex
+	sourceCuts map[meta.ID][]func() // by disk, the callers that wait for a new source
+}
+
+// New returns a Manager whose jobs have not started.
+func New(c Config) *Manager { return &Manager{c: c, sourceCuts: map[meta.ID][]func(){}} }
+
+// Start adds the jobs to Config.Jobs. The node calls it when it begins to serve.
+func (m *Manager) Start() {
+	lease := m.c.Times.Lease
+	m.c.Jobs.Add(job.Job{
+		Name: ScheduleJob, Items: m.scheduleItems, Every: lease,
+		Pause: lease, MaxPause: time.Minute, // each attempt may delay writes by a second
+		ReportAfter: 3 * lease, MaxReports: meta.MaxSchedules + meta.MaxReplications, Gone: "no longer exists",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: MergeJob, Items: m.mergeItems, Every: lease,
+		Pause: lease / 2, MaxPause: 8 * lease, ReportAfter: 8 * lease, Gone: "has ended",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: CopyJob, Items: m.copyItems, Every: lease,
+		Pause: copyPauseLeases * lease, ReportAfter: 30 * lease, Gone: "has ended",
+	})
+	m.c.Jobs.Add(job.Job{
+		Name: CleanupJob, Items: m.cleanupItems, Every: lease, Local: true,
+		Pause: lease / 2, MaxPause: 8 * lease, ReportAfter: 30 * lease, Gone: "has ended",
+	})
+}
+
+// propose proposes a command, and waits until this node has applied it.
+func (m *Manager) propose(t *job.Task, cmd *metapb.Command) (*meta.State, error) {
+	return job.Call(t, func(done func(*meta.State, error)) { m.c.Propose(cmd, done) })
+}
+
+// take is Take for jobs.
+func (m *Manager) take(t *job.Task, disks []CutDisk, labels ...string) error {
+	_, err := job.Call(t, func(done func(*meta.State, error)) { m.TakeAsync(disks, labels, done) })
+	return err
+}

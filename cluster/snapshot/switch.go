@@ -1,0 +1,55 @@
+package snapshot
+
+import (
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+)
+
+// Switch makes a disk continue with the data of its copy, which may have another scheme or placement. Hosts' reads and
+// writes wait from BeginSwitch until End, but at most for Times.Admission: then the leader ends the hold, and End fails.
+//
+// After a switch the disk has the family, scheme and placement of the copy, and the copy is gone. The disk keeps its
+// ID, name, LUNs, reservations, size, schedules and snapshots.
+type Switch struct {
+	cut      *cut
+	disk, to meta.ID
+}
+
+// BeginSwitch holds the commands to a disk and takes the snapshot name. The disk to is a copy of an earlier snapshot,
+// and nothing else uses it. The caller must durably write to it what differs between the two snapshots, and call End.
+//
+// The cluster deletes the snapshot about 10 seconds after the switch. Until then, nodes use its family to find out
+// whether writes without an answer were carried out. The snapshot may also exist after a failure.
+func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) {
+	s := m.c.State()
+	d, other := s.Disk(disk), s.Disk(to)
+	var err error
+	switch {
+	case d == nil:
+		err = meta.NoDisk(disk)
+	case other == nil:
+		err = meta.NoDisk(to)
+	default:
+		err = s.CheckBecome(d, other)
+	}
+	if err != nil {
+		done(nil, err)
+		return
+	}
+	c := &cut{m: m, cmd: &metapb.Cut{Labels: []string{other.CopyLabel()}, HoldOn: true}}
+	c.done = func(_ *meta.State, err error) { done(&Switch{c, d.ID, other.ID}, err) }
+	c.begin([]CutDisk{{Disk: disk, Snapshot: name}})
+}
+
+// End completes the switch durably, or aborts it if copying the difference has failed with the error copied. After an
+// error the disk continues with its old data; if the error is job.Temporary, another switch may succeed.
+func (x *Switch) End(copied error, done func(error)) {
+	c := x.cut
+	c.done = func(_ *meta.State, err error) { done(err) }
+	if copied != nil {
+		c.abort(copied)
+		return
+	}
+	c.cmd.HoldOn, c.cmd.Disks = false, []*metapb.CutDisk{{Disk: x.disk[:], Become: x.to[:]}}
+	c.settle(c.m.c.State())
+}
