@@ -13,11 +13,11 @@ import (
 	"petal/placement"
 )
 
-// situation is what a tally of a whole link holds for.
+// situation describes the circumstances under which a tally of a whole link is valid.
 type situation struct {
-	ver, places uint64 // versions
+	ver, places uint64 // versions of the link and of its places
 	up          shard.Holders
-	whole       bool // the link has all its copies, and no member lacks anything
+	whole       bool // the link has all its copies, and all members are in sync
 }
 
 func (w *work) situation() situation {
@@ -26,8 +26,9 @@ func (w *work) situation() situation {
 	return situation{w.head.Ver, w.Shards.Ver, up, l.Degraded.IsZero() && l.InSync == l.Slots && l.Filling == 0}
 }
 
-// wanting returns the holders that are up and known to lack shards, and how many places are safe.
-func wanting(l shard.Link) (lack shard.Holders, safe int) {
+// lacking returns the holders that are up and known to lack shards, and the number of places that are up and
+// complete.
+func lacking(l shard.Link) (lack shard.Holders, safe int) {
 	_, up := l.Holders()
 	for i, p := range l.Shards.Places {
 		if p.To.Server != 0 {
@@ -42,10 +43,10 @@ func wanting(l shard.Link) (lack shard.Holders, safe int) {
 	return lack & up, safe
 }
 
-// maySeal reports whether a new stripe would get all its shards, and its seals all their copies.
+// maySeal reports whether all shards of a new stripe, and all copies of its seals, can be stored.
 func (w *work) maySeal() bool {
 	all, _ := w.Holders()
-	_, safe := wanting(w.Link)
+	_, safe := lacking(w.Link)
 	return safe == w.K+w.M && all.To() == 0 && w.situation().whole
 }
 
@@ -59,11 +60,11 @@ func (w *work) knowsSeals() bool {
 // tallyDue reports whether the whole link must be tallied.
 func (w *work) tallyDue() bool {
 	now := w.situation()
-	lack, _ := wanting(w.Link)
+	lack, _ := lacking(w.Link)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	was := &w.notes.tallied
-	was.up, was.whole = was.up&now.up, was.whole && now.whole // a loss alone leaves nothing to do
+	was.up, was.whole = was.up&now.up, was.whole && now.whole // the loss of a holder or member needs no tally, but its return does
 	return *was != now || lack != 0
 }
 
@@ -74,7 +75,7 @@ func (w *work) rebuildItem() job.Item {
 		return job.Item{Idle: true}
 	}
 	x := job.Item{Version: w.situation()}
-	if lack, safe := wanting(w.Link); lack != 0 {
+	if lack, safe := lacking(w.Link); lack != 0 {
 		x.Priority = 1 + placement.MaxShards - (safe - w.K)
 	}
 	return x
@@ -137,14 +138,14 @@ func (w *work) setTallied(s situation) {
 	w.notes.tallied = s
 }
 
-// crowdedPercent is how full a brick is when cuts come crowdedCuts times as often.
+// When a brick is more than crowdedPercent full, internal cuts come crowdedCuts times as often.
 const (
 	crowdedPercent = 80
 	crowdedCuts    = 16
 )
 
-// lastCut returns the time of the last internal cut. All servers cut by the calendar, so they need not
-// agree on it, and a restart does not put the next one off.
+// lastCut returns the time of the last internal cut. The times are multiples of the interval on the wall
+// clock, so nodes need not agree on them, and a restart does not postpone the next cut.
 func (w *work) lastCut() time.Time {
 	every := w.c.ColdAfter
 	if used, _, total := w.store.Space(); used > replica.Shared(total)/100*crowdedPercent {
@@ -153,20 +154,20 @@ func (w *work) lastCut() time.Time {
 	return w.c.Wall().Truncate(every)
 }
 
-// version is equal as long as nothing of a family has been written in a link.
+// version changes whenever a family is written in a link.
 type version struct {
 	ver uint64
 	replica.Changes
 }
 
-// pass is what the last pass over a family went by.
+// pass records the circumstances of the last pass over a family.
 type pass struct {
 	family *meta.Family
 	zeros  uint64
-	sealed bool          // it could seal
-	quiet  time.Duration // until then unmapping does not bring another one
+	sealed bool          // sealing was possible
+	quiet  time.Duration // until this time, unmapping does not cause another pass
 
-	// These are of the last one that has sealed where disks write.
+	// These describe the last pass that followed a cut, and so included the epochs to which disks write.
 	cut, frozen time.Time
 	at          version
 }
@@ -233,8 +234,8 @@ func (w *work) keepFamily(f *meta.Family, cut time.Time, seals bool) (err error)
 	return nil
 }
 
-// SealedLinks returns in how many of the links that this server leads a family has been sealed since it
-// was frozen at that time.
+// SealedLinks counts the links with this node as their head in which a family has been sealed since it was
+// frozen at the given time.
 func (k *Keeper) SealedLinks(f placement.Family, frozen time.Time) (n int) {
 	for _, h := range k.c.Replica.Heads() {
 		notes := k.notesOf(h.Link)

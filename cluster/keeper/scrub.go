@@ -14,14 +14,14 @@ import (
 	"petal/placement"
 )
 
-// findingsMax is how many findings of a link are told one by one. All are counted.
+// findingsMax is how many findings of a link are reported individually. All findings are counted.
 const findingsMax = 16
 
-// scrub is that of one link.
+// scrub is the scrub of one link.
 type scrub struct {
 	*work
 	result *metapb.Scrubbed
-	paid   uint64 // bytes of the result that have been paused for
+	paid   uint64 // the part of result.Bytes for which the scrub has already paused
 }
 
 // scrubItem describes the link for ScrubJob.
@@ -33,8 +33,9 @@ func (w *work) scrubItem() job.Item {
 	return job.Item{Idle: !due || w.state.ScrubPaused(w.ID, now)}
 }
 
-// lossesOutdated reports whether blocks that the link's last scrub found lost were overwritten or deleted, or
-// others were marked as lost. Another scrub then brings the cluster's status up to date.
+// lossesOutdated reports whether the lost blocks of a link have changed since its last scrub: some were
+// overwritten or deleted, or others were marked as lost. Another scrub then brings the cluster's status up to
+// date.
 func lossesOutdated(s *meta.State, h replica.Head) bool {
 	for _, f := range s.Scrubbed(h.Link).Findings {
 		if f.Kind != meta.FoundLost {
@@ -48,21 +49,21 @@ func lossesOutdated(s *meta.State, h replica.Head) bool {
 	return h.LossChanged()
 }
 
-// wantScrub has the link scrubbed out of turn, since damage was seen.
+// wantScrub requests an extra scrub of the link, because damage was seen.
 func (w *work) wantScrub() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.notes.scrubWanted = true
 }
 
-// scrub scrubs the copies and places of the link that are there, and has the result agreed on.
+// scrub scrubs the available copies and places of the link, and records the result in the cluster state.
 func (w *work) scrub() error {
 	if w.scrubItem().Idle {
 		return nil
 	}
 	x := scrub{work: w, result: &metapb.Scrubbed{Gmap: w.ID.GMap, Position: w.ID.Position, Asked: w.state.Scrub().Asked, BeganMs: w.c.Wall().UnixMilli()}}
 	if w.head.ResetLosses() {
-		w.wantScrub() // in case this one fails
+		w.wantScrub() // in case this scrub fails
 	}
 	l := w.state.LinkInfo(w.ID)
 	x.result.Partial = w.state.ScrubLeavesOut(w.ID)
@@ -89,13 +90,13 @@ func (w *work) scrub() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.notes.scrubWanted {
-		w.notes.tallied = situation{} // a shard that was put back while its stripe was deleted is found by that
+		w.notes.tallied = situation{} // a tally finds shards that were repaired while their stripe was being deleted
 	}
 	w.notes.scrubWanted = false
 	return nil
 }
 
-// pace ends a step. It keeps the scrub's rate and hours, and gives way to hosts.
+// pace ends a step. It keeps to the scrub's rate and hours, and gives way to hosts.
 func (x *scrub) pace() error {
 	bytes, began := x.result.Bytes-x.paid, x.began
 	x.paid = x.result.Bytes
@@ -116,7 +117,7 @@ func (x *scrub) pace() error {
 	return err
 }
 
-// check has each brick read its chunks.
+// check makes each brick read and verify its chunks.
 func (x *scrub) check(at []placement.Brick, marks func(i int) []wire.Mark) ([][]shard.Checked, error) {
 	found := make([][]shard.Checked, len(at))
 	err := x.all(len(at), func(i int, done func(wire.Status)) {
@@ -135,7 +136,7 @@ func (x *scrub) check(at []placement.Brick, marks func(i int) []wire.Mark) ([][]
 	return found, nil
 }
 
-// findings are what one look at a run of chunks has left unmended.
+// findings are the damage that remains after a run of chunks has been checked and repaired.
 type findings []*metapb.ScrubFinding
 
 func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placement.Mask, at ...placement.Brick) {
@@ -149,9 +150,9 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 	*all = append(*all, f)
 }
 
-// step looks at a run of chunks. What it finds counts only if it is there a lease later, too: a disk may
-// read nothing for a moment, and another server may have dropped an epoch node before this one heard of it.
-// Blocks that were written meanwhile do not count at all.
+// step checks a run of chunks. A finding counts only if it still exists a lease later, because a drive may
+// fail for a moment, and another node may have dropped an epoch before this node has heard of that. Blocks
+// that were written meanwhile do not count.
 func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	found, err := x.watched(f, look)
 	if err == nil && len(found) > 0 && len(x.result.Findings) < findingsMax {
@@ -176,7 +177,7 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 	return x.pace()
 }
 
-// watched returns what look finds of blocks that have stayed as they were, and are still read.
+// watched returns the findings of look, without the blocks that were written meanwhile or are no longer read.
 func (x *scrub) watched(f placement.Family, look func() (findings, error)) (findings, error) {
 	watch := x.head.Watch(f)
 	defer watch.Stop()

@@ -14,7 +14,7 @@ import (
 func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 	for after := (placement.Key{Family: f}); after.Chunk != brick.NoChunk; {
 		var marks []wire.Mark
-		end := placement.Key{Family: f, Chunk: brick.NoChunk} // up to which all lists go
+		end := placement.Key{Family: f, Chunk: brick.NoChunk} // all lists are complete up to this key
 		for _, b := range at {
 			list, err := x.list(b, after)
 			if err != nil {
@@ -36,7 +36,7 @@ func (x *scrub) copies(f placement.Family, at []placement.Brick) error {
 	return nil
 }
 
-// lookAtCopies has all copies of some chunks read, and those repaired that are bad.
+// lookAtCopies reads all copies of some chunks, and repairs the bad ones.
 func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findings, err error) {
 	same := func(int) []wire.Mark { return run }
 	before, err := x.check(at, same)
@@ -65,7 +65,7 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 				differ |= difference(c, &other[n])
 			}
 		}
-		if l := x.state.Link(x.ID); l.Slots&^(l.InSync|l.Blank) != 0 { // a member that is away may have them
+		if l := x.state.Link(x.ID); l.Slots&^(l.InSync|l.Blank) != 0 { // a member that is away may have good copies
 			good = placement.Full
 		}
 		left.add(metapb.ScrubFindingKind_LOST, m.Key, ^good, at...)

@@ -22,7 +22,7 @@ func (x *scrub) shards(f placement.Family) error {
 			stripes, of := x.stripesOf(run)
 			defer release(stripes)
 			for part := range slices.Chunk(stripes, brick.RunChunks) {
-				found, err := x.mendStripes(f, holders, part)
+				found, err := x.repairStripes(f, holders, part)
 				if err != nil {
 					return nil, err
 				}
@@ -36,11 +36,11 @@ func (x *scrub) shards(f placement.Family) error {
 	})
 }
 
-// checkedStripe is what the places have said of their shards. Bad has all blocks that they should have and
-// can't give.
+// checkedStripe has the result for each shard of a stripe. Bad includes all blocks that a place should have
+// and cannot read.
 type checkedStripe [placement.MaxShards]shard.Checked
 
-// checkStripes has all shards of a run of stripes read.
+// checkStripes reads and verifies all shards of a run of stripes.
 func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
 	at, marks, into := make([]placement.Brick, len(holders)), make([][]wire.Mark, len(holders)), make([][]*shard.Checked, len(holders))
 	found := make([]checkedStripe, len(run))
@@ -62,8 +62,9 @@ func (x *scrub) checkStripes(f placement.Family, holders []shard.Holder, run []*
 	return found, err
 }
 
-// mendStripes checks a run of stripes, and makes anew what is bad. It returns what is so afterwards.
-func (x *scrub) mendStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
+// repairStripes checks a run of stripes, and rebuilds the bad blocks. It returns the state of the stripes
+// afterwards.
+func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []*shard.Stripe) ([]checkedStripe, error) {
 	found, err := x.checkStripes(f, holders, run)
 	if err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func (x *scrub) mendStripes(f placement.Family, holders []shard.Holder, run []*s
 	if err := x.gather(f, run); err != nil {
 		return nil, err
 	}
-	_, failed, _ := x.put(f, run, func(n int) shard.Holders { return shard.HoldersOf(run[n].Want, 0) }) // those stay bad
+	_, failed, _ := x.put(f, run, func(n int) shard.Holders { return shard.HoldersOf(run[n].Want, 0) }) // the shards of failed holders stay bad
 	for n, s := range run {
 		for i := range (s.Want &^ failed.At()).All() {
 			c := &found[n][i]
@@ -93,7 +94,8 @@ func (x *scrub) mendStripes(f placement.Family, holders []shard.Holder, run []*s
 	return found, nil
 }
 
-// judge tells what is wrong with a stripe by the blocks of the group that are read from it.
+// judge adds the damage of a stripe to the findings, in terms of the blocks of the group that are read from
+// the stripe.
 func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedStripe) {
 	var weak placement.Mask // rows that lack a shard
 	var at []placement.Brick

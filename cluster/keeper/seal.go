@@ -14,8 +14,8 @@ import (
 	"petal/placement"
 )
 
-// seal seals what is worth it at the nodes of a family that take no more writes, and after a cut at all of
-// them. Nodes that are being folded wait for the end of that.
+// seal seals the groups for which that saves space: in the frozen epochs of a family, and after a cut in all
+// epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, cut bool) error {
 	epochs := map[placement.Epoch]bool{}
 	for _, n := range f.Nodes {
@@ -44,20 +44,21 @@ func (w *work) seal(f *meta.Family, cut bool) error {
 	})
 }
 
-// selects reports whether a group is sealed now. Whether a few blocks take slots or a whole extent is known
-// only when they are destaged.
+// selects reports whether a group is sealed now. Before a few blocks are destaged, it is unknown whether they
+// will take slots or a whole extent, so such a group counts as skipped.
 func (w *work) selects(g group) bool {
 	worth := g.worthSealing(w.K, w.M)
 	w.skipped = w.skipped || slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Pending && c.Valid != 0 && (!worth || isThin(c)) })
 	return worth
 }
 
-// isThin reports whether a chunk stays mirrored: all copies of a few slots take less than a shard.
+// isThin reports whether a chunk stays mirrored, because all copies of its few slots take less space than a
+// shard.
 func isThin(c brick.Listed) bool {
 	return c.Seals.Mask == c.Seals.Lost() && c.Takes < placement.BlocksPerChunk
 }
 
-// worthSealing reports whether the chunks take over 5 % more space than they would as a new stripe.
+// worthSealing reports whether the chunks take over 5% more space than they would as a new stripe.
 func (g group) worthSealing(k, m int) bool {
 	now, then := 0, m*placement.BlocksPerChunk
 	for _, c := range g {
@@ -71,9 +72,10 @@ func (g group) worthSealing(k, m int) bool {
 	return 20*now > 21*then
 }
 
-// sealRun makes a stripe of each group, and returns how many shards it has stored. Hosts go on meanwhile.
+// sealRun makes a stripe of each group, and returns the number of shards that it has stored. Hosts may write
+// meanwhile.
 //
-//	watch -> read -> code -> every shard is durable in its place -> a record for each chunk
+//	watch for writes -> read -> compute parity -> store all shards durably -> write a record for each chunk
 func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) {
 	watch := w.head.Watch(f)
 	defer watch.Stop()
@@ -103,10 +105,10 @@ func (w *work) sealRun(f placement.Family, run []group) (stored int, err error) 
 	return stored, w.all(len(chunks), func(i int, done func(wire.Status)) { w.head.Seal(watch, chunks[i].Key, chunks[i].Seals, done) })
 }
 
-// shardOf returns which data shard a chunk is.
+// shardOf returns the index of a chunk among the data shards of its stripe.
 func (w *work) shardOf(k placement.Key) int { return int(k.Chunk % placement.Chunk(w.K)) }
 
-// readCopies reads the blocks that this brick has of the groups into their stripes.
+// readCopies reads the mirrored blocks of the groups from this brick into their stripes.
 func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 	var marks []wire.Mark
 	var into []*shard.Blocks
@@ -131,7 +133,7 @@ func (w *work) readCopies(run []group, stripes []*shard.Stripe) error {
 	})
 }
 
-// readSealed adds the blocks that are sealed already.
+// readSealed adds the blocks that are already sealed.
 func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stripe) error {
 	old, of := w.stripesOf(run)
 	defer release(old)
@@ -150,7 +152,8 @@ func (w *work) readSealed(f placement.Family, run []group, stripes []*shard.Stri
 	return nil
 }
 
-// stripesOf returns the stripes that groups name, wanting the blocks that they name, and the group of each.
+// stripesOf returns the stripes that the groups name, set up to read the blocks that are in use. of has the
+// index of the group of each stripe.
 func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	for n, g := range run {
 		for _, seal := range g.seals() {
@@ -166,8 +169,8 @@ func (w *work) stripesOf(run []group) (stripes []*shard.Stripe, of []int) {
 	return stripes, of
 }
 
-// code gives a stripe its seal and its parity, and returns its chunks with their new seals. A group of which
-// something could not be read stays as it is, and its stripe is emptied.
+// code gives a stripe its seal and its parity, and returns its chunks with their new seals. If a block of the
+// group could not be read, the group stays as it is and the stripe is emptied.
 func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []brick.Listed, err error) {
 	var data placement.ShardSet
 	for _, c := range g {
@@ -199,7 +202,8 @@ func (w *work) code(watch *replica.Watch, g group, x *shard.Stripe) (chunks []br
 	return chunks, nil
 }
 
-// nextSeal returns a seal that there never was. A version of a link has one head, in one process.
+// nextSeal returns a seal that has never been used. A counter is enough, because each version of a link has
+// only one head, in one process.
 func (w *work) nextSeal(data placement.ShardSet) (placement.Seal, error) {
 	w.mu.Lock()
 	last, count := w.notes.lastSeal, uint32(0)

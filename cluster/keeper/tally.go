@@ -14,38 +14,39 @@ import (
 	"petal/placement"
 )
 
-// These are the reasons why a tally is made again.
+// These are the reasons why a tally must be repeated.
 var (
-	errAway    = errors.New("too many nodes with shards do not answer")
-	errLost    = errors.New("stripes have too few shards left")
+	errAway    = errors.New("too many nodes that hold shards do not answer")
+	errLost    = errors.New("some data has too few shards left to be rebuilt")
 	errFull    = job.NoSpace("a brick that should receive shards is nearly full")
-	errMissing = errors.New("this node still has to copy blocks of the link")
+	errMissing = errors.New("the node is still copying blocks that it has missed")
 )
 
-// tally holds the shards that the places of a link have against the seals that its head has.
+// tally compares the shards in the places of a link with the seals that its head has.
 type tally struct {
 	*work
-	mends   bool          // it rebuilds what is lacking
-	lacked  shard.Holders // were found to lack shards
-	failed  shard.Holders // may lack some still
-	lost    shard.Holders // lack some that nobody can rebuild
-	waits   shard.Holders // lack some that can be rebuilt only when others answer
-	failure error         // the first reason for failed
+	rebuilds   bool          // it rebuilds the missing shards
+	lacked  shard.Holders // holders that were found to lack shards
+	failed  shard.Holders // holders that may still lack some
+	lost    shard.Holders // holders that lack shards which cannot be rebuilt
+	waits   shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
+	failure error         // the first reason why a holder has failed
 
-	// These are of the family in hand.
-	named []named         // ascending
-	lack  []shard.Holders // of each
+	// These describe the current family.
+	named []named         // in ascending order
+	lack  []shard.Holders // for each stripe in named, the holders that lack its shard
 }
 
-// named is a stripe that the head has seals of. A shard is whole if it has the rows that are still read.
+// named is a stripe that the head's seals name. A shard is complete if it has the rows that are still read.
 type named struct {
 	placement.Seal
 	rows placement.Mask
 }
 
-// tallyAll tallies all families, rebuilds what is lacking, and has it agreed on which places are whole.
+// tallyAll tallies all families, rebuilds the missing shards, and records in the cluster state which places
+// are complete.
 func (w *work) tallyAll() error {
-	t := tally{work: w, mends: true}
+	t := tally{work: w, rebuilds: true}
 	families := w.families()
 	for i, f := range families {
 		w.task.Progress(uint64(i), uint64(len(families)))
@@ -71,9 +72,9 @@ func (w *work) tallyAll() error {
 	return cmp.Or(t.report(&c), t.failure)
 }
 
-// acceptsLoss reports whether places count as whole without the stripes that nobody can rebuild. To wait for
-// those would keep the link from ever having all its places again. But a disk that is out of reach for a
-// moment reads nothing either, so they must have been lost for some time.
+// acceptsLoss reports whether places count as complete without the stripes that cannot be rebuilt. Waiting
+// for those stripes would keep the link degraded forever. But a drive that is unreachable for a moment looks
+// the same, so the stripes must have been lost for some time.
 func (t *tally) acceptsLoss() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -88,7 +89,7 @@ func (t *tally) acceptsLoss() bool {
 	return true
 }
 
-// report has what was found agreed on, if that is anything.
+// report records the findings in the cluster state, if there are any.
 func (t *tally) report(c *metapb.ShardsChecked) error {
 	if c.Lacks|c.Whole|c.Moved == 0 {
 		return nil
@@ -97,17 +98,17 @@ func (t *tally) report(c *metapb.ShardsChecked) error {
 	return t.propose(meta.Command(c))
 }
 
-// fail notes holders with which something went wrong. The tally goes on with the others.
+// fail marks holders as failed. The tally continues with the others.
 func (t *tally) fail(some shard.Holders, err error) {
 	t.failed, t.failure = t.failed|some, cmp.Or(t.failure, err)
 }
 
-// family tallies one family. A seal that the head does not have is never there again: only the head makes
-// seals, this worker makes none meanwhile, and the opening has settled those of earlier heads (R10).
+// family tallies one family. A seal that the head does not have can never reappear: only the head makes
+// seals, it makes none during a tally, and the opening of the link has settled those of earlier heads (R10).
 func (t *tally) family(f placement.Family) error {
 	t.named = t.named[:0]
-	collects := t.situation().whole // a copy that is out of sync may become the one that counts
-	forGood := t.head.MissesForGood()
+	collects := t.situation().whole // otherwise a copy that is out of sync may become the authoritative one
+	permanently := t.head.MissesForGood()
 	watch := t.head.WatchSeals(f)
 	err := t.walk(f, func(g group) bool {
 		for _, seal := range g.seals() {
@@ -117,7 +118,7 @@ func (t *tally) family(f placement.Family) error {
 			}
 			t.named = append(t.named, x)
 		}
-		if !forGood && slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Missing != 0 }) { // those may be sealed
+		if !permanently && slices.ContainsFunc(g, func(c brick.Listed) bool { return c.Missing != 0 }) { // the missing blocks may be sealed
 			collects, t.waits, t.failure = false, ^shard.Holders(0), cmp.Or(t.failure, errMissing)
 		}
 		return false
@@ -143,14 +144,14 @@ func (t *tally) family(f placement.Family) error {
 			news.Lacks |= 1 << i
 		}
 	}
-	if err := cmp.Or(t.current(), t.report(&news)); err != nil || !t.mends {
+	if err := cmp.Or(t.current(), t.report(&news)); err != nil || !t.rebuilds {
 		return err
 	}
 	return t.rebuild(f)
 }
 
-// addMoved adds the seals that a fold has moved during the walk, and sorts the stripes. A stripe that is named
-// at both nodes of a fold is left once.
+// addMoved adds the seals that a merge has moved during the walk, and sorts the stripes. A stripe that both
+// epochs of a merge name is listed once.
 func (t *tally) addMoved(moved []*placement.Seals) {
 	for _, seals := range moved {
 		for seal, rows := range seals.All() {
@@ -171,8 +172,8 @@ func (t *tally) addMoved(moved []*placement.Seals) {
 	t.named = once
 }
 
-// holder finds the shards that a holder lacks, and has it delete those that nothing names. Those of later
-// versions are another head's.
+// holder finds the shards that a holder lacks. If collects is true, it also deletes the holder's shards that
+// no seal names, except those of later versions, which belong to another head.
 func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error {
 	for n, seal := range t.named {
 		if seal.Shards(t.K, t.M).Has(h.Place) {
@@ -207,8 +208,8 @@ func (t *tally) holder(f placement.Family, h shard.Holder, collects bool) error 
 	}
 }
 
-// rebuild gives holders the shards that they lack, but for those that their places leave. Stripes that were
-// sealed together have seals in a row, so their shards are read and written as runs.
+// rebuild gives holders the shards that they lack, except holders from which a place is moving away. Stripes
+// that were sealed together have consecutive seals, so their shards are read and written in runs.
 func (t *tally) rebuild(f placement.Family) error {
 	all, _ := t.Holders()
 	for at := 0; at < len(t.named); {
@@ -233,8 +234,8 @@ func (t *tally) rebuild(f placement.Family) error {
 	return nil
 }
 
-// spareFull stops the filling of new places that are nearly full and lack shards from a stripe on. The rest of
-// their space is for hosts.
+// spareFull stops filling the new places that are nearly full and still lack shards of the stripes that begin
+// at the index from. The rest of their space is for hosts.
 func (t *tally) spareFull(from int) {
 	all, _ := t.Holders()
 	for h := range t.All(shard.HoldersOf(0, all.To()) &^ t.failed) {

@@ -74,7 +74,7 @@ func (w *work) one(begin func(done func(wire.Status))) error {
 	return w.all(1, func(_ int, done func(wire.Status)) { begin(done) })
 }
 
-// current returns job.ErrInterrupted unless the versions still hold.
+// current returns job.ErrInterrupted if the version of the link or of its places has changed.
 func (w *work) current() error {
 	if now := w.c.Replica.State().Shards(w.ID); !w.head.Leads() || w.Shards != nil && (now == nil || now.Ver != w.Shards.Ver) {
 		return job.ErrInterrupted
@@ -82,20 +82,20 @@ func (w *work) current() error {
 	return nil
 }
 
-// While hosts are at work here, a job rests so many times as long as it has worked.
+// While hosts use this node, each step is followed by a rest that is this many times as long as the step.
 const (
 	restUrgent = 1
 	restUsual  = 4
 )
 
-// rest ends a step in which so many chunks were written. Those count for the node's rate of copying.
+// rest ends a step that has written some chunks, which are charged to the node's rate of copying.
 func (w *work) rest(chunks int, times time.Duration) (err error) {
 	if w.c.Replica.HostsAtWork() {
 		err = w.task.Sleep(min(times*(w.task.Now()-w.began), w.c.Times.Lease))
 	}
 	for chunks > 0 && err == nil && w.current() == nil {
 		if wait := w.c.Replica.Throttle(placement.ChunkSize); wait > 0 {
-			err = w.task.Sleep(min(wait, w.c.Times.Renewal)) // the rate may be changed
+			err = w.task.Sleep(min(wait, w.c.Times.Renewal)) // the rate may change meanwhile
 		} else {
 			chunks--
 		}
@@ -104,7 +104,7 @@ func (w *work) rest(chunks int, times time.Duration) (err error) {
 	return cmp.Or(err, w.current())
 }
 
-// propose has a command agreed on.
+// propose proposes a command, and waits until this node has applied it.
 func (w *work) propose(cmd *metapb.Command) error {
 	_, err := job.Call(w.task, func(done func(*meta.State, error)) { w.c.Propose(cmd, done) })
 	return err
@@ -112,16 +112,17 @@ func (w *work) propose(cmd *metapb.Command) error {
 
 func (w *work) here() placement.Brick { return placement.Brick{Server: w.c.Self, Number: w.head.Brick} }
 
-// isRead reports whether anybody may still read what is at a key's node. The state may be behind.
+// isRead reports whether a disk or snapshot may still read the epoch of a key. s may be out of date.
 func isRead(s *meta.State, k placement.Key) bool {
 	f := s.Family(k.Family)
 	return f != nil && !f.Dropped && (k.Node >= f.NextEpoch || slices.ContainsFunc(f.Nodes, func(n meta.Epoch) bool { return n.ID == k.Node && !n.Dropped }))
 }
 
-// group is what this brick has of k adjacent chunks at one node: the chunks of a stripe, or of one to be.
+// group is this brick's part of k adjacent chunks in one epoch. These chunks form one stripe when they are
+// sealed.
 type group []brick.Listed
 
-// seals returns each stripe that the chunks name, once.
+// seals returns the seals that the chunks name, without duplicates.
 func (g group) seals() (all []placement.Seal) {
 	for i := range g {
 		for seal := range g[i].Seals.All() {
@@ -133,12 +134,12 @@ func (g group) seals() (all []placement.Seal) {
 	return all
 }
 
-// walk calls f with the groups of a family that which selects, a run at a time. It leaves out the nodes
-// that were dropped. If it returns nil, this server has led the link all the time.
+// walk calls f with runs of the groups of a family for which the function which returns true. It leaves out
+// dropped epochs. If it returns nil, this node has been the head of the link throughout.
 func (w *work) walk(family placement.Family, which func(group) bool, f func([]group) error) error {
 	next, k := w.state.GMap(w.ID.GMap).Chunks(family, w.ID.Position), placement.Chunk(w.K)
 	var after placement.Key
-	var left []brick.Listed // the chunks whose groups may go on in the next page
+	var left []brick.Listed // chunks whose groups may continue on the next page
 	var run []group
 	for more := true; more; {
 		page, err := w.store.List(family, next, after, shard.ListMax)
@@ -173,7 +174,8 @@ func (w *work) walk(family placement.Family, which func(group) bool, f func([]gr
 	return w.current()
 }
 
-// lookUp brings groups up to date. What was listed before a watch began says nothing about what it watches.
+// lookUp brings groups up to date. A watch reports only later writes, so a listing from before it began is
+// not enough.
 func (w *work) lookUp(run []group) error {
 	for _, g := range run {
 		for i := range g {
@@ -185,7 +187,7 @@ func (w *work) lookUp(run []group) error {
 	return nil
 }
 
-// gather reads or computes the wanted shards of stripes, as far as that is possible.
+// gather reads or computes as many of the wanted shards of stripes as possible.
 func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
 	for run := range slices.Chunk(stripes, brick.RunChunks) {
 		if err := w.task.Await(func(done func(error)) { w.Gather(f, run, func() { done(nil) }) }); err != nil {
@@ -198,8 +200,8 @@ func (w *work) gather(f placement.Family, stripes []*shard.Stripe) error {
 	return nil
 }
 
-// put has holders store their shards of a run of stripes; to says which for each stripe. It returns how
-// many shards were stored, and the holders that have failed.
+// put stores the shards of a run of stripes. to returns the holders that receive shards of stripe n. put
+// returns the number of stored shards, and the holders that have failed.
 func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) shard.Holders) (stored int, failed shard.Holders, err error) {
 	holders := slices.Collect(w.All(^shard.Holders(0)))
 	var count, bad atomic.Uint32
@@ -222,8 +224,8 @@ func (w *work) put(f placement.Family, stripes []*shard.Stripe, to func(n int) s
 	return int(count.Load()), shard.Holders(bad.Load()), err
 }
 
-// list returns the next chunks that a brick has. One that is a moment behind the agreed state gets the
-// time to catch up.
+// list returns the next chunks that a brick has. It retries for a moment, because the brick's node may not
+// have applied the latest cluster state yet.
 func (w *work) list(at placement.Brick, after placement.Key) ([]wire.Mark, error) {
 	for began, wait := w.task.Now(), w.c.Times.Renewal/16; ; wait *= 2 {
 		var marks []wire.Mark

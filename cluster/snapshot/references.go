@@ -14,19 +14,19 @@ import (
 	"petal/placement"
 )
 
-// A copy by map has two steps (docs/protocol.md, References):
+// A copy by reference has two steps (see "References" in the description of the protocol):
 //
-//	SourceAsync   finds or makes a snapshot that has what the source range has now
-//	ReferAsync    has the destination range read from that snapshot
+//	SourceAsync   finds or takes a snapshot, the source, that has the current contents of the source range
+//	ReferAsync    makes the destination range read from that snapshot
 //
-// Either may decline, and the caller then copies the data.
+// Either step may decline, and the caller then copies the data.
 
-// Range is N bytes of a disk at Off.
+// Range is N bytes of a disk at the offset Off.
 type Range struct{ Off, N uint64 }
 
-// SourceAsync calls done with the name of a snapshot that has in the ranges what the disk has had at some
-// moment since the call, or with an empty one. The snapshot stays for half of meta.SourceLife at least, unless
-// somebody deletes it.
+// SourceAsync calls done with the name of a snapshot whose ranges have the contents that the disk had at some
+// moment since the call. The name is empty if it declines. The snapshot stays for at least half of
+// meta.SourceLife, unless an administrator deletes it.
 func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	m.findSource(disk, ranges, func(name string) {
 		if name != "" {
@@ -37,7 +37,8 @@ func (m *Manager) SourceAsync(disk meta.ID, ranges []Range, done func(snapshot s
 	})
 }
 
-// findSource looks whether the disk's latest source will do.
+// findSource calls done with the name of the disk's latest source, if that is recent or in use and the ranges
+// have not been written since.
 func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot string)) {
 	s := m.c.State()
 	x := latestSource(s, disk)
@@ -64,7 +65,8 @@ func (m *Manager) findSource(disk meta.ID, ranges []Range, done func(snapshot st
 	next(true)
 }
 
-// latestSource returns the latest source on which a disk builds, if the disk copies by map.
+// latestSource returns the latest source on which a disk builds, or nil if there is none or the disk cannot
+// copy by reference.
 func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	d := s.DiskByID(disk)
 	if !s.CopiesByMap(d) {
@@ -79,8 +81,8 @@ func latestSource(s *meta.State, disk meta.ID) *meta.Snapshot {
 	return nil
 }
 
-// cutForCopies makes a new source of a disk if that is allowed, and calls done in any case. A disk gets one
-// in five leases at most, because each holds its writers up.
+// cutForCopies takes a new source of a disk if that is allowed, and calls done in any case. A disk gets at
+// most one source in five leases, because each one delays its writes.
 func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	s, now := m.c.State(), m.c.Wall()
 	d, sources := s.DiskByID(disk), s.Sources(disk)
@@ -96,9 +98,10 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	if !first {
 		return
 	}
-	id := m.c.NewID() // a token must not find another snapshot of the same name
+	id := m.c.NewID() // a copy token must not find another snapshot of the same name
 	name := fmt.Sprintf("offload-%s-%x", now.UTC().Format(time.DateOnly), id[:6])
-	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) { // all look what has come of it
+	// each caller checks the state for the result
+	m.TakeAsync([]CutDisk{{Disk: d.Name, Snapshot: name}}, []string{meta.SourceLabel}, func(*meta.State, error) {
 		m.mu.Lock()
 		all := m.sourceCuts[disk]
 		delete(m.sourceCuts, disk)
@@ -109,12 +112,12 @@ func (m *Manager) cutForCopies(disk meta.ID, done func()) {
 	})
 }
 
-// ReferAsync has whole chunks of a disk read as a source does from off on. It is a write that is admitted
-// at the call: it has no effect after a revocation is complete that began later.
+// ReferAsync makes whole chunks of a disk read from a source, beginning at the source's offset off. It counts
+// as a write that is admitted at the call, so it has no effect after a later revocation has completed.
 //
-// With done(true, nil) it is durable, and all nodes read accordingly. With done(false, nil) the caller has to
-// copy the data, and each block may be old or new meanwhile. After an error it may still take effect, for
-// Times.Lease by the nodes' clocks, in the blocks that have not been written since.
+// After done(true, nil) the reference is durable, and all nodes read through it. After done(false, nil) the
+// caller must copy the data, and meanwhile each block may be old or new. After an error the reference may
+// still take effect within Times.Lease by the nodes' clocks, in the blocks that have not been written since.
 func (m *Manager) ReferAsync(disk meta.ID, to Range, from meta.Source, off uint64, done func(ok bool, err error)) {
 	s := m.c.State()
 	d, source := s.DiskByID(disk), s.Snapshot(from.Disk, from.Snapshot)
@@ -124,7 +127,9 @@ func (m *Manager) ReferAsync(disk meta.ID, to Range, from meta.Source, off uint6
 		return
 	}
 	x := &referral{m: m, v: v, disk: disk, vver: d.VVer, began: m.c.Clock.Now(), to: to, done: done,
-		reference: meta.Reference{At: placement.Chunk(to.Off / placement.ChunkSize), End: placement.Chunk((to.Off + to.N) / placement.ChunkSize), Source: from, Off: off}}
+		reference: meta.Reference{
+			At: placement.Chunk(to.Off / placement.ChunkSize), End: placement.Chunk((to.Off + to.N) / placement.ChunkSize), Source: from, Off: off,
+		}}
 	x.ifBlank(func() { m.cutForCopies(disk, func() { x.ifBlank(x.decline) }) })
 }
 
@@ -133,19 +138,20 @@ type referral struct {
 	m         *Manager
 	v         *volume.Volume
 	disk      meta.ID
-	vver      uint64 // at the call
+	vver      uint64 // of the disk at the time of the call
 	began     time.Duration
 	to        Range
 	reference meta.Reference
 	done      func(bool, error)
 
 	family placement.Family
-	epoch  meta.Epoch // at which the disk was found
+	epoch  meta.Epoch // the disk's epoch when ifBlank checked it
 }
 
 func (x *referral) decline() { x.done(false, nil) }
 
-// ifBlank goes on if the disk's own node has nothing in the range, since that would hide the reference.
+// ifBlank proposes the reference if the disk's own epoch has no data in the range, and else calls otherwise.
+// Such data would hide the reference.
 func (x *referral) ifBlank(otherwise func()) {
 	s := x.m.c.State()
 	d := s.DiskByID(x.disk)
@@ -175,7 +181,7 @@ func (x *referral) propose() {
 		switch {
 		case err == nil:
 			x.m.c.Barriers.Raise(s, []meta.ID{x.disk}, x.m.c.Times.Command, func(_ *barrier.Barrier, err error) { x.confirm(err) })
-		case slices.ContainsFunc([]error{meta.ErrStale, meta.ErrInUse, meta.ErrNotFound, meta.ErrInvalid}, func(refusal error) bool { return errors.Is(err, refusal) }):
+		case errors.Is(err, meta.ErrStale), errors.Is(err, meta.ErrInUse), errors.Is(err, meta.ErrNotFound), errors.Is(err, meta.ErrInvalid):
 			x.decline()
 		default:
 			x.done(false, err)
@@ -183,8 +189,8 @@ func (x *referral) propose() {
 	})
 }
 
-// confirm looks again when all members know of the reference. A write of less than a block that was admitted
-// before has completed its block with old data, which hide the copy.
+// confirm checks the range again when all members know of the reference. An earlier write of less than a
+// block may have completed its block with old data, which would hide the copy.
 func (x *referral) confirm(err error) {
 	if err != nil {
 		x.done(false, err)
@@ -196,7 +202,7 @@ func (x *referral) confirm(err error) {
 	})
 }
 
-// SourceVolume returns a source as it is read here, or nil if it is gone.
+// SourceVolume returns the volume of a source, or nil if the source is gone.
 func (m *Manager) SourceVolume(from meta.Source) *volume.Volume {
 	return m.sourceVolume(m.c.State(), from)
 }
@@ -210,7 +216,7 @@ func (m *Manager) sourceVolume(s *meta.State, from meta.Source) *volume.Volume {
 	return nil
 }
 
-// ReadSource is the replica.ReadSource of this node.
+// ReadSource fills buf from a source. It is the node's replica.Config.ReadSource.
 func (m *Manager) ReadSource(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error)) {
 	v := m.sourceVolume(s, from)
 	if v == nil { // the reference has ended meanwhile

@@ -7,7 +7,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// expired returns the snapshots that a schedule does not keep. all is ordered as by scheduled.
+// expired returns the snapshots that a schedule does not keep. all is in the order of meta.State.Scheduled,
+// newest first.
 func expired(all []*meta.Snapshot, keep meta.Keep) []*meta.Snapshot {
 	const day = 24 * time.Hour
 	kept := map[*meta.Snapshot]bool{}

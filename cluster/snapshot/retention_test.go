@@ -9,7 +9,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestExpired: of snapshots that were made every hour, the newest of each period stay.
+// TestExpired checks that the newest snapshot of each period stays, among snapshots that were taken every
+// hour.
 func TestExpired(t *testing.T) {
 	now := time.Date(2026, 3, 18, 12, 0, 0, 0, time.UTC) // a Wednesday
 	var all []*meta.Snapshot
@@ -21,7 +22,7 @@ func TestExpired(t *testing.T) {
 		keep meta.Keep
 		want []string
 	}{
-		{meta.Keep{}, []string{"03-18T12"}}, // the newest always
+		{meta.Keep{}, []string{"03-18T12"}}, // the newest one always stays
 		{meta.Keep{Last: 2}, []string{"03-18T12", "03-18T11"}},
 		{meta.Keep{Hourly: 3}, []string{"03-18T12", "03-18T11", "03-18T10"}},
 		{meta.Keep{Hourly: 2, Daily: 3}, []string{"03-18T12", "03-18T11", "03-17T23", "03-16T23"}},
@@ -44,8 +45,8 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// TestExpiredWithWrongClocks: a daily snapshot is made and pruned for some weeks, during three days of
-// which the clock is wrong by a year.
+// TestExpiredWithWrongClocks checks the retention of daily snapshots when the clock is wrong by a year for
+// three days.
 func TestExpiredWithWrongClocks(t *testing.T) {
 	for _, years := range []int{-1, 1} {
 		var all []*meta.Snapshot
@@ -71,7 +72,8 @@ func TestExpiredWithWrongClocks(t *testing.T) {
 		return &meta.Snapshot{Created: time.Date(year, time.Month(m), 9, 0, 0, 0, 0, time.UTC)}
 	}
 	for _, wrong := range []int{1970, 2040} { // for a few minutes in March
-		if gone := expired([]*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}, meta.Keep{Monthly: 3}); len(gone) > 0 {
+		all := []*meta.Snapshot{month(2026, 3), month(wrong, 1), month(2026, 3), month(2026, 2), month(2026, 1)}
+		if gone := expired(all, meta.Keep{Monthly: 3}); len(gone) > 0 {
 			t.Errorf("a snapshot from %d displaces that of %v", wrong, gone[0].Created)
 		}
 	}
