@@ -137,23 +137,6 @@ func (b *base) markClosed() bool {
 	return !b.closed.Swap(true)
 }
 
-// waitFor calls begin and waits until that has called done.
-func waitFor[T any](ctx context.Context, begin func(done func(T, error))) (T, error) {
-	type result struct {
-		value T
-		err   error
-	}
-	c := make(chan result, 1)
-	begin(func(v T, err error) { c <- result{v, err} })
-	select {
-	case r := <-c:
-		return r.value, r.err
-	case <-ctx.Done():
-		var none T
-		return none, ctx.Err()
-	}
-}
-
 // wait waits for a result.
 func wait(ctx context.Context, done <-chan error) error {
 	select {

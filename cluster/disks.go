@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
@@ -41,7 +42,7 @@ type DiskSpec struct {
 
 // CreateDisk makes a disk. On return the disk is durable and exported.
 func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error) {
-	return waitFor(ctx, func(done func(*meta.Disk, error)) { n.createDisk(meta.CallerOf(ctx), spec, done) })
+	return job.Wait(ctx, func(done func(*meta.Disk, error)) { n.createDisk(meta.CallerOf(ctx), spec, done) })
 }
 
 func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, error)) {

@@ -11,14 +11,14 @@ import (
 	"petal/cluster/replica"
 )
 
-// fullPercents are the thresholds, ascending. All nodes are told when a brick gets beyond
-// one, or fullSlack below it again, so that a brick at a threshold does not change its side
-// with each write.
+// fullPercents are the thresholds of a brick's usage, in ascending order. All nodes are notified when a brick
+// passes one, and when it falls fullSlack below it again. Without the slack, each write to a brick at a
+// threshold could cause a notification.
 var fullPercents = []int{80, 95}
 
 const fullSlack = 3 // percent
 
-// fullness returns the threshold that a brick is beyond, given the one it was beyond.
+// fullness returns the highest threshold that a brick has passed, or 0. was is the previous result.
 func fullness(used, total uint64, was int) int {
 	now := 0
 	for _, p := range fullPercents {
@@ -33,7 +33,7 @@ func fullness(used, total uint64, was int) int {
 	return now
 }
 
-// space returns how full the brick is for writes.
+// space returns the used and the total space of the brick, as far as hosts can fill it.
 func (b openBrick) space(s *meta.State) query.BrickSpace {
 	used, _, total := b.Space()
 	if len(s.DataNodes()) > 1 {
@@ -42,8 +42,8 @@ func (b openBrick) space(s *meta.State) query.BrickSpace {
 	return query.BrickSpace{Number: b.number, Used: used, Total: total}
 }
 
-// Fullest returns for each placement the threshold, in percent, that the fullest of its bricks is
-// beyond. Placements whose bricks are below all thresholds are left out.
+// Fullest returns for each placement the threshold, in percent, that its fullest brick has passed. It leaves
+// out placements whose bricks are below all thresholds.
 func Fullest(s *meta.State) map[uint32]int {
 	out := map[uint32]int{}
 	for _, srv := range s.Nodes() {
@@ -59,7 +59,7 @@ func Fullest(s *meta.State) map[uint32]int {
 	return out
 }
 
-// spaceJob returns the job that tells the cluster when one of this node's bricks fills up. When one brick is full,
+// spaceJob returns the job that notifies the cluster when one of this node's bricks fills up. When one brick is full,
 // writes that need new space fail at all nodes, however empty the other bricks are.
 func spaceJob(n *Node) job.Job {
 	every := n.opt.Times.Admission
@@ -67,8 +67,8 @@ func spaceJob(n *Node) job.Job {
 	return job.Job{Name: "capacity", Local: true, Items: items, Every: every, Pause: every / 2, ReportAfter: 60 * every}
 }
 
-// spaceItems lists the bricks whose space is not as the cluster state says. It also measures the node's data, and
-// closes the bricks that have been removed.
+// spaceItems lists the bricks whose space differs from the cluster state. It also measures the node's data,
+// and closes the bricks that have been removed.
 func spaceItems(n *Node) (items []job.Item) {
 	st, s := n.storage.Load(), n.State()
 	self := s.Node(n.self)
@@ -103,7 +103,7 @@ func spaceItems(n *Node) (items []job.Item) {
 	return items
 }
 
-// logSpace writes into this server's log what is new about anybody's bricks.
+// logSpace logs the bricks of all nodes that have passed a threshold between two states.
 func (n *Node) logSpace(old, now *meta.State) {
 	for _, srv := range now.Nodes() {
 		was := old.Node(srv.ID)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petal/cluster/brick"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
@@ -25,14 +26,14 @@ func (d *modelled) byMap(disk string) { d.propose(&metapb.UpdateDisk{Name: disk,
 // source returns a source of a range through a node. Its name is empty if there is none.
 func (d *modelled) source(n *memServer, disk string, off, length int) meta.Source {
 	id := d.nodes[0].State().Disk(disk).ID
-	name, _ := waitFor(d.t.Context(), func(done func(string, error)) {
+	name, _ := job.Wait(d.t.Context(), func(done func(string, error)) {
 		n.Snapshots().SourceAsync(id, []Range{{uint64(off), uint64(length)}}, func(name string) { done(name, nil) })
 	})
 	return meta.Source{Disk: id, Snapshot: name}
 }
 
 func (d *modelled) refer(n *memServer, from meta.Source, off int, disk string, to, length int) (bool, error) {
-	return waitFor(d.t.Context(), func(done func(bool, error)) {
+	return job.Wait(d.t.Context(), func(done func(bool, error)) {
 		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{uint64(to), uint64(length)}, from, uint64(off), done)
 	})
 }

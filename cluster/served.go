@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"petal/cluster/job"
 	"petal/cluster/query"
 	"petal/placement"
 )
@@ -52,7 +53,7 @@ func (x *Sessions) Served(index uint64) {
 // returns, by number, the nodes that may serve and have not confirmed this within 2 Times.Lease.
 // It waits for a node that has died only until its death is known.
 func (x *Sessions) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
-	return waitFor(ctx, func(done func([]placement.NodeID, error)) {
+	return job.Wait(ctx, func(done func([]placement.NodeID, error)) {
 		query.Served.AskEach(context.Background(), x.queries, index, func(placement.NodeID, query.None) {}, func(silent []placement.NodeID) { done(silent, nil) })
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/query"
 	"petal/placement"
@@ -52,7 +53,7 @@ func (x *Sessions) Serve(count func() map[string]int, logins func(target string)
 // Without a majority the error is meta.ErrNoQuorum, because the list of servers may be out of
 // date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
-	return waitFor(ctx, x.CountAsync)
+	return job.Wait(ctx, x.CountAsync)
 }
 
 // CountAsync is Count for callers that must not wait.
@@ -86,7 +87,7 @@ type Logins struct {
 // Logins asks all servers which initiators are logged in to a target, like
 // Count.
 func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
-	return waitFor(ctx, func(done func(Logins, error)) {
+	return job.Wait(ctx, func(done func(Logins, error)) {
 		x.group.ReadIndexAsync(func(s *meta.State, err error) {
 			if err != nil {
 				done(Logins{}, err)
@@ -114,26 +115,6 @@ func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
 			})
 		})
 	})
-}
-
-// whenAll returns what each of n steps calls when it is through, with its error. The last of them
-// calls done, with the error of one that has failed, if there is any.
-func whenAll(n int, done func(error)) func(error) {
-	var left atomic.Int32
-	var failed atomic.Pointer[error]
-	left.Store(int32(n))
-	return func(err error) {
-		if err != nil {
-			failed.Store(&err)
-		}
-		if left.Add(-1) > 0 {
-			return
-		}
-		if one := failed.Load(); one != nil {
-			err = *one
-		}
-		done(err)
-	}
 }
 
 // movedName is the file in the node's directory that says where sessions were sent.

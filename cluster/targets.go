@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -35,7 +36,7 @@ func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (
 	if cmd.Auto = lun == nil; lun != nil {
 		cmd.Number = uint32(*lun)
 	}
-	s, err := waitFor(ctx, func(done func(*meta.State, error)) {
+	s, err := job.Wait(ctx, func(done func(*meta.State, error)) {
 		x.lunRule(cmd.Target, func(rule metapb.LunRule) {
 			cmd.LunRule = rule
 			x.ProposeAsync(meta.CommandBy(meta.CallerOf(ctx), cmd), done)

@@ -15,7 +15,7 @@ import (
 // DefaultColdAfter is the default of Options.ColdAfter.
 const DefaultColdAfter = 4 * time.Hour
 
-// newShards returns what keeps this node's shards and reaches those of others.
+// newShards returns the service that stores this node's shards and reaches those of other nodes.
 func (n *Node) newShards(incarnation uint64) *shard.Service {
 	return shard.New(shard.Config{
 		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Brick: n.brickAt, Run: n.run,
@@ -26,7 +26,7 @@ func (n *Node) newShards(incarnation uint64) *shard.Service {
 	})
 }
 
-// newKeeper returns what seals, rebuilds and scrubs the links that this node leads.
+// newKeeper returns the Keeper, which seals, rebuilds and scrubs the links of which this node is the head.
 func (n *Node) newKeeper(s *storage) *keeper.Keeper {
 	return keeper.New(keeper.Config{
 		Self: n.self, Jobs: n.jobs, Replica: s.replica, Shards: s.shards, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
@@ -44,8 +44,8 @@ func (n *Node) brickAt(number uint32) *brick.Brick {
 	return nil
 }
 
-// sweepShards deletes the shards that are not this node's to keep any more, if there may be new ones since
-// another state.
+// sweepShards deletes the shards that this node no longer has to keep, if the change from old to s may have
+// produced any.
 func (st *storage) sweepShards(s, old *meta.State) {
 	due := old.Index() == 0 || s.ShardsChanged(old)
 	s.FamiliesSince(old, func(then, now *meta.Family) {
@@ -59,8 +59,7 @@ func (st *storage) sweepShards(s, old *meta.State) {
 	}
 }
 
-// SealedLinks returns in how many of the links that this node leads a family has been sealed since it was
-// frozen at that time.
+// SealedLinks is keeper.Keeper.SealedLinks. It returns 0 on a node without open bricks.
 func (n *Node) SealedLinks(f placement.Family, frozen time.Time) int {
 	if s := n.storage.Load(); s != nil {
 		return s.keeper.SealedLinks(f, frozen)
@@ -68,7 +67,7 @@ func (n *Node) SealedLinks(f placement.Family, frozen time.Time) int {
 	return 0
 }
 
-// Upkeep returns what this node has sealed, rebuilt and scrubbed since its start.
+// Upkeep returns how much this node has sealed, rebuilt and scrubbed since its start.
 func (n *Node) Upkeep() keeper.Stats {
 	if s := n.storage.Load(); s != nil {
 		return s.keeper.Stats()

@@ -25,12 +25,12 @@ var (
 // tally compares the shards in the places of a link with the seals that its head has.
 type tally struct {
 	*work
-	rebuilds   bool          // it rebuilds the missing shards
-	lacked  shard.Holders // holders that were found to lack shards
-	failed  shard.Holders // holders that may still lack some
-	lost    shard.Holders // holders that lack shards which cannot be rebuilt
-	waits   shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
-	failure error         // the first reason why a holder has failed
+	rebuilds bool          // it rebuilds the missing shards
+	lacked   shard.Holders // holders that were found to lack shards
+	failed   shard.Holders // holders that may still lack some
+	lost     shard.Holders // holders that lack shards which cannot be rebuilt
+	waits    shard.Holders // holders that lack shards which can be rebuilt only when other holders answer
+	failure  error         // the first reason why a holder has failed
 
 	// These describe the current family.
 	named []named         // in ascending order
