@@ -108,6 +108,7 @@ var walls = []struct{ from, to, reason string }{
 	{"journal", "placement", "the journal stores opaque bytes at positions; it has not heard of chunks"},
 	{"journal", "cluster", "the journal serves bricks and raft alike"},
 	{"cluster/meta", "journal", "the state machine does no I/O; cluster/consensus stores and replicates it"},
+	{"cluster/meta", "cluster/consensus", "the state machine knows nothing of raft"},
 	{"placement", "*", "who holds what is a pure function that every node computes alike"},
 	{"target/scsi", "*", "formats of the standard, nothing of ours"},
 	{"appliance/config", "*", "config check runs anywhere"},
@@ -120,7 +121,7 @@ var walls = []struct{ from, to, reason string }{
 var purity = map[string][]string{
 	"placement":    {"net", "os", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
 	"cluster/link": {"net", "os", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
-	"cluster/meta": {"net", "os", "io/fs", "math/rand", "math/rand/v2", "sync", "go.etcd.io/raft/v3", "go.etcd.io/raft/v3/raftpb"},
+	"cluster/meta": {"net", "os", "io/fs", "math/rand", "math/rand/v2", "sync"},
 	"target/login": {"net", "os", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
 	"target/scsi":  {"net", "os", "math/rand", "math/rand/v2", "sync"},
 }
@@ -309,6 +310,9 @@ func TestModules(t *testing.T) {
 				continue // standard library
 			}
 			known := slices.ContainsFunc(slices.Collect(maps.Keys(modules)), func(m string) bool { return path == m || strings.HasPrefix(path, m+"/") })
+			if strings.HasPrefix(path, "go.etcd.io/raft/") && s.pkg() != "cluster/consensus" {
+				t.Errorf("%s imports %s: only cluster/consensus uses raft", s.path, path)
+			}
 			if !known {
 				t.Errorf("%s imports %s: a new dependency is worth a sentence in modules (appliance/arch_test.go), or is not worth it", s.path, path)
 			}

@@ -136,7 +136,7 @@ func newDamageRig(t *testing.T) *damageRig {
 func (n *Node) awaitVouched() {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
-	for !n.storage.Load().bricks[0].MarkerWritten() || !n.group.Vouched() {
+	for !n.storage.Load().bricks[0].MarkerWritten() || !n.group.LogConfirmed() {
 		<-look.C
 	}
 }

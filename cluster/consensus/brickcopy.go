@@ -35,10 +35,10 @@ func (g *Group) EncodeChanges(after uint64, s *meta.State) []byte {
 	return s.EncodeChanges(changes)
 }
 
-// refuseIfSetBack returns an error if this server is the only voter and its log ends before
+// refuseIfRestored returns an error if this server is the only voter and its log ends before
 // Config.Witnessed. This has to be found out before the server elects itself: each election
 // lengthens the log, so that a few refused starts would hide the evidence.
-func (g *Group) refuseIfSetBack() error {
+func (g *Group) refuseIfRestored() error {
 	if g.cfg.Witnessed == nil {
 		return nil
 	}

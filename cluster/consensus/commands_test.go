@@ -11,7 +11,7 @@ import (
 )
 
 func start(server int) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(server), Release: meta.Release}}}
+	return meta.Command(&metapb.Start{Server: uint32(server), Release: meta.Release})
 }
 
 func diskOf(name string, id byte, scheme string) *metapb.Command {
@@ -25,7 +25,7 @@ func join(name string, hash []byte) *metapb.Command {
 }
 
 func leave(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: name}}}
+	return meta.Command(&metapb.Leave{Name: name})
 }
 
 func reconfigure(s *meta.State, l placement.LinkID, in placement.Members, head placement.Member) *metapb.Command {
@@ -34,11 +34,11 @@ func reconfigure(s *meta.State, l placement.LinkID, in placement.Members, head p
 }
 
 func rejoined(l placement.LinkID, ver uint64, m placement.Member) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: uint32(m)}}}
+	return meta.Command(&metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: uint32(m)})
 }
 
 func createCmd(name string, id byte, target string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Target: target, AutoLun: true}}}
+	return meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Target: target, AutoLun: true})
 }
 
 func encoded(s *meta.State) string {

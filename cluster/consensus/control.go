@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -28,15 +30,7 @@ func (g *Group) ComplainSlow(link placement.LinkID, ver uint64, from, about plac
 }
 
 func (g *Group) complain(m *metapb.Complaint) {
-	g.enter(func() {
-		switch lead := g.leaderID(); lead {
-		case 0:
-		case g.cfg.Self:
-			g.receiveComplaint(lead, m)
-		default:
-			g.send(lead, &metapb.Message{Kind: &metapb.Message_Complaint{Complaint: m}})
-		}
-	})
+	g.enter(func() { g.deliver(g.leaderID(), &metapb.Message{Kind: &metapb.Message_Complaint{Complaint: m}}) })
 }
 
 func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
@@ -75,21 +69,26 @@ func (g *Group) tickLeader() {
 		return // an earlier leader's word is still to be applied
 	}
 	if cmd := g.endHold(); cmd != nil {
-		g.command(cmd)
+		g.proposeForController(cmd)
 		return
 	}
 	if cmd := l.controller.Next(g.situation()); cmd != nil {
-		g.command(cmd)
+		g.proposeForController(cmd)
 		return
 	}
 	if now < l.confNext {
 		return
 	}
 	if cc := g.electorate().change(); cc != nil {
-		l.confNext = now + g.cfg.Times.Election
-		cc.Context = binary.LittleEndian.AppendUint64(nil, uint64(g.unixMs()))
-		g.raft(func() error { return g.rn.ProposeConfChange(cc) })
+		g.proposeConf(cc)
 	}
+}
+
+// proposeConf proposes a change of raft's members, with the time that State.ApplyConf expects.
+func (g *Group) proposeConf(cc *raftpb.ConfChangeV2) {
+	g.leader.confNext = g.now() + g.cfg.Times.Election
+	cc.Context = binary.LittleEndian.AppendUint64(nil, uint64(g.unixMs()))
+	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
 }
 
 // endHold gives up the oldest hold if it takes too long: hosts wait for it.
@@ -107,9 +106,9 @@ func (g *Group) endHold() *metapb.Command {
 	return meta.Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
 }
 
-// command proposes the controller's command. The controller does nothing more until
+// proposeForController proposes the controller's command. The controller does nothing more until
 // that is decided.
-func (g *Group) command(cmd *metapb.Command) {
+func (g *Group) proposeForController(cmd *metapb.Command) {
 	term := g.leader.term
 	g.leader.busy = true
 	g.propose(cmd, func(_ *meta.State, err error) {
@@ -205,7 +204,7 @@ func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
-	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writing()}
+	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
 		for _, srv := range g.view.Nodes() {

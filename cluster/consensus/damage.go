@@ -31,26 +31,26 @@ func explain(err error) error {
 	return err
 }
 
-// vouched is how far the log itself records that it was durable. The last record has
+// confirmation is how far the log itself records that it was durable. The last record has
 // none after it that says so: if it rots, recovery takes it for torn, and a change that
 // was agreed on or a vote that was given is forgotten.
-type vouched struct {
+type confirmation struct {
 	next  journal.LSN   // of the log, when tickLog last looked
 	since time.Duration // it has been that
 	upTo  journal.LSN
 }
 
-// vouchAfter is how long the log is quiet before tickLog appends an empty record, which
+// confirmAfter is how long the log is quiet before confirmLog appends an empty record, which
 // confirms that the last one was durable.
-const vouchAfter = time.Second
+const confirmAfter = time.Second
 
-// tickLog appends the record that confirms the last one.
-func (g *Group) tickLog() {
-	v := &g.wal.vouched
+// confirmLog appends the record that confirms the last one.
+func (g *Group) confirmLog() {
+	v := &g.wal.confirmation
 	if next := g.log.Next(); next != v.next {
 		v.next, v.since = next, g.now()
 	}
-	if v.next <= v.upTo+1 || g.now()-v.since < vouchAfter || g.failed != nil || g.log.Durable() != v.next-1 {
+	if v.next <= v.upTo+1 || g.now()-v.since < confirmAfter || g.failed != nil || g.log.Durable() != v.next-1 {
 		return
 	}
 	head, err := proto.Marshal(&metapb.Record{Hard: hardOf(g.wal.hard)})
@@ -62,9 +62,9 @@ func (g *Group) tickLog() {
 	v.upTo = rec.LSN
 }
 
-// Vouched reports whether the log records of all its entries that they were durable.
-func (g *Group) Vouched() bool {
+// LogConfirmed reports whether the log records of all its entries that they were durable.
+func (g *Group) LogConfirmed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.log.Next() <= g.wal.vouched.upTo+1 && g.log.Durable() >= g.wal.vouched.upTo
+	return g.log.Next() <= g.wal.confirmation.upTo+1 && g.log.Durable() >= g.wal.confirmation.upTo
 }

@@ -33,7 +33,7 @@ func TestMark(t *testing.T) {
 	var write func()
 	g.cfg.Background = func(f func()) { write = f }
 	upgraded, last := false, g.log.Next()
-	g.ProposeAsync(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: 1, Release: 3}}}, func(_ *meta.State, err error) { upgraded = err == nil })
+	g.ProposeAsync(meta.Command(&metapb.Start{Server: 1, Release: 3}), func(_ *meta.State, err error) { upgraded = err == nil })
 	for g.Step() {
 	}
 	if write == nil || upgraded || g.log.Next() != last {

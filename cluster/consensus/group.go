@@ -97,9 +97,7 @@ type Group struct {
 	lock  io.Closer
 	log   *journal.Journal
 
-	state atomic.Pointer[meta.State]
-	lease atomic.Pointer[leaseView] // as watchers know it
-
+	state     atomic.Pointer[meta.State]
 	restsSoon atomic.Bool
 
 	mu           sync.Mutex
@@ -119,8 +117,8 @@ type Group struct {
 	election    election
 	proposals   proposals
 	reads       reads
-	mine        ownLease
-	forgotten   forgotten
+	lease       ownLease
+	lostLog     lostLog
 	leader      leadership
 	dead        map[placement.NodeID]uint64 // processes that were reported to have ended, the last of each server
 	sends       map[placement.NodeID]*stateSend
@@ -148,8 +146,7 @@ func Open(cfg Config) (*Group, error) {
 }
 
 func (c *Config) check() error {
-	switch {
-	case c.FS == nil || c.Dir == "" || c.Self == 0 || c.Clock == nil || c.Transport == nil || c.Rand == nil:
+	if c.FS == nil || c.Dir == "" || c.Self == 0 || c.Clock == nil || c.Transport == nil || c.Rand == nil {
 		return errors.New("meta: incomplete config")
 	}
 	if c.Log == nil {
@@ -168,7 +165,7 @@ func (c *Config) check() error {
 func (g *Group) begin() {
 	g.armElection()
 	g.election.led = g.now()
-	g.mine.offset = g.wallOffset()
+	g.lease.offset = g.wallOffset()
 	conf := g.view.Conf()
 	if len(conf.Voters) == 1 && conf.Voters[0] == g.cfg.Self && !conf.Joint() {
 		g.raft(func() error { return g.rn.Campaign() })
@@ -194,10 +191,6 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	s, err := meta.FirstState(cmd)
 	if err != nil {
 		return err
-	}
-	g.wal.format = g.formatWith(s, nil)
-	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
-		return g.fail(fmt.Errorf("meta: snapshot: %w", err))
 	}
 	if err := g.restart(s); err != nil {
 		return g.fail(err)
@@ -361,6 +354,15 @@ func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	g.later(func() { g.cfg.Transport.Send(to, body) })
 }
 
+// deliver handles a message that is for this node, and sends any other. It drops one for node 0, the unknown leader.
+func (g *Group) deliver(to placement.NodeID, m *metapb.Message) {
+	if to == g.cfg.Self {
+		g.receive(to, m)
+	} else if to != 0 {
+		g.send(to, m)
+	}
+}
+
 func (g *Group) now() time.Duration { return g.cfg.Clock.Now() }
 
 // unixMs is the calendar's time, for commands.
@@ -380,7 +382,7 @@ func (g *Group) tick() {
 		g.tickLease()
 		g.tickStateSends()
 		g.tickLeader()
-		g.tickLog()
+		g.confirmLog()
 		g.timer = g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, g.tick)
 	})
 }

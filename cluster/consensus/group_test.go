@@ -22,7 +22,7 @@ func (w *world) leased() {
 			if h.group == nil {
 				continue
 			}
-			if _, ok := h.group.Lease(); !ok {
+			if !h.leased() {
 				return false
 			}
 		}
@@ -137,11 +137,11 @@ func TestFarBehindFollower(t *testing.T) {
 		s := w.must(other, disk(fmt.Sprintf("d%d", i), byte(i+1)))
 		d = s.Disk(fmt.Sprintf("d%d", i)).ID
 		big := make([]byte, meta.MaxReservation)
-		w.must(other, &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d[:], Value: big}}})
+		w.must(other, meta.Command(&metapb.SwapReservation{Disk: d[:], Value: big}))
 	}
 	for i := range 300 {
 		big := make([]byte, 60<<10)
-		w.must(other, &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: uint64(i + 1), Value: big}}})
+		w.must(other, meta.Command(&metapb.SwapReservation{Disk: d[:], Version: uint64(i + 1), Value: big}))
 	}
 	lead := w.hosts[w.leader()].group
 	if first, _ := lead.storage.FirstIndex(); first < 50 {
@@ -295,7 +295,7 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 			}
 			var done bool
 			var err error
-			w.hosts[id].group.ProposeAsync(&metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d[:]}}}, func(_ *meta.State, e error) { done, err = true, e })
+			w.hosts[id].group.ProposeAsync(meta.Command(&metapb.BumpVVer{Disk: d[:]}), func(_ *meta.State, e error) { done, err = true, e })
 			w.until(10*time.Second, "an answer", func() bool { return done })
 			if err == nil {
 				acked++
@@ -403,13 +403,13 @@ func TestHealth(t *testing.T) {
 	l := w.state().LinksOf(id)[0]
 	before := w.state().Link(l)
 	h.healthy = false
-	w.until(3*time.Second, "its lease ends", func() bool { _, ok := h.group.Lease(); return !ok })
+	w.until(3*time.Second, "its lease ends", func() bool { return !h.leased() })
 	w.run(3 * time.Second)
 	if got := w.state().Link(l); got != before {
 		t.Errorf("%v, before %v: the only copy is waited for", got, before)
 	}
 	h.healthy = true
-	w.until(3*time.Second, "it has a lease again", func() bool { _, ok := h.group.Lease(); return ok })
+	w.until(3*time.Second, "it has a lease again", h.leased)
 	if got := h.applied.Link(l); got.Ver <= before.Ver {
 		t.Errorf("a lease after a lapse, and the link still has version %d (R5)", got.Ver)
 	}

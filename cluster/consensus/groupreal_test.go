@@ -158,7 +158,7 @@ func (r *realGroups) ready(id placement.NodeID) *Group {
 func (r *realGroups) hammer(g *Group, n int) {
 	d := g.State().Disk("a").ID
 	for range n {
-		if _, err := g.Propose(r.ctx, &metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d[:]}}}); err != nil {
+		if _, err := g.Propose(r.ctx, meta.Command(&metapb.BumpVVer{Disk: d[:]})); err != nil {
 			r.t.Error(err)
 			return
 		}

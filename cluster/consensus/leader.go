@@ -126,7 +126,7 @@ func (g *Group) current(id placement.NodeID, incarnation uint64) bool {
 
 func (g *Group) beginRound() {
 	l := &g.leader
-	if l.armed = false; !g.leads() || len(l.batch) == 0 || g.behind() {
+	if l.armed = false; !g.leads() || len(l.batch) == 0 || g.leaderBehind() {
 		return // retryPending will, when what an earlier leader decided is applied
 	}
 	l.round++
@@ -148,7 +148,7 @@ func (g *Group) grant(number, index uint64) {
 		return
 	}
 	delete(l.rounds, number)
-	live := g.liveServers()
+	live := g.liveNodes()
 	for _, q := range r.all {
 		if g.rests(q.node) || g.isBlocked(q.node) || l.blocked[q.node] != q.blocked || !g.current(q.node, q.incarnation) {
 			continue
@@ -156,11 +156,7 @@ func (g *Group) grant(number, index uint64) {
 		l.granted[q.node], l.process[q.node] = g.now(), q.incarnation
 		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.view.BetterConnected(q.node, live, l.unreached),
 			RestsSoon: l.slow.warned == q.node}
-		if q.node == g.cfg.Self {
-			g.receiveGrant(g.cfg.Self, m)
-			continue
-		}
-		g.send(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
+		g.deliver(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
 }
 
@@ -171,9 +167,9 @@ func (g *Group) live(id placement.NodeID) bool {
 	return srv != nil && g.leader.process[id] == srv.Incarnation && g.leader.ended[id] < srv.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
 }
 
-// liveServers are those that have a lease; none as long as that is not known of
+// liveNodes are those that have a lease; none as long as that is not known of
 // all, after an election.
-func (g *Group) liveServers() []uint32 {
+func (g *Group) liveNodes() []uint32 {
 	var out []uint32
 	if g.now() < g.leader.elected+g.cfg.Times.Lease {
 		return nil
@@ -254,7 +250,7 @@ func (g *Group) leaderDied(id placement.NodeID) {
 			before++
 		}
 	}
-	g.election.patience = time.Duration(before) * g.cfg.Times.Election / 4
+	g.election.timeout = time.Duration(before) * g.cfg.Times.Election / 4
 	g.tickRaft()
 }
 
@@ -363,7 +359,7 @@ func (g *Group) isBlocked(id placement.NodeID) bool {
 
 // decided ends the blocks of a proposal that was applied; unblock does so for one that
 // never got into the log.
-func (g *Group) decided(p *metapb.Proposal) {
+func (g *Group) unblock(p *metapb.Proposal) {
 	g.leader.blocks = slices.DeleteFunc(g.leader.blocks, func(b block) bool {
 		mine := b.origin == p.Origin && b.session == p.Session && b.number == p.Number
 		if mine {
@@ -374,5 +370,3 @@ func (g *Group) decided(p *metapb.Proposal) {
 		return mine
 	})
 }
-
-func (g *Group) unblock(p *metapb.Proposal) { g.decided(p) }

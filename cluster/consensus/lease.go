@@ -45,24 +45,11 @@ type ownLease struct {
 	jumped      time.Duration // when it was last said that they jumped; 0: never
 }
 
-// leaseView is the lease as the watchers have seen it.
-type leaseView struct{ until time.Duration }
-
-// Lease returns until when, by Clock, this server's lease lasts, and whether it
-// does now. It does not block.
-func (g *Group) Lease() (until time.Duration, ok bool) {
-	v := g.lease.Load()
-	if v == nil {
-		return 0, false
-	}
-	return v.until, g.now() < v.until
-}
-
 // Serve begins to ask for leases, as the process with that incarnation, which the
 // command Start has returned.
 func (g *Group) Serve(incarnation uint64) {
 	g.enter(func() {
-		g.mine.incarnation, g.mine.released = incarnation, false
+		g.lease.incarnation, g.lease.released = incarnation, false
 		g.renew()
 	})
 }
@@ -72,10 +59,10 @@ func (g *Group) Serve(incarnation uint64) {
 // can get a lease again.
 func (g *Group) GiveUp() {
 	g.enter(func() {
-		if g.mine.released {
+		if g.lease.released {
 			return
 		}
-		g.mine.released, g.mine.gaveUp, g.mine.renewed = true, true, g.now()
+		g.lease.released, g.lease.gaveUp, g.lease.renewed = true, true, g.now()
 		g.dropLease()
 		g.sendRelease()
 		g.handOver()
@@ -83,28 +70,20 @@ func (g *Group) GiveUp() {
 }
 
 func (g *Group) sendRelease() {
-	m := &metapb.Release{Incarnation: g.mine.incarnation}
-	switch lead := g.leaderID(); lead {
-	case 0:
-	case g.cfg.Self:
-		g.receiveRelease(lead, m)
-	default:
-		g.send(lead, &metapb.Message{Kind: &metapb.Message_Release{Release: m}})
-	}
+	g.deliver(g.leaderID(), &metapb.Message{Kind: &metapb.Message_Release{Release: &metapb.Release{Incarnation: g.lease.incarnation}}})
 }
 
 // tickLease renews and watches the lease.
 func (g *Group) tickLease() {
-	l := &g.mine
-	if off := g.wallOffset(); (off - l.offset).Abs() > g.cfg.Times.Renewal {
+	l := &g.lease
+	off := g.wallOffset()
+	if (off - l.offset).Abs() > g.cfg.Times.Renewal {
 		// A jump of one clock against the other: one of them has lost time.
 		g.cfg.Log.Warn("a clock jumped; the lease is dropped", "by", off-l.offset)
 		g.reportClockJump(off - l.offset)
-		l.offset = off
 		g.dropLease()
-	} else {
-		l.offset = off
 	}
+	l.offset = off
 	g.endLease()
 	if l.released && l.gaveUp && g.now()-l.renewed >= g.cfg.Times.Renewal {
 		l.renewed = g.now()
@@ -118,7 +97,7 @@ func (g *Group) tickLease() {
 // reportClockJump writes a jump of the clock into the event log, but not each jump of a
 // clock that jumps all the time.
 func (g *Group) reportClockJump(by time.Duration) {
-	l := &g.mine
+	l := &g.lease
 	if l.incarnation == 0 || l.jumped != 0 && g.now()-l.jumped < g.cfg.Times.Replace/5 {
 		return
 	}
@@ -129,7 +108,7 @@ func (g *Group) reportClockJump(by time.Duration) {
 
 // endLease ends the lease if it is over.
 func (g *Group) endLease() {
-	if l := &g.mine; l.until > 0 && g.now() >= l.until {
+	if l := &g.lease; l.until > 0 && g.now() >= l.until {
 		g.dropLease()
 	}
 }
@@ -144,35 +123,29 @@ func (g *Group) wallOffset() time.Duration {
 
 // renew asks the leader for a lease that begins now.
 func (g *Group) renew() {
-	l := &g.mine
+	l := &g.lease
 	lead := g.leaderID()
 	if l.incarnation == 0 || l.released || lead == 0 {
 		return
 	}
-	if h := g.cfg.Healthy; h != nil && !h() || g.writing() >= 2*g.cfg.Times.Lease { // or the disk of the log stands still
+	if h := g.cfg.Healthy; h != nil && !h() || g.writeAge() >= 2*g.cfg.Times.Lease { // or the disk of the log stands still
 		return
 	}
 	l.renewed, l.asked = g.now(), true
 	m := &metapb.Renew{SentNs: int64(l.renewed), Incarnation: l.incarnation, Applied: g.view.Index()}
 	if f := g.cfg.Unreached; f != nil {
-		for _, id := range f() {
-			m.Unreached = append(m.Unreached, uint32(id))
-		}
+		m.Unreached = convert[uint32](f())
 	}
 	if f := g.cfg.Held; f != nil {
 		m.Held = f()
 	}
-	if lead == g.cfg.Self {
-		g.receiveRenew(lead, m)
-		return
-	}
-	g.send(lead, &metapb.Message{Kind: &metapb.Message_Renew{Renew: m}})
+	g.deliver(lead, &metapb.Message{Kind: &metapb.Message_Renew{Renew: m}})
 }
 
 // receiveGrant takes a lease, to count once the index of its quorum round is
 // applied.
 func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
-	l := &g.mine
+	l := &g.lease
 	sent := time.Duration(m.SentNs)
 	if m.Incarnation != l.incarnation || l.released || sent > l.renewed || sent+g.cfg.Times.Lease <= l.granted {
 		return
@@ -180,11 +153,7 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	l.granted, l.index = sent+g.cfg.Times.Lease, m.Index
 	g.restsSoon.Store(m.RestsSoon)
 	if f := g.cfg.OnLive; f != nil && len(m.Live) > 0 {
-		var live []placement.NodeID
-		for _, id := range m.Live {
-			live = append(live, placement.NodeID(id))
-		}
-		g.later(func() { f(live, m.Better) })
+		g.later(func() { f(convert[placement.NodeID](m.Live), m.Better) })
 	}
 	g.leaseApplied()
 }
@@ -192,7 +161,7 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 // leaseApplied lets the latest grant count if its index is applied (M15), and
 // after a lapse only under new versions of the links (R5, M16).
 func (g *Group) leaseApplied() {
-	l := &g.mine
+	l := &g.lease
 	if srv := g.view.Node(g.cfg.Self); l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
 		g.superseded()
 		return
@@ -214,29 +183,23 @@ func (g *Group) leaseApplied() {
 		l.end.Stop()
 	}
 	l.end = g.cfg.Clock.AfterFunc(l.until-g.now(), func() { g.enter(g.endLease) })
-	until, index := l.until, l.index
-	g.later(func() {
-		g.lease.Store(&leaseView{until})
-		if f := g.cfg.OnLease; f != nil {
-			f(until, index)
-		}
-	})
+	g.reportLease(l.until, l.index)
 }
 
 // superseded ends the lease for good: another process has taken this server's place, or
 // the server is no longer a member.
 func (g *Group) superseded() {
-	if g.mine.released {
+	if g.lease.released {
 		return
 	}
-	g.cfg.Log.Error("this process has lost its place: the node was started elsewhere, or is no member any more", "process", g.mine.incarnation)
-	g.mine.released = true
+	g.cfg.Log.Error("this process has lost its place: the node was started elsewhere, or is no member any more", "process", g.lease.incarnation)
+	g.lease.released = true
 	g.dropLease()
 }
 
 // reopen proposes new versions for the links of this server after its lease lapsed.
 func (g *Group) reopen() {
-	l := &g.mine
+	l := &g.lease
 	if l.reopening {
 		return
 	}
@@ -257,17 +220,18 @@ func (g *Group) reopen() {
 
 // dropLease ends the lease at once.
 func (g *Group) dropLease() {
-	l := &g.mine
+	l := &g.lease
 	l.granted = 0
 	if l.until == 0 {
 		return
 	}
 	l.until, l.lapsed = 0, true
 	l.end.Stop()
-	g.later(func() {
-		g.lease.Store(nil)
-		if f := g.cfg.OnLease; f != nil {
-			f(0, 0)
-		}
-	})
+	g.reportLease(0, 0)
+}
+
+func (g *Group) reportLease(until time.Duration, index uint64) {
+	if f := g.cfg.OnLease; f != nil {
+		g.later(func() { f(until, index) })
+	}
 }

@@ -103,8 +103,7 @@ func (h *host) serving() bool {
 	if h.group == nil || h.applied == nil {
 		return false
 	}
-	_, ok := h.group.Lease()
-	return ok
+	return h.leased()
 }
 
 // leaseOracle watches that nobody acts on an old configuration while another
@@ -304,7 +303,7 @@ func TestFencing(t *testing.T) {
 		}
 		began := w.now
 		if confirms {
-			w.must(members[1], &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: 1, Position: 0, Ver: 1, Member: 1}}})
+			w.must(members[1], meta.Command(&metapb.FenceConfirm{Gmap: 1, Position: 0, Ver: 1, Member: 1}))
 		} else {
 			w.run(3 * time.Second)
 			if c := w.state().Link(l); c.InSync != 3 {
@@ -343,7 +342,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	}
 	d := s.Disk("a")
 	all := []uint32{1, 2, 3}
-	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all}}}); !errors.Is(err, meta.ErrNotYet) {
+	if _, err := w.propose(other, meta.Command(&metapb.CompleteBarrier{Disk: d.ID[:], Vver: d.VVer, Over: all})); !errors.Is(err, meta.ErrNotYet) {
 		t.Errorf("a barrier is complete without answers: %v", err)
 	}
 	force := &metapb.ForceLink{Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: all}
@@ -351,7 +350,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w.crash(victim)
 	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	other = w.leader()
-	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: force}}); !errors.Is(err, meta.ErrInUse) {
+	if _, err := w.propose(other, meta.Command(force)); !errors.Is(err, meta.ErrInUse) {
 		t.Errorf("a link is forced while its only good member lives: %v", err)
 	}
 	// The other member dies too: of the third's view, the barrier can be completed and the link forced.
@@ -363,7 +362,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w.run(4 * time.Second)
 	other = good%3 + 1
 	before := w.state().Link(l)
-	if _, err := w.propose(other, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: force}}); err != nil {
+	if _, err := w.propose(other, meta.Command(force)); err != nil {
 		t.Fatalf("the link is not forced: %v", err)
 	}
 	if c := w.state().Link(l); c.InSync != 2 || c.Ver <= before.Ver {

@@ -1,16 +1,13 @@
 package consensus
 
 import (
-	"encoding/binary"
 	"fmt"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
-	"petal/journal"
 	"petal/placement"
 )
 
@@ -25,28 +22,28 @@ import (
 //	    <---- entries, or a snapshot
 //	has 103: it may vote again
 
-// forgotten is the state of a server that has lost a part of its log.
-type forgotten struct {
+// lostLog is the state of a server that has lost a part of its log.
+type lostLog struct {
 	until uint64        // the server gives no vote before its log is as long as it once was; 0: it has lost nothing
 	since time.Duration // the leader's word, which has not changed its mind
 	asked time.Duration
 }
 
-// forgotPatience is how many lease times the server waits for the leader: one of an
+// lostLogTimeout is how many lease times the server waits for the leader: one of an
 // older release never answers.
-const forgotPatience = 10
+const lostLogTimeout = 10
 
 // logShorterThanKnown handles a leader's heartbeat that says that this server had an
 // entry which its log lacks.
 func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
-	f, now := &g.forgotten, g.now()
+	f, now := &g.lostLog, g.now()
 	if f.since == 0 {
 		f.since = now
 		g.cfg.Log.Warn("this node's directory was lost or set back; the others give it anew what was agreed on", "has", g.lastIndex(), "had", had)
 	}
 	f.until = max(f.until, had)
 	switch {
-	case now-f.since > forgotPatience*g.cfg.Times.Lease:
+	case now-f.since > lostLogTimeout*g.cfg.Times.Lease:
 		g.fail(refuse(meta.ErrOld, fmt.Sprintf("the log of node %d", g.cfg.Self), fmt.Sprintf("it ends with entry %d, and the leader knows that it had %d: the directory was lost or set back", g.lastIndex(), had),
 			"the others can't give it anew what it lacks before they run this release: upgrade them, then start this one again"))
 	case f.asked == 0 || now-f.asked >= g.cfg.Times.Election:
@@ -57,7 +54,7 @@ func (g *Group) logShorterThanKnown(leader placement.NodeID, had uint64) {
 
 // mayVote reports whether this server's log is as long as it once was, so that it may
 // vote.
-func (g *Group) mayVote() bool { return g.lastIndex() >= g.forgotten.until }
+func (g *Group) mayVote() bool { return g.lastIndex() >= g.lostLog.until }
 
 // receiveForgot is the leader's side: it removes the server from raft, and adds it
 // again as empty.
@@ -71,10 +68,7 @@ func (g *Group) receiveForgot(from placement.NodeID, m *metapb.Forgot) {
 	}
 	g.proposeEvent(meta.NodeStateLost,
 		fmt.Sprintf("the directory of node %s was lost or set back: it is receiving the cluster state from the other nodes", g.view.NameOf(from)))
-	l.confNext = g.now() + g.cfg.Times.Election
-	cc := jointly([]*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(from))}})
-	cc.Context = binary.LittleEndian.AppendUint64(nil, uint64(g.unixMs()))
-	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
+	g.proposeConf(jointly([]*raftpb.ConfChangeSingle{confChange(raftpb.ConfChangeRemoveNode, from)}))
 }
 
 // checkSession takes a new session if an earlier process has used this one and the
@@ -86,19 +80,6 @@ func (g *Group) checkSession() {
 		return
 	}
 	next := seen.ID + 1
-	head, err := proto.Marshal(&metapb.Record{Hard: hardOf(g.wal.hard), Session: next})
-	if err != nil {
-		g.fail(err)
-		return
-	}
 	g.wal.renewing = next
-	g.log.Append(&journal.Record{Head: head, Done: func(_ *journal.Record, err error) {
-		g.enter(func() {
-			if err != nil {
-				g.fail(fmt.Errorf("meta: log: %w", err))
-				return
-			}
-			g.wal.renewing, g.wal.session = 0, next
-		})
-	}})
+	g.appendRecord(&metapb.Record{Hard: hardOf(g.wal.hard), Session: next}, func() { g.wal.renewing, g.wal.session = 0, next })
 }

@@ -53,15 +53,15 @@ func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 		cmd.UnixMs = g.unixMs()
 	}
 	g.proposals.next++
-	p := &proposal{number: g.proposals.next, cmd: cmd, done: done, deadline: g.now() + g.patience()}
+	p := &proposal{number: g.proposals.next, cmd: cmd, done: done, deadline: g.now() + g.answerTimeout()}
 	g.proposals.waiting = append(g.proposals.waiting, p)
 	g.trySend(p)
 }
 
-// patience is how long callers wait for a majority. Together with the tick and the way
+// answerTimeout is how long callers wait for a majority. Together with the tick and the way
 // of the answer that is Times.Lease at most. If there has been no leader for longer
 // than an election takes, callers wait half as long.
-func (g *Group) patience() time.Duration {
+func (g *Group) answerTimeout() time.Duration {
 	if g.leaderID() == 0 && g.now()-g.election.led >= 2*g.cfg.Times.Election {
 		return g.cfg.Times.Lease / 2
 	}
@@ -179,16 +179,12 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
 	case errors.Is(err, meta.ErrDuplicate): // the first time was in a snapshot that this server got
-		s, err = nil, g.unknown(p)
+		s, err = nil, refuse(meta.ErrNoQuorum, "command", "it was decided while this node was cut off, and the outcome is no longer known",
+			"check whether the change has been made")
 	case err != nil:
 		s = nil
 	}
 	g.answers = append(g.answers, func() { p.done(s, err) })
-}
-
-// unknown is the error for a proposal whose outcome can't be found out.
-func (g *Group) unknown(*proposal) error {
-	return refuse(meta.ErrNoQuorum, "command", "it was decided while this node was cut off, and the outcome is no longer known", "check whether the change has been made")
 }
 
 // proposalsAfterState answers the proposals that a state from the leader has decided.
@@ -226,7 +222,7 @@ func (g *Group) failProposals(err error) {
 
 // noQuorum says why nothing can be agreed upon now.
 func (g *Group) noQuorum() error {
-	if took := g.writing(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
+	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
 		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("the cluster log has been waiting for this node's disk for %v", took.Round(time.Millisecond)),
 			"see what else uses the disk of the node's directory, and the kernel's log; the command may still take effect")
 	}
@@ -269,7 +265,7 @@ func (g *Group) ReadIndexAsync(done func(*meta.State, error)) {
 		return
 	}
 	g.reads.next++
-	r := &read{number: g.reads.next, done: done, deadline: g.now() + g.patience()}
+	r := &read{number: g.reads.next, done: done, deadline: g.now() + g.answerTimeout()}
 	g.reads.waiting = append(g.reads.waiting, r)
 	g.askIndex(r)
 }
@@ -291,15 +287,15 @@ const (
 
 func (g *Group) askIndex(r *read) {
 	r.again = g.now() + g.cfg.Times.Election/2
-	if g.leaderID() != 0 && !g.behind() {
+	if g.leaderID() != 0 && !g.leaderBehind() {
 		g.raft(func() error { g.rn.ReadIndex(g.readContext(readByCaller, r.number)); return nil })
 	}
 }
 
-// behind reports whether this server leads and has not applied an entry of its
+// leaderBehind reports whether this server leads and has not applied an entry of its
 // term yet. Until then it may not know of all that was committed, and raft alone does not
 // mind where there is one voter: what it calls committed is what was on its disk.
-func (g *Group) behind() bool {
+func (g *Group) leaderBehind() bool {
 	st := g.rn.BasicStatus()
 	return st.RaftState == raft.StateLeader && g.view.Term() != st.HardState.GetTerm()
 }
@@ -317,8 +313,8 @@ func (g *Group) retryPending() {
 			g.askIndex(r)
 		}
 	}
-	if lead := g.leaderID(); !g.mine.asked || lead != g.mine.lead { // it counts none as alive before they have asked
-		g.mine.lead = lead
+	if lead := g.leaderID(); !g.lease.asked || lead != g.lease.lead { // it counts none as alive before they have asked
+		g.lease.lead = lead
 		g.renew()
 	}
 	if g.leads() {

@@ -20,17 +20,17 @@ import (
 // without a message from a leader they forget it, and after a random time between that
 // and twice that they stand for election.
 type election struct {
-	heard    time.Duration // when the leader was last heard of, or a vote given
-	patience time.Duration
-	forgot   bool
-	led      time.Duration // when somebody was last seen to lead, or this process began
+	heard   time.Duration // when the leader was last heard of, or a vote given
+	timeout time.Duration
+	forgot  bool
+	led     time.Duration // when somebody was last seen to lead, or this process began
 }
 
 // armElection begins to wait anew.
 func (g *Group) armElection() {
 	e := g.cfg.Times.Election
 	g.election.heard, g.election.forgot = g.now(), false
-	g.election.patience = e + time.Duration(g.cfg.Rand.Int64N(int64(e)))
+	g.election.timeout = e + time.Duration(g.cfg.Rand.Int64N(int64(e)))
 }
 
 // tickRaft runs raft's time: a leader's is raft's own, a follower's is election.
@@ -47,7 +47,7 @@ func (g *Group) tickRaft() {
 		g.election.forgot = true
 		g.raft(func() error { return g.rn.ForgetLeader() })
 	}
-	if since >= g.election.patience {
+	if since >= g.election.timeout {
 		g.armElection()
 		g.election.forgot = true
 		if g.view.Conf().Has(g.cfg.Self) && g.mayVote() {
@@ -92,7 +92,7 @@ func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 		}
 		m.Snapshot.Data = data
 	}
-	if m.GetType() == raftpb.MsgReadIndex && g.behind() {
+	if m.GetType() == raftpb.MsgReadIndex && g.leaderBehind() {
 		return // it asks again
 	}
 	switch m.GetType() {
@@ -101,7 +101,7 @@ func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 			g.logShorterThanKnown(from, m.GetCommit())
 			return
 		}
-		g.forgotten.since = 0
+		g.lostLog.since = 0
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		if !g.mayVote() {
 			return
@@ -127,19 +127,17 @@ func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 func (g *Group) lastIndex() uint64 {
 	// Raft may have entries that are not in storage yet; they are newer.
 	last, _ := g.storage.LastIndex()
-	for _, w := range g.wal.queue {
-		if n := len(w.m.GetEntries()); n > 0 {
-			last = max(last, w.m.GetEntries()[n-1].GetIndex())
-		}
-		if w.state != nil {
-			last = max(last, w.state.Index())
-		}
-	}
-	for _, m := range g.wal.held {
+	count := func(m *raftpb.Message) {
 		last = max(last, m.GetSnapshot().GetMetadata().GetIndex())
 		if n := len(m.GetEntries()); n > 0 {
 			last = max(last, m.GetEntries()[n-1].GetIndex())
 		}
+	}
+	for _, w := range g.wal.queue {
+		count(w.m)
+	}
+	for _, m := range g.wal.held {
+		count(m)
 	}
 	return last
 }
@@ -223,9 +221,9 @@ func (g *Group) dispatch(m *raftpb.Message) {
 
 // applyEntries applies committed entries.
 func (g *Group) applyEntries(entries []*raftpb.Entry) {
-	if g.behind() {
+	if g.leaderBehind() {
 		defer func() {
-			if g.failed == nil && !g.behind() {
+			if g.failed == nil && !g.leaderBehind() {
 				g.retryPending()
 			}
 		}()
@@ -238,37 +236,34 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 		case raftpb.EntryNormal:
 			before := g.view
 			g.applyNormal(e)
-			g.tellReservations(before)
+			g.reportReservations(before)
 		case raftpb.EntryConfChange:
-			var cc raftpb.ConfChange
-			if err := proto.Unmarshal(e.GetData(), &cc); err != nil {
-				g.fail(fmt.Errorf("meta: entry %d: %w", e.GetIndex(), err))
-				return
-			}
-			g.applyConf(e, cc.AsV2())
+			g.applyConf(e, &raftpb.ConfChange{})
 		case raftpb.EntryConfChangeV2:
-			var cc raftpb.ConfChangeV2
-			if err := proto.Unmarshal(e.GetData(), &cc); err != nil {
-				g.fail(fmt.Errorf("meta: entry %d: %w", e.GetIndex(), err))
-				return
-			}
-			g.applyConf(e, &cc)
+			g.applyConf(e, &raftpb.ConfChangeV2{})
 		}
 	}
 }
 
-// tellReservations calls OnReservation for what has changed since another state.
-func (g *Group) tellReservations(before *meta.State) {
+// reportReservations calls OnReservation for what has changed since another state.
+func (g *Group) reportReservations(before *meta.State) {
 	if f, s := g.cfg.OnReservation, g.view; f != nil {
 		s.ReservationsSince(before, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 
 // applyConf applies a change of raft's members.
-func (g *Group) applyConf(e *raftpb.Entry, cc *raftpb.ConfChangeV2) {
+func (g *Group) applyConf(e *raftpb.Entry, cc interface {
+	proto.Message
+	AsV2() *raftpb.ConfChangeV2
+}) {
+	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
+		g.fail(fmt.Errorf("meta: entry %d: %w", e.GetIndex(), err))
+		return
+	}
 	g.raft(func() error {
-		cs := g.rn.ApplyConfChange(cc)
-		g.view = g.view.ApplyConf(e.GetTerm(), e.GetIndex(), confOfRaft(cs), cc.GetContext())
+		cs := g.rn.ApplyConfChange(cc.AsV2())
+		g.view = g.view.ApplyConf(e.GetTerm(), e.GetIndex(), confOfRaft(cs), cc.AsV2().GetContext())
 		return nil
 	})
 }
@@ -281,7 +276,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	if p == nil {
 		return
 	}
-	g.decided(p)
+	g.unblock(p)
 	switch p.Command.Kind.(type) {
 	case *metapb.Command_FenceConfirm, *metapb.Command_Filled:
 		if g.leader.leading { // the controller waits for it, and hosts for the former

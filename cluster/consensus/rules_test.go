@@ -58,7 +58,7 @@ func TestDeathOfAnotherProcess(t *testing.T) {
 	g, h := w.hosts[lead].group, w.hosts[id]
 	w.must(lead, start(int(id))) // the next process
 	inc := h.incarnation + 1
-	h.group.enter(func() { h.group.mine.incarnation, h.group.mine.released = inc, false })
+	h.group.enter(func() { h.group.lease.incarnation, h.group.lease.released = inc, false })
 	w.until(2*time.Second, "it has a lease", func() bool { return g.live(id) })
 	for _, other := range []uint64{inc - 1, inc + 1} {
 		g.ReportDead(id, other)
@@ -86,7 +86,7 @@ func TestLateGrantIsALapse(t *testing.T) {
 	w.run(300 * time.Millisecond)
 	h.group.enter(func() {
 		// As if no tick had come for two seconds: the machine slept.
-		l := &h.group.mine
+		l := &h.group.lease
 		l.until = h.Now() - time.Millisecond
 		h.group.receiveGrant(lead, &metapb.Grant{SentNs: int64(l.renewed), Incarnation: l.incarnation, Index: h.group.view.Index()})
 	})
@@ -110,7 +110,7 @@ func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
 	w.crash(id)
 	w.run(3 * time.Second)
 	g := w.hosts[lead].group
-	p := &metapb.Proposal{Origin: uint32(lead), Session: 1, Number: 99, Command: &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.ID[:]}}}}
+	p := &metapb.Proposal{Origin: uint32(lead), Session: 1, Number: 99, Command: meta.Command(&metapb.CompleteBarrier{Disk: d.ID[:]})}
 	g.enter(func() {
 		if over := g.expiredNodes(); len(over) != 1 || over[0] != id {
 			t.Fatalf("without a lease: %v", over)
@@ -123,7 +123,7 @@ func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
 		if _, err := g.checkProposal(p); err != nil || !g.isBlocked(id) || g.isBlocked(lead) {
 			t.Errorf("while it is under way: %v, %t, %t", err, g.isBlocked(id), g.isBlocked(lead))
 		}
-		g.decided(p)
+		g.unblock(p)
 		if g.isBlocked(id) {
 			t.Error("it gets no lease any more")
 		}
@@ -154,7 +154,7 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 		}
 		for _, all := range [][]*metapb.Rejoined{{dead[0], alive[0], dead[1], alive[1]}, {alive[0], alive[1], dead[0]}} {
 			all[0].More = all[1:]
-			p := &metapb.Proposal{Command: &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: all[0]}}}
+			p := &metapb.Proposal{Command: meta.Command(all[0])}
 			if _, err := g.checkProposal(p); err != nil {
 				t.Fatal(err)
 			}
@@ -163,7 +163,7 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 			}
 			all[0].More = nil
 		}
-		if _, err := g.checkProposal(&metapb.Proposal{Command: &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: dead[0]}}}); !errors.Is(err, meta.ErrNotYet) {
+		if _, err := g.checkProposal(&metapb.Proposal{Command: meta.Command(dead[0])}); !errors.Is(err, meta.ErrNotYet) {
 			t.Errorf("only one without a lease: %v", err)
 		}
 	})

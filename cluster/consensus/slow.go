@@ -24,13 +24,13 @@ type slowness struct {
 	warned     placement.NodeID // it is to rest at next
 	resting    placement.NodeID
 	until      time.Duration
-	next       time.Duration            // no server has to rest before that
-	times      map[placement.NodeID]int // each time it rests longer
-	out        map[outOf]time.Duration  // members that live and are not in sync, and since when
+	next       time.Duration                // no server has to rest before that
+	times      map[placement.NodeID]int     // each time it rests longer
+	out        map[linkMember]time.Duration // members that live and are not in sync, and since when
 }
 
-// outOf is a member that is out of a link.
-type outOf struct {
+// linkMember is a member that is out of a link.
+type linkMember struct {
 	link   placement.LinkID
 	member placement.Member
 }
@@ -72,14 +72,14 @@ func (s *slowness) isCalledSlow(by, on placement.NodeID) bool {
 // it slow too.
 func (g *Group) complainForSilentHeads() {
 	s, now := &g.leader.slow, g.now()
-	out := map[outOf]time.Duration{}
+	out := map[linkMember]time.Duration{}
 	for _, id := range g.view.Links() {
 		l := g.view.LinkInfo(id)
 		for m, srv := range l.Members() {
 			if l.InSync.Has(m) || !g.live(srv) {
 				continue
 			}
-			key := outOf{id, m}
+			key := linkMember{id, m}
 			since, known := s.out[key]
 			if !known {
 				since = now

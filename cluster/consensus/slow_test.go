@@ -45,7 +45,7 @@ func TestSlowServerRests(t *testing.T) {
 				s := w.state()
 				for _, l := range s.LinksOf(victim) {
 					m, _ := s.MemberOf(l, victim)
-					w.must(lead, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Member: uint32(1 - m)}}})
+					w.must(lead, meta.Command(&metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Member: uint32(1 - m)}))
 				}
 			}
 			g := w.hosts[lead].group
@@ -119,10 +119,10 @@ func TestRemovedServerHasNoSay(t *testing.T) {
 	victim := w.leader()%4 + 1
 	name := w.state().Node(victim).Name
 	w.crash(victim)
-	w.must(w.leader(), &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: name}}})
+	w.must(w.leader(), meta.Command(&metapb.Leave{Name: name}))
 	w.until(20*time.Second, "it is no member", func() bool { return w.state().Node(victim) == nil })
 	g := w.hosts[w.leader()].group
-	cmd := &metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: "iqn.2026-01.example:x"}}}
+	cmd := meta.Command(&metapb.CreateTarget{Name: "iqn.2026-01.example:x"})
 	say := func(from placement.NodeID) {
 		body, err := proto.Marshal(&metapb.Message{Kind: &metapb.Message_Propose{Propose: &metapb.Propose{Proposal: marshalled(t, &metapb.Proposal{Origin: uint32(from), Session: 77, Number: 1, Command: cmd})}}})
 		if err != nil {
@@ -200,8 +200,8 @@ func TestSlowAndFencedRests(t *testing.T) {
 			}
 			m, _ := w.state().MemberOf(follows, victim)
 			g.enter(func() {
-				g.propose(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Links: []*metapb.LinkChange{{Gmap: follows.GMap, Position: follows.Position,
-					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}}}, func(*meta.State, error) {})
+				g.propose(meta.Command(&metapb.Reconfigure{Links: []*metapb.LinkChange{{Gmap: follows.GMap, Position: follows.Position,
+					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}), func(*meta.State, error) {})
 			})
 			rested := func() bool {
 				return slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "far slower than the others") })

@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"errors"
-	"fmt"
 
 	"petal/cluster/meta"
 	"petal/placement"
@@ -75,10 +74,6 @@ func (v *Survivor) Recover(r meta.Recovery) (*meta.State, error) {
 		return nil, err
 	}
 	g.wal.session = max(g.wal.session, s.Session(g.cfg.Self).ID+1) // the state may be newer than the log
-	g.wal.format = g.formatWith(s, nil)
-	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
-		return nil, g.fail(fmt.Errorf("meta: snapshot: %w", err))
-	}
 	if err := g.restart(s); err != nil {
 		return nil, g.fail(err)
 	}

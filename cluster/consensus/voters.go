@@ -57,12 +57,16 @@ func (e *electorate) change() *raftpb.ConfChangeV2 {
 		if srv := e.state.Node(id); srv == nil || srv.Leaving {
 			kind = raftpb.ConfChangeRemoveNode
 		}
-		all = append(all, &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))})
+		all = append(all, confChange(kind, id))
 	}
 	for _, id := range in {
-		all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(id))})
+		all = append(all, confChange(raftpb.ConfChangeAddNode, id))
 	}
 	return jointly(all)
+}
+
+func confChange(kind raftpb.ConfChangeType, id placement.NodeID) *raftpb.ConfChangeSingle {
+	return &raftpb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))}
 }
 
 func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
@@ -83,9 +87,9 @@ func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	for _, srv := range e.state.Nodes() {
 		switch known := e.state.Conf().Has(srv.ID); {
 		case !known && !srv.Leaving:
-			all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: new(uint64(srv.ID))})
+			all = append(all, confChange(raftpb.ConfChangeAddLearnerNode, srv.ID))
 		case known && srv.Leaving && e.state.Conf().Learner(srv.ID):
-			all = append(all, &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: new(uint64(srv.ID))})
+			all = append(all, confChange(raftpb.ConfChangeRemoveNode, srv.ID))
 		}
 	}
 	return jointly(all)
@@ -149,13 +153,7 @@ func (e *electorate) leaving(id placement.NodeID) bool {
 }
 
 func (e *electorate) staying() int {
-	n := 0
-	for _, srv := range e.state.Nodes() {
-		if !srv.Leaving {
-			n++
-		}
-	}
-	return n
+	return len(slices.DeleteFunc(slices.Clone(e.state.Nodes()), func(v *meta.Node) bool { return v.Leaving }))
 }
 
 // candidates are learners that are alive and have the log.

@@ -29,17 +29,17 @@ import (
 // before replace it and all after it: the later record wins at replay. A snapshot is
 // written whole (statefile.go), then the mark, then the log before it goes.
 type wal struct {
-	hard      *metapb.Hard // as of the last record
-	session   uint64       // of this process
-	renewing  uint64       // the session that is being made durable instead; 0: none is
-	records   []walRecord  // with entries, oldest first
-	queue     []*walWrite  // under way, oldest first
-	held      []*raftpb.Message
-	writing   bool   // the state file is being written
-	fileIndex uint64 // index of the state file
-	format    uint32 // of the state file, or of the one that is being written
-	upgrades  upgrades
-	vouched   vouched
+	hard         *metapb.Hard // as of the last record
+	session      uint64       // of this process
+	renewing     uint64       // the session that is being made durable instead; 0: none is
+	records      []walRecord  // with entries, oldest first
+	queue        []*walWrite  // under way, oldest first
+	held         []*raftpb.Message
+	writing      bool   // the state file is being written
+	fileIndex    uint64 // index of the state file
+	format       uint32 // of the state file, or of the one that is being written
+	upgrades     upgrades
+	confirmation confirmation
 }
 
 // walRecord says up to which index a record has entries.
@@ -104,7 +104,7 @@ func (g *Group) load() (err error) {
 	if err := g.replay(s, format, rec); err != nil {
 		return err
 	}
-	return g.refuseIfSetBack()
+	return g.refuseIfRestored()
 }
 
 // openLog opens the journal, or makes it in a directory where nothing was ever
@@ -272,6 +272,10 @@ func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 
 // restart is start for a state that was made here.
 func (g *Group) restart(s *meta.State) error {
+	g.wal.format = g.formatWith(s, nil)
+	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
+		return fmt.Errorf("meta: snapshot: %w", err)
+	}
 	g.wal.hard = &metapb.Hard{Term: s.Term(), Commit: s.Index()}
 	g.wal.fileIndex = s.Index()
 	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Snapshot: &metapb.Mark{Term: s.Term(), Index: s.Index(), Reset_: true}, Session: g.wal.session}); err != nil {

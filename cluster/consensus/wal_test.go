@@ -158,7 +158,7 @@ func live(disk vfs.FS, l *life, n int) error {
 			return fmt.Errorf("version %d, and %d was acknowledged", v, l.acked)
 		}
 		d := g.State().Disk("a").ID
-		cmd := &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d[:], Version: v, Value: make([]byte, 3000)}}}
+		cmd := meta.Command(&metapb.SwapReservation{Disk: d[:], Version: v, Value: make([]byte, 3000)})
 		if err := proposeAlone(g, cmd); err != nil {
 			return err
 		}

@@ -48,9 +48,18 @@ func (g *Group) persistHeld() {
 // writeFile has f write the state file outside the lock, and then calls done under it.
 func (g *Group) writeFile(f func() error, done func()) {
 	g.wal.writing = true
-	g.background(f, func() {
-		g.wal.writing = false
-		done()
+	g.later(func() {
+		g.cfg.Background(func() {
+			err := f()
+			g.enter(func() {
+				if err != nil {
+					g.fail(fmt.Errorf("meta: snapshot: %w", err))
+					return
+				}
+				g.wal.writing = false
+				done()
+			})
+		})
 	})
 }
 
@@ -81,25 +90,8 @@ func (g *Group) install(m *raftpb.Message) {
 	})
 }
 
-// background runs f outside the lock, and then done under it. If f fails the group
-// fails, because the content of the disk is unknown.
-func (g *Group) background(f func() error, done func()) {
-	g.later(func() {
-		g.cfg.Background(func() {
-			err := f()
-			g.enter(func() {
-				if err != nil {
-					g.fail(fmt.Errorf("meta: snapshot: %w", err))
-					return
-				}
-				done()
-			})
-		})
-	})
-}
-
-// writing is for how long the oldest write of the log has been under way; 0: none is.
-func (g *Group) writing() time.Duration {
+// writeAge is for how long the oldest write of the log has been under way; 0: none is.
+func (g *Group) writeAge() time.Duration {
 	if len(g.wal.queue) == 0 {
 		return 0
 	}
@@ -117,21 +109,43 @@ func (g *Group) write(w *walWrite, mark *metapb.Mark) {
 		return
 	}
 	for i, m := range records {
-		head, err := proto.Marshal(m)
-		if err != nil || journal.RecordBytes(len(head), 0) > g.log.MaxRecord() || len(head) > journal.MaxHead {
-			g.fail(fmt.Errorf("meta: a log record of %d bytes: %v", len(head), err))
+		lsn := g.appendRecord(m, func() {
+			if i == len(records)-1 {
+				w.durable = true
+				g.flushed()
+			}
+		})
+		if g.failed != nil {
 			return
 		}
-		last := i == len(records)-1
-		rec := &journal.Record{Head: head, Done: func(_ *journal.Record, err error) { g.written(w, last, err) }}
-		g.log.Append(rec)
 		if i == 0 {
-			w.lsn = rec.LSN
+			w.lsn = lsn
 		}
 		if n := len(m.Entries); n > 0 {
-			g.wal.records = append(g.wal.records, walRecord{rec.LSN, m.Entries[n-1].Index})
+			g.wal.records = append(g.wal.records, walRecord{lsn, m.Entries[n-1].Index})
 		}
 	}
+}
+
+// appendRecord appends a record to the journal, and calls durable under the lock once the record is durable.
+// If it cannot be written, the group fails instead.
+func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
+	head, err := proto.Marshal(m)
+	if err != nil || journal.RecordBytes(len(head), 0) > g.log.MaxRecord() || len(head) > journal.MaxHead {
+		g.fail(fmt.Errorf("meta: a log record of %d bytes: %v", len(head), err))
+		return 0
+	}
+	rec := &journal.Record{Head: head, Done: func(_ *journal.Record, err error) {
+		g.enter(func() {
+			if err != nil {
+				g.fail(fmt.Errorf("meta: log: %w", err))
+				return
+			}
+			durable()
+		})
+	}}
+	g.log.Append(rec)
+	return rec.LSN
 }
 
 // recordsOf returns the records that w needs, none if there is nothing to be
@@ -164,20 +178,6 @@ func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 		size += len(e.GetData()) + 32
 	}
 	return out
-}
-
-// written is the journal's word. Nothing is done twice after a failure.
-func (g *Group) written(w *walWrite, last bool, err error) {
-	g.enter(func() {
-		if err != nil {
-			g.fail(fmt.Errorf("meta: log: %w", err))
-			return
-		}
-		if last {
-			w.durable = true
-			g.flushed()
-		}
-	})
 }
 
 // flushed tells raft, and through it the others, what is durable.

@@ -186,6 +186,8 @@ func (h *host) Now() time.Duration {
 	return time.Duration(float64(h.w.now)*h.rate) + time.Duration(h.id)*time.Hour
 }
 
+func (h *host) leased() bool { return h.Now() < h.until }
+
 type hostTimer struct{ e *event }
 
 func (t hostTimer) Stop() bool {
@@ -337,7 +339,7 @@ func (w *world) bootstrap() {
 // begin gives a host's process its incarnation and has it ask for leases.
 func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
-	s := w.must(id, &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: meta.Release}}})
+	s := w.must(id, meta.Command(&metapb.Start{Server: uint32(id), Release: meta.Release}))
 	h := w.hosts[id]
 	h.incarnation = s.Node(id).Incarnation
 	h.group.Serve(h.incarnation)
@@ -346,7 +348,7 @@ func (w *world) begin(id placement.NodeID) {
 // join adds a server and waits until it has the state.
 func (w *world) join(id placement.NodeID, kind metapb.ServerKind) {
 	w.t.Helper()
-	s := w.must(1, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}}})
+	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}))
 	if got := s.NodeByName(fmt.Sprintf("n%d", id)).ID; got != id {
 		w.t.Fatalf("the newcomer is server %d, want %d", got, id)
 	}
@@ -393,7 +395,7 @@ func TestThreeGroups(t *testing.T) {
 	}
 	w.until(5*time.Second, "all have leases", func() bool {
 		for _, h := range w.hosts {
-			if _, ok := h.group.Lease(); !ok {
+			if !h.leased() {
 				return false
 			}
 		}
