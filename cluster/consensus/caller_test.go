@@ -8,7 +8,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-func threeServers(t *testing.T) *world {
+func threeNodes(t *testing.T) *world {
 	w := newWorld(t, 1)
 	w.bootstrap()
 	w.join(2, metapb.ServerKind_DATA)
@@ -19,11 +19,11 @@ func threeServers(t *testing.T) *world {
 
 func lastEventOf(s *meta.State) *meta.Event { return s.Events()[len(s.Events())-1] }
 
-// TestEventsNameTheCaller checks that all servers store the caller with the events of its command,
-// and with no others.
+// TestEventsNameTheCaller checks that all nodes store the caller with the events of its command, and with no
+// others.
 func TestEventsNameTheCaller(t *testing.T) {
 	const caller = "token ci from 192.0.2.7"
-	w := threeServers(t)
+	w := threeNodes(t)
 	cmd := disk("a", 1)
 	cmd.Caller = caller
 	s := w.must(2, cmd)
@@ -40,10 +40,10 @@ func TestEventsNameTheCaller(t *testing.T) {
 	w.sameState()
 }
 
-// TestCallerNeedsRelease4 checks that a cluster with an older server accepts the command without
-// its caller, so that all servers have the same events.
+// TestCallerNeedsRelease4 checks that a cluster with an older node drops the caller of a command, so that all
+// nodes have the same events.
 func TestCallerNeedsRelease4(t *testing.T) {
-	w := threeServers(t)
+	w := threeNodes(t)
 	g := w.host(2).group
 	g.view = edited(t, g.view, func(s *metapb.State) { s.Servers[2].Release = 3 })
 	cmd := disk("a", 1)

@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-func start(server int) *metapb.Command {
-	return meta.Command(&metapb.Start{Server: uint32(server), Release: meta.Release})
+func start(node int) *metapb.Command {
+	return meta.Command(&metapb.Start{Server: uint32(node), Release: meta.Release})
 }
 
 func diskOf(name string, id byte, scheme string) *metapb.Command {

@@ -15,16 +15,16 @@ import (
 // maxComplaints bounds how many complaints a leader remembers.
 const maxComplaints = 4096
 
-// Complain tells the leader that this server has not been able to replicate to member
-// about for Times.Complain. The server is member from, which is the link's head under
-// that version. If about is from, the disk of this server has failed, and it has
-// stopped serving the link. The caller repeats the complaint as long as it is true.
+// Complain reports to the leader that this node has been unable to replicate to member about for
+// Times.Complain. This node is member from, the head of the link at version ver. If about equals from, this
+// node's drive has failed and the node has stopped serving the link. The caller repeats the complaint for as
+// long as it is true.
 func (g *Group) Complain(link placement.LinkID, ver uint64, from, about placement.Member) {
 	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about)})
 }
 
-// ComplainSlow tells the leader that member about, which may be this server itself,
-// makes records durable, but far too slowly.
+// ComplainSlow reports to the leader that member about, which may be on this node, commits records far too
+// slowly.
 func (g *Group) ComplainSlow(link placement.LinkID, ver uint64, from, about placement.Member) {
 	g.complain(&metapb.Complaint{Gmap: link.GMap, Position: link.Position, Ver: ver, From: uint32(from), About: uint32(about), Slow: true})
 }
@@ -51,7 +51,7 @@ func (g *Group) receiveComplaint(from placement.NodeID, m *metapb.Complaint) {
 	}
 }
 
-// tickLeader runs the controller once, if this server leads.
+// tickLeader runs the controller once if this node is the leader.
 func (g *Group) tickLeader() {
 	if !g.leads() {
 		return
@@ -66,7 +66,7 @@ func (g *Group) tickLeader() {
 	l.complaints = slices.DeleteFunc(l.complaints, func(c meta.Complaint) bool { return now-c.At > g.cfg.Times.Complain*3/2 })
 	g.tickSlow()
 	if l.busy || g.view.Term() != l.term {
-		return // an earlier leader's word is still to be applied
+		return // the controller's last command, or an earlier leader's, has not been applied yet
 	}
 	if cmd := g.endHold(); cmd != nil {
 		g.proposeForController(cmd)
@@ -91,7 +91,8 @@ func (g *Group) proposeConf(cc *raftpb.ConfChangeV2) {
 	g.raft(func() error { return g.rn.ProposeConfChange(cc) })
 }
 
-// endHold gives up the oldest hold if it takes too long: hosts wait for it.
+// endHold returns the command that releases the oldest hold if that hold has lasted too long, because hosts
+// are waiting.
 func (g *Group) endHold() *metapb.Command {
 	holds, l := g.view.Holds(), &g.leader
 	if len(holds) == 0 {
@@ -106,8 +107,7 @@ func (g *Group) endHold() *metapb.Command {
 	return meta.Command(&metapb.ReleaseHold{Cut: holds[0].Cut[:]})
 }
 
-// proposeForController proposes the controller's command. The controller does nothing more until
-// that is decided.
+// proposeForController proposes a command of the controller, which pauses until the command is decided.
 func (g *Group) proposeForController(cmd *metapb.Command) {
 	term := g.leader.term
 	g.leader.busy = true
@@ -118,7 +118,7 @@ func (g *Group) proposeForController(cmd *metapb.Command) {
 			}
 			if err != nil {
 				g.cfg.Log.Info("the controller's command was refused", "command", cmd.String(), "error", err)
-				return // the next tick looks again
+				return // the next tick tries again
 			}
 			g.tickLeader()
 		})
@@ -134,22 +134,21 @@ func (g *Group) situation() meta.Situation {
 	}
 }
 
-// missed reports whether a server is overdue: it surely holds no lease, and its process
-// has had the time to ask for one.
+// missed reports whether a node certainly has no lease although its process has had time to request one.
 func (g *Group) missed(id placement.NodeID) bool {
-	srv := g.view.Node(id)
-	if srv == nil || srv.Incarnation == 0 {
+	node := g.view.Node(id)
+	if node == nil || node.Incarnation == 0 {
 		return false
 	}
 	seen, ok := g.leader.processes[id]
-	if !ok || seen.ver != srv.Incarnation {
-		seen = versionSeen{srv.Incarnation, g.now()}
+	if !ok || seen.ver != node.Incarnation {
+		seen = versionSeen{node.Incarnation, g.now()}
 		g.leader.processes[id] = seen
 	}
-	return g.leaseExpired(id) && (g.leader.ended[id] >= srv.Incarnation || g.now() >= seen.since+g.cfg.Times.Guard)
+	return g.leaseExpired(id) && (g.leader.ended[id] >= node.Incarnation || g.now() >= seen.since+g.cfg.Times.Guard)
 }
 
-// stableSince is when the leader first saw a link with its present version.
+// stableSince returns when the leader first saw the link at its current version.
 func (g *Group) stableSince(id placement.LinkID) time.Duration {
 	ver := g.view.Link(id).Ver
 	seen, ok := g.leader.since[id]
@@ -172,43 +171,45 @@ func (g *Group) electorate() *electorate {
 		},
 		silent: func(id placement.NodeID) time.Duration {
 			heard := g.lastHeard(id)
-			if s := &g.leader.slow; id == s.resting { // it was told to be
+			if s := &g.leader.slow; id == s.resting { // a node that had to rest was silent by order
 				heard = max(heard, min(s.until, g.now()))
 			}
 			return g.now() - heard
 		}}
 }
 
-// Status describes a group, for people.
+// Status describes a group for display.
 type Status struct {
-	Self, Leader placement.NodeID // Leader 0: none known
+	Self, Leader placement.NodeID // Leader is 0 if none is known
 	Term         uint64
-	Applied      uint64 // index
-	Quorum       bool   // this server has heard of a leader within the last election time
+	Applied      uint64 // index of the last applied entry
+	Quorum       bool   // this node has heard from a leader within the election timeout
 	Conf         meta.Conf
-	Leases       []LeaseStatus // on the leader only: by server
+	Leases       []LeaseStatus // only on the leader, ordered by node
 	Err          error
-	Writing      time.Duration // for how long the oldest write of the log has been on its way to the disk; 0: none is
+	Writing      time.Duration // age of the oldest log write in flight; 0 if there is none
 }
 
-// LeaseStatus is what the leader knows of a server's lease.
+// LeaseStatus is the leader's view of one node's lease.
 type LeaseStatus struct {
 	Node    placement.NodeID
-	Live    bool          // it has a lease
-	Expired bool          // it surely has no lease
-	Since   time.Duration // since the last grant, or the election
+	Live    bool          // the node has a lease
+	Expired bool          // the node certainly has no lease
+	Since   time.Duration // time since the last grant, or since the election
 }
 
-// Status returns the state of the group. It does not wait for other servers.
+// Status returns the status of the group. It does not wait for other nodes.
 func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	st := g.rn.BasicStatus()
-	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(), Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge()}
+	s := Status{Self: g.cfg.Self, Leader: placement.NodeID(st.Lead), Term: st.HardState.GetTerm(),
+		Applied: g.view.Index(), Conf: g.view.Conf(), Err: g.failed, Writing: g.writeAge()}
 	s.Quorum = s.Leader != 0 && g.failed == nil
 	if g.leader.leading {
-		for _, srv := range g.view.Nodes() {
-			s.Leases = append(s.Leases, LeaseStatus{Node: srv.ID, Live: g.live(srv.ID), Expired: g.leaseExpired(srv.ID), Since: g.now() - g.lastHeard(srv.ID)})
+		for _, node := range g.view.Nodes() {
+			s.Leases = append(s.Leases, LeaseStatus{Node: node.ID, Live: g.live(node.ID), Expired: g.leaseExpired(node.ID),
+				Since: g.now() - g.lastHeard(node.ID)})
 		}
 	}
 	return s

@@ -11,19 +11,17 @@ import (
 	"petal/journal"
 )
 
-// damaged is an error of a directory of which a file is damaged or gone, with what
-// to do about it.
+// damaged adds advice to the error of a directory in which a file is corrupt or missing.
 type damaged struct{ error }
 
 func (d damaged) Unwrap() error { return d.error }
 
-// Hint says what the operator can do.
 func (damaged) Hint() string {
-	return "if the node is alone, move the directory meta away and run `petal cluster recover`; " +
+	return "if this is the only node, move the directory meta away and run `petal cluster recover`; " +
 		"otherwise run `petal node remove` on another node, and let this one join again with an empty directory and brick"
 }
 
-// explain gives an error of load its hint.
+// explain adds advice to an error of load that indicates damage.
 func explain(err error) error {
 	if errors.Is(err, meta.ErrCorrupt) || errors.Is(err, journal.ErrGone) || errors.Is(err, journal.ErrUnreadable) {
 		return damaged{err}
@@ -31,20 +29,19 @@ func explain(err error) error {
 	return err
 }
 
-// confirmation is how far the log itself records that it was durable. The last record has
-// none after it that says so: if it rots, recovery takes it for torn, and a change that
-// was agreed on or a vote that was given is forgotten.
+// confirmation tracks how far the log proves its own durability. Each record proves that the earlier ones
+// were durable, so nothing proves it for the last one. If that record were corrupted, recovery would take it
+// for a torn write and forget a committed change or a vote.
 type confirmation struct {
-	next  journal.LSN   // of the log, when tickLog last looked
-	since time.Duration // it has been that
+	next  journal.LSN   // the log's next LSN when confirmLog last ran
+	since time.Duration // when next last changed
 	upTo  journal.LSN
 }
 
-// confirmAfter is how long the log is quiet before confirmLog appends an empty record, which
-// confirms that the last one was durable.
+// confirmAfter is how long the log must be idle before confirmLog appends a record.
 const confirmAfter = time.Second
 
-// confirmLog appends the record that confirms the last one.
+// confirmLog appends a record without entries, which proves that the last record was durable.
 func (g *Group) confirmLog() {
 	v := &g.wal.confirmation
 	if next := g.log.Next(); next != v.next {
@@ -57,12 +54,12 @@ func (g *Group) confirmLog() {
 	if err != nil {
 		return
 	}
-	rec := &journal.Record{Head: head, Done: func(*journal.Record, error) {}} // if the log has failed, whoever needs it hears of it
+	rec := &journal.Record{Head: head, Done: func(*journal.Record, error) {}} // the next real write notices a failed log
 	g.log.Append(rec)
 	v.upTo = rec.LSN
 }
 
-// LogConfirmed reports whether the log records of all its entries that they were durable.
+// LogConfirmed reports whether the log proves that all its entries were durable.
 func (g *Group) LogConfirmed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

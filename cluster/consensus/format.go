@@ -14,17 +14,17 @@ import (
 	"petal/placement"
 )
 
-// An older release ignores what it does not know of the state, and would read disks as
-// zeros. So the state file is marked with the lowest release that may open the directory:
-// that of the cluster (State.Release). The mark is durable before the log gets the entry that
-// raises the release, and with it before anything that only the new release understands.
-// It never goes down.
+// An older version of petal ignores the parts of the state that it does not know, and would read disks as
+// zeros. The format number of the state file is therefore the lowest release that may open the directory,
+// which is the cluster's release (State.Release). The number is durable before the log receives the entry
+// that raises the release, and thus before anything that only the new release understands. It never
+// decreases.
 
-// upgrades are the releases that members will have once the log is agreed on.
+// upgrades holds the releases that members will have once the whole log is committed.
 type upgrades map[placement.NodeID]uint32
 
-// logged takes note of entries that are in the log, or are about to be. One that is replaced
-// later still counts: a mark that comes too early does no harm.
+// logged records the upgrades in entries that are in the log or are about to be. An entry that raft replaces
+// later stays recorded, because raising the format too early does no harm.
 func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 	for _, e := range entries {
 		var p metapb.Proposal
@@ -34,7 +34,7 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 		switch k := p.Command.GetKind().(type) {
 		case *metapb.Command_Start:
 			u.raise(placement.NodeID(k.Start.Server), k.Start.Release)
-		case *metapb.Command_Join: // of one that has joined before, and never started
+		case *metapb.Command_Join: // of a node that has joined before and never started
 			if v := s.NodeByName(k.Join.Name); v != nil {
 				u.raise(v.ID, k.Join.Release)
 			}
@@ -48,10 +48,9 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 
 func (u upgrades) raise(id placement.NodeID, release uint32) { u[id] = max(u[id], release) }
 
-// formatWith returns the format that the state file needs before entries are logged after
-// the state s.
+// formatWith returns the format that the state file must have before entries are logged after the state s.
 func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
-	if g.wal.format >= meta.Release || s.Index() == 0 { // or there is no file yet
+	if g.wal.format >= meta.Release || s.Index() == 0 { // at index 0 there is no file yet
 		return g.wal.format
 	}
 	g.wal.upgrades.logged(s, entries)
@@ -64,8 +63,8 @@ func (g *Group) formatWith(s *meta.State, entries []*raftpb.Entry) uint32 {
 	return max(low, g.wal.format, stateFileFormat)
 }
 
-// storedState is the state that new entries follow: the applied one, or that of a leader's
-// snapshot which is not durable yet.
+// storedState returns the state that new entries follow: a leader's snapshot that is not durable yet, or else
+// the applied state.
 func (g *Group) storedState() *meta.State {
 	for _, w := range slices.Backward(g.wal.queue) {
 		if w.state != nil {
@@ -75,8 +74,8 @@ func (g *Group) storedState() *meta.State {
 	return g.view
 }
 
-// markStateFile changes the format of the state file in place: it lies in one sector, and
-// the checksum does not cover it. It is durable on return.
+// markStateFile changes the format number of the state file in place, durably. That is atomic because the
+// number lies within one sector and the checksum does not cover it.
 func markStateFile(fsys vfs.FS, dir string, format uint32) error {
 	f, err := fsys.Open(path.Join(dir, stateFileName), vfs.DSync)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// TestMark: the first release refuses state files of format 3 and above. The file gets that
-// before the log has the entry with which the last member is upgraded, and keeps it.
+// TestMark checks that the state file gets format 3, which petal 0.1 refuses, before the log gets the entry
+// that upgrades the last member, and that it keeps this format.
 func TestMark(t *testing.T) {
 	disk := vfs.NewMemory(64 << 20)
 	g, err := single(disk, still{})
@@ -37,7 +37,7 @@ func TestMark(t *testing.T) {
 	for g.Step() {
 	}
 	if write == nil || upgraded || g.log.Next() != last {
-		t.Fatalf("the mark is being written: %v; the log goes on from %d to %d, upgraded: %v", write != nil, last, g.log.Next(), upgraded)
+		t.Fatalf("the mark is being written: %v; the log advanced from %d to %d, upgraded: %v", write != nil, last, g.log.Next(), upgraded)
 	}
 	write()
 	format(3)

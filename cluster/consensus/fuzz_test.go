@@ -11,7 +11,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// FuzzReceive: no message makes a group panic, and none makes it forget.
+// FuzzReceive checks that no message makes a group panic or lose committed entries.
 func FuzzReceive(f *testing.F) {
 	add := func(m *metapb.Message) {
 		b, err := proto.Marshal(m)
@@ -29,14 +29,17 @@ func FuzzReceive(f *testing.F) {
 	}
 	add(&metapb.Message{Kind: &metapb.Message_Renew{Renew: &metapb.Renew{SentNs: 1, Incarnation: 1}}})
 	add(&metapb.Message{Kind: &metapb.Message_Grant{Grant: &metapb.Grant{SentNs: 1, Incarnation: 1, Index: 1}}})
-	add(&metapb.Message{Kind: &metapb.Message_Piece{Piece: &metapb.Piece{Id: 1, Total: 3, Data: []byte("abc"), Message: raft(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(9)),
-		Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9)), Term: new(uint64(9)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2}}}}})}}})
+	snap := raft(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(9)), Snapshot: &raftpb.Snapshot{
+		Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(9)), Term: new(uint64(9)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2}}}}})
+	add(&metapb.Message{Kind: &metapb.Message_Piece{Piece: &metapb.Piece{Id: 1, Total: 3, Data: []byte("abc"), Message: snap}}})
 	add(&metapb.Message{Kind: &metapb.Message_PieceAck{PieceAck: &metapb.PieceAck{Id: 1, Have: 1}}})
 	add(&metapb.Message{Kind: &metapb.Message_Complaint{Complaint: &metapb.Complaint{Gmap: 1, Ver: 1, About: 1}}})
 	add(&metapb.Message{Kind: &metapb.Message_Propose{Propose: &metapb.Propose{Proposal: []byte{8, 2}}}})
 	add(&metapb.Message{Kind: &metapb.Message_Refused{Refused: &metapb.Refused{Session: 1, Number: 1}}})
-	for _, kind := range []raftpb.MessageType{raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgAppResp, raftpb.MsgTimeoutNow, raftpb.MsgReadIndex, raftpb.MsgReadIndexResp, raftpb.MsgSnap} {
-		m := &raftpb.Message{Type: kind.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(9)), Index: new(uint64(3)), LogTerm: new(uint64(2)), Commit: new(uint64(4)),
+	for _, kind := range []raftpb.MessageType{raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgAppResp,
+		raftpb.MsgTimeoutNow, raftpb.MsgReadIndex, raftpb.MsgReadIndexResp, raftpb.MsgSnap} {
+		m := &raftpb.Message{Type: kind.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(9)),
+			Index: new(uint64(3)), LogTerm: new(uint64(2)), Commit: new(uint64(4)),
 			Entries: []*raftpb.Entry{{Term: new(uint64(9)), Index: new(uint64(4)), Data: []byte{1}}}}
 		add(&metapb.Message{Kind: &metapb.Message_Raft{Raft: raft(m)}})
 	}
@@ -56,7 +59,7 @@ func FuzzReceive(f *testing.F) {
 		for g.Step() {
 		}
 		if g.State().Index() < before || g.State().ClusterID() != id {
-			t.Fatal("it has forgotten what was agreed")
+			t.Fatal("the group has lost committed entries")
 		}
 		g.Close()
 	})
@@ -81,7 +84,7 @@ func FuzzStateFile(f *testing.F) {
 		if st, err := parseStateFile(b); err == nil && st == nil {
 			t.Fatal("no state and no error")
 		}
-		if len(b) > stateFileHeader { // what is behind the checksum is not trusted either
+		if len(b) > stateFileHeader { // the data behind the checksum is not trusted either
 			if st, err := meta.Unmarshal(b[stateFileHeader:]); err == nil {
 				encoded(st)
 			}

@@ -22,78 +22,69 @@ import (
 	"petal/placement"
 )
 
-// Transport carries messages to other servers. Send must not block and must not
-// call the group; it reports false if the message surely won't arrive. It may
-// keep body, which has at most MaxMessage bytes. Messages may get lost, be
-// doubled, or overtake each other.
+// Transport carries messages to other nodes. Messages may be lost, duplicated or reordered. Send must neither
+// block nor call the group, and returns false if the message certainly will not arrive. It may keep body,
+// which has at most MaxMessage bytes.
 type Transport interface {
 	Send(to placement.NodeID, body []byte) bool
 }
 
-// MaxMessage is the greatest number of bytes of a message between groups.
+// MaxMessage is the maximum size of a message between groups, in bytes.
 const MaxMessage = 1 << 20
 
-// Config is what a group is made of.
+// Config holds the dependencies and callbacks of a Group. All functions and Log may be nil.
 type Config struct {
 	FS        vfs.FS
-	Dir       string // of log and state file; the group's alone
+	Dir       string // holds the log and the state file; nothing else may use it
 	Self      placement.NodeID
 	Clock     times.Clock
 	Times     times.Times
 	Transport Transport
 	Rand      *rand.Rand       // for election timeouts
-	Wall      func() time.Time // the calendar: for the times in commands, and to see jumps; may be nil
-	// Manual runs no goroutine: the owner calls Step until it reports false
-	// whenever something may have happened.
+	Wall      func() time.Time // the wall clock, for the times in commands and to detect clock jumps
+	// Manual starts no goroutine. The owner calls Step until it returns false whenever something may have
+	// happened.
 	Manual bool
-	// Background runs f some time later, for files that are written whole; nil: at
-	// once, by whoever called the group.
+	// Background runs f, which writes the state file, at some later time. By default the group's caller runs
+	// it.
 	Background func(f func())
-	// Healthy is asked before each renewal of the lease: a server whose disk or
-	// event loop stands still must lose it. nil: always.
+	// Healthy is called before each renewal. A node whose drive or event loop is stalled must lose its lease.
 	Healthy func() bool
-	// OnLease is called with each change of the lease, in order with the watchers:
-	// those have seen the state that the lease counts from (R5, M15). until is by
-	// Clock; 0 says that it has lapsed or was given back. Every lapse is followed
-	// by a new version of the server's links before the next lease.
+	// OnLease is called for each change of the lease, after the watchers have seen the state at index, from
+	// which the lease is valid (R5, M15). until is a time of Clock, or 0 if the lease has lapsed or was given
+	// back. After a lapse, the node's links get new versions before the next lease begins.
 	OnLease func(until time.Duration, index uint64)
-	// Unreached is asked before each renewal which servers with data live, and have
-	// not been reached for a while. nil: none.
+	// Unreached returns, for each renewal, the live data nodes that this node has been unable to reach for a
+	// while.
 	Unreached func() []placement.NodeID
-	// Held is asked before each renewal how many bytes of data this server has; it must not
-	// block. nil: none.
+	// Held returns, for each renewal, how many bytes of data this node stores. It must not block.
 	Held func() uint64
-	// OnLive is called with grants, except a new leader's first ones. servers had a
-	// lease a moment ago, as far as the leader knows. betterConnected says that one of
-	// them reaches all the others and has data, while this server does not reach all.
-	// That is a hint: any of them may have died since.
+	// OnLive is called for each grant, except the first ones of a new leader, with the nodes that have a
+	// lease. betterConnected reports that one of them has data and reaches all the others, while this node
+	// does not. Both are hints, because any node may have died since.
 	OnLive func(nodes []placement.NodeID, betterConnected bool)
-	// OnReservation is called with each value of a disk's reservations that an entry of the log
-	// brings, in order, before the watchers see it. They get only the last of several states.
+	// OnReservation is called in order for every new value of a disk's reservations, before the watchers see
+	// it. Watchers may skip intermediate states.
 	OnReservation func(disk meta.ID, r meta.Reservation)
-	// OnFail is called once if the group fails for good: its log, or what it was
-	// told by others makes no sense.
+	// OnFail is called once if the group fails permanently, because its log has failed or other nodes have
+	// sent something inconsistent.
 	OnFail func(error)
-	// Witnessed returns the highest index of a cluster's state that this server's bricks have seen.
-	// Open refuses, with ErrOld, an only voter whose log ends before it. nil: none.
+	// Witnessed returns the highest index of the cluster state that this node's bricks have seen. Open
+	// returns meta.ErrOld if this node is the only voter and its log ends before that index.
 	Witnessed func(cluster meta.ID) uint64
 	Log       *slog.Logger
 
-	segment, capacity int64 // of the log, for tests
+	segment, capacity int64 // sizes of the log, which tests reduce
 	survivor          bool  // see OpenSurvivor
 }
 
-// Group is a server's part in the cluster's agreement: raft, the state that it agrees
-// on, and the server's lease. It has no goroutine of its own: it runs on its callers,
-// on the clock's timers, and on the log's committer. Methods are safe for concurrent
-// use. Callbacks are called one at a time, in order, and never under the group's lock.
-// They may call the group, but must not wait for it.
-//
-//	Propose --> leader --> log of each voter, durable --> apply --> watchers --> done
-//	Renew   --> leader --> quorum round (ReadIndex)   --> Grant --> applied? --> OnLease
+// Group is one node's raft instance, together with the cluster state and the node's lease. It has no
+// goroutine of its own, and runs on its callers, the clock's timers and the log's committer. Its methods are
+// safe for concurrent use. Callbacks run one at a time, in order, and never under the group's lock. They may
+// call the group, but must not wait for it.
 type Group struct {
 	cfg   Config
-	begun time.Duration // when the process did, on the clock of now
+	begun time.Duration // when the process started, by Config.Clock
 	lock  io.Closer
 	log   *journal.Journal
 
@@ -103,14 +94,14 @@ type Group struct {
 	mu           sync.Mutex
 	rn           *raft.RawNode
 	storage      *storage
-	view         *meta.State // what is applied; state follows when the watchers have seen it
+	view         *meta.State // the applied state; it becomes state when the watchers are called
 	failed       error
 	closed       bool
-	out          []func() // to call in order, without mu
+	out          []func() // callbacks to run in order, without mu
 	draining     bool
 	watchers     []func(*meta.State)
-	lastNotified *meta.State // the last view that was given to the watchers
-	answers      []func()    // to proposers, once the watchers have seen the view
+	lastNotified *meta.State // the last view that was passed to the watchers
+	answers      []func()    // answers to proposers, which run after the watchers
 	timer        times.Timer
 
 	wal         wal
@@ -120,17 +111,15 @@ type Group struct {
 	lease       ownLease
 	lostLog     lostLog
 	leader      leadership
-	dead        map[placement.NodeID]uint64 // processes that were reported to have ended, the last of each server
+	dead        map[placement.NodeID]uint64 // the last incarnation of each node that was reported dead
 	sends       map[placement.NodeID]*stateSend
 	receipt     *stateReceipt
 	stateSendID uint64
 }
 
-// Open opens the group in a directory, or makes it there if the directory is
-// empty: then it takes part in nothing until Bootstrap, or until a leader that
-// knows of it sends it the state. What one node alone wrote before there were
-// clusters becomes a cluster of one voter. Damage is an error (ErrRotten), never
-// a smaller state.
+// Open opens the group in a directory, or creates it if the directory is empty. A new group is idle until
+// Bootstrap is called or a leader sends it the state. If a file is damaged, Open returns meta.ErrCorrupt and
+// never an older state.
 func Open(cfg Config) (*Group, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -147,7 +136,7 @@ func Open(cfg Config) (*Group, error) {
 
 func (c *Config) check() error {
 	if c.FS == nil || c.Dir == "" || c.Self == 0 || c.Clock == nil || c.Transport == nil || c.Rand == nil {
-		return errors.New("meta: incomplete config")
+		return errors.New("consensus: incomplete config")
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -161,7 +150,7 @@ func (c *Config) check() error {
 	return c.Times.Check()
 }
 
-// begin starts the timers and, if this server is the only voter, an election.
+// begin starts the timers, and an election if this node is the only voter.
 func (g *Group) begin() {
 	g.armElection()
 	g.election.led = g.now()
@@ -173,8 +162,8 @@ func (g *Group) begin() {
 	g.timer = g.cfg.Clock.AfterFunc(g.cfg.Times.Tick, g.tick)
 }
 
-// Bootstrap makes a cluster of this server alone, which must be number 1 and
-// whose directory must be fresh. The cluster exists durably on return.
+// Bootstrap creates a cluster with this node as its only member. The node must have number 1 and an empty
+// directory. The cluster is durable on return.
 func (g *Group) Bootstrap(c *metapb.Init) error {
 	g.mu.Lock()
 	defer g.runAndUnlock()
@@ -182,9 +171,9 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	case g.failed != nil:
 		return g.failed
 	case g.view.ClusterID() != (meta.ID{}) || g.view.Index() != 0:
-		return refuse(meta.ErrExists, "cluster", "this node is a member of one", "")
+		return refuse(meta.ErrExists, "cluster", "this node already belongs to a cluster", "")
 	case g.cfg.Self != 1:
-		return fmt.Errorf("meta: node %d can't begin a cluster", g.cfg.Self)
+		return fmt.Errorf("consensus: node %d cannot create a cluster", g.cfg.Self)
 	}
 	cmd := meta.Command(c)
 	cmd.UnixMs = g.unixMs()
@@ -199,22 +188,22 @@ func (g *Group) Bootstrap(c *metapb.Init) error {
 	return nil
 }
 
-// State returns the applied state that all watchers have seen. It does not block.
+// State returns the newest state that has been passed to the watchers. It does not block.
 func (g *Group) State() *meta.State { return g.state.Load() }
 
-// Watch registers f to be called after the state has changed, with the newest
-// one: changes that came together are told together.
+// Watch registers f to be called with the newest state after each change. One call may cover several changes.
 func (g *Group) Watch(f func(*meta.State)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.watchers = append(g.watchers, f)
 }
 
-// Propose has the cluster agree on a command, from any member. It returns the
-// state right after the command; this server's watchers have seen it, or a newer
-// one. An *Error says that it was refused and changed nothing, ErrNoQuorum among
-// them, which comes after at most Times.Lease and leaves it open whether the command
-// will still take effect. cmd must not be changed afterwards. Its events name the caller of ctx.
+// Propose commits a command and returns the state immediately after it. This node's watchers have seen that
+// state or a newer one. Any member may propose. The caller must not change cmd afterwards. The command's
+// events name the caller of ctx.
+//
+// A *meta.Error means that the command was refused and changed nothing. The exception is meta.ErrNoQuorum,
+// which is returned after at most Times.Lease: the command may still take effect.
 func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	if caller := meta.CallerOf(ctx); caller != "" {
 		cmd.Caller = caller
@@ -222,8 +211,7 @@ func (g *Group) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, 
 	return await(ctx, func(done func(*meta.State, error)) { g.ProposeAsync(cmd, done) })
 }
 
-// ReadIndex returns a state that is at least as new as anything that was
-// agreed on, by anybody, before the call.
+// ReadIndex returns a state that includes every command that was committed before the call, on any node.
 func (g *Group) ReadIndex(ctx context.Context) (*meta.State, error) {
 	return await(ctx, g.ReadIndexAsync)
 }
@@ -246,7 +234,7 @@ func await(ctx context.Context, begin func(done func(*meta.State, error))) (*met
 	}
 }
 
-// Receive takes a message of another server's group. It keeps body.
+// Receive handles a message from another node's group. It keeps body.
 func (g *Group) Receive(from placement.NodeID, body []byte) {
 	if len(body) > MaxMessage {
 		return
@@ -258,8 +246,7 @@ func (g *Group) Receive(from placement.NodeID, body []byte) {
 	g.enter(func() { g.receive(from, &m) })
 }
 
-// Step runs what a Manual group has to write, and reports whether there was
-// anything.
+// Step performs the pending log writes of a Manual group, and reports whether there were any.
 func (g *Group) Step() bool { return g.log.Commit() }
 
 // Err returns why the group has failed, or nil.
@@ -269,8 +256,7 @@ func (g *Group) Err() error {
 	return g.failed
 }
 
-// Close ends the use of the directory. What was proposed and not answered gets
-// an error. It calls no callback afterwards.
+// Close fails all pending proposals and releases the directory. No callback runs afterwards.
 func (g *Group) Close() error {
 	g.mu.Lock()
 	if g.closed {
@@ -285,13 +271,12 @@ func (g *Group) Close() error {
 	return errors.Join(err, g.lock.Close())
 }
 
-var errClosed = errors.New("meta: closed")
+var errClosed = errors.New("the cluster log is closed")
 
-// Fail ends the group's part in the agreement for good: it votes no more, gives no
-// lease and has none.
+// Fail stops the group permanently. It then casts no votes, and neither grants nor holds a lease.
 func (g *Group) Fail(why error) { g.enter(func() { g.fail(why) }) }
 
-// enter runs f under the lock, and then everything that follows from it.
+// enter runs f under the lock unless the group has failed, and then does all the work that results.
 func (g *Group) enter(f func()) {
 	g.mu.Lock()
 	if g.failed == nil {
@@ -300,9 +285,8 @@ func (g *Group) enter(f func()) {
 	g.runAndUnlock()
 }
 
-// runAndUnlock processes what raft wants done, releases the lock and calls the
-// callbacks that are due. Only one caller at a time calls them, so that their order is
-// kept.
+// runAndUnlock does raft's pending work, releases the lock and runs the pending callbacks. Only one caller at
+// a time runs callbacks, which preserves their order.
 func (g *Group) runAndUnlock() {
 	g.processReady()
 	if g.draining {
@@ -324,10 +308,10 @@ func (g *Group) runAndUnlock() {
 	g.mu.Unlock()
 }
 
-// later has f called without the lock, after all callbacks before it.
+// later schedules f to run without the lock, after all earlier callbacks.
 func (g *Group) later(f func()) { g.out = append(g.out, f) }
 
-// fail makes the group failed for good and returns why.
+// fail stops the group permanently and returns the first reason.
 func (g *Group) fail(err error) error {
 	if g.failed != nil {
 		return g.failed
@@ -336,7 +320,7 @@ func (g *Group) fail(err error) error {
 	g.dropLease()
 	g.failProposals(err)
 	if err != errClosed {
-		g.cfg.Log.Error("the group has failed", "error", err)
+		g.cfg.Log.Error("this node has stopped replicating the cluster state", "error", err)
 		if f := g.cfg.OnFail; f != nil {
 			g.later(func() { f(err) })
 		}
@@ -344,11 +328,11 @@ func (g *Group) fail(err error) error {
 	return err
 }
 
-// send gives a message to the transport, later.
+// send schedules a message to be passed to the transport.
 func (g *Group) send(to placement.NodeID, m *metapb.Message) {
 	body, err := proto.Marshal(m)
 	if err != nil || len(body) > MaxMessage {
-		g.cfg.Log.Error("a message can't be sent", "to", to, "bytes", len(body), "error", err)
+		g.cfg.Log.Error("cannot send a message", "to", to, "bytes", len(body), "error", err)
 		return
 	}
 	g.later(func() { g.cfg.Transport.Send(to, body) })
@@ -365,7 +349,7 @@ func (g *Group) deliver(to placement.NodeID, m *metapb.Message) {
 
 func (g *Group) now() time.Duration { return g.cfg.Clock.Now() }
 
-// unixMs is the calendar's time, for commands.
+// unixMs returns the wall clock time for commands.
 func (g *Group) unixMs() int64 {
 	if g.cfg.Wall == nil {
 		return 0
@@ -373,7 +357,7 @@ func (g *Group) unixMs() int64 {
 	return g.cfg.Wall().UnixMilli()
 }
 
-// tick is the group's heartbeat.
+// tick runs every Times.Tick.
 func (g *Group) tick() {
 	g.enter(func() {
 		g.tickRaft()
@@ -387,7 +371,7 @@ func (g *Group) tick() {
 	})
 }
 
-// receive takes a message apart. Under mu.
+// receive dispatches a message. The caller holds mu.
 func (g *Group) receive(from placement.NodeID, m *metapb.Message) {
 	switch k := m.Kind.(type) {
 	case *metapb.Message_Raft:

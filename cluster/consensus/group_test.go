@@ -14,7 +14,7 @@ import (
 	"petal/placement"
 )
 
-// leased waits until every running server has a lease.
+// leased waits until every running node has a lease.
 func (w *world) leased() {
 	w.t.Helper()
 	w.until(10*time.Second, "all have leases", func() bool {
@@ -30,7 +30,7 @@ func (w *world) leased() {
 	})
 }
 
-// of makes a world with a cluster of n data servers.
+// clusterWorld returns a world with a cluster of n data nodes.
 func clusterWorld(t testing.TB, seed uint64, n int) *world {
 	w := newWorld(t, seed)
 	w.bootstrap()
@@ -49,7 +49,7 @@ func (w *world) isolate(id placement.NodeID, on bool) {
 	}
 }
 
-// state is the newest one anywhere.
+// state returns the newest state of any node.
 func (w *world) state() *meta.State {
 	var best *meta.State
 	for _, h := range w.hosts {
@@ -63,7 +63,7 @@ func (w *world) state() *meta.State {
 	return best
 }
 
-// TestVotersGrow goes from one voter to three and five, and back as they leave.
+// TestVotersGrow checks that the voters grow from one to three and five, and shrink when a node leaves.
 func TestVotersGrow(t *testing.T) {
 	w := newWorld(t, 3)
 	w.bootstrap()
@@ -81,7 +81,7 @@ func TestVotersGrow(t *testing.T) {
 	w.must(1, leave("n5"))
 	w.hosts[5].group.GiveUp()
 	w.voters(3)
-	w.until(5*time.Second, "server 5 is gone", func() bool { return w.state().Node(5) == nil })
+	w.until(5*time.Second, "node 5 is gone", func() bool { return w.state().Node(5) == nil })
 	w.crash(5)
 	w.must(4, disk("a", 1))
 	w.run(2 * time.Second)
@@ -94,8 +94,8 @@ func TestVotersGrow(t *testing.T) {
 	}
 }
 
-// TestDeadVoterIsReplaced: after Times.Replace a learner votes in its place, and
-// then another failure is survived.
+// TestDeadVoterIsReplaced checks that a learner replaces a dead voter after Times.Replace, and that the
+// cluster then survives another failure.
 func TestDeadVoterIsReplaced(t *testing.T) {
 	w := clusterWorld(t, 4, 4)
 	conf := w.state().Conf()
@@ -104,7 +104,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	w.crash(dead)
 	w.run(w.times.Replace - 5*time.Second)
 	if !slices.Contains(w.state().Conf().Voters, dead) {
-		t.Fatal("it was replaced before its time")
+		t.Fatal("the voter was replaced too early")
 	}
 	w.run(15 * time.Second)
 	conf = w.state().Conf()
@@ -115,7 +115,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	w.crash(lead)
 	w.until(5*time.Second, "a leader after the second death", func() bool { l := w.leader(); return l != 0 && l != lead })
 	w.must(spare, disk("a", 1))
-	// Both come back and take part.
+	// Both nodes return and take part again.
 	for _, id := range []placement.NodeID{dead, lead} {
 		w.open(id)
 		w.begin(id)
@@ -125,8 +125,8 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	w.sameState()
 }
 
-// TestFarBehindFollower gets a snapshot in pieces, also over a network that loses
-// every fifth message.
+// TestFarBehindFollower checks that a follower receives a snapshot in pieces over a network that loses every
+// fifth message.
 func TestFarBehindFollower(t *testing.T) {
 	w := clusterWorld(t, 5, 3)
 	victim := w.leader()%3 + 1
@@ -159,7 +159,7 @@ func TestFarBehindFollower(t *testing.T) {
 	}
 	w.loss = 0.2
 	flips := 0
-	w.seen = func(_, to placement.NodeID, body []byte) { // damages what is under way: the middle of a piece, which stays a message
+	w.seen = func(_, to placement.NodeID, body []byte) { // corrupts the data of a piece, which remains a valid message
 		if at := len(body) / 2; to == victim && flips < 3 && len(body) > pieceBytes && body[at] == 0 {
 			flips++
 			body[at] = 1
@@ -174,7 +174,7 @@ func TestFarBehindFollower(t *testing.T) {
 	if flips == 0 {
 		t.Error("no piece was damaged: the test shows less than it says")
 	}
-	// What it got is durable.
+	// The snapshot is durable.
 	w.crash(victim)
 	h = w.open(victim)
 	if got := h.group.State().Reservation(d).Version; got != 301 {
@@ -185,9 +185,8 @@ func TestFarBehindFollower(t *testing.T) {
 	w.sameState()
 }
 
-// TestLostDirectory: a server whose directory was emptied, or set back, has promised
-// what it does not know any more. It gets it anew, votes for nobody before, and then
-// again.
+// TestLostDirectory checks that a node whose directory was emptied or restored receives the state again and
+// becomes a useful voter.
 func TestLostDirectory(t *testing.T) {
 	for name, restore := range map[string]func(old *vfs.Memory) *vfs.Memory{
 		"emptied":  func(*vfs.Memory) *vfs.Memory { return vfs.NewMemory(256 << 20) },
@@ -204,7 +203,7 @@ func TestLostDirectory(t *testing.T) {
 			w.crash(id)
 			w.hosts[id].fs = restore(old)
 			h := w.open(id)
-			w.until(30*time.Second, "it has all again", func() bool { return h.group.State().Disk("a") != nil })
+			w.until(30*time.Second, "the node has the state again", func() bool { return h.group.State().Disk("a") != nil })
 			w.run(time.Second)
 			w.begin(id)
 			w.leased()
@@ -213,17 +212,17 @@ func TestLostDirectory(t *testing.T) {
 			w.run(time.Second)
 			w.sameState()
 			if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "was lost or set back") }) {
-				t.Error("it is not written down")
+				t.Error("no event reports the loss")
 			}
-			// What it was given counts: another one dies.
+			// The cluster now survives the loss of another node.
 			w.crash(w.leader()%3 + 1)
 			w.must(w.leader(), disk("c", 3))
 		})
 	}
 }
 
-// TestLostDirectoryOfOlderLeader: who leads by an older release does not help; the
-// server says what to do instead of waiting for ever.
+// TestLostDirectoryOfOlderLeader checks that a node with a lost directory fails with advice if the leader is
+// too old to repair it.
 func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	w := clusterWorld(t, 16, 3)
 	id := w.leader()%3 + 1
@@ -232,14 +231,13 @@ func TestLostDirectoryOfOlderLeader(t *testing.T) {
 	w.hosts[id].fs = vfs.NewMemory(256 << 20)
 	h := w.open(id)
 	w.mute = func(from placement.NodeID, m *metapb.Message) bool { return from == id && m.GetForgot() != nil }
-	w.until(time.Minute, "it fails", func() bool { return h.group.Err() != nil })
+	w.until(time.Minute, "the group fails", func() bool { return h.group.Err() != nil })
 	if err := h.group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "upgrade") {
 		t.Fatal(err)
 	}
 }
 
-// TestNoQuorum: a server that the majority can't hear says so in time, and
-// which.
+// TestNoQuorum checks that an isolated node fails requests in time, with an error that names the node.
 func TestNoQuorum(t *testing.T) {
 	w := clusterWorld(t, 6, 3)
 	for _, id := range []placement.NodeID{w.leader(), w.leader()%3 + 1} {
@@ -258,7 +256,7 @@ func TestNoQuorum(t *testing.T) {
 			w.until(w.times.Lease+2*w.times.Tick, "an answer", func() bool { return done })
 			var e *meta.Error
 			if !errors.As(err, &e) || e.Kind != meta.ErrNoQuorum || !strings.Contains(e.Error(), fmt.Sprintf("n%d", id)) || e.Hint() == "" {
-				t.Fatalf("%s at server %d: %v", what, id, err)
+				t.Fatalf("%s at node %d: %v", what, id, err)
 			}
 			if took := w.now - began; took >= w.times.Lease {
 				t.Errorf("%s: an answer after %v", what, took)
@@ -271,14 +269,14 @@ func TestNoQuorum(t *testing.T) {
 	w.sameState()
 }
 
-// TestProposalsTakeEffectOnce: over a network that loses, doubles by resending,
-// and with leaders that die, every proposal that is answered took effect once.
+// TestProposalsTakeEffectOnce checks that every acknowledged proposal takes effect exactly once, although
+// messages are lost or resent and leaders die.
 func TestProposalsTakeEffectOnce(t *testing.T) {
 	for seed := range uint64(4) {
 		w := clusterWorld(t, 100+seed, 3)
 		d := w.must(1, disk("a", 1)).Disk("a").ID
 		w.loss = 0.1
-		// Slow enough that proposals are sent again though the first try got there.
+		// The network is so slow that proposals are resent although the first attempt arrives.
 		w.delay = func() time.Duration { return time.Duration(w.rnd.Int64N(int64(300 * time.Millisecond))) }
 		acked, open := 0, 0
 		for i := range 60 {
@@ -322,8 +320,8 @@ func TestProposalsTakeEffectOnce(t *testing.T) {
 	}
 }
 
-// TestExclusionByTime: a server that dies leaves its links about Guard later,
-// one that gives up at once, and one that is reported dead at once.
+// TestExclusionByTime checks that a node leaves its links about Guard after it dies, and immediately if it
+// gives up its lease or is reported dead.
 func TestExclusionByTime(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -356,7 +354,7 @@ func TestExclusionByTime(t *testing.T) {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
 			w := clusterWorld(t, 7, 4)
 			w.must(1, diskOf("a", 1, "mirror"))
-			w.run(200 * time.Millisecond) // all have heard of it
+			w.run(200 * time.Millisecond) // lets all nodes apply it
 			victim := w.leader()
 			if c.name != "reported leader" {
 				victim = victim%4 + 1
@@ -372,51 +370,51 @@ func TestExclusionByTime(t *testing.T) {
 				}
 				return n
 			}
-			w.until(10*time.Second, "it is out of its links", func() bool { return in() == 0 })
+			w.until(10*time.Second, "the node is out of its links", func() bool { return in() == 0 })
 			if took := w.now - began; took < c.from || took > c.to {
 				t.Errorf("it took %v, want %v to %v", took, c.from, c.to)
 			}
 			if s := w.state(); s.Node(victim).Down.IsZero() {
-				t.Error("nobody noted that it is down")
+				t.Error("the node is not recorded as down")
 			}
-			// It comes back, out of sync; nothing is served by it before it has rejoined.
+			// The node returns out of sync, and serves nothing until it has rejoined.
 			if w.hosts[victim].group != nil {
 				w.crash(victim)
 			}
 			w.open(victim)
 			w.begin(victim)
-			w.until(5*time.Second, "it is up", func() bool { return w.state().Node(victim).Down.IsZero() })
+			w.until(5*time.Second, "the node is up", func() bool { return w.state().Node(victim).Down.IsZero() })
 			if in() != 0 {
-				t.Error("a restart put it in sync")
+				t.Error("a restart put the node in sync")
 			}
 		})
 	}
 }
 
-// TestHealth: a server that says it is unwell loses its lease and its links; when
-// it is well again its links, where it is still in sync, have new versions (R5, M16).
+// TestHealth checks that an unhealthy node loses its lease, and that the links in which it is still in sync
+// have new versions when it recovers (R5, M16).
 func TestHealth(t *testing.T) {
 	w := clusterWorld(t, 8, 3)
-	w.must(1, diskOf("a", 1, "stripe")) // nobody else has it: no exclusion
+	w.must(1, diskOf("a", 1, "stripe")) // the only copy is never excluded
 	id := w.leader()%3 + 1
 	h := w.hosts[id]
 	l := w.state().LinksOf(id)[0]
 	before := w.state().Link(l)
 	h.healthy = false
-	w.until(3*time.Second, "its lease ends", func() bool { return !h.leased() })
+	w.until(3*time.Second, "the lease ends", func() bool { return !h.leased() })
 	w.run(3 * time.Second)
 	if got := w.state().Link(l); got != before {
-		t.Errorf("%v, before %v: the only copy is waited for", got, before)
+		t.Errorf("%v, before %v: the link must wait for its only copy", got, before)
 	}
 	h.healthy = true
-	w.until(3*time.Second, "it has a lease again", h.leased)
+	w.until(3*time.Second, "the node has a lease again", h.leased)
 	if got := h.applied.Link(l); got.Ver <= before.Ver {
 		t.Errorf("a lease after a lapse, and the link still has version %d (R5)", got.Ver)
 	}
 }
 
-// TestLateReference: the leader refuses one that has been under way for too long. It can't tell that of one
-// from a clock that is far ahead.
+// TestLateReference checks that the leader refuses a reference whose time is too far from its own clock, in
+// either direction.
 func TestLateReference(t *testing.T) {
 	w := newWorld(t, 1)
 	w.bootstrap()
@@ -430,8 +428,7 @@ func TestLateReference(t *testing.T) {
 	}
 }
 
-// BenchmarkTick is what a leader of four servers spends 20 times a second while
-// nothing happens.
+// BenchmarkTick measures the work that the leader of four idle nodes does 20 times a second.
 func BenchmarkTick(b *testing.B) {
 	w := clusterWorld(b, 1, 4)
 	w.must(1, diskOf("a", 1, "mirror"))

@@ -17,8 +17,7 @@ import (
 	"petal/placement"
 )
 
-// TestSameSeedSameStory: all that groups send, in order and byte for byte,
-// follows from the seed.
+// TestSameSeedSameStory checks that the seed determines all messages, their order and their bytes.
 func TestSameSeedSameStory(t *testing.T) {
 	story := func(seed uint64) (sum [32]byte, messages int) {
 		w := newWorld(t, seed)
@@ -41,18 +40,18 @@ func TestSameSeedSameStory(t *testing.T) {
 	a, n := story(77)
 	b, m := story(77)
 	if a != b || n != m {
-		t.Errorf("two stories of one seed: %x of %d messages, %x of %d", a[:4], n, b[:4], m)
+		t.Errorf("two runs with one seed: %x of %d messages, %x of %d", a[:4], n, b[:4], m)
 	}
 	if c, _ := story(78); c == a {
-		t.Error("another seed gives the same story: the test sees nothing")
+		t.Error("another seed gives the same messages: the test shows nothing")
 	}
 	if n < 1000 {
 		t.Errorf("only %d messages", n)
 	}
 }
 
-// wires connects groups that run for real: each message is delivered by a
-// goroutine per receiver, in order.
+// wires connects groups that run on real goroutines. One goroutine for each receiver delivers its messages in
+// order.
 type wires struct {
 	mu    sync.Mutex
 	boxes map[placement.NodeID]chan func()
@@ -83,7 +82,7 @@ func (p port) Send(to placement.NodeID, body []byte) bool {
 	}
 }
 
-// realGroups are three groups with goroutines and committers.
+// realGroups runs three groups with goroutines and committers.
 type realGroups struct {
 	t      *testing.T
 	ctx    context.Context
@@ -128,8 +127,7 @@ func (r *realGroups) open(id placement.NodeID) *Group {
 	return g
 }
 
-// ready waits until a group has the disk that all of this is about, and has it
-// serve.
+// ready waits until a group knows the test's disk, and then makes it request leases.
 func (r *realGroups) ready(id placement.NodeID) *Group {
 	g := r.of(id)
 	ready := make(chan struct{})
@@ -144,7 +142,7 @@ func (r *realGroups) ready(id placement.NodeID) *Group {
 	select {
 	case <-ready:
 	case <-r.ctx.Done():
-		r.t.Fatalf("server %d has no state", id)
+		r.t.Fatalf("node %d has no state", id)
 	}
 	s, err := g.Propose(r.ctx, start(int(id)))
 	if err != nil {
@@ -193,15 +191,16 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) times.Timer {
 	return time.AfterFunc(max(d, 1), f)
 }
 
-// TestGroupsForReal runs three groups with real goroutines and committers, and many
-// callers at a time; under the race detector it sees what a single thread can't. Only
-// time is virtual: on a machine that stands still nobody would have a majority.
+// TestGroupsForReal checks three groups with real goroutines and many concurrent callers, so that the race
+// detector sees what a single thread cannot. Only time is virtual, because a stalled machine would cost the
+// groups their majority.
 func TestGroupsForReal(t *testing.T) { synctest.Test(t, groupsForReal) }
 
 func groupsForReal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.NodeID]chan func(){}}, groups: map[placement.NodeID]*Group{}, leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
+	r := &realGroups{t: t, ctx: ctx, wires: &wires{boxes: map[placement.NodeID]chan func(){}}, groups: map[placement.NodeID]*Group{},
+		leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
 	id := meta.ID{1}
 	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
@@ -241,7 +240,7 @@ func groupsForReal(t *testing.T) {
 	}
 	r.of(g.Status().Leader).GiveUp()
 	if _, err := r.of(2).ReadIndex(ctx); err != nil {
-		t.Errorf("after the lead was handed over: %v", err)
+		t.Errorf("after the leadership was handed over: %v", err)
 	}
 	r.close()
 }

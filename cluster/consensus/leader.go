@@ -12,33 +12,33 @@ import (
 	"petal/placement"
 )
 
-// leadership is what a leader knows beside the log, from its election on. The next
-// leader has to find it out again.
+// leadership is what a leader has learned since its election and is not in the log. The next leader starts
+// without it.
 type leadership struct {
 	leading    bool
 	term       uint64
 	elected    time.Duration
-	granted    map[placement.NodeID]time.Duration // last lease of this term
-	process    map[placement.NodeID]uint64        // that got it
-	ended      map[placement.NodeID]uint64        // processes known to serve no more: released or dead
-	unreached  map[placement.NodeID][]uint32      // by each server, as it said with its last renewal
-	held       map[placement.NodeID]uint64        // bytes, likewise
+	granted    map[placement.NodeID]time.Duration // time of the last grant in this term
+	process    map[placement.NodeID]uint64        // incarnation that received that grant
+	ended      map[placement.NodeID]uint64        // incarnation that has released its lease or died
+	unreached  map[placement.NodeID][]uint32      // nodes that each node cannot reach, as of its last renewal
+	held       map[placement.NodeID]uint64        // bytes of data on each node, as of its last renewal
 	batch      []renewal
-	armed      bool // the batch has a round to come
+	armed      bool // a timer will begin a round for the batch
 	rounds     map[uint64]*round
 	round      uint64
 	blocks     []block
-	blocked    map[placement.NodeID]uint64 // counts beginnings and ends of blocks
+	blocked    map[placement.NodeID]uint64 // incremented whenever a block of the node begins or ends
 	complaints []meta.Complaint
 	slow       slowness
 	since      map[placement.LinkID]versionSeen
-	processes  map[placement.NodeID]versionSeen // ver: the incarnation
+	processes  map[placement.NodeID]versionSeen // ver is the incarnation
 	controller meta.Controller
-	busy       bool          // a command of the controller is on its way
-	confNext   time.Duration // no change of voters before
+	busy       bool          // a command of the controller is in flight
+	confNext   time.Duration // earliest time for the next change of raft's members
 
 	holding      meta.ID       // the oldest hold
-	holdingSince time.Duration // as this leader knows
+	holdingSince time.Duration // when this leader first saw it
 }
 
 // renewal is a Renew that waits for its quorum round.
@@ -46,7 +46,7 @@ type renewal struct {
 	node        placement.NodeID
 	incarnation uint64
 	sent        int64
-	blocked     uint64 // of the server, when the round began
+	blocked     uint64 // the node's leadership.blocked when the round began
 }
 
 type round struct {
@@ -54,9 +54,8 @@ type round struct {
 	all   []renewal
 }
 
-// block keeps a server from getting a lease while a proposal is under way that
-// counts on its having none. Otherwise it could hold one that is not yet
-// through with that proposal.
+// block withholds leases from some nodes while a proposal that assumes they have none is in flight. Otherwise
+// such a node could get a lease that is valid from a state before the proposal.
 type block struct {
 	origin          uint32
 	session, number uint64
@@ -68,29 +67,30 @@ type versionSeen struct {
 	since time.Duration
 }
 
-// roleChanged begins or ends the lead.
+// roleChanged resets leadership when this node becomes the leader or stops being it.
 func (g *Group) roleChanged() {
 	st := g.rn.BasicStatus()
 	term := st.HardState.GetTerm()
 	switch leads := st.RaftState == raft.StateLeader; {
 	case leads && (!g.leader.leading || g.leader.term != term):
 		g.leader = leadership{leading: true, term: term, elected: g.now(), controller: meta.Controller{Clock: g.now},
-			granted: map[placement.NodeID]time.Duration{}, unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{},
-			round: g.leader.round, blocked: map[placement.NodeID]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.NodeID]versionSeen{}}
+			granted: map[placement.NodeID]time.Duration{}, process: map[placement.NodeID]uint64{}, ended: map[placement.NodeID]uint64{},
+			unreached: map[placement.NodeID][]uint32{}, held: map[placement.NodeID]uint64{}, rounds: map[uint64]*round{}, round: g.leader.round,
+			blocked: map[placement.NodeID]uint64{}, since: map[placement.LinkID]versionSeen{}, processes: map[placement.NodeID]versionSeen{}}
 		for id, incarnation := range g.dead {
-			if srv := g.view.Node(id); srv != nil && srv.Incarnation == incarnation {
+			if node := g.view.Node(id); node != nil && node.Incarnation == incarnation {
 				g.leader.ended[id] = incarnation
 			}
 		}
-		g.cfg.Log.Info("leads the cluster", "term", term)
+		g.cfg.Log.Info("this node leads the cluster", "term", term)
 	case !leads && g.leader.leading:
 		g.leader = leadership{round: g.leader.round}
 		g.sends = nil
-		g.cfg.Log.Info("no longer leads the cluster", "term", term)
+		g.cfg.Log.Info("this node no longer leads the cluster", "term", term)
 	}
 }
 
-// leads reports whether this server leads, in the term that it knows.
+// leads reports whether this node is the leader of the latest term that it knows.
 func (g *Group) leads() bool {
 	if st := g.rn.BasicStatus(); g.leader.leading && (st.RaftState != raft.StateLeader || st.HardState.GetTerm() != g.leader.term) {
 		g.roleChanged()
@@ -98,8 +98,8 @@ func (g *Group) leads() bool {
 	return g.leader.leading
 }
 
-// receiveRenew gathers requests for the next quorum round, which begins after
-// all of them have come.
+// receiveRenew adds a request to the next quorum round. A round must begin after all its requests have
+// arrived.
 func (g *Group) receiveRenew(from placement.NodeID, m *metapb.Renew) {
 	if !g.leads() || !g.current(from, m.Incarnation) {
 		return
@@ -109,7 +109,7 @@ func (g *Group) receiveRenew(from placement.NodeID, m *metapb.Renew) {
 	l.batch = slices.DeleteFunc(l.batch, func(r renewal) bool { return r.node == from })
 	l.batch = append(l.batch, renewal{node: from, incarnation: m.Incarnation, sent: m.SentNs})
 	if !g.live(from) {
-		g.beginRound() // it stands still until then
+		g.beginRound() // the node cannot serve I/O until it has a lease
 		return
 	}
 	if !l.armed {
@@ -118,16 +118,16 @@ func (g *Group) receiveRenew(from placement.NodeID, m *metapb.Renew) {
 	}
 }
 
-// current reports whether a process is a member's latest and has not ended.
+// current reports whether an incarnation is a member's latest and has not ended.
 func (g *Group) current(id placement.NodeID, incarnation uint64) bool {
-	srv := g.view.Node(id)
-	return srv != nil && srv.Incarnation == incarnation && incarnation > 0 && g.leader.ended[id] < incarnation
+	node := g.view.Node(id)
+	return node != nil && node.Incarnation == incarnation && incarnation > 0 && g.leader.ended[id] < incarnation
 }
 
 func (g *Group) beginRound() {
 	l := &g.leader
 	if l.armed = false; !g.leads() || len(l.batch) == 0 || g.leaderBehind() {
-		return // retryPending will, when what an earlier leader decided is applied
+		return // retryPending begins the round once the entries of earlier leaders are applied
 	}
 	l.round++
 	r := &round{began: g.now(), all: l.batch}
@@ -139,8 +139,8 @@ func (g *Group) beginRound() {
 	g.raft(func() error { g.rn.ReadIndex(context); return nil })
 }
 
-// grant gives leases: a quorum has confirmed since the requests came that this
-// server leads.
+// grant grants the leases of a round. Since their requests arrived, a quorum has confirmed that this node is
+// the leader.
 func (g *Group) grant(number, index uint64) {
 	l := &g.leader
 	r := l.rounds[number]
@@ -154,21 +154,20 @@ func (g *Group) grant(number, index uint64) {
 			continue
 		}
 		l.granted[q.node], l.process[q.node] = g.now(), q.incarnation
-		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live, Better: g.view.BetterConnected(q.node, live, l.unreached),
-			RestsSoon: l.slow.warned == q.node}
+		m := &metapb.Grant{SentNs: q.sent, Incarnation: q.incarnation, Index: index, Term: l.term, Live: live,
+			Better: g.view.BetterConnected(q.node, live, l.unreached), RestsSoon: l.slow.warned == q.node}
 		g.deliver(q.node, &metapb.Message{Kind: &metapb.Message_Grant{Grant: m}})
 	}
 }
 
-// live reports whether a server's latest process has a lease of this leader's, as
-// far as can be told.
+// live reports whether a node's latest process holds a lease from this leader, as far as the leader can tell.
 func (g *Group) live(id placement.NodeID) bool {
-	srv := g.view.Node(id)
-	return srv != nil && g.leader.process[id] == srv.Incarnation && g.leader.ended[id] < srv.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
+	node := g.view.Node(id)
+	return node != nil && g.leader.process[id] == node.Incarnation && g.leader.ended[id] < node.Incarnation && g.now() < g.leader.granted[id]+g.cfg.Times.Lease
 }
 
-// liveNodes are those that have a lease; none as long as that is not known of
-// all, after an election.
+// liveNodes returns the nodes that have a lease. It returns nil just after an election, until all nodes have
+// had time to renew.
 func (g *Group) liveNodes() []uint32 {
 	var out []uint32
 	if g.now() < g.leader.elected+g.cfg.Times.Lease {
@@ -182,18 +181,17 @@ func (g *Group) liveNodes() []uint32 {
 	return out
 }
 
-// leaseExpired reports whether a server surely holds no lease (R6). Either its last
-// lease has ended, counted from the election if an earlier leader may have granted it,
-// or its process has.
+// leaseExpired reports whether a node certainly holds no lease (R6), because its process has ended or its
+// last lease has run out. An earlier leader may have granted a lease at any time up to the election.
 func (g *Group) leaseExpired(id placement.NodeID) bool {
-	srv := g.view.Node(id)
-	if srv == nil || srv.Incarnation == 0 || g.leader.ended[id] >= srv.Incarnation {
+	node := g.view.Node(id)
+	if node == nil || node.Incarnation == 0 || g.leader.ended[id] >= node.Incarnation {
 		return true
 	}
 	return g.now() >= g.lastHeard(id)+g.cfg.Times.Guard
 }
 
-// lastHeard is when a server got its last lease, or the election.
+// lastHeard returns the time of a node's last grant, or of the election if that is later.
 func (g *Group) lastHeard(id placement.NodeID) time.Duration {
 	return max(g.leader.elected, g.leader.granted[id])
 }
@@ -204,13 +202,13 @@ func (g *Group) receiveRelease(from placement.NodeID, m *metapb.Release) {
 	}
 }
 
-// ReportDead tells all members that a server's process has ended, so that they wait
-// neither for its lease nor for its lead. Only a caller that has seen the process end
-// may say so, such as a supervisor on the same host (R6).
+// ReportDead notifies all members that a node's process has ended, so that they wait neither for its lease
+// nor for an election timeout. The caller must have seen the process end, as a supervisor on the same machine
+// does (R6).
 func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 	g.enter(func() {
 		m := &metapb.Death{Server: uint32(node), Incarnation: incarnation}
-		for _, v := range g.view.Nodes() { // whoever leads next has to know it, too
+		for _, v := range g.view.Nodes() { // any of them may be the next leader
 			if v.ID != g.cfg.Self && v.ID != node {
 				g.send(v.ID, &metapb.Message{Kind: &metapb.Message_Death{Death: m}})
 			}
@@ -221,7 +219,7 @@ func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 
 func (g *Group) receiveDeath(m *metapb.Death) {
 	id := placement.NodeID(m.Server)
-	if srv := g.view.Node(id); srv == nil || m.Incarnation == 0 || srv.Incarnation != m.Incarnation {
+	if node := g.view.Node(id); node == nil || m.Incarnation == 0 || node.Incarnation != m.Incarnation {
 		return
 	}
 	g.dead[id] = m.Incarnation
@@ -233,10 +231,9 @@ func (g *Group) receiveDeath(m *metapb.Death) {
 	}
 }
 
-// leaderDied has this server, which followed it, wait for the leader no longer.
-// The first of the living voters stands for election at once, each further one a
-// little later, in case that those before it do not. Should the leader be alive
-// after all, they hear of it again: an election is never unsafe, only idle.
+// leaderDied makes this follower stop waiting for the leader. The first live voter campaigns immediately, and
+// each further one a little later in case the earlier ones do not. If the leader is alive after all, no harm
+// is done, because an election is always safe.
 func (g *Group) leaderDied(id placement.NodeID) {
 	g.armElection()
 	g.election.forgot = true
@@ -246,7 +243,7 @@ func (g *Group) leaderDied(id placement.NodeID) {
 	}
 	before := 0
 	for _, v := range g.view.Conf().Voters {
-		if srv := g.view.Node(v); v < g.cfg.Self && v != id && srv != nil && srv.Down.IsZero() && g.dead[v] != srv.Incarnation {
+		if node := g.view.Node(v); v < g.cfg.Self && v != id && node != nil && node.Down.IsZero() && g.dead[v] != node.Incarnation {
 			before++
 		}
 	}
@@ -254,7 +251,7 @@ func (g *Group) leaderDied(id placement.NodeID) {
 	g.tickRaft()
 }
 
-// handOver transfers raft's lead to the live voter that has most of the log.
+// handOver transfers the leadership to the live voter with the longest log.
 func (g *Group) handOver() {
 	if !g.leads() {
 		return
@@ -270,14 +267,14 @@ func (g *Group) handOver() {
 	}
 }
 
-// checkProposal checks a proposal before it goes into the leader's log. If the proposal
-// depends on servers having no lease, the leader names these servers in it, and grants
-// them none until it is decided. changed reports whether p was changed.
+// checkProposal checks a proposal before the leader appends it to the log. If the proposal assumes that some
+// nodes have no lease, the leader writes those nodes into it and grants them none until it is decided.
+// changed reports whether p was modified.
 func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	switch k := p.Command.Kind.(type) {
 	case *metapb.Command_Reconfigure, *metapb.Command_Fence:
 		if placement.NodeID(p.Origin) != g.cfg.Self || p.Session != g.wal.session {
-			return false, refuse(meta.ErrInvalid, "command", "only the leader proposes it", "")
+			return false, refuse(meta.ErrInvalid, "command", "only the leader may propose it", "")
 		}
 		if r := p.Command.GetReconfigure(); r != nil {
 			g.block(p, g.excludedNodes(r))
@@ -287,9 +284,9 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 			return false, err
 		}
 		return true, nil
-	case *metapb.Command_AddReference: // as R13: its host may have given it up
+	case *metapb.Command_AddReference: // as in R13, the host may have abandoned the request
 		if age := g.unixMs() - p.Command.UnixMs; max(age, -age) > g.cfg.Times.Lease.Milliseconds() {
-			return false, refuse(meta.ErrStale, "reference", "it was under way for too long, or the nodes' clocks differ", "")
+			return false, refuse(meta.ErrStale, "reference", "the request took too long, or the nodes' clocks differ", "")
 		}
 	case *metapb.Command_ForceLink:
 		k.ForceLink.Over = convert[uint32](g.expiredNodes())
@@ -303,9 +300,8 @@ func (g *Group) checkProposal(p *metapb.Proposal) (changed bool, err error) {
 	return false, nil
 }
 
-// dropUnleased removes members without a lease from a command that lets members rejoin:
-// they could not serve, and would be excluded again at once. It refuses the command if
-// none is left.
+// dropUnleased removes members without a lease from a Rejoined command, because they could not serve and
+// would be excluded again immediately. It refuses the command if no member is left.
 func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 	all := append([]*metapb.Rejoined{c}, c.More...)
 	all = slices.DeleteFunc(all, func(c *metapb.Rejoined) bool {
@@ -313,7 +309,7 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 		return l.Has(c.Member) && !g.live(l.Nodes[c.Member])
 	})
 	if len(all) == 0 {
-		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(), "who was to be let in has no lease", "")
+		return nil, refuse(meta.ErrNotYet, "link "+linkID(c.Gmap, c.Position).String(), "the rejoining node has no lease", "")
 	}
 	all[0].More = all[1:]
 	return all[0], nil
@@ -322,24 +318,24 @@ func (g *Group) dropUnleased(c *metapb.Rejoined) (*metapb.Rejoined, error) {
 func (g *Group) expiredNodes() []placement.NodeID {
 	var out []placement.NodeID
 	if g.view.Term() != g.leader.term {
-		return nil // not up to date: an earlier leader may have decided otherwise
+		return nil // entries of an earlier leader have not been applied yet
 	}
 	for _, v := range g.view.Nodes() {
 		if g.leaseExpired(v.ID) {
 			out = append(out, v.ID)
 		}
 	}
-	return append(out, g.view.FormerNodes()...) // lost for good
+	return append(out, g.view.FormerNodes()...) // these are permanently lost
 }
 
-// excludedNodes returns the servers that a Reconfigure takes out of a link.
+// excludedNodes returns the nodes that a Reconfigure excludes from any link.
 func (g *Group) excludedNodes(r *metapb.Reconfigure) []placement.NodeID {
 	out := map[placement.NodeID]bool{}
 	for _, ch := range r.Links {
 		l := g.view.LinkInfo(linkID(ch.Gmap, ch.Position))
-		for m, srv := range l.Members() {
+		for m, node := range l.Members() {
 			if (l.InSync &^ placement.Members(ch.InSync)).Has(m) {
-				out[srv] = true
+				out[node] = true
 			}
 		}
 	}
@@ -357,8 +353,7 @@ func (g *Group) isBlocked(id placement.NodeID) bool {
 	return slices.ContainsFunc(g.leader.blocks, func(b block) bool { return slices.Contains(b.nodes, id) })
 }
 
-// decided ends the blocks of a proposal that was applied; unblock does so for one that
-// never got into the log.
+// unblock ends the blocks of a proposal that has been applied, or that raft has rejected.
 func (g *Group) unblock(p *metapb.Proposal) {
 	g.leader.blocks = slices.DeleteFunc(g.leader.blocks, func(b block) bool {
 		mine := b.origin == p.Origin && b.session == p.Session && b.number == p.Number

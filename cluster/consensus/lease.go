@@ -10,43 +10,40 @@ import (
 	"petal/placement"
 )
 
-// The lease (docs/protocol.md, Leases): a server admits writes, serves reads and acknowledges
-// alone only under one (R5).
+// A node needs a lease to admit writes, to serve reads, and to acknowledge a write alone (R5 of the
+// protocol).
 //
-//	server                             leader                        quorum
+//	node                               leader                        quorum
 //	t0: Renew ------------------------> collects for Times.Collect
 //	                                    ReadIndex, begun now -------> still the leader?
 //	                                    grants at g <---------------- yes, at index i
-//	    <----------------------- Grant  takes it for ended at g + Guard
+//	    <----------------------- Grant  treats it as expired at g + Guard
 //	valid until t0 + Lease,
 //	once i is applied (M15)
 //
-// t0 is before g, so where the lease is held it always ends first. The quorum
-// round keeps a deposed leader from granting: whoever was elected later was
-// elected after the round, and excludes nobody by time before Guard has passed
-// since. A server whose lease is about to be used against it gets none meanwhile
-// (leader.go, block).
+// Since t0 precedes g, the lease always ends for its holder before it ends for the leader. The quorum round
+// prevents a deposed leader from granting leases: any later leader was elected after the round, and treats no
+// lease as expired until Guard has passed since its election. See also block in leader.go.
 
-// ownLease is this server's side of its lease.
+// ownLease is this node's side of its lease.
 type ownLease struct {
-	incarnation uint64 // of this process; 0: it asks for no lease yet
-	released    bool   // it asks for none any more
-	gaveUp      bool   // because it was told to
+	incarnation uint64 // of this process; 0 until Serve is called
+	released    bool   // the node requests no more leases
+	gaveUp      bool   // GiveUp has been called
 	renewed     time.Duration
-	asked       bool             // renewed is set
-	lead        placement.NodeID // who led when retryPending last looked
-	until       time.Duration    // what counts; 0: none
-	end         times.Timer      // of until: a lapse is told at once, not at the next tick
-	granted     time.Duration    // until, as far as it was granted; it counts when index is applied
+	asked       bool             // renewed is valid
+	lead        placement.NodeID // the leader when retryPending last ran
+	until       time.Duration    // end of the lease in effect; 0 if there is none
+	end         times.Timer      // fires at until, so that a lapse is reported before the next tick
+	granted     time.Duration    // end of the latest grant, which takes effect when index is applied
 	index       uint64
-	lapsed      bool // links need new versions before a lease counts again
+	lapsed      bool // the links need new versions before the next lease takes effect
 	reopening   bool
-	offset      time.Duration // calendar against clock
-	jumped      time.Duration // when it was last said that they jumped; 0: never
+	offset      time.Duration // wall clock minus monotonic clock
+	jumped      time.Duration // when a clock jump was last reported; 0 if never
 }
 
-// Serve begins to ask for leases, as the process with that incarnation, which the
-// command Start has returned.
+// Serve begins to request leases for this process. The Start command has assigned its incarnation.
 func (g *Group) Serve(incarnation uint64) {
 	g.enter(func() {
 		g.lease.incarnation, g.lease.released = incarnation, false
@@ -54,9 +51,8 @@ func (g *Group) Serve(incarnation uint64) {
 	})
 }
 
-// GiveUp gives the lease back and hands over raft's lead, so that the others need not
-// wait until the lease ends. The caller must have stopped serving. Only a new process
-// can get a lease again.
+// GiveUp returns the lease and hands over the raft leadership, so that the other nodes need not wait for
+// timeouts. The caller must have stopped serving. Only a new process can get a lease again.
 func (g *Group) GiveUp() {
 	g.enter(func() {
 		if g.lease.released {
@@ -73,13 +69,13 @@ func (g *Group) sendRelease() {
 	g.deliver(g.leaderID(), &metapb.Message{Kind: &metapb.Message_Release{Release: &metapb.Release{Incarnation: g.lease.incarnation}}})
 }
 
-// tickLease renews and watches the lease.
+// tickLease renews the lease, and drops it if it has run out or a clock has jumped.
 func (g *Group) tickLease() {
 	l := &g.lease
 	off := g.wallOffset()
 	if (off - l.offset).Abs() > g.cfg.Times.Renewal {
-		// A jump of one clock against the other: one of them has lost time.
-		g.cfg.Log.Warn("a clock jumped; the lease is dropped", "by", off-l.offset)
+		// One clock has jumped against the other, so the monotonic clock may have missed some time.
+		g.cfg.Log.Warn("a clock jumped; dropping the lease", "by", off-l.offset)
 		g.reportClockJump(off - l.offset)
 		g.dropLease()
 	}
@@ -87,15 +83,14 @@ func (g *Group) tickLease() {
 	g.endLease()
 	if l.released && l.gaveUp && g.now()-l.renewed >= g.cfg.Times.Renewal {
 		l.renewed = g.now()
-		g.sendRelease() // the first may have got lost, or nobody led
+		g.sendRelease() // the last one may have been lost, or there was no leader
 	}
 	if !l.asked || g.now()-l.renewed >= g.cfg.Times.Renewal {
 		g.renew()
 	}
 }
 
-// reportClockJump writes a jump of the clock into the event log, but not each jump of a
-// clock that jumps all the time.
+// reportClockJump records a clock jump in the event log, at a limited rate.
 func (g *Group) reportClockJump(by time.Duration) {
 	l := &g.lease
 	if l.incarnation == 0 || l.jumped != 0 && g.now()-l.jumped < g.cfg.Times.Replace/5 {
@@ -106,14 +101,14 @@ func (g *Group) reportClockJump(by time.Duration) {
 		g.view.NameOf(g.cfg.Self), by.Round(time.Millisecond)))
 }
 
-// endLease ends the lease if it is over.
+// endLease drops the lease if it has run out.
 func (g *Group) endLease() {
 	if l := &g.lease; l.until > 0 && g.now() >= l.until {
 		g.dropLease()
 	}
 }
 
-// wallOffset is the calendar against the clock; it may drift slowly.
+// wallOffset returns the wall clock minus the monotonic clock. It may drift slowly.
 func (g *Group) wallOffset() time.Duration {
 	if g.cfg.Wall == nil {
 		return 0
@@ -128,7 +123,7 @@ func (g *Group) renew() {
 	if l.incarnation == 0 || l.released || lead == 0 {
 		return
 	}
-	if h := g.cfg.Healthy; h != nil && !h() || g.writeAge() >= 2*g.cfg.Times.Lease { // or the disk of the log stands still
+	if h := g.cfg.Healthy; h != nil && !h() || g.writeAge() >= 2*g.cfg.Times.Lease { // or the log's drive is stalled
 		return
 	}
 	l.renewed, l.asked = g.now(), true
@@ -142,8 +137,7 @@ func (g *Group) renew() {
 	g.deliver(lead, &metapb.Message{Kind: &metapb.Message_Renew{Renew: m}})
 }
 
-// receiveGrant takes a lease, to count once the index of its quorum round is
-// applied.
+// receiveGrant accepts a lease, which takes effect once the index of its quorum round is applied.
 func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	l := &g.lease
 	sent := time.Duration(m.SentNs)
@@ -158,11 +152,11 @@ func (g *Group) receiveGrant(from placement.NodeID, m *metapb.Grant) {
 	g.leaseApplied()
 }
 
-// leaseApplied lets the latest grant count if its index is applied (M15), and
-// after a lapse only under new versions of the links (R5, M16).
+// leaseApplied puts the latest grant into effect if its index is applied (M15). After a lapse, the node's
+// links must get new versions first (R5, M16).
 func (g *Group) leaseApplied() {
 	l := &g.lease
-	if srv := g.view.Node(g.cfg.Self); l.incarnation > 0 && (srv == nil || srv.Incarnation > l.incarnation) {
+	if node := g.view.Node(g.cfg.Self); l.incarnation > 0 && (node == nil || node.Incarnation > l.incarnation) {
 		g.superseded()
 		return
 	}
@@ -171,7 +165,7 @@ func (g *Group) leaseApplied() {
 	}
 	if l.until > 0 && g.now() >= l.until {
 		granted := l.granted
-		g.dropLease() // it had ended before this one came
+		g.dropLease() // the old lease ran out before this grant arrived
 		l.granted = granted
 	}
 	if l.lapsed {
@@ -186,18 +180,18 @@ func (g *Group) leaseApplied() {
 	g.reportLease(l.until, l.index)
 }
 
-// superseded ends the lease for good: another process has taken this server's place, or
-// the server is no longer a member.
+// superseded ends the lease permanently, because the node has been started elsewhere or removed from the
+// cluster.
 func (g *Group) superseded() {
 	if g.lease.released {
 		return
 	}
-	g.cfg.Log.Error("this process has lost its place: the node was started elsewhere, or is no member any more", "process", g.lease.incarnation)
+	g.cfg.Log.Error("this process stops serving: the node was started elsewhere or removed from the cluster", "process", g.lease.incarnation)
 	g.lease.released = true
 	g.dropLease()
 }
 
-// reopen proposes new versions for the links of this server after its lease lapsed.
+// reopen proposes new versions for this node's links after its lease has lapsed.
 func (g *Group) reopen() {
 	l := &g.lease
 	if l.reopening {
@@ -209,7 +203,7 @@ func (g *Group) reopen() {
 		g.enter(func() {
 			l.reopening = false
 			if err != nil {
-				g.cfg.Log.Info("the links could not be reopened", "error", err)
+				g.cfg.Log.Info("cannot reopen this node's links", "error", err)
 				return // the next grant tries again
 			}
 			l.lapsed = false
@@ -218,7 +212,7 @@ func (g *Group) reopen() {
 	})
 }
 
-// dropLease ends the lease at once.
+// dropLease ends the lease immediately.
 func (g *Group) dropLease() {
 	l := &g.lease
 	l.granted = 0

@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// trouble has a world of n servers suffer for some time: cuts, one way or both,
-// isolation, crashes, slow and lossy networks, slow disks, unwell servers.
+// trouble injects faults into a world of n nodes for d: partitions, isolation, crashes, slow and lossy
+// networks, and unhealthy nodes.
 func (w *world) trouble(n int, d time.Duration) {
 	end := w.now + d
 	for w.now < end {
@@ -68,7 +68,7 @@ func (w *world) trouble(n int, d time.Duration) {
 	w.restarted()
 }
 
-// restarted has processes that have none yet ask for their incarnation.
+// restarted makes each new process request an incarnation.
 func (w *world) restarted() {
 	for id := placement.NodeID(1); int(id) <= 16; id++ {
 		if h := w.hosts[id]; h != nil && h.group != nil && h.incarnation == 0 && !h.starting {
@@ -78,7 +78,7 @@ func (w *world) restarted() {
 	}
 }
 
-// begin asks for an incarnation until there is one.
+// begin requests an incarnation until it gets one.
 func (h *host) begin() {
 	p, g := h.process, h.group
 	g.ProposeAsync(start(int(h.id)), func(s *meta.State, err error) {
@@ -97,8 +97,7 @@ func (h *host) begin() {
 	})
 }
 
-// serving reports whether a server may act on what it knows: it has a lease, as
-// it sees it.
+// serving reports whether a node believes that it has a lease.
 func (h *host) serving() bool {
 	if h.group == nil || h.applied == nil {
 		return false
@@ -106,9 +105,8 @@ func (h *host) serving() bool {
 	return h.leased()
 }
 
-// leaseOracle watches that nobody acts on an old configuration while another
-// may act on a new one: as soon as a configuration without X is applied anywhere, X
-// either holds no lease, or knows.
+// leaseOracle checks that no node acts on an old configuration while another may act on a new one. As soon as
+// any node applies a configuration that excludes node X, X must have applied it too or hold no lease.
 func (w *world) leaseOracle() {
 	seen := map[placement.LinkID]uint64{}
 	old := w.check
@@ -136,16 +134,16 @@ func (w *world) leaseOracle() {
 				}
 				mine := h.applied.LinkInfo(l)
 				if mine.Ver < c.Ver && (mine.InSync &^ mine.Fenced).Has(placement.Member(m)) {
-					w.t.Fatalf("at %v: link %v v%d goes on without server %d, which serves it under v%d until %v (now %v)\n%s", w.now, l, c.Ver, id, mine.Ver, h.until, h.Now(), w.describe())
+					w.t.Fatalf("at %v: link %v v%d continues without node %d, which serves it under v%d until %v (now %v)\n%s",
+						w.now, l, c.Ver, id, mine.Ver, h.until, h.Now(), w.describe())
 				}
 			}
 		}
 	}
 }
 
-// TestLeaseEndsBeforeExclusion: in whatever trouble, with clocks that drift by one
-// percent, nobody is excluded while it may serve; and once the trouble is over
-// everybody has a lease and the same state.
+// TestLeaseEndsBeforeExclusion checks that no node is excluded while it may serve, under random faults and
+// with clocks that drift by one percent. After the faults, all nodes must have a lease and the same state.
 func TestLeaseEndsBeforeExclusion(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {
@@ -172,7 +170,7 @@ func TestLeaseEndsBeforeExclusion(t *testing.T) {
 		w.rejoin()
 		w.trouble(n, 40*time.Second)
 		w.leased()
-		w.until(10*time.Second, "everybody answers", func() bool {
+		w.until(10*time.Second, "all nodes are up", func() bool {
 			for _, v := range w.state().Nodes() {
 				if !v.Down.IsZero() {
 					return false
@@ -199,9 +197,8 @@ func TestLeaseEndsBeforeExclusion(t *testing.T) {
 	}
 }
 
-// TestGrantWaitsForExclusion: a process that has just started asks for its first
-// lease while its exclusion is on its way. It must not get one from before that:
-// it would serve what it is no longer part of.
+// TestGrantWaitsForExclusion checks that a new process, which requests its first lease while its exclusion is
+// in flight, gets no lease that is valid from before the exclusion.
 func TestGrantWaitsForExclusion(t *testing.T) {
 	w := clusterWorld(t, 9, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
@@ -213,12 +210,12 @@ func TestGrantWaitsForExclusion(t *testing.T) {
 	h := w.open(id)
 	s := w.must(id, start(int(id)))
 	g := w.hosts[lead].group
-	w.until(3*time.Second, "its exclusion is on its way", func() bool { return g.leader.busy })
-	// From here on its disk is slow: the exclusion commits without it.
+	w.until(3*time.Second, "the exclusion is in flight", func() bool { return g.leader.busy })
+	// The node's drive becomes slow, so the exclusion commits without it.
 	h.slow = time.Second
 	h.group.Serve(s.Node(id).Incarnation)
 	granted := false
-	w.until(5*time.Second, "it has a lease", func() bool { granted = h.serving(); return granted })
+	w.until(5*time.Second, "the node has a lease", func() bool { granted = h.serving(); return granted })
 	w.run(3 * time.Second)
 	for _, l := range w.state().LinksOf(id) {
 		if m, _ := w.state().MemberOf(l, id); w.state().Link(l).InSync.Has(m) {
@@ -227,8 +224,8 @@ func TestGrantWaitsForExclusion(t *testing.T) {
 	}
 }
 
-// TestOldProcessGetsNoLease: renewals of a process that another has followed, or
-// that has ended, are not heard.
+// TestOldProcessGetsNoLease checks that the leader ignores renewals from a process that has ended or been
+// superseded.
 func TestOldProcessGetsNoLease(t *testing.T) {
 	w := clusterWorld(t, 11, 3)
 	lead := w.leader()
@@ -243,30 +240,29 @@ func TestOldProcessGetsNoLease(t *testing.T) {
 		return g.leader.granted[id] - was
 	}
 	if renew(inc) == 0 {
-		t.Error("its latest process gets none")
+		t.Error("the latest process gets no lease")
 	}
 	if !g.live(id) {
-		t.Error("it has a lease and is not live")
+		t.Error("the node has a lease but is not live")
 	}
 	w.must(lead, start(int(id)))
 	inc++
 	if g.live(id) {
-		t.Error("a process that has no lease yet is live by that of the one before")
+		t.Error("a new process is live through its predecessor's lease")
 	}
 	if renew(inc) == 0 || !g.live(id) {
-		t.Error("the next process gets none")
+		t.Error("the next process gets no lease")
 	}
 	if renew(inc-1) != 0 || renew(inc+1) != 0 {
-		t.Error("a process that is not its latest gets one")
+		t.Error("a process other than the latest gets a lease")
 	}
 	g.ReportDead(id, inc)
 	if renew(inc) != 0 {
-		t.Error("a process that has ended gets one")
+		t.Error("a process that has ended gets a lease")
 	}
 }
 
-// TestSupersededProcess: when another process has got the server's incarnation, the
-// one before it serves nothing any more.
+// TestSupersededProcess checks that a process stops serving when another one starts as the same node.
 func TestSupersededProcess(t *testing.T) {
 	w := clusterWorld(t, 12, 3)
 	h := w.hosts[2]
@@ -274,12 +270,12 @@ func TestSupersededProcess(t *testing.T) {
 	w.until(time.Second, "its lease ends", func() bool { return !h.serving() })
 	w.run(5 * time.Second)
 	if h.serving() {
-		t.Error("it has a lease again")
+		t.Error("the node has a lease again")
 	}
 }
 
-// TestFencing: a head that can't replicate to a member has it fenced, and it is
-// excluded when it has said that it stopped, or when its lease is over.
+// TestFencing checks that a head's complaint fences the member, and that the member is excluded when it
+// confirms or its lease expires.
 func TestFencing(t *testing.T) {
 	for _, confirms := range []bool{true, false} {
 		w := clusterWorld(t, 13, 3)
@@ -297,7 +293,7 @@ func TestFencing(t *testing.T) {
 			}
 		}
 		complain()
-		w.until(time.Second, "it is fenced", func() bool { return other.applied.LinkInfo(l).Fenced == 2 })
+		w.until(time.Second, "the node is fenced", func() bool { return other.applied.LinkInfo(l).Fenced == 2 })
 		if c := w.state().Link(l); c.InSync != 3 || c.Ver != 1 {
 			t.Fatalf("%+v before it has stopped", c)
 		}
@@ -307,12 +303,12 @@ func TestFencing(t *testing.T) {
 		} else {
 			w.run(3 * time.Second)
 			if c := w.state().Link(l); c.InSync != 3 {
-				t.Fatalf("%+v: excluded with a lease and without its word", c)
+				t.Fatalf("%+v: excluded with a lease and without its confirmation", c)
 			}
 			w.isolate(members[1], true)
 			began = w.now
 		}
-		w.until(4*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
+		w.until(4*time.Second, "the node is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 		stop = true
 		took := w.now - began
 		if confirms && took > 100*time.Millisecond || !confirms && (took < 1800*time.Millisecond || took > 3*time.Second) {
@@ -329,8 +325,8 @@ func TestFencing(t *testing.T) {
 	}
 }
 
-// TestOnlyTheLeaderReconfigures: nobody else may take members out of links, and
-// what counts on ended leases is the leader's word, whatever the command says.
+// TestOnlyTheLeaderReconfigures checks that only the leader may exclude members, and that the leader decides
+// which leases have expired, whatever a command claims.
 func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	w := clusterWorld(t, 14, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
@@ -348,12 +344,12 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	force := &metapb.ForceLink{Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: all}
 	victim := s.LinkNodes(l)[1]
 	w.crash(victim)
-	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
+	w.until(5*time.Second, "the node is excluded", func() bool { return w.state().Link(l).InSync == 1 })
 	other = w.leader()
 	if _, err := w.propose(other, meta.Command(force)); !errors.Is(err, meta.ErrInUse) {
 		t.Errorf("a link is forced while its only good member lives: %v", err)
 	}
-	// The other member dies too: of the third's view, the barrier can be completed and the link forced.
+	// The other member dies too, so the third node can force the link.
 	w.open(victim)
 	w.begin(victim)
 	w.leased()
@@ -370,8 +366,7 @@ func TestOnlyTheLeaderReconfigures(t *testing.T) {
 	}
 }
 
-// TestLeaseCountsFromItsRequest: a grant that was long under way counts from when
-// it was asked for.
+// TestLeaseCountsFromItsRequest checks that a delayed grant is valid from the time of its request.
 func TestLeaseCountsFromItsRequest(t *testing.T) {
 	w := clusterWorld(t, 10, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
@@ -384,21 +379,20 @@ func TestLeaseCountsFromItsRequest(t *testing.T) {
 	w.run(time.Second)
 	until := h.until
 	w.until(3*time.Second, "another grant arrives", func() bool { return h.until != until })
-	// Request and grant were 400 ms under way each.
+	// The request and the grant each took 400 ms.
 	if left := h.until - h.Now(); left > w.times.Lease-800*time.Millisecond {
 		t.Errorf("%v of the lease are left on arrival", left)
 	}
 	w.isolate(id, true)
 	w.delay = fast
-	w.until(10*time.Second, "it is excluded", func() bool {
+	w.until(10*time.Second, "the node is excluded", func() bool {
 		l := w.state().LinksOf(id)[0]
 		m, _ := w.state().MemberOf(l, id)
 		return !w.state().Link(l).InSync.Has(m)
 	})
 }
 
-// rejoin has servers that are out of sync come back from time to time, as
-// replicas would.
+// rejoin makes members that are out of sync rejoin from time to time, as replicas would.
 func (w *world) rejoin() {
 	w.after(time.Duration(w.rnd.Int64N(int64(3*time.Second))), func() {
 		w.rejoin()
@@ -420,8 +414,8 @@ func (w *world) rejoin() {
 	})
 }
 
-// monotone watches that no watcher's state ever goes back, and that states of one
-// index are equal everywhere.
+// monotone checks that no node's state goes backwards, and that states with the same index are equal on all
+// nodes.
 func (w *world) monotone() {
 	last := map[placement.NodeID][2]uint64{}
 	known := map[uint64]string{}
@@ -441,7 +435,7 @@ func (w *world) monotone() {
 				continue
 			}
 			if was[0] == uint64(h.process) && s.Index() < was[1] {
-				w.t.Fatalf("server %d went from state %d to %d", id, was[1], s.Index())
+				w.t.Fatalf("node %d went from state %d to %d", id, was[1], s.Index())
 			}
 			last[id] = [2]uint64{uint64(h.process), s.Index()}
 			sum := encoded(s)
@@ -453,15 +447,15 @@ func (w *world) monotone() {
 	}
 }
 
-// TestNewProcessIsNotMissedAtOnce: a server that starts long after the leader was
-// elected has the time of a guard to get its first lease before it counts as down.
+// TestNewProcessIsNotMissedAtOnce checks that a node which starts long after the election has Times.Guard to
+// get its first lease before it is recorded as down.
 func TestNewProcessIsNotMissedAtOnce(t *testing.T) {
 	w := clusterWorld(t, 13, 3)
 	lead := w.leader()
 	id := lead%3 + 1
 	g := w.hosts[lead].group
 	w.crash(id)
-	w.until(10*time.Second, "it is down", func() bool { return !g.State().Node(id).Down.IsZero() })
+	w.until(10*time.Second, "the node is down", func() bool { return !g.State().Node(id).Down.IsZero() })
 	g.enter(func() { delete(g.leader.granted, id) }) // as if it had never had one
 	w.must(lead, start(int(id)))
 	isUp := marshalled(t, &metapb.Proposal{Number: 1, Command: meta.Command(&metapb.Reconfigure{Up: []uint32{uint32(id)}})})
@@ -471,7 +465,7 @@ func TestNewProcessIsNotMissedAtOnce(t *testing.T) {
 	}
 	began := g.now()
 	g.enter(func() { g.view = up })
-	w.until(10*time.Second, "it is down again", func() bool { return !g.State().Node(id).Down.IsZero() || !g.view.Node(id).Down.IsZero() })
+	w.until(10*time.Second, "the node is down again", func() bool { return !g.State().Node(id).Down.IsZero() || !g.view.Node(id).Down.IsZero() })
 	if took := g.now() - began; took < g.cfg.Times.Guard {
 		t.Errorf("a process that has just started is down after %v", took)
 	}

@@ -16,12 +16,11 @@ import (
 	"petal/placement"
 )
 
-// proposals are those of this server that have no answer yet. They are sent to
-// the leader again until they turn up in the log: the session in each lets one
-// take effect once, however often it got there.
+// proposals holds this node's unanswered proposals. Each is resent to the leader until it appears in the log.
+// Its session and number make it take effect only once, however often it appears there.
 type proposals struct {
-	next    uint64      // number of the next one, from 1
-	waiting []*proposal // by number
+	next    uint64      // the last number that was assigned
+	waiting []*proposal // ordered by number
 }
 
 type proposal struct {
@@ -29,12 +28,12 @@ type proposal struct {
 	cmd      *metapb.Command
 	done     func(*meta.State, error)
 	deadline time.Duration
-	resend   time.Duration    // no sooner than that, unless the leader changes
-	leader   placement.NodeID // that has it
+	resend   time.Duration    // when to resend it, unless the leader changes earlier
+	leader   placement.NodeID // the leader that it was last sent to
 	term     uint64
 }
 
-// ProposeAsync is Propose; done is called once, as a callback of the group.
+// ProposeAsync is like Propose, but passes the result to done, which runs once as a callback of the group.
 func (g *Group) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) {
 	g.mu.Lock()
 	defer g.runAndUnlock()
@@ -58,9 +57,9 @@ func (g *Group) propose(cmd *metapb.Command, done func(*meta.State, error)) {
 	g.trySend(p)
 }
 
-// answerTimeout is how long callers wait for a majority. Together with the tick and the way
-// of the answer that is Times.Lease at most. If there has been no leader for longer
-// than an election takes, callers wait half as long.
+// answerTimeout returns how long a caller waits for a majority. It leaves room for a tick and the delivery of
+// the answer within Times.Lease. If there has been no leader for longer than an election takes, the wait is
+// half as long.
 func (g *Group) answerTimeout() time.Duration {
 	if g.leaderID() == 0 && g.now()-g.election.led >= 2*g.cfg.Times.Election {
 		return g.cfg.Times.Lease / 2
@@ -68,13 +67,12 @@ func (g *Group) answerTimeout() time.Duration {
 	return g.cfg.Times.Lease - 2*g.cfg.Times.Tick
 }
 
-// proposeEvent proposes a line for the event log. Without a majority it is only in this
-// server's own log.
+// proposeEvent proposes an event. If the proposal fails, the event appears only in this node's log.
 func (g *Group) proposeEvent(code meta.EventCode, text string) {
 	cmd := meta.Note(code, meta.AboutNode(g.cfg.Self), text)
 	g.propose(cmd, func(_ *meta.State, err error) {
 		if err != nil {
-			g.cfg.Log.Info("an event was not written down", "event", text, "error", err)
+			g.cfg.Log.Info("cannot record an event", "event", text, "error", err)
 		}
 	})
 }
@@ -84,31 +82,34 @@ func (g *Group) proposable(cmd *metapb.Command) error {
 	case g.failed != nil:
 		return g.failed
 	case g.view.ClusterID() == (meta.ID{}):
-		return refuse(meta.ErrNotYet, "", "this node has not heard yet what its cluster has agreed on", "are most of the cluster's nodes up, and does this one reach them? its log says what it waits for; then try again")
+		return refuse(meta.ErrNotYet, "", "this node has not received the cluster state yet",
+			"check that a majority of the nodes are up and that this node can reach them (see its log), then try again")
 	case len(g.proposals.waiting) >= meta.MaxProposals:
-		return refuse(meta.ErrInUse, "proposals", fmt.Sprintf("%d wait for an answer", len(g.proposals.waiting)), "try again")
+		return refuse(meta.ErrInUse, "proposals", fmt.Sprintf("%d are waiting for an answer", len(g.proposals.waiting)), "try again")
 	case proto.Size(cmd) > maxCommand:
-		return refuse(meta.ErrInvalid, "command", fmt.Sprintf("of %d bytes", proto.Size(cmd)), fmt.Sprintf("at most %d", maxCommand))
+		why := fmt.Sprintf("it is too large (%d bytes; the limit is %d)", proto.Size(cmd), maxCommand)
+		return refuse(meta.ErrInvalid, "command", why, "use shorter names or lists")
 	}
 	if _, err := proto.Marshal(cmd); err != nil {
 		return refuse(meta.ErrInvalid, "command", err.Error(), "use text in UTF-8")
 	}
-	return g.view.CheckRelease(cmd) // a leader of an older release would not see what is new in it
+	return g.view.CheckRelease(cmd) // an older leader would not notice the new fields
 }
 
-// maxCommand is the greatest size of a command: it fits a message and a log record.
+// maxCommand is the maximum size of a command in bytes. It must fit into a message and a log record.
 const maxCommand = meta.MaxReservation + 64<<10
 
-// marshal returns the entry of a proposal.
+// marshal returns the log entry of a proposal.
 func (g *Group) marshal(p *proposal) []byte {
-	b, err := proto.Marshal(&metapb.Proposal{Origin: uint32(g.cfg.Self), Session: g.wal.session, Number: p.number, Floor: g.proposals.waiting[0].number, Command: p.cmd})
+	b, err := proto.Marshal(&metapb.Proposal{
+		Origin: uint32(g.cfg.Self), Session: g.wal.session, Number: p.number, Floor: g.proposals.waiting[0].number, Command: p.cmd})
 	if err != nil {
-		panic("meta: a command can't be marshalled: " + err.Error()) // proposable has tried it
+		panic("consensus: cannot marshal a command: " + err.Error()) // proposable has marshalled it before
 	}
 	return b
 }
 
-// trySend brings a proposal to the leader, if there is one.
+// trySend sends a proposal to the leader, if there is one.
 func (g *Group) trySend(p *proposal) {
 	lead := g.leaderID()
 	if lead == 0 {
@@ -124,12 +125,12 @@ func (g *Group) trySend(p *proposal) {
 	}
 }
 
-// offer puts a proposal into the leader's log. It returns an error if it never
-// will be there; nil may also mean that it has to be sent again.
+// offer appends a proposal to the leader's log. An error is a final refusal. After nil, the proposal may
+// still have to be resent.
 func (g *Group) offer(data []byte) error {
 	var m metapb.Proposal
 	if err := proto.Unmarshal(data, &m); err != nil || m.Command == nil {
-		return refuse(meta.ErrInvalid, "proposal", "it makes no sense", "")
+		return refuse(meta.ErrInvalid, "proposal", "it is malformed", "")
 	}
 	changed, err := g.checkProposal(&m)
 	if err != nil {
@@ -153,7 +154,7 @@ func (g *Group) offer(data []byte) error {
 func (g *Group) receivePropose(from placement.NodeID, m *metapb.Propose) {
 	var p metapb.Proposal
 	if proto.Unmarshal(m.Proposal, &p) != nil || placement.NodeID(p.Origin) != from || !g.isLeader() || g.view.Node(from) == nil {
-		return // a removed server may not propose
+		return // a removed node may not propose
 	}
 	err := g.offer(m.Proposal)
 	var e *meta.Error
@@ -169,7 +170,7 @@ func (g *Group) receiveRefused(m *metapb.Refused) {
 	}
 }
 
-// answer ends the wait of a proposal.
+// answer completes a waiting proposal.
 func (g *Group) answer(number uint64, s *meta.State, err error) {
 	i := slices.IndexFunc(g.proposals.waiting, func(p *proposal) bool { return p.number == number })
 	if i < 0 {
@@ -178,8 +179,8 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	p := g.proposals.waiting[i]
 	g.proposals.waiting = slices.Delete(g.proposals.waiting, i, i+1)
 	switch {
-	case errors.Is(err, meta.ErrDuplicate): // the first time was in a snapshot that this server got
-		s, err = nil, refuse(meta.ErrNoQuorum, "command", "it was decided while this node was cut off, and the outcome is no longer known",
+	case errors.Is(err, meta.ErrDuplicate): // it was first applied within a snapshot that this node received
+		s, err = nil, refuse(meta.ErrNoQuorum, "command", "it was decided while this node was disconnected, and the outcome is unknown",
 			"check whether the change has been made")
 	case err != nil:
 		s = nil
@@ -187,7 +188,7 @@ func (g *Group) answer(number uint64, s *meta.State, err error) {
 	g.answers = append(g.answers, func() { p.done(s, err) })
 }
 
-// proposalsAfterState answers the proposals that a state from the leader has decided.
+// proposalsAfterState answers the proposals that were decided within a snapshot from the leader.
 func (g *Group) proposalsAfterState() {
 	seen := g.view.Session(g.cfg.Self)
 	for _, p := range slices.Clone(g.proposals.waiting) {
@@ -197,7 +198,7 @@ func (g *Group) proposalsAfterState() {
 	}
 }
 
-// tickProposals sends again what may have got lost, and gives up what is too old.
+// tickProposals resends proposals that may have been lost, and fails those that have timed out.
 func (g *Group) tickProposals() {
 	now, lead, term := g.now(), g.leaderID(), g.rn.BasicStatus().HardState.GetTerm()
 	for _, p := range slices.Clone(g.proposals.waiting) {
@@ -220,31 +221,32 @@ func (g *Group) failProposals(err error) {
 	g.proposals.waiting, g.reads.waiting = nil, nil
 }
 
-// noQuorum says why nothing can be agreed upon now.
+// noQuorum returns an error that explains why nothing can be committed.
 func (g *Group) noQuorum() error {
 	if took := g.writeAge(); took > 0 && g.leaderID() == g.cfg.Self && len(g.view.Conf().Voters) == 1 {
-		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("the cluster log has been waiting for this node's disk for %v", took.Round(time.Millisecond)),
-			"see what else uses the disk of the node's directory, and the kernel's log; the command may still take effect")
+		return refuse(meta.ErrSlow, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("a write to the cluster log has taken %v", took.Round(time.Millisecond)),
+			"check the load on the drive that holds the node's directory, and the kernel log; the command may still take effect")
 	}
-	why := "it knows of no leader"
+	why := "no leader is known"
 	if lead := g.leaderID(); lead != 0 {
-		why = fmt.Sprintf("node %s leads, and did not answer", g.view.NameOf(lead))
+		why = fmt.Sprintf("the leader, node %s, did not answer", g.view.NameOf(lead))
 		if lead == g.cfg.Self {
-			why = "it leads, and the other voters do not answer"
+			why = "it is the leader, but the other voters do not answer"
 		}
 	}
 	var names []string
 	for _, id := range g.view.Conf().Voters {
 		names = append(names, g.view.NameOf(id))
 	}
-	return refuse(meta.ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), fmt.Sprintf("%s; most of the voters %s must be up and in touch", why, strings.Join(names, ", ")),
-		"see `petal cluster status` there; the command may still take effect")
+	why = fmt.Sprintf("%s; a majority of the voters (%s) must be up and connected", why, strings.Join(names, ", "))
+	return refuse(meta.ErrNoQuorum, "node "+g.view.NameOf(g.cfg.Self), why,
+		"run `petal cluster status` on that node; the command may still take effect")
 }
 
-// reads are the calls of ReadIndex that have no answer yet.
+// reads holds the unanswered calls of ReadIndex.
 type reads struct {
 	next    uint64
-	waiting []*read // by number
+	waiting []*read // ordered by number
 }
 
 type read struct {
@@ -252,10 +254,10 @@ type read struct {
 	done     func(*meta.State, error)
 	deadline time.Duration
 	again    time.Duration
-	index    uint64 // once raft has said so
+	index    uint64 // 0 until raft has answered
 }
 
-// ReadIndexAsync is ReadIndex; done is called once.
+// ReadIndexAsync is like ReadIndex, but passes the result to done, which runs once.
 func (g *Group) ReadIndexAsync(done func(*meta.State, error)) {
 	g.mu.Lock()
 	defer g.runAndUnlock()
@@ -270,8 +272,7 @@ func (g *Group) ReadIndexAsync(done func(*meta.State, error)) {
 	g.askIndex(r)
 }
 
-// readContext names a question for all servers and times: server, session,
-// number.
+// readContext returns an identifier for a ReadIndex request that is unique across nodes and restarts.
 func (g *Group) readContext(kind byte, number uint64) []byte {
 	b := []byte{kind}
 	b = binary.LittleEndian.AppendUint32(b, uint32(g.cfg.Self))
@@ -279,7 +280,7 @@ func (g *Group) readContext(kind byte, number uint64) []byte {
 	return binary.LittleEndian.AppendUint64(b, number)
 }
 
-// Kinds of questions.
+// The kinds of ReadIndex requests.
 const (
 	readByCaller byte = 1 + iota
 	readForLeases
@@ -292,16 +293,15 @@ func (g *Group) askIndex(r *read) {
 	}
 }
 
-// leaderBehind reports whether this server leads and has not applied an entry of its
-// term yet. Until then it may not know of all that was committed, and raft alone does not
-// mind where there is one voter: what it calls committed is what was on its disk.
+// leaderBehind reports whether this node is the leader but has not applied an entry of its term. Until then
+// it may not know everything that was committed. Raft does not guard against that if there is a single voter,
+// where it trusts the commit index on the drive.
 func (g *Group) leaderBehind() bool {
 	st := g.rn.BasicStatus()
 	return st.RaftState == raft.StateLeader && g.view.Term() != st.HardState.GetTerm()
 }
 
-// retryPending sends everything that waits for a leader to the leader that has become
-// known, or ready.
+// retryPending resends all waiting requests when a leader has become known or has caught up.
 func (g *Group) retryPending() {
 	for _, p := range slices.Clone(g.proposals.waiting) {
 		if lead := g.leaderID(); lead != 0 && p.leader != lead {
@@ -313,7 +313,7 @@ func (g *Group) retryPending() {
 			g.askIndex(r)
 		}
 	}
-	if lead := g.leaderID(); !g.lease.asked || lead != g.lease.lead { // it counts none as alive before they have asked
+	if lead := g.leaderID(); !g.lease.asked || lead != g.lease.lead { // a new leader counts a node as live only after a renewal
 		g.lease.lead = lead
 		g.renew()
 	}
@@ -322,8 +322,8 @@ func (g *Group) retryPending() {
 	}
 }
 
-// readState is raft's answer: the index that was committed when the question
-// reached a leader that a quorum has confirmed since.
+// readState handles raft's answer to a ReadIndex request. The answer is the commit index at the time when the
+// request reached a leader, which a quorum has confirmed since.
 func (g *Group) readState(rs raft.ReadState) {
 	c := rs.RequestCtx
 	if len(c) != 21 || binary.LittleEndian.Uint32(c[1:]) != uint32(g.cfg.Self) || binary.LittleEndian.Uint64(c[5:]) != g.wal.session {
@@ -342,7 +342,7 @@ func (g *Group) readState(rs raft.ReadState) {
 	g.readsApplied()
 }
 
-// readsApplied answers those whose index is applied.
+// readsApplied answers the reads whose index has been applied.
 func (g *Group) readsApplied() {
 	s := g.view
 	g.reads.waiting = slices.DeleteFunc(g.reads.waiting, func(r *read) bool {

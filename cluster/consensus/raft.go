@@ -15,25 +15,24 @@ import (
 	"petal/placement"
 )
 
-// election decides when this server gives up on the leader. Raft's own timers draw from
-// a source that no seed reaches, so followers do not run them. After Times.Election
-// without a message from a leader they forget it, and after a random time between that
-// and twice that they stand for election.
+// election is a follower's election timer. Followers do not use raft's own timer, because its random source
+// cannot be seeded. After Times.Election without a message from the leader, a follower forgets the leader.
+// After a random timeout between one and two times Times.Election, it campaigns.
 type election struct {
-	heard   time.Duration // when the leader was last heard of, or a vote given
+	heard   time.Duration // time of the last message from the leader, or of the last vote
 	timeout time.Duration
 	forgot  bool
-	led     time.Duration // when somebody was last seen to lead, or this process began
+	led     time.Duration // when a leader was last known, or when this process started
 }
 
-// armElection begins to wait anew.
+// armElection restarts the election timer.
 func (g *Group) armElection() {
 	e := g.cfg.Times.Election
 	g.election.heard, g.election.forgot = g.now(), false
 	g.election.timeout = e + time.Duration(g.cfg.Rand.Int64N(int64(e)))
 }
 
-// tickRaft runs raft's time: a leader's is raft's own, a follower's is election.
+// tickRaft advances raft's clock on the leader, and the election timer on a follower.
 func (g *Group) tickRaft() {
 	if g.leaderID() != 0 {
 		g.election.led = g.now()
@@ -58,20 +57,19 @@ func (g *Group) tickRaft() {
 
 func (g *Group) isLeader() bool { return g.rn.BasicStatus().RaftState == raft.StateLeader }
 
-// leaderID is the leader as far as this server knows, 0 if there is none.
+// leaderID returns the leader as far as this node knows, or 0.
 func (g *Group) leaderID() placement.NodeID { return placement.NodeID(g.rn.BasicStatus().Lead) }
 
-// raft calls the library. It panics where its own invariants are broken, which
-// others can bring about by sending nonsense, and a lost disk too: then the
-// group fails, not the process.
+// raft runs f, which calls the raft library. The library panics if its invariants are broken, which invalid
+// messages or lost writes can cause. Such a panic fails the group and not the process.
 func (g *Group) raft(f func() error) {
 	if g.failed != nil {
 		return
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			g.cfg.Log.Error("raft gives up", "why", fmt.Sprint(r), "stack", string(debug.Stack()))
-			g.fail(fmt.Errorf("meta: raft: %v", r))
+			g.cfg.Log.Error("raft panicked", "why", fmt.Sprint(r), "stack", string(debug.Stack()))
+			g.fail(fmt.Errorf("raft: %v", r))
 		}
 	}()
 	if err := f(); err != nil {
@@ -79,8 +77,7 @@ func (g *Group) raft(f func() error) {
 	}
 }
 
-// receiveRaft takes a raft message. data is the content of its snapshot, if it
-// has one.
+// receiveRaft handles a raft message. data is the content of its snapshot, if it has one.
 func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 	var m raftpb.Message
 	if proto.Unmarshal(body, &m) != nil || !g.validMessage(from, &m) {
@@ -88,12 +85,12 @@ func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 	}
 	if m.GetType() == raftpb.MsgSnap {
 		if data == nil {
-			return // the data of a snapshot come in pieces
+			return // a valid snapshot arrives through receivePiece
 		}
 		m.Snapshot.Data = data
 	}
 	if m.GetType() == raftpb.MsgReadIndex && g.leaderBehind() {
-		return // it asks again
+		return // the sender retries
 	}
 	switch m.GetType() {
 	case raftpb.MsgHeartbeat:
@@ -125,7 +122,7 @@ func (g *Group) receiveRaft(from placement.NodeID, body, data []byte) {
 }
 
 func (g *Group) lastIndex() uint64 {
-	// Raft may have entries that are not in storage yet; they are newer.
+	// Entries that are still being written are not in storage yet.
 	last, _ := g.storage.LastIndex()
 	count := func(m *raftpb.Message) {
 		last = max(last, m.GetSnapshot().GetMetadata().GetIndex())
@@ -142,8 +139,8 @@ func (g *Group) lastIndex() uint64 {
 	return last
 }
 
-// validMessage reports whether a group could have sent the message: raft trusts its
-// peers, so others are refused.
+// validMessage reports whether a correct group could have sent m. Raft trusts its peers and does not check
+// that.
 func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 	if m.GetFrom() != uint64(from) || m.GetTo() != uint64(g.cfg.Self) {
 		return false
@@ -161,7 +158,8 @@ func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 	case raftpb.MsgSnap:
 		md := m.GetSnapshot().GetMetadata()
 		return m.GetTerm() > 0 && md.GetIndex() > 0 && md.GetTerm() > 0 && md.GetTerm() <= m.GetTerm() && md.GetConfState() != nil
-	case raftpb.MsgHeartbeat, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
+	case raftpb.MsgHeartbeat, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgTimeoutNow,
+		raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		return m.GetTerm() > 0
 	case raftpb.MsgReadIndex:
 		return len(m.GetEntries()) == 1
@@ -171,8 +169,7 @@ func (g *Group) validMessage(from placement.NodeID, m *raftpb.Message) bool {
 	return false
 }
 
-// processReady does what raft wants done, until it wants nothing more, and then calls
-// the watchers and the waiting proposers.
+// processReady does all of raft's pending work, and then schedules the watchers and the answers to proposers.
 func (g *Group) processReady() {
 	for g.failed == nil && g.rn.HasReady() {
 		var rd raft.Ready
@@ -194,7 +191,7 @@ func (g *Group) processReady() {
 	g.notifyWatchers()
 }
 
-// dispatch brings a message of raft's where it belongs.
+// dispatch routes a message from raft to the log, the state machine or another node.
 func (g *Group) dispatch(m *raftpb.Message) {
 	switch {
 	case g.failed != nil:
@@ -212,14 +209,13 @@ func (g *Group) dispatch(m *raftpb.Message) {
 	default:
 		body, err := proto.Marshal(m)
 		if err != nil {
-			g.cfg.Log.Error("raft message", "error", err)
+			g.cfg.Log.Error("cannot marshal a raft message", "error", err)
 			return
 		}
 		g.send(placement.NodeID(m.GetTo()), &metapb.Message{Kind: &metapb.Message_Raft{Raft: body}})
 	}
 }
 
-// applyEntries applies committed entries.
 func (g *Group) applyEntries(entries []*raftpb.Entry) {
 	if g.leaderBehind() {
 		defer func() {
@@ -245,20 +241,20 @@ func (g *Group) applyEntries(entries []*raftpb.Entry) {
 	}
 }
 
-// reportReservations calls OnReservation for what has changed since another state.
+// reportReservations calls OnReservation for each reservation that has changed since before.
 func (g *Group) reportReservations(before *meta.State) {
 	if f, s := g.cfg.OnReservation, g.view; f != nil {
 		s.ReservationsSince(before, func(disk meta.ID) { g.later(func() { f(disk, s.Reservation(disk)) }) })
 	}
 }
 
-// applyConf applies a change of raft's members.
+// applyConf decodes a change of raft's members into cc and applies it.
 func (g *Group) applyConf(e *raftpb.Entry, cc interface {
 	proto.Message
 	AsV2() *raftpb.ConfChangeV2
 }) {
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		g.fail(fmt.Errorf("meta: entry %d: %w", e.GetIndex(), err))
+		g.fail(fmt.Errorf("cluster log: entry %d: %w", e.GetIndex(), err))
 		return
 	}
 	g.raft(func() error {
@@ -268,8 +264,7 @@ func (g *Group) applyConf(e *raftpb.Entry, cc interface {
 	})
 }
 
-// applyNormal applies a proposal and keeps its outcome for the caller that waits on
-// this server.
+// applyNormal applies a proposal, and answers it if this process proposed it.
 func (g *Group) applyNormal(e *raftpb.Entry) {
 	n, p, outcome := g.view.ApplyEntry(e.GetTerm(), e.GetIndex(), e.GetData())
 	g.view = n
@@ -279,7 +274,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	g.unblock(p)
 	switch p.Command.Kind.(type) {
 	case *metapb.Command_FenceConfirm, *metapb.Command_Filled:
-		if g.leader.leading { // the controller waits for it, and hosts for the former
+		if g.leader.leading { // the controller's next step is due; after a fence, hosts wait for it
 			g.later(func() { g.enter(g.tickLeader) })
 		}
 	}
@@ -288,7 +283,7 @@ func (g *Group) applyNormal(e *raftpb.Entry) {
 	}
 }
 
-// adoptState takes the state of a leader's snapshot.
+// adoptState replaces the applied state with that of a leader's snapshot, if that is newer.
 func (g *Group) adoptState(s *meta.State) {
 	if s.Index() <= g.view.Index() {
 		return
@@ -297,8 +292,7 @@ func (g *Group) adoptState(s *meta.State) {
 	g.proposalsAfterState()
 }
 
-// notifyWatchers gives the newest state to the watchers, and after them the answers to
-// those who wait for it.
+// notifyWatchers schedules the watchers with the newest state, and after them the pending answers.
 func (g *Group) notifyWatchers() {
 	if g.lastNotified != g.view {
 		s, watchers := g.view, g.watchers
@@ -319,8 +313,7 @@ func (g *Group) notifyWatchers() {
 	g.answers = nil
 }
 
-// raftLogger writes raft's own words where they belong. Its Panic and Fatal
-// panic: (*Group).raft catches that.
+// raftLogger forwards raft's log to slog. Panic and Fatal both panic, and Group.raft recovers from that.
 type raftLogger struct{ log *slog.Logger }
 
 func (l raftLogger) Debug(v ...any)                 {}

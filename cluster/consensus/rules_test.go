@@ -11,9 +11,9 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestNoGrantWhileExcluded: R6, whatever comes first. A process that has just
-// started asks for its first lease while its exclusion is on its way to the disks
-// of all others. A grant of that time would count before the exclusion is known.
+// TestNoGrantWhileExcluded checks R6 for a new process that requests its first lease while the other nodes
+// are still writing its exclusion. A grant at that time would take effect before the process knows of the
+// exclusion.
 func TestNoGrantWhileExcluded(t *testing.T) {
 	shown := 0
 	for slow := 100 * time.Millisecond; slow < 180*time.Millisecond; slow += 20 * time.Millisecond {
@@ -31,26 +31,26 @@ func TestNoGrantWhileExcluded(t *testing.T) {
 			other.slow = slow
 		}
 		excluding := func() bool { return g.isBlocked(id) }
-		w.until(3*time.Second, "its exclusion is on its way", excluding)
-		h.slow = 2 * time.Second // it will be long in learning of it
+		w.until(3*time.Second, "the exclusion is in flight", excluding)
+		h.slow = 2 * time.Second // the node learns of it late
 		h.group.Serve(process)
 		w.run(20 * time.Millisecond)
 		if excluding() {
 			shown++
 			if g.leader.process[id] == process {
-				t.Error("it has a lease from before its exclusion")
+				t.Error("the node has a lease from before its exclusion")
 			}
 		}
-		w.until(10*time.Second, "it has a lease", h.serving) // and leaseOracle watches
+		w.until(10*time.Second, "the node has a lease", h.serving) // leaseOracle checks the rule meanwhile
 		w.run(3 * time.Second)
 	}
 	if shown == 0 {
-		t.Error("the exclusion always was through at once: the test shows nothing")
+		t.Error("the exclusion always completed immediately: the test shows nothing")
 	}
 }
 
-// TestDeathOfAnotherProcess: R6. Word that a process has ended, or that it has
-// given its lease back, counts for that process only.
+// TestDeathOfAnotherProcess checks that a report of a death or of a released lease applies only to the
+// process that it names (R6).
 func TestDeathOfAnotherProcess(t *testing.T) {
 	w := clusterWorld(t, 11, 3)
 	lead := w.leader()
@@ -59,22 +59,22 @@ func TestDeathOfAnotherProcess(t *testing.T) {
 	w.must(lead, start(int(id))) // the next process
 	inc := h.incarnation + 1
 	h.group.enter(func() { h.group.lease.incarnation, h.group.lease.released = inc, false })
-	w.until(2*time.Second, "it has a lease", func() bool { return g.live(id) })
+	w.until(2*time.Second, "the node has a lease", func() bool { return g.live(id) })
 	for _, other := range []uint64{inc - 1, inc + 1} {
 		g.ReportDead(id, other)
 		g.enter(func() { g.receiveRelease(id, &metapb.Release{Incarnation: other}) })
 		if g.leaseExpired(id) || !g.live(id) {
-			t.Errorf("process %d has ended, and process %d counts as over", other, inc)
+			t.Errorf("process %d has ended, and process %d is treated as ended", other, inc)
 		}
 	}
 	g.enter(func() { g.receiveRelease(id, &metapb.Release{Incarnation: inc}) })
 	if !g.leaseExpired(id) || g.live(id) {
-		t.Error("its own word does not count")
+		t.Error("the process's own release is ignored")
 	}
 }
 
-// TestLateGrantIsALapse: R5. A lease has ended, and the next grant comes before
-// anybody has noticed: it counts under new versions only.
+// TestLateGrantIsALapse checks that a grant which arrives after an unnoticed lapse takes effect only under
+// new link versions (R5).
 func TestLateGrantIsALapse(t *testing.T) {
 	w := clusterWorld(t, 16, 3)
 	w.must(2, diskOf("a", 1, "stripe"))
@@ -85,7 +85,7 @@ func TestLateGrantIsALapse(t *testing.T) {
 	before, lapses := ver(), h.lapses
 	w.run(300 * time.Millisecond)
 	h.group.enter(func() {
-		// As if no tick had come for two seconds: the machine slept.
+		// Simulate a machine that slept for two seconds without a tick.
 		l := &h.group.lease
 		l.until = h.Now() - time.Millisecond
 		h.group.receiveGrant(lead, &metapb.Grant{SentNs: int64(l.renewed), Incarnation: l.incarnation, Index: h.group.view.Index()})
@@ -93,15 +93,15 @@ func TestLateGrantIsALapse(t *testing.T) {
 	if h.lapses != lapses+1 || h.serving() {
 		t.Fatalf("%d lapses, before %d; serving: %t", h.lapses, lapses, h.serving())
 	}
-	w.until(2*time.Second, "it has a lease again", h.serving)
+	w.until(2*time.Second, "the node has a lease again", h.serving)
 	if ver() <= before {
 		t.Errorf("version %d, before the lapse %d", ver(), before)
 	}
 }
 
-// TestNoLeaseWhileABarrierCountsOnIt: M17. A barrier is completed over servers
-// that have no lease: they get none until that is decided. Who has just been
-// elected, and does not know yet what an earlier leader decided, counts nobody so.
+// TestNoLeaseWhileABarrierCountsOnIt checks that nodes get no lease while a barrier that assumes they have
+// none is being completed (M17). A new leader that has not applied its predecessor's entries must assume that
+// of no node.
 func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
 	w := clusterWorld(t, 21, 3)
 	d := w.must(1, diskOf("a", 1, "mirror")).Disk("a")
@@ -117,21 +117,21 @@ func TestNoLeaseWhileABarrierCountsOnIt(t *testing.T) {
 		}
 		g.leader.term++
 		if over := g.expiredNodes(); len(over) != 0 {
-			t.Errorf("by the state of another term, %v have none", over)
+			t.Errorf("with the state of another term, %v count as expired", over)
 		}
 		g.leader.term--
 		if _, err := g.checkProposal(p); err != nil || !g.isBlocked(id) || g.isBlocked(lead) {
-			t.Errorf("while it is under way: %v, %t, %t", err, g.isBlocked(id), g.isBlocked(lead))
+			t.Errorf("while the proposal is in flight: %v, %t, %t", err, g.isBlocked(id), g.isBlocked(lead))
 		}
 		g.unblock(p)
 		if g.isBlocked(id) {
-			t.Error("it gets no lease any more")
+			t.Error("the node stays blocked")
 		}
 	})
 }
 
-// TestNobodyIsLetInWithoutALease: who has none is left out of what one command says of many
-// links, wherever in it, and takes the others along no more than it lets itself in.
+// TestNobodyIsLetInWithoutALease checks that the leader removes members without a lease from any position in
+// a batch of Rejoined commands, and keeps the others.
 func TestNobodyIsLetInWithoutALease(t *testing.T) {
 	w := clusterWorld(t, 22, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
@@ -143,9 +143,9 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 	g.enter(func() {
 		var dead, alive []*metapb.Rejoined
 		for _, l := range g.view.Links() {
-			for m, srv := range g.view.LinkNodes(l) {
+			for m, node := range g.view.LinkNodes(l) {
 				c := &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: g.view.Link(l).Ver, Member: uint32(m)}
-				if srv == id {
+				if node == id {
 					dead = append(dead, c)
 				} else {
 					alive = append(alive, c)
@@ -159,7 +159,7 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c := p.Command.GetRejoined(); c != alive[0] || len(c.More) != 1 || c.More[0] != alive[1] {
-				t.Errorf("%v is let in", c)
+				t.Errorf("%v may rejoin", c)
 			}
 			all[0].More = nil
 		}
@@ -169,26 +169,26 @@ func TestNobodyIsLetInWithoutALease(t *testing.T) {
 	})
 }
 
-// TestClockJump: when the calendar jumps against the clock, one of them has lost
-// time: the lease is dropped, and the next counts under new versions only.
+// TestClockJump checks that a jump of the wall clock drops the lease, and that the next lease takes effect
+// only under new link versions.
 func TestClockJump(t *testing.T) {
 	w := clusterWorld(t, 16, 3)
 	w.must(2, diskOf("a", 1, "stripe"))
 	h := w.hosts[2]
 	ver := func() uint64 { return h.applied.Link(h.applied.LinksOf(2)[0]).Ver }
 	before, lapses := ver(), h.lapses
-	h.jump = 200 * time.Millisecond // that much may be a correction
+	h.jump = 200 * time.Millisecond // small enough to be a correction
 	w.run(time.Second)
 	if h.lapses != lapses {
 		t.Error("a small correction costs the lease")
 	}
 	h.jump = time.Second
 	w.until(200*time.Millisecond, "the lease is dropped", func() bool { return !h.serving() })
-	w.until(2*time.Second, "there is another", h.serving)
+	w.until(2*time.Second, "the node has a new lease", h.serving)
 	if ver() <= before {
 		t.Errorf("version %d, before %d", ver(), before)
 	}
-	w.until(time.Second, "it is told", func() bool {
+	w.until(time.Second, "an event reports the jump", func() bool {
 		return slices.ContainsFunc(h.applied.Events(), func(e *meta.Event) bool {
 			return e.Kind == "clock" && e.Node == 2 && strings.Contains(e.Text, "jumped by 800ms")
 		})

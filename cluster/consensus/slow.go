@@ -8,35 +8,34 @@ import (
 	"petal/placement"
 )
 
-// slowness is what a leader knows of servers that are far slower than the others
-// (docs/protocol.md, Exclusion). A mirrored write takes as long as its slower copy, so
-// one slow disk slows all hosts down. Such a server rests: it gets no lease for a
-// while, and so leaves its links in the usual way (R6). Then it may come back, and
-// copies what it missed. It is told a little earlier, with its leases, so that it can send
-// hosts that have no other path to another server.
+// slowness is the leader's record of nodes that are far slower than the others (see Exclusion in the
+// protocol). A mirrored write takes as long as its slowest copy, so one slow drive delays all hosts. The
+// leader makes such a node rest: it gets no lease for a while, and so leaves its links in the usual way (R6).
+// Afterwards it rejoins and copies what it missed. Its grants announce the rest in advance, so that it can
+// redirect hosts that have no other path.
 //
-// Redundancy is lower for that time, so there are strict conditions. Two servers call
-// it slow, of those that replicate to it and itself. No other server is called slow,
-// because then the load is the reason. All its links have another member that is alive,
-// in sync and complete. And no server has had to rest lately.
+// A rest lowers redundancy, so all of these conditions must hold:
+//
+//   - Two nodes report the node as slow. One of them may be the node itself.
+//   - No other node is reported as slow, which would point to overload.
+//   - Each of its links has another member that is live, in sync and complete.
+//   - No node has rested recently.
 type slowness struct {
 	complaints []meta.Complaint
-	warned     placement.NodeID // it is to rest at next
+	warned     placement.NodeID // the node whose rest begins at next
 	resting    placement.NodeID
 	until      time.Duration
-	next       time.Duration                // no server has to rest before that
-	times      map[placement.NodeID]int     // each time it rests longer
-	out        map[linkMember]time.Duration // members that live and are not in sync, and since when
+	next       time.Duration                // earliest time for the next rest
+	times      map[placement.NodeID]int     // number of rests so far; each is longer than the last
+	out        map[linkMember]time.Duration // since when each live member has been out of sync
 }
 
-// linkMember is a member that is out of a link.
 type linkMember struct {
 	link   placement.LinkID
 	member placement.Member
 }
 
-// addComplaint stores a complaint, and replaces an older one by the same server about
-// the same server.
+// addComplaint stores a complaint, replacing an older one between the same two nodes.
 func (s *slowness) addComplaint(c meta.Complaint) {
 	s.complaints = slices.DeleteFunc(s.complaints, func(o meta.Complaint) bool { return o.By == c.By && o.On == c.On })
 	if len(s.complaints) < maxComplaints {
@@ -44,15 +43,15 @@ func (s *slowness) addComplaint(c meta.Complaint) {
 	}
 }
 
-// slowNode returns the one server that two others, or another and itself, call slow;
-// 0 if there is none.
+// slowNode returns the node that at least two nodes report as slow, or 0 if there is none or another node is
+// also reported.
 func (s *slowness) slowNode() placement.NodeID {
 	voices := 0
 	for _, c := range s.complaints {
 		if c.On != s.complaints[0].On {
 			return 0
 		}
-		voices++ // addComplaint keeps one of each
+		voices++ // addComplaint keeps one complaint for each pair of nodes
 	}
 	if voices < 2 {
 		return 0
@@ -60,23 +59,22 @@ func (s *slowness) slowNode() placement.NodeID {
 	return s.complaints[0].On
 }
 
-// isCalledSlow reports whether one server calls another slow.
+// isCalledSlow reports whether node by has reported node on as slow.
 func (s *slowness) isCalledSlow(by, on placement.NodeID) bool {
 	return slices.ContainsFunc(s.complaints, func(c meta.Complaint) bool { return c.By == by && c.On == on })
 }
 
-// complainForSilentHeads adds complaints that the heads of links can't make. A disk
-// that is slow enough seems to stand still at times: its server is fenced and stays out
-// of sync, and then no other member can tell how slow it is. So if a server calls
-// itself slow and has long been out of a link, the head of that link counts as calling
-// it slow too.
+// complainForSilentHeads adds the complaints that the heads of links cannot make. A very slow drive appears
+// stalled at times. Its node is then fenced and stays out of sync, and no other member can measure its speed.
+// So if a node reports itself as slow and has long been out of a link, the head of that link is taken to
+// report it too.
 func (g *Group) complainForSilentHeads() {
 	s, now := &g.leader.slow, g.now()
 	out := map[linkMember]time.Duration{}
 	for _, id := range g.view.Links() {
 		l := g.view.LinkInfo(id)
-		for m, srv := range l.Members() {
-			if l.InSync.Has(m) || !g.live(srv) {
+		for m, node := range l.Members() {
+			if l.InSync.Has(m) || !g.live(node) {
 				continue
 			}
 			key := linkMember{id, m}
@@ -85,34 +83,33 @@ func (g *Group) complainForSilentHeads() {
 				since = now
 			}
 			out[key] = since
-			if head := l.Nodes[l.Head]; now-since >= slowWindow*g.cfg.Times.Complain && g.live(head) && s.isCalledSlow(srv, srv) {
-				s.addComplaint(meta.Complaint{Link: id, Ver: l.Ver, From: l.Head, About: m, By: head, On: srv, At: now})
+			if head := l.Nodes[l.Head]; now-since >= slowWindow*g.cfg.Times.Complain && g.live(head) && s.isCalledSlow(node, node) {
+				s.addComplaint(meta.Complaint{Link: id, Ver: l.Ver, From: l.Head, About: m, By: head, On: node, At: now})
 			}
 		}
 	}
 	s.out = out
 }
 
-// rests reports whether a server gets no lease because it is slow.
+// rests reports whether a node is denied a lease because it is slow.
 func (g *Group) rests(id placement.NodeID) bool {
 	s := &g.leader.slow
 	return s.resting == id && id != 0 && g.now() < s.until
 }
 
-// slowWindow is how many times Times.Complain a word of slowness counts; as long as
-// it is true it is said again sooner.
+// slowWindow is how long a report of slowness stays valid, in multiples of Times.Complain. Nodes repeat it
+// sooner.
 const slowWindow = 8
 
-// restNotice is how many times Times.Lease a server is told ahead that it has to rest. Its
-// slow commands have to end, and Linux waits up to 3 s before it logs in again.
+// restNotice is how long in advance a rest is announced, in multiples of Times.Lease. The node's slow
+// commands must complete, and a Linux host waits up to 3 s before it logs in again.
 const restNotice = 4
 
-// RestsSoon reports whether this server's latest lease came with the notice that it has to
-// rest. It does not block.
+// RestsSoon reports whether this node's latest grant announced that it has to rest. It does not block.
 func (g *Group) RestsSoon() bool { return g.restsSoon.Load() }
 
-// tickSlow gives a slow server notice, and then lets it rest. A new leader does not know when that was last
-// done, and waits.
+// tickSlow announces a rest to a slow node, and later begins it. A new leader waits first, because it does
+// not know when the last rest was.
 func (g *Group) tickSlow() {
 	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
 	s.complaints = slices.DeleteFunc(s.complaints, func(c meta.Complaint) bool { return now-c.At > slowWindow*t.Complain })
@@ -132,8 +129,7 @@ func (g *Group) tickSlow() {
 	}
 }
 
-// beginRest lets the server rest whose notice is over, unless that has become unsafe or
-// others are called slow by now.
+// beginRest begins the announced rest, unless that has become unsafe or other nodes are reported as slow too.
 func (g *Group) beginRest() {
 	s, now, t := &g.leader.slow, g.now(), &g.cfg.Times
 	id := s.warned

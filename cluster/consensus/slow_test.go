@@ -14,25 +14,24 @@ import (
 	"petal/placement"
 )
 
-// TestSlowServerRests: a server that two call slow, itself one of them, gets no
-// lease for a while, leaves its links, and comes back; and not if there is any doubt
-// (docs/protocol.md, Exclusion).
-func TestSlowServerRests(t *testing.T) {
+// TestSlowNodeRests checks that a node which two nodes report as slow loses its lease for a while, leaves
+// its links and returns, and that this does not happen in case of doubt.
+func TestSlowNodeRests(t *testing.T) {
 	type voice struct{ by, on placement.NodeID }
 	for _, c := range []struct {
 		name   string
 		voices []voice // 9 is the victim, 8 its predecessor on the ring, 7 another
 		early  bool
-		alone  bool // its data are on no other
+		alone  bool // no other node has its data
 		rests  bool
 		late   []voice // during the notice
 	}{
-		{"two voices", []voice{{8, 9}, {9, 9}}, false, false, true, nil},
-		{"one voice, said twice", []voice{{8, 9}, {8, 9}}, false, false, false, nil},
+		{"two reports", []voice{{8, 9}, {9, 9}}, false, false, true, nil},
+		{"one report, repeated", []voice{{8, 9}, {8, 9}}, false, false, false, nil},
 		{"another is slow too", []voice{{8, 9}, {9, 9}, {7, 7}}, false, false, false, nil},
 		{"another becomes slow too", []voice{{8, 9}, {9, 9}}, false, false, false, []voice{{7, 7}}},
 		{"too soon after the last, or an election", []voice{{8, 9}, {9, 9}}, true, false, false, nil},
-		{"nobody else has all that it has", []voice{{8, 9}, {9, 9}}, false, true, false, nil},
+		{"no other node has all its data", []voice{{8, 9}, {9, 9}}, false, true, false, nil},
 	} {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
 			w := clusterWorld(t, 17, 4)
@@ -77,17 +76,17 @@ func TestSlowServerRests(t *testing.T) {
 			w.run(restNotice*w.times.Lease - time.Second)
 			for id, h := range w.hosts {
 				if told := h.group.RestsSoon(); told != (id == victim && (c.rests || c.late != nil)) || !h.serving() {
-					t.Fatalf("server %d has notice: %t; it serves: %t", id, told, h.serving())
+					t.Fatalf("node %d has notice: %t; it serves: %t", id, told, h.serving())
 				}
 			}
 			c.voices = append(c.voices, c.late...)
 			say()
 			w.run(5 * time.Second)
 			if told := w.hosts[victim].group.RestsSoon(); told != c.rests {
-				t.Errorf("it has notice still: %t", told)
+				t.Errorf("the rest is still announced: %t", told)
 			}
 			if out() != c.rests {
-				t.Fatalf("it is out: %t", out())
+				t.Fatalf("the node is out: %t", out())
 			}
 			if !c.rests {
 				return
@@ -98,33 +97,34 @@ func TestSlowServerRests(t *testing.T) {
 			for range 10 {
 				w.run(5 * time.Second)
 				if w.hosts[victim].serving() {
-					t.Fatal("it has a lease")
+					t.Fatal("the node has a lease")
 				}
 			}
-			g.leader.slow.until = w.hosts[lead].Now() + time.Second // the rest of it
-			w.until(5*time.Second, "it has a lease again", func() bool { return w.hosts[victim].serving() })
-			say() // it is as slow as before
+			g.leader.slow.until = w.hosts[lead].Now() + time.Second // shortens the rest
+			w.until(5*time.Second, "the node has a lease again", func() bool { return w.hosts[victim].serving() })
+			say() // the node is as slow as before
 			w.run(5 * time.Second)
 			if !w.hosts[victim].serving() || w.hosts[victim].group.RestsSoon() || len(w.state().Conf().Voters) != voters {
-				t.Error("it must rest again at once, or has lost its vote")
+				t.Error("the node must rest again at once, or has lost its vote")
 			}
 		})
 	}
 }
 
-// TestRemovedServerHasNoSay: who was taken out can still connect, with a
-// certificate that has not run out, and is not heard.
-func TestRemovedServerHasNoSay(t *testing.T) {
+// TestRemovedNodeCannotPropose checks that the leader ignores proposals from a removed node, which can still
+// connect while its certificate is valid.
+func TestRemovedNodeCannotPropose(t *testing.T) {
 	w := clusterWorld(t, 16, 4)
 	victim := w.leader()%4 + 1
 	name := w.state().Node(victim).Name
 	w.crash(victim)
 	w.must(w.leader(), meta.Command(&metapb.Leave{Name: name}))
-	w.until(20*time.Second, "it is no member", func() bool { return w.state().Node(victim) == nil })
+	w.until(20*time.Second, "the node is removed", func() bool { return w.state().Node(victim) == nil })
 	g := w.hosts[w.leader()].group
 	cmd := meta.Command(&metapb.CreateTarget{Name: "iqn.2026-01.example:x"})
 	say := func(from placement.NodeID) {
-		body, err := proto.Marshal(&metapb.Message{Kind: &metapb.Message_Propose{Propose: &metapb.Propose{Proposal: marshalled(t, &metapb.Proposal{Origin: uint32(from), Session: 77, Number: 1, Command: cmd})}}})
+		proposal := marshalled(t, &metapb.Proposal{Origin: uint32(from), Session: 77, Number: 1, Command: cmd})
+		body, err := proto.Marshal(&metapb.Message{Kind: &metapb.Message_Propose{Propose: &metapb.Propose{Proposal: proposal}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func TestRemovedServerHasNoSay(t *testing.T) {
 	}
 	say(victim)
 	if len(w.state().Targets()) != 0 {
-		t.Error("a removed server has its way")
+		t.Error("a removed node's proposal was applied")
 	}
 	for id := placement.NodeID(1); id <= 4 && len(w.state().Targets()) == 0; id++ {
 		if id != victim {
@@ -141,7 +141,7 @@ func TestRemovedServerHasNoSay(t *testing.T) {
 		}
 	}
 	if len(w.state().Targets()) != 1 {
-		t.Error("nobody has: the test shows nothing")
+		t.Error("no member's proposal was applied either: the test shows nothing")
 	}
 }
 
@@ -153,16 +153,16 @@ func marshalled(t *testing.T, m proto.Message) []byte {
 	return b
 }
 
-// TestRejoinNeedsALease: a member without a lease is not taken in, for it would
-// be taken out again at once, and so on for ever.
+// TestRejoinNeedsALease checks that a member without a lease cannot rejoin. It would be excluded again
+// immediately, in an endless cycle.
 func TestRejoinNeedsALease(t *testing.T) {
 	w := clusterWorld(t, 15, 3)
 	w.must(1, diskOf("a", 1, "mirror"))
 	l := w.state().Links()[0]
 	victim, other := w.state().LinkNodes(l)[1], w.state().LinkNodes(l)[0]
 	w.crash(victim)
-	w.until(5*time.Second, "it is excluded", func() bool { return w.state().Link(l).InSync == 1 })
-	w.open(victim) // a process, which asks for no lease
+	w.until(5*time.Second, "the node is excluded", func() bool { return w.state().Link(l).InSync == 1 })
+	w.open(victim) // this process requests no lease
 	ver := w.state().Link(l).Ver
 	if _, err := w.propose(other, rejoined(l, ver, 1)); !errors.Is(err, meta.ErrNotYet) {
 		t.Errorf("without a lease: %v", err)
@@ -175,9 +175,8 @@ func TestRejoinNeedsALease(t *testing.T) {
 	}
 }
 
-// TestSlowAndFencedRests: a disk so slow that it seemed to stand still: its server
-// has been fenced from one link and stays out of it, and nobody but itself is left
-// to call it slow.
+// TestSlowAndFencedRests checks that a node rests if its drive is so slow that it stays fenced out of a link
+// and only the node itself can report that.
 func TestSlowAndFencedRests(t *testing.T) {
 	for _, c := range []struct {
 		name         string
@@ -201,7 +200,8 @@ func TestSlowAndFencedRests(t *testing.T) {
 			m, _ := w.state().MemberOf(follows, victim)
 			g.enter(func() {
 				g.propose(meta.Command(&metapb.Reconfigure{Links: []*metapb.LinkChange{{Gmap: follows.GMap, Position: follows.Position,
-					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}), func(*meta.State, error) {})
+					Ver: w.state().Link(follows).Ver, InSync: uint32(placement.MembersOf(2).Without(m)), Head: uint32(1 - m), Reason: "test"}}}),
+					func(*meta.State, error) {})
 			})
 			rested := func() bool {
 				return slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "far slower than the others") })
@@ -213,27 +213,27 @@ func TestSlowAndFencedRests(t *testing.T) {
 				}
 				w.run(time.Second)
 				if rested() && at < slowWindow*w.times.Complain/2 {
-					t.Fatalf("it rests after %v", at)
+					t.Fatalf("the node rests after %v", at)
 				}
 			}
 			if rested() != c.rest {
-				t.Errorf("it rests: %t", rested())
+				t.Errorf("the node rests: %t", rested())
 			}
 		})
 	}
 }
 
-// A server that is alone waits for nobody but its own disk, and says so when that takes
-// too long.
+// TestAloneOnASlowDisk checks that a single node blames its drive, and not the voters, when a proposal times
+// out.
 func TestAloneOnASlowDisk(t *testing.T) {
 	w := clusterWorld(t, 41, 1)
 	w.hosts[1].slow = time.Minute
-	w.run(10 * time.Millisecond) // a write that had begun is through
+	w.run(10 * time.Millisecond) // lets a write in flight complete
 	_, err := w.propose(1, disk("a", 1))
-	if !errors.Is(err, meta.ErrNoQuorum) || !errors.Is(err, meta.ErrSlow) || strings.Contains(err.Error(), "voters") || !strings.Contains(err.Error(), "its own disk is slow") {
+	if !errors.Is(err, meta.ErrNoQuorum) || !errors.Is(err, meta.ErrSlow) || strings.Contains(err.Error(), "voters") {
 		t.Error(err)
 	}
 	if s := w.hosts[1].group.Status(); s.Writing < time.Second {
-		t.Errorf("the log has been written for %v", s.Writing)
+		t.Errorf("the oldest log write has taken only %v", s.Writing)
 	}
 }

@@ -12,24 +12,23 @@ import (
 	"petal/journal/vfs"
 )
 
-// The state file holds raft's snapshot of the state, little-endian:
+// The state file holds raft's snapshot of the state. Numbers are little-endian:
 //
 //	 0  8  magic "PETALSNP"
-//	 8  4  format version: the number of the lowest release that may open the directory
+//	 8  4  format: the lowest release that may open the directory
 //	12  4  CRC32C of all that follows
 //	16  8  length of the message
 //	24     Snapshot message (metapb)
 //
-// It is replaced whole: 1 write a temporary file, 2 sync it, 3 rename it over
-// the old one, 4 sync the directory, 5 drop the log before it. A crash before
-// 3 leaves the old snapshot and the whole log (and a temporary file that the
-// next snapshot overwrites); after 3, either name is complete; after 4, the log may hold
-// entries that the snapshot has: they are skipped by their index. Of a leader's snapshot
-// the log may lack entries, or have others: the next start goes on after the snapshot.
-// Only the version changes in place (mark.go).
+// Only the format changes in place (format.go). Otherwise the file is replaced: (1) write a temporary file,
+// (2) sync it, (3) rename it, (4) sync the directory, (5) trim the log. A crash before step 3 leaves the old
+// file, the whole log and a temporary file that is overwritten later. After step 3, the old or the new file
+// is complete. After step 4, the log may hold entries that the file includes, which replay skips. If the
+// snapshot came from the leader, the log may also lack entries or have different ones, and the next start
+// continues after the snapshot.
 const (
 	stateFileMagic  = "PETALSNP"
-	stateFileFormat = 2 // the first that was released
+	stateFileFormat = 2 // the format of petal 0.1
 	stateFileHeader = 24
 	stateFileName   = "snapshot"
 	stateFileTemp   = "snapshot.new"
@@ -53,7 +52,7 @@ func writeStateFile(fsys vfs.FS, dir string, s *meta.State, format uint32) error
 	return replaceStateFile(fsys, dir, buf)
 }
 
-// replaceStateFile does the steps 1 to 4 above.
+// replaceStateFile performs steps 1 to 4 above.
 func replaceStateFile(fsys vfs.FS, dir string, data []byte) error {
 	temp := path.Join(dir, stateFileTemp)
 	if err := fsys.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -79,8 +78,7 @@ func replaceStateFile(fsys vfs.FS, dir string, data []byte) error {
 	return fsys.SyncDir(dir)
 }
 
-// readStateFile returns the stored state and the file's format, or the zero State and 0 if
-// there is none.
+// readStateFile returns the stored state and the file's format, or the zero State and 0 if there is no file.
 func readStateFile(fsys vfs.FS, dir string) (_ *meta.State, format uint32, err error) {
 	name := path.Join(dir, stateFileName)
 	defer func() {
@@ -101,7 +99,7 @@ func readStateFile(fsys vfs.FS, dir string) (_ *meta.State, format uint32, err e
 		return nil, 0, err
 	}
 	if size < stateFileHeader || size > maxStateBytes {
-		return nil, 0, fmt.Errorf("%w: snapshot of %d bytes", meta.ErrCorrupt, size)
+		return nil, 0, fmt.Errorf("%w: the file has an impossible size of %d bytes", meta.ErrCorrupt, size)
 	}
 	buf := make([]byte, size)
 	if _, err := f.ReadAt(buf, 0); err != nil {
@@ -113,19 +111,19 @@ func readStateFile(fsys vfs.FS, dir string) (_ *meta.State, format uint32, err e
 
 func parseStateFile(buf []byte) (*meta.State, error) {
 	if len(buf) < stateFileHeader || string(buf[:8]) != stateFileMagic {
-		return nil, fmt.Errorf("%w: not a snapshot", meta.ErrCorrupt)
+		return nil, fmt.Errorf("%w: this is not a state file", meta.ErrCorrupt)
 	}
 	switch v := binary.LittleEndian.Uint32(buf[8:]); {
 	case v > meta.Release:
-		return nil, fmt.Errorf("%w: snapshot format %d, this one knows %d", meta.ErrNewer, v, meta.Release)
+		return nil, fmt.Errorf("%w: it needs petal %s, and this is petal %s", meta.ErrNewer, meta.Version(v), meta.Version(meta.Release))
 	case v < stateFileFormat:
-		return nil, fmt.Errorf("%w: snapshot format %d, which no release has written", meta.ErrCorrupt, v)
+		return nil, fmt.Errorf("%w: unknown file format %d", meta.ErrCorrupt, v)
 	}
 	if n := binary.LittleEndian.Uint64(buf[16:]); n != uint64(len(buf)-stateFileHeader) {
-		return nil, fmt.Errorf("%w: snapshot says %d bytes, has %d", meta.ErrCorrupt, n, len(buf)-stateFileHeader)
+		return nil, fmt.Errorf("%w: the file should hold %d bytes, but holds %d", meta.ErrCorrupt, n, len(buf)-stateFileHeader)
 	}
 	if crc32.Checksum(buf[16:], castagnoli) != binary.LittleEndian.Uint32(buf[12:]) {
-		return nil, fmt.Errorf("%w: checksum of the snapshot", meta.ErrCorrupt)
+		return nil, fmt.Errorf("%w: wrong checksum", meta.ErrCorrupt)
 	}
 	return meta.Unmarshal(buf[stateFileHeader:])
 }

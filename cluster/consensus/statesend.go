@@ -14,22 +14,22 @@ import (
 	"petal/placement"
 )
 
-// Snapshots go to followers in pieces, a few at a time; what got lost is sent
-// again from the last piece that arrived in order.
+// The leader sends a snapshot in pieces, a few at a time. After a loss it resumes from the last acknowledged
+// piece.
 const (
 	pieceBytes  = 256 << 10
-	pieceWindow = 4 * pieceBytes // sent and not acknowledged
+	pieceWindow = 4 * pieceBytes // maximum number of unacknowledged bytes
 )
 
 type stateSend struct {
 	id       uint64
 	message  []byte // MsgSnap without the data
 	data     []byte
-	sum      uint32 // of data
+	sum      uint32 // checksum of data
 	sent     int
-	have     int           // acknowledged
+	have     int           // bytes acknowledged
 	progress time.Duration // when have last grew
-	again    time.Duration // when it is sent again
+	again    time.Duration // when to resend
 }
 
 type stateReceipt struct {
@@ -37,11 +37,11 @@ type stateReceipt struct {
 	id      uint64
 	message []byte
 	total   uint64
-	sum     uint32 // of data, as the sender says
+	sum     uint32 // the sender's checksum of data
 	data    []byte
 }
 
-// sendState begins to send a follower the state, which raft wants it to have.
+// sendState begins to send raft's snapshot to a follower.
 func (g *Group) sendState(m *raftpb.Message) {
 	to := placement.NodeID(m.GetTo())
 	data := m.GetSnapshot().GetData()
@@ -49,7 +49,7 @@ func (g *Group) sendState(m *raftpb.Message) {
 	bare.Snapshot.Data = nil
 	body, err := proto.Marshal(bare)
 	if err != nil {
-		g.cfg.Log.Error("snapshot message", "error", err)
+		g.cfg.Log.Error("cannot marshal the cluster state for another node", "error", err)
 		return
 	}
 	if g.sends == nil {
@@ -87,7 +87,7 @@ func (g *Group) receivePieceAck(from placement.NodeID, m *metapb.PieceAck) {
 	g.raft(func() error { g.rn.ReportSnapshot(uint64(from), raft.SnapshotFinish); return nil })
 }
 
-// tickStateSends sends again what has stopped, and gives up when nothing arrives.
+// tickStateSends resumes transfers that have stalled, and abandons those that make no progress.
 func (g *Group) tickStateSends() {
 	for _, v := range g.view.Nodes() {
 		s := g.sends[v.ID]
@@ -103,8 +103,8 @@ func (g *Group) tickStateSends() {
 	}
 }
 
-// receivePiece assembles a state that arrives in pieces. Memory grows with what has
-// arrived, not with what was announced.
+// receivePiece assembles a snapshot from its pieces. It allocates memory for the data that has arrived, not
+// for the announced size.
 func (g *Group) receivePiece(from placement.NodeID, p *metapb.Piece) {
 	if p.Total > maxStateBytes || p.Offset+uint64(len(p.Data)) > p.Total || len(p.Data) > pieceBytes {
 		return
@@ -130,24 +130,24 @@ func (g *Group) receivePiece(from placement.NodeID, p *metapb.Piece) {
 	g.send(from, &metapb.Message{Kind: &metapb.Message_PieceAck{PieceAck: &metapb.PieceAck{Id: r.id, Have: have}}})
 }
 
-// takeState passes a state that has arrived completely to raft, if it is valid.
+// takeState passes a complete snapshot to raft, and reports whether it was valid.
 func (g *Group) takeState(r *stateReceipt) bool {
 	var m raftpb.Message
 	if proto.Unmarshal(r.message, &m) != nil || m.GetType() != raftpb.MsgSnap {
 		return false
 	}
 	if crc32.Checksum(r.data, castagnoli) != r.sum {
-		g.cfg.Log.Error("a snapshot arrived damaged", "from", r.from)
-		return false // it is sent again as a whole
+		g.cfg.Log.Error("received a cluster state with a wrong checksum", "from", r.from)
+		return false // the leader sends all of it again
 	}
 	s, err := meta.Unmarshal(r.data)
 	md := m.GetSnapshot().GetMetadata()
 	if err != nil || s.Index() != md.GetIndex() || s.Term() != md.GetTerm() || raftConf(s.Conf()).Equivalent(md.GetConfState()) != nil {
-		g.cfg.Log.Error("a snapshot that makes no sense", "from", r.from, "error", err)
+		g.cfg.Log.Error("received an inconsistent cluster state", "from", r.from, "error", err)
 		return false
 	}
 	if old := g.view.ClusterID(); old != (meta.ID{}) && old != s.ClusterID() {
-		g.cfg.Log.Error("a snapshot of another cluster", "from", r.from)
+		g.cfg.Log.Error("received the state of another cluster", "from", r.from)
 		return false
 	}
 	if err := g.view.CheckCanFollow(s); err != nil {

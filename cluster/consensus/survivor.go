@@ -7,17 +7,16 @@ import (
 	"petal/placement"
 )
 
-// Survivor is the agreed state of a server that is not running, opened so that the
-// cluster can go on from there. It is not safe for concurrent use.
+// Survivor is the cluster state of a stopped node, opened so that the cluster can be recovered from it. It is
+// not safe for concurrent use.
 type Survivor struct {
 	g     *Group
 	state *meta.State
 }
 
-// OpenSurvivor opens the group in a directory for Recover. All entries of its log count
-// as agreed on: they may have been, and if not, they can be agreed on now. The
-// directory does not change before Recover. FS, Dir, Self, Clock, Rand and Times of cfg
-// are needed.
+// OpenSurvivor opens a group's directory for Recover. It treats all entries of the log as committed: they may
+// have been, and otherwise they can be committed now. The stored state does not change before Recover. cfg
+// needs FS, Dir, Self, Clock, Rand and Times.
 func OpenSurvivor(cfg Config) (*Survivor, error) {
 	cfg.Manual, cfg.survivor, cfg.Transport = true, true, noTransport{}
 	if err := cfg.check(); err != nil {
@@ -39,12 +38,11 @@ type noTransport struct{}
 
 func (noTransport) Send(placement.NodeID, []byte) bool { return false }
 
-// State returns the state that the cluster would go on from: the survivor's own, including every
+// State returns the state that the cluster would continue from. That is the survivor's own, including every
 // entry of its log, unless Consider has found a newer one.
 func (v *Survivor) State() *meta.State { return v.state }
 
-// Consider takes the state that a brick holds if the survivor's state is older, and reports whether
-// it did.
+// Consider adopts a brick's copy of the state if the survivor's state is older, and reports whether it did.
 func (v *Survivor) Consider(copied *meta.State) bool {
 	older := v.state.CheckNotOlder(copied) != nil
 	if older {
@@ -59,9 +57,8 @@ func (v *Survivor) Salvage(r meta.Recovery) (meta.Salvage, error) {
 	return salvage, err
 }
 
-// Recover makes the survivor the only voter, and removes all members except it and the
-// kept ones. The result is durable on return; if Recover is interrupted, it has
-// happened completely or not at all.
+// Recover makes the survivor the only voter, and removes all other members except r.Keep. It is atomic, and
+// durable on return.
 func (v *Survivor) Recover(r meta.Recovery) (*meta.State, error) {
 	g := v.g
 	g.mu.Lock()
@@ -80,5 +77,5 @@ func (v *Survivor) Recover(r meta.Recovery) (*meta.State, error) {
 	return s, nil
 }
 
-// Close ends the use of the directory.
+// Close releases the directory.
 func (v *Survivor) Close() error { return errors.Join(v.g.log.Close(), v.g.lock.Close()) }

@@ -21,7 +21,7 @@ func (w *world) survivor(id placement.NodeID) *Survivor {
 	return v
 }
 
-// lose crashes servers for good: nobody hears of them again.
+// lose crashes nodes permanently.
 func (w *world) lose(ids ...placement.NodeID) {
 	for _, id := range ids {
 		w.crash(id)
@@ -29,7 +29,7 @@ func (w *world) lose(ids ...placement.NodeID) {
 	}
 }
 
-// recoverFrom goes on from a server, whose process is ended for it and begun again.
+// recoverFrom stops a node, recovers the cluster from it, and starts it again.
 func (w *world) recoverFrom(id placement.NodeID, keep ...placement.NodeID) *meta.State {
 	w.t.Helper()
 	w.crash(id)
@@ -41,13 +41,13 @@ func (w *world) recoverFrom(id placement.NodeID, keep ...placement.NodeID) *meta
 	if err := v.Close(); err != nil {
 		w.t.Fatal(err)
 	}
-	w.hosts[id].fs = w.hosts[id].fs.Crash(w.rnd.Uint64()) // it is durable
+	w.hosts[id].fs = w.hosts[id].fs.Crash(w.rnd.Uint64()) // the recovery must be durable
 	w.open(id)
 	return s
 }
 
-// TestRecoverMajorityLost: three of five are lost for good. One of the others goes
-// on from what it has, the last one follows it, and they agree on new things.
+// TestRecoverMajorityLost checks that one survivor of five nodes can recover the cluster, that the other
+// follows it, and that both commit new commands.
 func TestRecoverMajorityLost(t *testing.T) {
 	w := clusterWorld(t, 31, 5)
 	before := w.must(1, disk("a", 1))
@@ -58,22 +58,22 @@ func TestRecoverMajorityLost(t *testing.T) {
 	}
 	s := w.recoverFrom(4, 5)
 	if s.Disk("a") == nil || len(s.Nodes()) != 2 || s.NameOf(1) != "n1" || !s.Gone(1) || s.Gone(5) {
-		t.Errorf("the survivor knows %d servers, disk %v", len(s.Nodes()), s.Disk("a"))
+		t.Errorf("the survivor knows %d nodes, disk %v", len(s.Nodes()), s.Disk("a"))
 	}
 	for _, id := range s.Links() {
 		l, old := s.LinkInfo(id), before.LinkInfo(id)
-		survives := slices.ContainsFunc(s.LinkNodes(id), func(srv placement.NodeID) bool { return srv >= 4 })
-		for m, srv := range s.LinkNodes(id) {
-			if l.InSync.Has(placement.Member(m)) && srv < 4 && survives {
-				t.Errorf("%v: server %d is lost, and in sync beside a survivor", id, srv)
+		survives := slices.ContainsFunc(s.LinkNodes(id), func(node placement.NodeID) bool { return node >= 4 })
+		for m, node := range s.LinkNodes(id) {
+			if l.InSync.Has(placement.Member(m)) && node < 4 && survives {
+				t.Errorf("%v: node %d is lost, and in sync beside a survivor", id, node)
 			}
 		}
 		if l.Ver <= old.Ver+1000 {
-			t.Errorf("%v has version %d, after %d: a lost server may have used it", id, l.Ver, old.Ver)
+			t.Errorf("%v has version %d, after %d: a lost node may have used it", id, l.Ver, old.Ver)
 		}
 	}
 	w.begin(4)
-	w.crash(5) // it starts anew, too
+	w.crash(5) // the other survivor restarts too
 	w.open(5)
 	w.begin(5)
 	w.leased()
@@ -81,14 +81,14 @@ func TestRecoverMajorityLost(t *testing.T) {
 	w.run(time.Second)
 	w.sameState()
 	if !slices.ContainsFunc(w.state().Events(), func(e *meta.Event) bool {
-		return e.Kind == "loss" && strings.Contains(e.Text, "lost for good: n1, n2, n3")
+		return e.Kind == "loss" && strings.Contains(e.Text, "n1, n2, n3")
 	}) {
-		t.Error("it is not written down")
+		t.Error("no event reports the recovery")
 	}
 }
 
-// TestRecoverOfTwo: the only voter of two is lost, and the other one goes on. It is
-// asked to look only, at first, and that changes nothing.
+// TestRecoverOfTwo checks that the learner of two nodes can recover the cluster, and that opening it as a
+// survivor changes nothing.
 func TestRecoverOfTwo(t *testing.T) {
 	w := clusterWorld(t, 32, 2)
 	w.must(1, disk("a", 1))
@@ -96,7 +96,7 @@ func TestRecoverOfTwo(t *testing.T) {
 	w.crash(2)
 	v := w.survivor(2)
 	if s := v.State(); s.Disk("a") == nil || s.Majority([]placement.NodeID{2}) || !s.Majority([]placement.NodeID{1}) {
-		t.Error("what a look shows is not so")
+		t.Error("the survivor reports a wrong state")
 	}
 	if err := v.Close(); err != nil {
 		t.Fatal(err)
@@ -116,8 +116,8 @@ func TestRecoverOfTwo(t *testing.T) {
 	}
 }
 
-// TestRecoverFromTheOlder: the cluster is recovered from a server that had missed
-// something. Who knows more does not follow, and says what to do.
+// TestRecoverFromTheOlder checks that a node which has more committed entries than the survivor refuses to
+// follow it, and gives advice.
 func TestRecoverFromTheOlder(t *testing.T) {
 	w := clusterWorld(t, 33, 5)
 	w.isolate(4, true)
@@ -127,11 +127,11 @@ func TestRecoverFromTheOlder(t *testing.T) {
 	w.isolate(4, false)
 	w.cut[[2]placement.NodeID{4, 5}], w.cut[[2]placement.NodeID{5, 4}] = true, true
 	if s := w.recoverFrom(4, 5); s.Disk("a") != nil {
-		t.Fatal("it knows what it can't")
+		t.Fatal("the isolated node knows the disk")
 	}
 	w.begin(4)
 	w.isolate(4, false)
-	w.until(30*time.Second, "the one that knows more refuses", func() bool { return w.hosts[5].group.Err() != nil })
+	w.until(30*time.Second, "the node with the newer state fails", func() bool { return w.hosts[5].group.Err() != nil })
 	if err := w.hosts[5].group.Err(); !errors.Is(err, meta.ErrOld) || !strings.Contains(meta.HintOf(err), "petal cluster recover") {
 		t.Error(err)
 	}

@@ -11,24 +11,24 @@ import (
 	"petal/placement"
 )
 
-// electorate is what the choice of voters depends on.
+// electorate chooses the voters.
 type electorate struct {
 	state interface { // *meta.State
 		Conf() meta.Conf
 		Node(placement.NodeID) *meta.Node
 		Nodes() []*meta.Node
 	}
-	self placement.NodeID // leads
-	// live: it has a lease. ready: its log is nearly complete. silent: for how
-	// long it has had none.
+	self placement.NodeID // the leader
+	// live reports that a node has a lease, and ready that its log is nearly complete. silent returns how
+	// long it has had no lease.
 	live, ready func(placement.NodeID) bool
 	silent      func(placement.NodeID) time.Duration
 	replace     time.Duration // Times.Replace
 }
 
-// votersFor is how many voters a cluster of n members has: an odd number, since
-// an even one survives no more failures than the odd one below it; at
-// most five. Two members have one voter: the loss of the other then stops nothing.
+// votersFor returns the number of voters for a cluster of n members. It is at most five, and odd, because an
+// even number tolerates no more failures than the odd number below it. Two members have one voter, so that
+// the other may fail.
 func votersFor(n int) int {
 	switch {
 	case n < 3:
@@ -39,13 +39,12 @@ func votersFor(n int) int {
 	return 5
 }
 
-// change returns the next change of raft's members, nil if none is due. Voters
-// change in one step (joint consensus), so that their number is odd before and
-// after.
+// change returns the next change of raft's members, or nil. Voters change in one step (joint consensus), so
+// that their number is odd before and after.
 func (e *electorate) change() *raftpb.ConfChangeV2 {
 	conf := e.state.Conf()
 	if conf.Joint() {
-		return nil // raft completes it by itself
+		return nil // raft completes a joint change by itself
 	}
 	if cc := e.learners(); cc != nil {
 		return cc
@@ -54,7 +53,7 @@ func (e *electorate) change() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
 	for _, id := range out {
 		kind := raftpb.ConfChangeAddLearnerNode
-		if srv := e.state.Node(id); srv == nil || srv.Leaving {
+		if node := e.state.Node(id); node == nil || node.Leaving {
 			kind = raftpb.ConfChangeRemoveNode
 		}
 		all = append(all, confChange(kind, id))
@@ -80,34 +79,34 @@ func jointly(changes []*raftpb.ConfChangeSingle) *raftpb.ConfChangeV2 {
 	return &raftpb.ConfChangeV2{Transition: how.Enum(), Changes: changes}
 }
 
-// learners adds members that raft does not know yet, and removes learners that leave
-// the cluster.
+// learners adds the members that raft does not know yet, and removes the learners that are leaving the
+// cluster.
 func (e *electorate) learners() *raftpb.ConfChangeV2 {
 	var all []*raftpb.ConfChangeSingle
-	for _, srv := range e.state.Nodes() {
-		switch known := e.state.Conf().Has(srv.ID); {
-		case !known && !srv.Leaving:
-			all = append(all, confChange(raftpb.ConfChangeAddLearnerNode, srv.ID))
-		case known && srv.Leaving && e.state.Conf().Learner(srv.ID):
-			all = append(all, confChange(raftpb.ConfChangeRemoveNode, srv.ID))
+	for _, node := range e.state.Nodes() {
+		switch known := e.state.Conf().Has(node.ID); {
+		case !known && !node.Leaving:
+			all = append(all, confChange(raftpb.ConfChangeAddLearnerNode, node.ID))
+		case known && node.Leaving && e.state.Conf().Learner(node.ID):
+			all = append(all, confChange(raftpb.ConfChangeRemoveNode, node.ID))
 		}
 	}
 	return jointly(all)
 }
 
-// swap returns which servers begin to vote and which cease to.
+// swap returns the nodes that become voters and those that stop being voters.
 func (e *electorate) swap() (in, out []placement.NodeID) {
 	keep, lost := e.incumbents()
 	want := votersFor(e.staying())
 	candidates := e.candidates(keep)
-	// One after another, so that sites are counted as they will be.
+	// Choose one at a time, so that each choice counts the earlier ones at its site.
 	for len(keep)+len(in) < want && len(candidates) > 0 {
 		best := e.best(candidates, append(slices.Clone(keep), in...))
 		in = append(in, best)
 		candidates = slices.DeleteFunc(candidates, func(id placement.NodeID) bool { return id == best })
 	}
-	// Those who are merely silent go only for a replacement: a voter that
-	// may come back is better than none.
+	// A silent voter is removed only if there is a replacement, because a voter that may return is better
+	// than none.
 	leaving := slices.DeleteFunc(slices.Clone(lost), func(id placement.NodeID) bool { return !e.leaving(id) })
 	silent := slices.DeleteFunc(slices.Clone(lost), e.leaving)
 	for len(silent) > 0 && len(keep)+len(in) < want {
@@ -123,7 +122,7 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 			keep = slices.DeleteFunc(keep, func(id placement.NodeID) bool { return id == worst })
 			out = append(out, worst)
 		default:
-			return nil, nil // an even number was there before; leave it until there is a candidate
+			return nil, nil // the number was already even; wait for a candidate
 		}
 	}
 	if len(keep)+len(in) == 0 {
@@ -134,8 +133,8 @@ func (e *electorate) swap() (in, out []placement.NodeID) {
 	return in, out
 }
 
-// incumbents splits the voters into those that stay, and those that leave or have been
-// silent for too long.
+// incumbents splits the voters into those that stay, and those that are leaving or have been silent for too
+// long.
 func (e *electorate) incumbents() (keep, lost []placement.NodeID) {
 	for _, id := range e.state.Conf().Voters {
 		if e.leaving(id) || id != e.self && e.silent(id) >= e.replace {
@@ -148,15 +147,15 @@ func (e *electorate) incumbents() (keep, lost []placement.NodeID) {
 }
 
 func (e *electorate) leaving(id placement.NodeID) bool {
-	srv := e.state.Node(id)
-	return srv == nil || srv.Leaving
+	node := e.state.Node(id)
+	return node == nil || node.Leaving
 }
 
 func (e *electorate) staying() int {
 	return len(slices.DeleteFunc(slices.Clone(e.state.Nodes()), func(v *meta.Node) bool { return v.Leaving }))
 }
 
-// candidates are learners that are alive and have the log.
+// candidates returns the learners that are live and have nearly the whole log.
 func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
 	var out []placement.NodeID
 	for _, id := range e.state.Conf().Learners {
@@ -167,17 +166,16 @@ func (e *electorate) candidates(voters []placement.NodeID) []placement.NodeID {
 	return out
 }
 
-// best chooses the candidate whose site has the fewest voters: the loss of a
-// site should cost few votes. A witness goes first among equals, then the
-// lowest number.
+// best chooses the candidate whose site has the fewest voters, so that losing a site costs few votes. Ties go
+// to a witness, then to the lowest number.
 func (e *electorate) best(candidates, voters []placement.NodeID) placement.NodeID {
 	return slices.MinFunc(candidates, func(a, b placement.NodeID) int {
 		return cmp.Or(cmp.Compare(e.inSite(a, voters), e.inSite(b, voters)), cmp.Compare(e.state.Node(b).Kind, e.state.Node(a).Kind), cmp.Compare(a, b))
 	})
 }
 
-// worst chooses the voter that ceases to vote, never the leader: one that is silent,
-// then one of the site with most voters, then the one with the highest number.
+// worst chooses the voter to demote, which is never the leader. It prefers a node without a lease, then the
+// site with the most voters, then the highest number.
 func (e *electorate) worst(voters []placement.NodeID) placement.NodeID {
 	return slices.MaxFunc(voters, func(a, b placement.NodeID) int {
 		if a == e.self || b == e.self {
@@ -197,7 +195,7 @@ func boolInt(b bool) int {
 func (e *electorate) inSite(id placement.NodeID, voters []placement.NodeID) int {
 	n := 0
 	for _, v := range voters {
-		if srv := e.state.Node(v); v != id && srv != nil && srv.Site == e.state.Node(id).Site {
+		if node := e.state.Node(v); v != id && node != nil && node.Site == e.state.Node(id).Site {
 			n++
 		}
 	}

@@ -13,9 +13,8 @@ import (
 	"petal/placement"
 )
 
-// TestVoters: who votes next. A case is "voters|learners|newcomers", with d for
-// down and l for leaving behind the number, w for a witness; all of one site
-// unless given as 3@b.
+// TestVoters checks the choice of voters. A case is "voters|learners|newcomers". A number may be followed by
+// d for down, l for leaving or w for witness. All nodes are at one site unless written as 3@b.
 func TestVoters(t *testing.T) {
 	for _, c := range []struct{ name, now, want string }{
 		{"one alone", "1||", "nothing"},

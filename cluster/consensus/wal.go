@@ -19,52 +19,51 @@ import (
 	"petal/placement"
 )
 
-// wal is the durable side of raft: a journal of Records, and the state file.
+// wal is raft's durable storage: a journal of Records, and the state file.
 //
 //	raft/     ... | entries 5-7, hard | entries 8 | mark 8, hard | entries 9 | entries 9', 10' |
 //	snapshot      the state after entry 8
 //
-// A Record is what raft wants to be durable together; nothing that depends on
-// it is sent before (docs/storage.md). Entries with an index that was there
-// before replace it and all after it: the later record wins at replay. A snapshot is
-// written whole (statefile.go), then the mark, then the log before it goes.
+// A Record holds what raft wants to be durable together. No message that depends on a record is sent before
+// it is durable. An entry whose index is already in the log replaces that entry and all later ones. A
+// snapshot is stored by writing the state file, then a mark in the journal, and then trimming the journal.
 type wal struct {
-	hard         *metapb.Hard // as of the last record
-	session      uint64       // of this process
-	renewing     uint64       // the session that is being made durable instead; 0: none is
-	records      []walRecord  // with entries, oldest first
-	queue        []*walWrite  // under way, oldest first
-	held         []*raftpb.Message
-	writing      bool   // the state file is being written
-	fileIndex    uint64 // index of the state file
-	format       uint32 // of the state file, or of the one that is being written
+	hard         *metapb.Hard      // term, vote and commit index as of the last record
+	session      uint64            // of this process
+	renewing     uint64            // the next session while its record is being written; otherwise 0
+	records      []walRecord       // the records that have entries, oldest first
+	queue        []*walWrite       // writes in flight, oldest first
+	held         []*raftpb.Message // writes that wait for the state file
+	writing      bool              // the state file is being written
+	fileIndex    uint64            // index of the state in the state file
+	format       uint32            // of the state file, or of the one that is being written
 	upgrades     upgrades
 	confirmation confirmation
 }
 
-// walRecord says up to which index a record has entries.
+// walRecord holds the index of the last entry in a record.
 type walRecord struct {
 	lsn  journal.LSN
 	last uint64
 }
 
-// walWrite is a MsgStorageAppend on its way; its responses go out when it and all
-// before it are durable.
+// walWrite is a MsgStorageAppend in flight. Its responses are sent when it and all earlier writes are
+// durable.
 type walWrite struct {
 	m       *raftpb.Message
 	state   *meta.State // of its snapshot, if it has one
 	lsn     journal.LSN // of its first record
-	trim    uint64      // once it is durable, the log up to this index can go
+	trim    uint64      // the log up to this index is trimmed once the write is durable
 	durable bool
 	began   time.Duration
 }
 
-// Sizes of the log, in bytes. Entries that are not applied are bounded by what
-// raft has under way; the rest is dropped when the log is half full.
+// Sizes of the log, in bytes. Raft limits the entries that are not applied yet. The others are trimmed when
+// the log is half full.
 const (
 	walSegment     = 1 << 20
 	walCapacity    = 16 << 20
-	walRecordBytes = 256 << 10 // of entries in one record, unless one alone has more
+	walRecordBytes = 256 << 10 // limit for the entries of one record, unless a single entry is larger
 )
 
 var walUUID = func() (u [16]byte) {
@@ -73,7 +72,7 @@ var walUUID = func() (u [16]byte) {
 	return u
 }()
 
-// load opens or makes the directory and brings back what raft had.
+// load opens or creates the directory, and restores raft's state from it.
 func (g *Group) load() (err error) {
 	c := &g.cfg
 	if err := c.FS.MkdirAll(c.Dir); err != nil {
@@ -107,14 +106,14 @@ func (g *Group) load() (err error) {
 	return g.refuseIfRestored()
 }
 
-// openLog opens the journal, or makes it in a directory where nothing was ever
-// promised.
+// openLog opens the journal. It creates one only if there is no state file either.
 func (g *Group) openLog() (*journal.Recovery, error) {
-	opt := journal.Options{FS: g.cfg.FS, Dir: path.Join(g.cfg.Dir, "raft"), Segment: g.cfg.segment, Capacity: g.cfg.capacity, UUID: walUUID, Manual: g.cfg.Manual}
+	opt := journal.Options{FS: g.cfg.FS, Dir: path.Join(g.cfg.Dir, "raft"), UUID: walUUID,
+		Segment: g.cfg.segment, Capacity: g.cfg.capacity, Manual: g.cfg.Manual}
 	log, rec, err := journal.Open(opt)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, serr := g.cfg.FS.Stat(path.Join(g.cfg.Dir, stateFileName)); serr == nil {
-			return nil, fmt.Errorf("%w: there is a snapshot but no log in %s", meta.ErrCorrupt, opt.Dir)
+			return nil, fmt.Errorf("%w: the state file exists, but the log in %s is missing", meta.ErrCorrupt, opt.Dir)
 		} else if !errors.Is(serr, fs.ErrNotExist) {
 			return nil, serr
 		}
@@ -122,17 +121,17 @@ func (g *Group) openLog() (*journal.Recovery, error) {
 		log, rec, err = journal.Open(opt)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("meta: log: %w", err)
+		return nil, fmt.Errorf("cluster log: %w", err)
 	}
 	g.log = log
 	if len(rec.Rotten) > 0 {
 		return nil, fmt.Errorf("%w: log records %v, in %s", meta.ErrCorrupt, rec.Rotten, strings.Join(rec.Where, ", "))
 	}
-	return rec, g.cfg.FS.SyncDir(g.cfg.Dir) // the log's own name
+	return rec, g.cfg.FS.SyncDir(g.cfg.Dir) // makes the name of the journal's directory durable
 }
 
-// replay builds raft from the snapshot and the log. A process that finds them
-// has a session of its own, durable before it proposes anything.
+// replay starts raft from the stored state and the log. Each process gets a new session, which is durable
+// before the process proposes anything.
 func (g *Group) replay(s *meta.State, format uint32, rec *journal.Recovery) error {
 	r := replayed{term: s.Term(), index: s.Index(), hard: &metapb.Hard{}}
 	err := g.log.Replay(0, func(e journal.Entry) error {
@@ -151,7 +150,7 @@ func (g *Group) replay(s *meta.State, format uint32, rec *journal.Recovery) erro
 	g.wal = wal{hard: r.hard, session: r.session + 1, records: r.records, fileIndex: s.Index(), format: format, upgrades: upgrades{}}
 	g.wal.upgrades.logged(s, r.entries)
 	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Session: g.wal.session}); err != nil {
-		return fmt.Errorf("meta: log: %w", err)
+		return fmt.Errorf("cluster log: %w", err)
 	}
 	if n := len(r.entries); n > 0 && g.cfg.survivor {
 		g.wal.hard.Commit = r.entries[n-1].GetIndex()
@@ -159,12 +158,12 @@ func (g *Group) replay(s *meta.State, format uint32, rec *journal.Recovery) erro
 	return g.start(s, r.entries)
 }
 
-// replayed is what records say, one after another, of the log after the snapshot.
+// replayed reconstructs the log after the snapshot from the records of the journal.
 type replayed struct {
 	term, index uint64 // of the state file
 	hard        *metapb.Hard
 	session     uint64
-	entries     []*raftpb.Entry // without gaps
+	entries     []*raftpb.Entry // consecutive
 	records     []walRecord
 }
 
@@ -176,15 +175,15 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 		r.hard = m.Hard
 	}
 	r.session = max(r.session, m.Session)
-	// If a crash came before the mark, the next process has written that all of the
-	// snapshot is committed, and went on after it.
+	// If a crash prevented the mark, the next process has recorded that the whole snapshot is committed and
+	// has continued after it.
 	if m.Snapshot.GetReset_() || m.Hard.GetCommit() >= r.index && r.disagrees() {
 		r.entries, r.records = nil, nil
 	}
 	for _, e := range m.Entries {
 		switch n := len(r.entries); {
 		case n == 0:
-		case e.Index < r.entries[0].GetIndex(), e.Index > r.entries[n-1].GetIndex()+1: // fit sees whether the snapshot has what lacks
+		case e.Index < r.entries[0].GetIndex(), e.Index > r.entries[n-1].GetIndex()+1: // fit checks that the snapshot covers the gap
 			r.entries = nil
 		default:
 			r.entries = r.entries[:e.Index-r.entries[0].GetIndex()]
@@ -197,8 +196,8 @@ func (r *replayed) add(lsn journal.LSN, m *metapb.Record) error {
 	return nil
 }
 
-// disagrees reports whether the log has another entry than the snapshot where that
-// ends: then nothing after it was agreed on either.
+// disagrees reports whether the log's entry at the snapshot's index has a different term than the snapshot.
+// In that case no later entry of the log was committed either.
 func (r *replayed) disagrees() bool {
 	if len(r.entries) == 0 || r.index < r.entries[0].GetIndex() {
 		return false
@@ -208,11 +207,12 @@ func (r *replayed) disagrees() bool {
 }
 
 func (r *replayed) older(next uint64) error {
-	return fmt.Errorf("%w: the log goes on with entry %d, and the file %s ends with %d: it is missing, or as it was before", meta.ErrCorrupt, next, stateFileName, r.index)
+	return fmt.Errorf("%w: the log continues with entry %d, but the file %s ends with entry %d: that file is missing or is an old copy",
+		meta.ErrCorrupt, next, stateFileName, r.index)
 }
 
-// fit puts the log behind the snapshot. Where the snapshot came from the leader and
-// the crash came before the mark, the log disagrees with it or ends before it, and goes.
+// fit reduces the log to the entries that follow the snapshot. If the snapshot came from the leader and a
+// crash prevented its mark, the log disagrees with it or ends before it, and is discarded.
 func (r *replayed) fit() error {
 	if r.disagrees() {
 		r.entries, r.records = nil, nil
@@ -235,7 +235,7 @@ func (r *replayed) fit() error {
 	return nil
 }
 
-// start makes raft anew on a state and the entries after it.
+// start creates the raft instance from a state and the entries after it.
 func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 	g.storage = &storage{MemoryStorage: raft.NewMemoryStorage(), group: g}
 	if s.Index() > 0 {
@@ -256,7 +256,7 @@ func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 		ID: uint64(g.cfg.Self), Storage: g.storage, Applied: s.Index(),
 		ElectionTick: int(t.Election / t.Tick), HeartbeatTick: int(t.Heartbeat / t.Tick),
 		PreVote: true, CheckQuorum: true, AsyncStorageWrites: true, StepDownOnRemoval: true,
-		// Followers hand proposals to the leader themselves (propose.go): it looks at them first.
+		// Followers forward proposals themselves (propose.go), so that the leader can check them first.
 		DisableProposalForwarding: true,
 		MaxSizePerMsg:             maxAppend, MaxInflightMsgs: 64, MaxInflightBytes: 4 * maxAppend, MaxUncommittedEntriesSize: 4 << 20,
 		MaxCommittedSizePerReady: 4 << 20,
@@ -270,31 +270,31 @@ func (g *Group) start(s *meta.State, entries []*raftpb.Entry) error {
 	return nil
 }
 
-// restart is start for a state that was made here.
+// restart stores a state that this node has created, discards the log, and starts raft from that state.
 func (g *Group) restart(s *meta.State) error {
 	g.wal.format = g.formatWith(s, nil)
 	if err := writeStateFile(g.cfg.FS, g.cfg.Dir, s, g.wal.format); err != nil {
-		return fmt.Errorf("meta: snapshot: %w", err)
+		return fmt.Errorf("writing the cluster state: %w", err)
 	}
 	g.wal.hard = &metapb.Hard{Term: s.Term(), Commit: s.Index()}
 	g.wal.fileIndex = s.Index()
-	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Snapshot: &metapb.Mark{Term: s.Term(), Index: s.Index(), Reset_: true}, Session: g.wal.session}); err != nil {
+	mark := &metapb.Mark{Term: s.Term(), Index: s.Index(), Reset_: true}
+	if err := g.appendAndWait(&metapb.Record{Hard: hardOf(g.wal.hard), Snapshot: mark, Session: g.wal.session}); err != nil {
 		return err
 	}
 	return g.start(s, nil)
 }
 
-// maxAppend is the greatest size of a message with entries, unless it has one
-// only.
+// maxAppend is the maximum size of a raft message with more than one entry, in bytes.
 const maxAppend = 256 << 10
 
-// storage is raft's memory of its log. A snapshot is made when one is asked for.
+// storage is raft's log in memory. It creates snapshots on demand.
 type storage struct {
 	*raft.MemoryStorage
 	group *Group
 }
 
-// Snapshot gives the applied state.
+// Snapshot returns the applied state.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	v := s.group.view
 	data, err := v.Marshal()
@@ -309,11 +309,13 @@ func metadata(s *meta.State) *raftpb.SnapshotMetadata {
 }
 
 func raftConf(c meta.Conf) *raftpb.ConfState {
-	return &raftpb.ConfState{Voters: convert[uint64](c.Voters), Learners: convert[uint64](c.Learners), VotersOutgoing: convert[uint64](c.Outgoing), LearnersNext: convert[uint64](c.LearnersNext), AutoLeave: new(c.AutoLeave)}
+	return &raftpb.ConfState{Voters: convert[uint64](c.Voters), Learners: convert[uint64](c.Learners),
+		VotersOutgoing: convert[uint64](c.Outgoing), LearnersNext: convert[uint64](c.LearnersNext), AutoLeave: new(c.AutoLeave)}
 }
 
 func confOfRaft(c *raftpb.ConfState) meta.Conf {
-	return meta.Conf{Voters: convert[placement.NodeID](c.GetVoters()), Learners: convert[placement.NodeID](c.GetLearners()), Outgoing: convert[placement.NodeID](c.GetVotersOutgoing()), LearnersNext: convert[placement.NodeID](c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
+	return meta.Conf{Voters: convert[placement.NodeID](c.GetVoters()), Learners: convert[placement.NodeID](c.GetLearners()),
+		Outgoing: convert[placement.NodeID](c.GetVotersOutgoing()), LearnersNext: convert[placement.NodeID](c.GetLearnersNext()), AutoLeave: c.GetAutoLeave()}
 }
 
 // hardOf returns a copy for a record.
@@ -321,7 +323,7 @@ func hardOf(h *metapb.Hard) *metapb.Hard {
 	return &metapb.Hard{Term: h.Term, Vote: h.Vote, Commit: h.Commit}
 }
 
-// appendAndWait makes a record durable before it returns; while nothing else runs.
+// appendAndWait appends a record and waits until it is durable. Nothing else may use the group meanwhile.
 func (g *Group) appendAndWait(m *metapb.Record) error {
 	head, err := proto.Marshal(m)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"petal/placement"
 )
 
-// A log in words: "1:5 1:6" entries as term:index, "|" between records, "reset
-// 3:9" a mark of a snapshot that came from the leader, "mark" one of our own.
+// recordsOfWords parses a log. "1:5 1:6" are entries as term:index, and "|" separates records. "reset 3:9"
+// marks a snapshot from the leader, and "mark 3:9" a local one.
 func recordsOfWords(t *testing.T, log string) []*metapb.Record {
 	t.Helper()
 	var out []*metapb.Record
@@ -99,8 +99,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// single is a group alone with a small log, on a disk whose operations can be
-// counted and cut.
+// single opens a group of one node with a small log.
 func single(disk vfs.FS, clock times.Clock) (*Group, error) {
 	return Open(Config{FS: disk, Dir: "meta", Self: 1, Clock: clock, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)),
 		Manual: true, segment: 64 << 10, capacity: 256 << 10})
@@ -112,14 +111,13 @@ func (still) Now() time.Duration                              { return time.Hour
 func (still) AfterFunc(d time.Duration, f func()) times.Timer { return still{} }
 func (still) Stop() bool                                      { return true }
 
-// life is what a single group did before its disk died.
+// life records what a single group has acknowledged.
 type life struct {
 	acked   int
 	session uint64
 }
 
-// live opens the group and proposes reservations, each of which tells its number,
-// until n are done or the disk dies.
+// live opens the group and proposes numbered reservations until n have succeeded or the drive fails.
 func live(disk vfs.FS, l *life, n int) error {
 	g, err := single(disk, still{})
 	if err != nil {
@@ -136,7 +134,7 @@ func live(disk vfs.FS, l *life, n int) error {
 			return err
 		}
 	}
-	// What a read gives is as new as anything acknowledged, from the first moment.
+	// Even the first read must include everything that was acknowledged.
 	var read *meta.State
 	g.ReadIndexAsync(func(s *meta.State, err error) { read = s })
 	for read == nil && g.Step() {
@@ -179,8 +177,8 @@ func proposeAlone(g *Group, cmd *metapb.Command) error {
 	return err
 }
 
-// TestPowerCuts cuts a single group's power at every operation of its disk, twice
-// in a row: what was acknowledged is there, and no session number comes twice.
+// TestPowerCuts checks that a group keeps all acknowledged commands and reuses no session when the power
+// fails at any drive operation, twice in a row.
 func TestPowerCuts(t *testing.T) {
 	count := vfs.NewMemory(64 << 20)
 	ops := 0
@@ -207,8 +205,7 @@ func TestPowerCuts(t *testing.T) {
 	}
 }
 
-// liveUntil lives until an operation of the disk, and returns what a power cut
-// leaves of it.
+// liveUntil runs live until the given drive operation, and returns the drive as a power failure leaves it.
 func liveUntil(t *testing.T, disk *vfs.Memory, l *life, cut int, seed uint64) *vfs.Memory {
 	var mu sync.Mutex
 	var clone *vfs.Memory
@@ -233,8 +230,7 @@ func liveUntil(t *testing.T, disk *vfs.Memory, l *life, cut int, seed uint64) *v
 	return clone
 }
 
-// TestPowerCutOfAll: the whole cluster loses power at once, again and again;
-// what was acknowledged is there.
+// TestPowerCutOfAll checks that acknowledged commands survive repeated power failures of the whole cluster.
 func TestPowerCutOfAll(t *testing.T) {
 	for seed := range uint64(5) {
 		w := clusterWorld(t, 200+seed, 3)
@@ -271,10 +267,10 @@ func TestPowerCutOfAll(t *testing.T) {
 	}
 }
 
-// TestLeadersSnapshotWithoutMark: the power fails when the file of a snapshot that came from the
-// leader is durable and its mark in the log is not. What is agreed on from then on stays.
+// TestLeadersSnapshotWithoutMark checks that later commands survive if the power fails after a leader's
+// snapshot is durable but before its mark is.
 func TestLeadersSnapshotWithoutMark(t *testing.T) {
-	for _, ahead := range []int{1000, 0, -5} { // of the log's end
+	for _, ahead := range []int{1000, 0, -5} { // relative to the end of the log
 		disk, l := vfs.NewMemory(64<<20), &life{}
 		if err := live(disk, l, 10); err != nil {
 			t.Fatal(err)
@@ -283,7 +279,7 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for g.Step() { // it applies its log
+		for g.Step() { // applies the log
 		}
 		last, _ := g.storage.LastIndex()
 		s, _, _ := g.State().ApplyEntry(g.State().Term()+10, uint64(int(last)+ahead), nil)
@@ -299,8 +295,8 @@ func TestLeadersSnapshotWithoutMark(t *testing.T) {
 	}
 }
 
-// TestTrimKeepsSession: the log is trimmed while the process takes another session. The next
-// process does not take it again.
+// TestTrimKeepsSession checks that the next process does not reuse a session that began while the log was
+// trimmed.
 func TestTrimKeepsSession(t *testing.T) {
 	disk, l := vfs.NewMemory(64<<20), &life{}
 	if err := live(disk, l, 10); err != nil {
@@ -310,7 +306,7 @@ func TestTrimKeepsSession(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for g.Step() { // it applies its log
+	for g.Step() { // applies the log
 	}
 	s := g.State()
 	if err := writeStateFile(disk, "meta", s, meta.Release); err != nil {
@@ -324,7 +320,7 @@ func TestTrimKeepsSession(t *testing.T) {
 	for g.Step() {
 	}
 	if l.session = g.wal.session; l.session == 0 {
-		t.Fatal("it took no other session")
+		t.Fatal("the group began no new session")
 	}
 	g.Close()
 	if err := live(disk, l, 1); err != nil {
@@ -332,7 +328,7 @@ func TestTrimKeepsSession(t *testing.T) {
 	}
 }
 
-// full is a group with a snapshot on its disk, closed.
+// full returns the drive of a closed group that has written a state file.
 func full(t testing.TB) *vfs.Memory {
 	t.Helper()
 	disk := vfs.NewMemory(64 << 20)
@@ -345,8 +341,8 @@ func full(t testing.TB) *vfs.Memory {
 	return disk
 }
 
-// TestGroupRefusesDamage: a damaged snapshot or log, or one without the other, is
-// an error and never a smaller state.
+// TestGroupRefusesDamage checks that Open fails if the state file or the log is damaged or missing, and never
+// returns an older state.
 func TestGroupRefusesDamage(t *testing.T) {
 	for _, at := range []int64{0, 8, 12, 16, 24, 40} {
 		disk := full(t)
@@ -398,10 +394,11 @@ func TestGroupIsLocked(t *testing.T) {
 	g.Close()
 }
 
-// TestLargestReservation: the largest value that the state machine accepts fits
-// the log, wherever the log is in its segment.
+// TestLargestReservation checks that the largest valid reservation fits into the log at any position in a
+// segment.
 func TestLargestReservation(t *testing.T) {
-	g, err := Open(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
+	g, err := Open(Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{}, Times: times.Default(), Transport: nobody{},
+		Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	if err != nil {
 		t.Fatal(err)
 	}

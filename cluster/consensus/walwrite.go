@@ -14,8 +14,8 @@ import (
 	"petal/journal"
 )
 
-// persist takes a MsgStorageAppend. They are made durable in order; those that need
-// another state file first, and all after them, wait until it is written.
+// persist makes a MsgStorageAppend durable, in order. If a message needs a change of the state file, it and
+// all later ones wait for that.
 func (g *Group) persist(m *raftpb.Message) {
 	if len(g.wal.held) > 0 {
 		g.wal.held = append(g.wal.held, m)
@@ -36,7 +36,7 @@ func (g *Group) persist(m *raftpb.Message) {
 	}
 }
 
-// persistHeld goes on with what has waited for the state file.
+// persistHeld continues with the messages that have waited for the state file.
 func (g *Group) persistHeld() {
 	held := g.wal.held
 	g.wal.held = nil
@@ -45,7 +45,8 @@ func (g *Group) persistHeld() {
 	}
 }
 
-// writeFile has f write the state file outside the lock, and then calls done under it.
+// writeFile runs f, which writes the state file, outside the lock, and then calls done under the lock. If f
+// fails the group fails, because the content of the file is unknown.
 func (g *Group) writeFile(f func() error, done func()) {
 	g.wal.writing = true
 	g.later(func() {
@@ -53,7 +54,7 @@ func (g *Group) writeFile(f func() error, done func()) {
 			err := f()
 			g.enter(func() {
 				if err != nil {
-					g.fail(fmt.Errorf("meta: snapshot: %w", err))
+					g.fail(fmt.Errorf("writing the cluster state: %w", err))
 					return
 				}
 				g.wal.writing = false
@@ -63,7 +64,7 @@ func (g *Group) writeFile(f func() error, done func()) {
 	})
 }
 
-// replaceFile has the state file hold s.
+// replaceFile writes s to the state file.
 func (g *Group) replaceFile(s *meta.State, done func()) {
 	format := g.wal.format
 	g.writeFile(func() error { return writeStateFile(g.cfg.FS, g.cfg.Dir, s, format) }, func() {
@@ -72,11 +73,10 @@ func (g *Group) replaceFile(s *meta.State, done func()) {
 	})
 }
 
-// install writes the file of a snapshot that came from the leader, and then its
-// mark.
+// install stores a snapshot from the leader: first the state file, then the mark in the log.
 func (g *Group) install(m *raftpb.Message) {
 	s, err := meta.Unmarshal(m.GetSnapshot().GetData())
-	if err != nil { // it was looked at when it came
+	if err != nil { // takeState has decoded it before
 		g.fail(err)
 		return
 	}
@@ -90,7 +90,7 @@ func (g *Group) install(m *raftpb.Message) {
 	})
 }
 
-// writeAge is for how long the oldest write of the log has been under way; 0: none is.
+// writeAge returns the age of the oldest log write in flight, or 0 if there is none.
 func (g *Group) writeAge() time.Duration {
 	if len(g.wal.queue) == 0 {
 		return 0
@@ -98,7 +98,7 @@ func (g *Group) writeAge() time.Duration {
 	return max(g.now()-g.wal.queue[0].began, 1)
 }
 
-// write gives what is new to the journal.
+// write appends the records of w to the journal.
 func (g *Group) write(w *walWrite, mark *metapb.Mark) {
 	w.began = g.now()
 	g.wal.queue = append(g.wal.queue, w)
@@ -132,13 +132,13 @@ func (g *Group) write(w *walWrite, mark *metapb.Mark) {
 func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
 	head, err := proto.Marshal(m)
 	if err != nil || journal.RecordBytes(len(head), 0) > g.log.MaxRecord() || len(head) > journal.MaxHead {
-		g.fail(fmt.Errorf("meta: a log record of %d bytes: %v", len(head), err))
+		g.fail(fmt.Errorf("cluster log: cannot write a record of %d bytes: %v", len(head), err))
 		return 0
 	}
 	rec := &journal.Record{Head: head, Done: func(_ *journal.Record, err error) {
 		g.enter(func() {
 			if err != nil {
-				g.fail(fmt.Errorf("meta: log: %w", err))
+				g.fail(fmt.Errorf("cluster log: %w", err))
 				return
 			}
 			durable()
@@ -148,9 +148,8 @@ func (g *Group) appendRecord(m *metapb.Record, durable func()) journal.LSN {
 	return rec.LSN
 }
 
-// recordsOf returns the records that w needs, none if there is nothing to be
-// kept: how far entries are committed is written along with other things only,
-// since raft finds it out again.
+// recordsOf returns the records that w needs, which may be none. The commit index is stored only along with
+// other changes, because raft can learn it again.
 func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 	m, h := w.m, g.wal.hard
 	urgent := mark != nil
@@ -166,7 +165,7 @@ func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 	}
 	rec := &metapb.Record{Hard: hardOf(h), Snapshot: mark}
 	if mark != nil {
-		rec.Session = max(g.wal.session, g.wal.renewing) // their records may go
+		rec.Session = max(g.wal.session, g.wal.renewing) // the trim may drop the records that hold them
 	}
 	out, size := []*metapb.Record{rec}, 0
 	for _, e := range m.GetEntries() {
@@ -180,14 +179,14 @@ func (g *Group) recordsOf(w *walWrite, mark *metapb.Mark) []*metapb.Record {
 	return out
 }
 
-// flushed tells raft, and through it the others, what is durable.
+// flushed reports the durable writes to raft, which then sends the responses that depend on them.
 func (g *Group) flushed() {
 	for len(g.wal.queue) > 0 && g.wal.queue[0].durable && g.failed == nil {
 		w := g.wal.queue[0]
 		g.wal.queue = g.wal.queue[1:]
 		if w.state != nil {
 			if err := g.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: metadata(w.state)}); err != nil {
-				g.fail(fmt.Errorf("meta: snapshot %d: %w", w.state.Index(), err))
+				g.fail(fmt.Errorf("installing the cluster state at entry %d: %w", w.state.Index(), err))
 				return
 			}
 			g.adoptState(w.state)
@@ -206,15 +205,13 @@ func (g *Group) flushed() {
 	g.compact()
 }
 
-// How many applied entries stay in memory for followers that lag, and how many
-// bytes of them.
+// These limit the applied entries that stay in memory for followers that lag.
 const (
 	keepEntries = 512
 	keepBytes   = 4 << 20
 )
 
-// keepFrom returns the first entry that stays after the log up to index is
-// trimmed, 0 if all do.
+// keepFrom returns the first entry to keep in memory when the log is trimmed up to index, or 0 to keep all.
 func (g *Group) keepFrom(index uint64) uint64 {
 	first, err := g.storage.FirstIndex()
 	if err != nil || index < first {
@@ -234,8 +231,7 @@ func (g *Group) keepFrom(index uint64) uint64 {
 	return keep
 }
 
-// compact writes the state file and drops the log before it when the log is half
-// full.
+// compact writes the state file and trims the log when the log is half full.
 func (g *Group) compact() {
 	used, capacity := g.log.Fill()
 	s := g.view
@@ -248,9 +244,8 @@ func (g *Group) compact() {
 	})
 }
 
-// trim lets go of the log that a snapshot has made needless, once its mark is
-// durable: with the mark go raft's term and vote, and a segment that is let go of may
-// be written over at once.
+// trim drops the part of the log that a snapshot covers. It must wait until the snapshot's mark is durable,
+// because that record carries raft's term and vote, and a trimmed segment may be overwritten immediately.
 func (g *Group) trim(w *walWrite) {
 	if keep := g.keepFrom(w.trim); keep > 0 {
 		g.storage.Compact(keep - 1)

@@ -21,8 +21,7 @@ import (
 	"petal/placement"
 )
 
-// world is some groups with virtual clocks, disks and a network between them, all
-// from one seed and on one goroutine.
+// world runs groups with virtual clocks, drives and a network, deterministically and on one goroutine.
 type world struct {
 	t     testing.TB
 	rnd   *rand.Rand
@@ -31,15 +30,15 @@ type world struct {
 	seq   int
 	hosts map[placement.NodeID]*host
 	times times.Times
-	loss  float64                        // of messages
+	loss  float64                        // probability that a message is lost
 	delay func() time.Duration           // of messages
-	disk  func() time.Duration           // of a write
+	disk  func() time.Duration           // duration of a write
 	cut   map[[2]placement.NodeID]bool   // from, to
 	drift func(placement.NodeID) float64 // clock rate
 	log   bytes.Buffer
 	check func() // after every event
 	seen  func(from, to placement.NodeID, body []byte)
-	mute  func(from placement.NodeID, m *metapb.Message) bool // that message gets lost
+	mute  func(from placement.NodeID, m *metapb.Message) bool // reports whether to drop a message
 }
 
 type event struct {
@@ -63,24 +62,24 @@ func (q *events) Pop() any {
 	return e
 }
 
-// host is one server: its disk outlives its processes.
+// host is one node. Its drive outlives its processes.
 type host struct {
 	w           *world
 	id          placement.NodeID
 	fs          *vfs.Memory
 	group       *Group
-	process     int // counts processes; messages and timers of earlier ones are void
+	process     int // counts processes; messages and timers of earlier ones are dropped
 	writing     bool
 	rate        float64
-	until       time.Duration // of the lease, by its own clock
-	index       uint64        // it counts from
+	until       time.Duration // end of the lease, by the node's clock
+	index       uint64        // index from which the lease is valid
 	lapses      int
 	incarnation uint64
 	starting    bool
-	applied     *meta.State // as its watchers know it
+	applied     *meta.State // the state that the watchers last saw
 	healthy     bool
-	slow        time.Duration // of its disk's writes; 0: as the world's
-	jump        time.Duration // of its calendar
+	slow        time.Duration // duration of a write; 0 uses world.disk
+	jump        time.Duration // offset of the wall clock
 }
 
 func newWorld(t testing.TB, seed uint64) *world {
@@ -135,13 +134,13 @@ func (w *world) run(d time.Duration) {
 	w.now = end
 }
 
-// until runs until ok, at most for d.
+// until runs until ok returns true, and fails the test after d.
 func (w *world) until(d time.Duration, what string, ok func() bool) {
 	w.t.Helper()
 	end := w.now + d
 	for !ok() {
 		if len(w.queue) == 0 || w.queue[0].at > end {
-			w.t.Fatalf("%v passed and still not: %s\n%s", d, what, w.describe())
+			w.t.Fatalf("timed out after %v waiting until %s\n%s", d, what, w.describe())
 		}
 		w.step()
 	}
@@ -155,12 +154,13 @@ func (w *world) describe() string {
 			continue
 		}
 		st := h.group.Status()
-		fmt.Fprintf(&b, "server %d: leader %d term %d applied %d voters %v learners %v lease until %v now %v err %v\n", id, st.Leader, st.Term, st.Applied, st.Conf.Voters, st.Conf.Learners, h.until, h.Now(), st.Err)
+		fmt.Fprintf(&b, "node %d: leader %d term %d applied %d voters %v learners %v lease until %v now %v err %v\n",
+			id, st.Leader, st.Term, st.Applied, st.Conf.Voters, st.Conf.Learners, h.until, h.Now(), st.Err)
 	}
 	return b.String()
 }
 
-// writeDisks schedules what journals have to write.
+// writeDisks schedules the pending writes of all journals.
 func (w *world) writeDisks() {
 	for id := placement.NodeID(1); int(id) <= 16; id++ {
 		h := w.hosts[id]
@@ -252,7 +252,7 @@ func (w *world) open(id placement.NodeID) *host {
 	h.writing, h.starting, h.until, h.index, h.incarnation, h.applied = false, false, 0, 0, 0, nil
 	g, err := Open(w.config(h))
 	if err != nil {
-		w.t.Fatalf("server %d: %v", id, err)
+		w.t.Fatalf("node %d: %v", id, err)
 	}
 	h.group = g
 	g.Watch(func(s *meta.State) { h.applied = s })
@@ -260,7 +260,8 @@ func (w *world) open(id placement.NodeID) *host {
 }
 
 func (w *world) config(h *host) Config {
-	return Config{FS: h.fs, Dir: "meta", Self: h.id, Clock: h, Times: w.times, Transport: h, Rand: rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))), Manual: true,
+	return Config{FS: h.fs, Dir: "meta", Self: h.id, Clock: h, Times: w.times, Transport: h, Manual: true,
+		Rand:    rand.New(rand.NewPCG(w.rnd.Uint64(), uint64(h.id))),
 		Wall:    func() time.Time { return time.Unix(1_800_000_000, 0).Add(h.Now() + h.jump) },
 		Healthy: func() bool { return h.healthy },
 		OnLease: func(until time.Duration, index uint64) {
@@ -273,14 +274,14 @@ func (w *world) config(h *host) Config {
 				h.applied = h.group.State()
 			}
 			if h.applied != nil && h.applied.Index() < index {
-				w.t.Errorf("server %d counts a lease from %d and its watchers know %d (M15)", h.id, index, h.applied.Index())
+				w.t.Errorf("node %d counts a lease from %d and its watchers know %d (M15)", h.id, index, h.applied.Index())
 			}
 		},
 		Log:     slog.New(slog.NewTextHandler(&w.log, &slog.HandlerOptions{Level: slog.LevelInfo})),
 		segment: 1 << 20, capacity: 8 << 20}
 }
 
-// crash ends a host's process; what was not synced is lost or torn.
+// crash ends a host's process. Data that was not synced is lost or torn.
 func (w *world) crash(id placement.NodeID) {
 	h := w.hosts[id]
 	h.group = nil
@@ -324,7 +325,7 @@ func (w *world) leader() placement.NodeID {
 	return best
 }
 
-// bootstrap makes a cluster of server 1.
+// bootstrap creates a cluster of node 1.
 func (w *world) bootstrap() {
 	w.t.Helper()
 	h := w.open(1)
@@ -336,7 +337,7 @@ func (w *world) bootstrap() {
 	w.begin(1)
 }
 
-// begin gives a host's process its incarnation and has it ask for leases.
+// begin gets an incarnation for a host's process and makes it request leases.
 func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
 	s := w.must(id, meta.Command(&metapb.Start{Server: uint32(id), Release: meta.Release}))
@@ -345,15 +346,16 @@ func (w *world) begin(id placement.NodeID) {
 	h.group.Serve(h.incarnation)
 }
 
-// join adds a server and waits until it has the state.
+// join adds a node and waits until it has the state.
 func (w *world) join(id placement.NodeID, kind metapb.ServerKind) {
 	w.t.Helper()
-	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release, Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}))
+	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release,
+		Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}))
 	if got := s.NodeByName(fmt.Sprintf("n%d", id)).ID; got != id {
-		w.t.Fatalf("the newcomer is server %d, want %d", got, id)
+		w.t.Fatalf("the newcomer is node %d, want %d", got, id)
 	}
 	h := w.open(id)
-	w.until(20*time.Second, fmt.Sprintf("server %d has the state", id), func() bool { return h.group.State().ClusterID() != meta.ID{} })
+	w.until(20*time.Second, fmt.Sprintf("node %d has the state", id), func() bool { return h.group.State().ClusterID() != meta.ID{} })
 	w.begin(id)
 }
 
@@ -388,7 +390,7 @@ func TestThreeGroups(t *testing.T) {
 		}
 		return true
 	})
-	// A refusal comes back with its words, also from a follower.
+	// A refusal keeps its kind and advice, also on a follower.
 	_, err := w.propose(3, disk("d1", 9))
 	if !errors.Is(err, meta.ErrExists) || meta.HintOf(err) == "" {
 		t.Fatalf("a name taken, from a follower: %v", err)
@@ -448,17 +450,18 @@ func (w *world) sameState() {
 			want = got
 		}
 		if got != want {
-			w.t.Errorf("server %d has another state", id)
+			w.t.Errorf("node %d has another state", id)
 		}
 	}
 }
 
-// TestGroupForReal runs a group with a journal and goroutines of its own.
+// TestGroupForReal checks that a group with real goroutines keeps a command across a restart.
 func TestGroupForReal(t *testing.T) { synctest.Test(t, groupForReal) }
 
 func groupForReal(t *testing.T) {
 	fs := vfs.NewMemory(64 << 20)
-	cfg := Config{FS: fs, Dir: "meta", Self: 1, Clock: bubbleClock{time.Now().Add(-time.Hour)}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now}
+	cfg := Config{FS: fs, Dir: "meta", Self: 1, Clock: bubbleClock{time.Now().Add(-time.Hour)}, Times: times.Default(), Transport: nobody{},
+		Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now}
 	g, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
