@@ -56,7 +56,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	background.Go(func() { a.monitor.WatchGrowth(ctx) })
 	background.Go(func() { a.reloads(ctx, reload) })
 	background.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
-	background.Go(func() { a.node.WatchClocks(ctx) })
+	a.node.WatchClocks()
 	background.Go(func() { a.service.Notifier.Run(ctx) })
 	defer func() { cancel(); background.Wait() }()
 	if err := a.wait(ctx); err != nil {

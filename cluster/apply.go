@@ -22,11 +22,11 @@ func (n *Node) applyState(s *meta.State) {
 	}
 	old := n.State() // all here was brought up to it
 	n.logSpace(old, s)
-	keyed := n.Trust.takeKeys(s)
+	keyed := n.Trust.applyKeys(s)
 	n.state.Store(s)
 	n.setPeers(peersOf(s, n.self))
 	if keyed {
-		n.Trust.followKeys(s)
+		n.Trust.applyAuthority(s)
 	}
 	n.reservations.apply(s, old)
 	n.Pacers.apply(s, old)
@@ -110,7 +110,7 @@ func (n *Node) Leased() bool {
 }
 
 func (n *Node) isLeased() bool {
-	return n.phase == serving && n.failure == nil && !n.closed.Load() && n.lease.until > n.env.Clock.Now()
+	return n.Started() && n.failure == nil && !n.closed.Load() && n.lease.until > n.env.Clock.Now()
 }
 
 // OnLease registers f to be called after Leased has changed, in order, after the
@@ -130,9 +130,9 @@ func (n *Node) notifyLeaseWatchers() {
 	}
 	n.leased = now
 	n.coord.SetLapsed(!now)
-	told := n.onLease
+	watchers := n.onLease
 	n.mu.Unlock()
-	for _, f := range told {
+	for _, f := range watchers {
 		f(now)
 	}
 	n.lastLease.record(now)

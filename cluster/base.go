@@ -9,9 +9,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"petal/cluster/consensus"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/query"
+	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -33,7 +35,7 @@ type base struct {
 	state       atomic.Pointer[meta.State]
 	storage     atomic.Pointer[storage] // nil until the first brick is open, and on a witness
 	incarnation atomic.Uint64           // 0 until the node serves
-	syncs       sharedQuery
+	syncs       sharedCall
 
 	closing sync.Mutex // orders run and markClosed
 	closed  atomic.Bool
@@ -89,9 +91,7 @@ func (b *base) retry(why error, step func()) {
 // Sync waits until State has all that was agreed on, through any node, before the call.
 // Without a majority the error is meta.ErrNoQuorum.
 func (b *base) Sync(ctx context.Context) error {
-	done := make(chan error, 1)
-	b.SyncAsync(func(err error) { done <- err })
-	return wait(ctx, done)
+	return await(ctx, b.SyncAsync)
 }
 
 // SyncAsync is Sync for callers that must not wait.
@@ -137,14 +137,13 @@ func (b *base) markClosed() bool {
 	return !b.closed.Swap(true)
 }
 
-// wait waits for a result.
-func wait(ctx context.Context, done <-chan error) error {
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// await is job.Wait for an operation that has no result.
+func await(ctx context.Context, begin func(done func(error))) error {
+	_, err := job.Wait(ctx, func(done func(struct{}, error)) { begin(func(err error) { done(struct{}{}, err) }) })
+	return err
 }
 
-func (b *base) newID() meta.ID { return b.env.newID() }
+// send sends a message to another node, as Transport.Send does.
+func (b *base) send(to placement.NodeID, m *wire.Message) bool {
+	return b.net != nil && b.net.Send(to, m)
+}

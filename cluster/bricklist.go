@@ -101,14 +101,14 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// unopened returns why a further brick is not in service, or nil if it may soon be. Another
+// whyNotOpen returns why a further brick is not in service, or nil if it may soon be. Another
 // brick that the cluster knows may lie at its path by now.
-func (l *brickList) unopened(b *meta.Brick) error {
-	srv := l.State().Node(l.self)
+func (l *brickList) whyNotOpen(b *meta.Brick) error {
+	node := l.State().Node(l.self)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.list {
-		if other := numberOf(srv, c.id); c.Path == b.Path && (other == 0 || other == b.Number) {
+		if other := numberOf(node, c.id); c.Path == b.Path && (other == 0 || other == b.Number) {
 			return c.failed
 		}
 	}
@@ -133,9 +133,9 @@ func (l *brickList) isUsed(c *configuredBrick) bool {
 // isLeaving reports whether a brick has been taken out of the agreed state and is being
 // closed. l.mu is held.
 func (l *brickList) isLeaving(c *configuredBrick) bool {
-	st, srv := l.storage.Load(), l.State().Node(l.self)
-	return c.closing || srv != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
-		return b.conf == c && !slices.ContainsFunc(srv.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
+	st, node := l.storage.Load(), l.State().Node(l.self)
+	return c.closing || node != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
+		return b.conf == c && !slices.ContainsFunc(node.AllBricks(), func(k meta.Brick) bool { return k.Number == b.number })
 	})
 }
 

@@ -71,15 +71,15 @@ func (l localBricks) needs(link placement.LinkID, brick uint32) bool {
 // Missing implements volume.Brick.
 func (l localBricks) Missing(link placement.LinkID) error {
 	s := l.n.State()
-	srv := s.Node(l.n.self)
-	if srv == nil {
+	node := s.Node(l.n.self)
+	if node == nil {
 		return nil
 	}
-	on := srv.Brick(s.BrickOf(link, l.n.self))
+	on := node.Brick(s.BrickOf(link, l.n.self))
 	if on.Number == 0 || !l.needs(link, on.Number) || slices.ContainsFunc(l.n.storage.Load().bricks, func(b openBrick) bool { return b.number == on.Number }) {
 		return nil
 	}
-	return l.n.bricks.unopened(&on)
+	return l.n.bricks.whyNotOpen(&on)
 }
 
 // Usage implements volume.Brick.
@@ -97,7 +97,7 @@ type furtherBrick struct {
 	incarnation uint64
 	super       *brick.Super
 	id          brick.Identity
-	over        func() // it serves, or never will
+	done        func() // it serves, or never will
 }
 
 // openFurtherBricks opens the further bricks that no start has tried yet, each independently:
@@ -110,26 +110,18 @@ type furtherBrick struct {
 func (n *Node) openFurtherBricks(incarnation uint64) {
 	bricks := n.bricks.takeUntried()
 	done := make(chan struct{}, len(bricks))
-	var list []*furtherBrick
+	var known, empty []*furtherBrick
 	for _, c := range bricks {
-		x := &furtherBrick{configuredBrick: c, n: n, incarnation: incarnation, over: sync.OnceFunc(func() { done <- struct{}{} })}
+		x := &furtherBrick{configuredBrick: c, n: n, incarnation: incarnation, done: sync.OnceFunc(func() { done <- struct{}{} })}
 		if err := x.identify(); err != nil {
 			x.fail(err)
-			continue
+		} else if x.super != nil {
+			known = append(known, x)
+		} else {
+			empty = append(empty, x)
 		}
-		list = append(list, x)
 	}
-	// Those that the cluster may know come first: a new one may lie where one of them was.
-	slices.SortStableFunc(list, func(a, b *furtherBrick) int {
-		switch {
-		case a.super != nil && b.super == nil:
-			return -1
-		case a.super == nil && b.super != nil:
-			return 1
-		}
-		return 0
-	})
-	n.registerBricks(incarnation, list)
+	n.registerBricks(incarnation, append(known, empty...)) // known ones first: an empty one may be at the former path of one of them
 	if n.env.Manual {
 		return
 	}
@@ -197,8 +189,8 @@ func (n *Node) registerBricks(incarnation uint64, list []*furtherBrick) {
 	})
 }
 
-func numberOf(srv *meta.Node, id meta.ID) uint32 {
-	for _, b := range srv.Further {
+func numberOf(node *meta.Node, id meta.ID) uint32 {
+	for _, b := range node.Further {
 		if b.ID == id {
 			return b.Number
 		}
@@ -211,7 +203,7 @@ func numberOf(srv *meta.Node, id meta.ID) uint32 {
 func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	for _, b := range s.Node(n.self).Further {
-		if len(s.PartsOn(n.self, b.Number)) > 0 && n.bricks.unopened(&b) == errNotNamed {
+		if len(s.PartsOn(n.self, b.Number)) > 0 && n.bricks.whyNotOpen(&b) == errNotNamed {
 			n.reportBrickFailed(incarnation, b.Number, errNotNamed)
 		}
 	}
@@ -249,21 +241,21 @@ func (x *furtherBrick) open(number uint32) {
 			n.applying.Unlock()
 			n.destage(b)
 			n.reclaimer.resume()
-			x.over()
+			x.done()
 		})
 	})
 }
 
 // fail takes the brick out of service until it is tried again.
 func (x *furtherBrick) fail(err error) {
-	defer x.over()
+	defer x.done()
 	n := x.n
 	n.bricks.markFailed(x.configuredBrick, err)
 	n.opt.Log.Error("a brick could not be opened; the node serves the others", "path", x.Path, "error", err)
 	s := n.State()
-	srv := s.Node(n.self)
-	known := numberOf(srv, x.id.Brick)
-	for _, b := range srv.Further {
+	node := s.Node(n.self)
+	known := numberOf(node, x.id.Brick)
+	for _, b := range node.Further {
 		if b.Number != known && (known != 0 || b.Path != x.Path) {
 			continue
 		}
@@ -312,8 +304,8 @@ func foreignBrickError(super *brick.Super, own brick.Identity) error {
 
 // seenLinks is what a brick bears witness of.
 func seenLinks(super *brick.Super) (seen []*metapb.SeenLink) {
-	for link, mark := range sortedLinks(super.Links) {
-		seen = append(seen, &metapb.SeenLink{Gmap: link.GMap, Position: link.Position, Ver: mark.Ver})
+	for _, link := range sortedKeys(super.Links) {
+		seen = append(seen, &metapb.SeenLink{Gmap: link.GMap, Position: link.Position, Ver: super.Links[link].Ver})
 	}
 	return seen
 }

@@ -31,9 +31,9 @@ func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
 	if a == (Account{}) {
 		return nil
 	}
-	c := &metapb.Chap{User: a.User, SealedSecret: k.Seal(owner(target, who, false), []byte(a.Secret))}
+	c := &metapb.Chap{User: a.User, SealedSecret: k.encrypt(chapOwner(target, who, false), []byte(a.Secret))}
 	if a.MutualUser != "" {
-		c.MutualUser, c.SealedMutualSecret = a.MutualUser, k.Seal(owner(target, who, true), []byte(a.MutualSecret))
+		c.MutualUser, c.SealedMutualSecret = a.MutualUser, k.encrypt(chapOwner(target, who, true), []byte(a.MutualSecret))
 	}
 	return c
 }
@@ -48,19 +48,19 @@ func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, erro
 	if !u.Enabled() {
 		return Account{}, nil
 	}
-	secret, err := x.ring.Open(owner(target, u.Who, false), u.Secret)
+	secret, err := x.ring.decrypt(chapOwner(target, u.Who, false), u.Secret)
 	var mutual []byte
 	if err == nil && u.MutualUser != "" {
-		mutual, err = x.ring.Open(owner(target, u.Who, true), u.MutualSecret)
+		mutual, err = x.ring.decrypt(chapOwner(target, u.Who, true), u.MutualSecret)
 	}
 	if err != nil {
-		return Account{}, fmt.Errorf("%w; put %s back, or set the secret of CHAP user %q again with `petal target chap`", err, sealName, u.User)
+		return Account{}, fmt.Errorf("%w; put %s back, or set the secret of CHAP user %q again with `petal target chap`", err, keyFile, u.User)
 	}
 	return Account{u.User, string(secret), u.MutualUser, string(mutual)}, nil
 }
 
-// owner returns the name for which a secret is sealed. No target's name has a blank.
-func owner(target, who string, mutual bool) string {
+// chapOwner returns the name for which a secret is sealed. No target's name has a blank.
+func chapOwner(target, who string, mutual bool) string {
 	if who != "" {
 		target += " " + who
 	}
@@ -72,11 +72,11 @@ func owner(target, who string, mutual bool) string {
 
 // reencrypt seals a secret of a target with the present key, for the name that the target will have.
 func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Resealed, error) {
-	secret, err := k.Open(owner(target, x.Who, x.Mutual), x.Sealed)
+	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Sealed)
 	if err != nil {
 		return nil, err
 	}
-	return &metapb.Resealed{Was: x.Sealed, Now: k.Seal(owner(to, x.Who, x.Mutual), secret)}, nil
+	return &metapb.Resealed{Was: x.Sealed, Now: k.encrypt(chapOwner(to, x.Who, x.Mutual), secret)}, nil
 }
 
 // withDiscovery returns the targets, and discovery as one without a name.

@@ -1,38 +1,31 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/query"
 	"petal/placement"
 )
 
-// WatchClocks compares the wall clocks of the nodes every five Times.Lease until ctx ends, and records
-// those that differ as troubles. The node that runs the schedules does this for all.
-func (n *Node) WatchClocks(ctx context.Context) {
-	for {
-		due := make(chan struct{})
-		timer := n.env.Clock.AfterFunc(5*n.opt.Times.Lease, func() { close(due) })
-		select {
-		case <-due:
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		}
-		if s := n.State(); n.isFirstUp(s) && s.Supports(meta.Troubles) {
-			reportClocks(n, clockOffsets(n))
-		}
+// WatchClocks adds the job that compares the wall clocks of the nodes, and records those that differ as troubles.
+func (n *Node) WatchClocks() {
+	check := func(*job.Task) error {
+		n.reportClocks(n.clockOffsets())
+		return nil
 	}
+	n.jobs.Add(job.Job{Name: "clock-check", Every: 5 * n.opt.Times.Lease, Items: func() []job.Item {
+		return []job.Item{{Name: "the comparison of the nodes' clocks", Idle: !n.State().Supports(meta.Troubles), Run: check}}
+	}})
 }
 
 // clockOffsets returns how far the clock of each node that answers is ahead of this node's. An answer
 // that takes longer than a quarter of Times.Lease is ignored, which bounds the error.
-func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
+func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.opt.Times)
 	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
 	query.Clock.AskEach(n.ctx, n.queries, query.None{}, func(from placement.NodeID, unixMilli int64) {
@@ -47,7 +40,7 @@ func clockOffsets(n *Node) map[placement.NodeID]time.Duration {
 // reportClocks begins and ends the troubles of clocks. A clock is wrong if it agrees with no more than
 // half of the clocks, its own included. So if two nodes disagree, both are reported. A node that has not
 // answered keeps its trouble.
-func reportClocks(n *Node, offsets map[placement.NodeID]time.Duration) {
+func (n *Node) reportClocks(offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {
 		name, subject, limit := s.NameOf(id), fmt.Sprint(uint32(id)), query.MaxClockOffset

@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// copying is this server's own.
-func (n *Node) copying() (c query.CopyProgress) {
+// copyProgress is this server's own.
+func (n *Node) copyProgress() (c query.CopyProgress) {
 	for _, l := range n.Links() {
 		if l.Missing > 0 {
 			c.Links++
@@ -29,6 +29,6 @@ func (n *Node) copying() (c query.CopyProgress) {
 // have not answered by then, that hold no data or that run an older release.
 func (n *Node) Copying(ctx context.Context) map[placement.NodeID]query.CopyProgress {
 	all := query.Copying.AskAll(ctx, n.queries, query.None{})
-	all[n.self] = n.copying()
+	all[n.self] = n.copyProgress()
 	return all
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume"
@@ -42,10 +41,6 @@ type DiskSpec struct {
 
 // CreateDisk makes a disk. On return the disk is durable and exported.
 func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error) {
-	return job.Wait(ctx, func(done func(*meta.Disk, error)) { n.createDisk(meta.CallerOf(ctx), spec, done) })
-}
-
-func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, error)) {
 	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
 		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil, Scheme: spec.Scheme, Links: n.State().NewLinks(),
@@ -55,20 +50,15 @@ func (n *Node) createDisk(caller string, spec DiskSpec, done func(*meta.Disk, er
 	}
 	if spec.Guard != nil {
 		if err := n.Targets.inherit(cmd, spec.Guard); err != nil {
-			done(nil, err)
-			return
+			return nil, err
 		}
 	}
-	n.Targets.lunRule(spec.Target, func(rule metapb.LunRule) {
-		cmd.LunRule = rule
-		n.ProposeAsync(meta.CommandBy(caller, cmd), func(s *meta.State, err error) {
-			if err != nil {
-				done(nil, err)
-				return
-			}
-			done(s.DiskByID(id), nil)
-		})
-	})
+	cmd.LunRule = n.Targets.lunRule(ctx, spec.Target)
+	s, err := n.Propose(ctx, meta.Command(cmd))
+	if err != nil {
+		return nil, err
+	}
+	return s.DiskByID(id), nil
 }
 
 // DiskChange says what to change of a disk; nil fields stay.
@@ -120,9 +110,7 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 	if err != nil {
 		return err
 	}
-	done := make(chan error, 1)
-	v.TrimBeyondEnd(func(err error) { done <- err })
-	return wait(ctx, done)
+	return await(ctx, v.TrimBeyondEnd)
 }
 
 // DeleteDisk takes a disk out of every target and frees its space in the

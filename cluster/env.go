@@ -20,7 +20,6 @@ type Env struct {
 	FS     vfs.FS     // the node's own directory
 	Bricks []BrickEnv // as many as Options.Bricks
 	Clock  times.Clock
-	Times  times.Times
 	Wall   func() time.Time // for what people read: when a disk was created
 	Rand   func([]byte)     // fills b with random bytes: ids, keys
 	// Transport makes the node's connections to others; nil: it has none and

@@ -38,13 +38,13 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 	who := ", says " + n.State().NameOf(by)
 	n.later(func() {
 		err := n.notMemberError(who)
-		if id, rerr := readIdentity(n.env.FS); rerr != nil || id == nil {
-			n.opt.Log.Error("could not record that this node is no longer a member", "error", rerr)
-		} else {
+		id, failed := readIdentity(n.env.FS)
+		if id != nil {
 			id.Expelled = who
-			if werr := id.write(n.env.FS); werr != nil {
-				n.opt.Log.Error("could not record that this node is no longer a member", "error", werr)
-			}
+			failed = id.write(n.env.FS)
+		}
+		if id == nil || failed != nil {
+			n.opt.Log.Error("could not record that this node is no longer a member", "error", failed)
 		}
 		n.group.Fail(err)
 		n.fail(err)

@@ -26,14 +26,14 @@ func storedGuard(t *testing.T) {
 	if err := n.Targets.StoreGuard(t.Context(), d.ID, want); err != nil {
 		t.Fatal(err)
 	}
-	former := n.Trust.ring.now.Load().sealers[0]
-	if err := n.Trust.ring.set(&keys{list: []sealKeyBytes{{1}, n.Trust.ring.key()}}); err != nil {
+	former := n.Trust.ring.now.Load().ciphers[0]
+	if err := n.Trust.ring.set(&keys{list: []secretKey{{1}, n.Trust.ring.key()}}); err != nil {
 		t.Fatal(err)
 	}
-	n.Trust.reseal()
+	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
 		for _, x := range s.Guards(d.ID)[0].Secrets() {
-			if _, err := former.Open(owner(storedOwner, x.Who, x.Mutual), x.Sealed); err == nil {
+			if _, err := former.Open(chapOwner(storedOwner, x.Who, x.Mutual), x.Sealed); err == nil {
 				return false
 			}
 		}

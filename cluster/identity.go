@@ -20,7 +20,7 @@ import (
 // (the server's certificate).
 const (
 	identityName = "server.json" // who this server is in its cluster; none: it is alone, number 1
-	sealName     = "seal.key"    // 32 bytes that open the secrets in the agreed state
+	keyFile      = "seal.key"    // 32 bytes that open the secrets in the agreed state
 )
 
 // identity is what a server has to know of itself before it can ask anybody.

@@ -22,24 +22,24 @@ type Introduction struct {
 // It does nothing if nothing is new. Without a majority the error is meta.ErrNoQuorum.
 func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	s := n.State()
-	srv := s.Node(n.self)
-	if srv == nil {
+	node := s.Node(n.self)
+	if node == nil {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no member of the cluster"}
 	}
 	cmd, news := &metapb.UpdateServer{Server: uint32(n.self)}, false
-	if i.Name != "" && i.Name != srv.Name {
+	if i.Name != "" && i.Name != node.Name {
 		if !s.Supports(meta.NodeRenames) {
 			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "some node runs a release that cannot rename nodes", Advice: "upgrade all nodes, then start this one again"}
 		}
 		cmd.Name, news = i.Name, true
 	}
-	if i.Site != nil && *i.Site != srv.Site {
+	if i.Site != nil && *i.Site != node.Site {
 		cmd.Site, news = i.Site, true
 	}
-	if len(i.Portals) > 0 && !slices.Equal(i.Portals, srv.Portals) {
+	if len(i.Portals) > 0 && !slices.Equal(i.Portals, node.Portals) {
 		cmd.Portals, news = i.Portals, true
 	}
-	if i.Hosts != nil && !slices.Equal(*i.Hosts, srv.Hosts) {
+	if i.Hosts != nil && !slices.Equal(*i.Hosts, node.Hosts) {
 		cmd.Hosts, news = &metapb.Hosts{Names: *i.Hosts}, true
 	}
 	if key := n.Trust.publicKey(s); key != nil {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/peer"
@@ -31,20 +33,16 @@ func Init(ctx context.Context, opt Options, name string) error {
 		return err
 	}
 	if id != nil {
-		return memberError(&opt, id)
+		return alreadyMemberError(&opt, id)
 	}
 	n, err := OpenWith(opt, env)
 	if err != nil {
 		return err
 	}
-	if err := n.Trust.makeAuthority(ctx); err != nil {
-		n.Close(ctx)
-		return err
-	}
-	return n.Close(ctx)
+	return cmp.Or(n.Trust.makeAuthority(ctx), n.Close(ctx))
 }
 
-func memberError(opt *Options, id *identity) error {
+func alreadyMemberError(opt *Options, id *identity) error {
 	return &meta.Error{Kind: meta.ErrExists, Thing: opt.Dir, Why: fmt.Sprintf("it is node %d of cluster %x", id.Node, id.Cluster),
 		Advice: "start it, or give an empty directory"}
 }
@@ -65,18 +63,14 @@ type JoinRequest struct {
 type JoinAnswer struct {
 	Cluster meta.ID
 	Node    placement.NodeID
-	SealKey [32]byte
+	Key     [32]byte
 	Peers   []Peer
 }
 
 // AddMember makes a server a member. done is called when the cluster has agreed on that, or with
 // the reason why not.
 func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
-	kind := metapb.ServerKind_DATA
-	if r.Witness {
-		kind = metapb.ServerKind_WITNESS
-	}
-	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: kind, Addresses: r.Addresses, Portals: r.Portals,
+	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: nodeKind(r.Witness), Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
 	if n.State().Supports(meta.NodeKeys) && meta.NodeKeys.In(r.Release) {
 		cmd.GetJoin().PublicKey = r.PublicKey
@@ -86,21 +80,21 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 			done(JoinAnswer{}, err)
 			return
 		}
-		srv := s.NodeByName(r.Name)
-		if srv == nil {
+		node := s.NodeByName(r.Name)
+		if node == nil {
 			done(JoinAnswer{}, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", r.Name)})
 			return
 		}
-		done(JoinAnswer{Cluster: s.ClusterID(), Node: srv.ID, SealKey: n.Trust.ring.key(), Peers: peersOf(s, srv.ID)}, nil)
+		done(JoinAnswer{Cluster: s.ClusterID(), Node: node.ID, Key: n.Trust.ring.key(), Peers: peersOf(s, node.ID)}, nil)
 	})
 }
 
 // peersOf returns the members but one, by number.
 func peersOf(s *meta.State, self placement.NodeID) []Peer {
 	var out []Peer
-	for _, srv := range s.Nodes() {
-		if srv.ID != self {
-			out = append(out, Peer{Node: srv.ID, Name: srv.Name, Addresses: srv.Addresses})
+	for _, node := range s.Nodes() {
+		if node.ID != self {
+			out = append(out, Peer{Node: node.ID, Name: node.Name, Addresses: node.Addresses})
 		}
 	}
 	return out
@@ -109,15 +103,10 @@ func peersOf(s *meta.State, self placement.NodeID) []Peer {
 // SaveMembership writes the answer to a join request into the new server's directory. It is
 // durable on return.
 func SaveMembership(env Env, a JoinAnswer) error {
-	if err := writeFile(env.FS, sealName, a.SealKey[:]); err != nil {
+	if err := writeFile(env.FS, keyFile, a.Key[:]); err != nil {
 		return err
 	}
 	return (&identity{Cluster: hexID(a.Cluster), Node: a.Node, Peers: a.Peers}).write(env.FS)
-}
-
-// request is what a server with these options says when it joins.
-func (o *Options) request() JoinRequest {
-	return JoinRequest{Name: o.Name, Site: o.Site, Witness: o.Witness, Addresses: o.addresses(), Portals: o.Portals, Release: meta.Release, Times: o.timesPermille()}
 }
 
 // Join makes a server a member of the cluster that made the token. The server must be new, or
@@ -149,8 +138,7 @@ func Join(ctx context.Context, opt Options, token string) error {
 	if err != nil {
 		return err
 	}
-	r := opt.request()
-	extra, err := encodeExtra(&r)
+	more, err := json.Marshal(joinExtra{meta.Release, opt.timesPermille()})
 	if err != nil {
 		return err
 	}
@@ -159,8 +147,8 @@ func Join(ctx context.Context, opt Options, token string) error {
 		kind = "witness"
 	}
 	answer, err := askToJoin(ctx, opt.Log, func(ctx context.Context) (*peer.JoinAnswer, error) {
-		return peer.Join(ctx, t, &peer.JoinRequest{CSR: csr, Name: r.Name, Site: r.Site, Kind: kind, Addrs: r.Addresses, Portals: r.Portals,
-			Release: fmt.Sprint(r.Release), Extra: extra})
+		return peer.Join(ctx, t, &peer.JoinRequest{CSR: csr, Name: opt.Name, Site: opt.Site, Kind: kind,
+			Addrs: opt.addresses(), Portals: opt.Portals, Release: fmt.Sprint(meta.Release), Extra: more})
 	})
 	if err != nil {
 		return err
@@ -176,7 +164,7 @@ func Join(ctx context.Context, opt Options, token string) error {
 		return err
 	}
 	a := JoinAnswer{Cluster: t.Cluster, Node: answer.Node}
-	if copy(a.SealKey[:], answer.SealKey) != len(a.SealKey) {
+	if copy(a.Key[:], answer.SealKey) != len(a.Key) {
 		return fmt.Errorf("cluster: the answer has a key of %d bytes", len(answer.SealKey))
 	}
 	for _, p := range answer.Members {
@@ -221,10 +209,12 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 		return nil, err
 	}
 	hash := sha256.Sum256(secret[:])
-	r := JoinRequest{Name: q.Name, Site: q.Site, Witness: q.Kind == "witness", Addresses: q.Addrs, Portals: q.Portals, TokenHash: hash[:]}
-	if err := decodeExtra(q.Extra, &r); err != nil {
-		return nil, err
+	var more joinExtra
+	if err := json.Unmarshal(q.Extra, &more); err != nil {
+		return nil, fmt.Errorf("the joining node's description of itself is not readable: %w", err)
 	}
+	r := JoinRequest{Name: q.Name, Site: q.Site, Witness: q.Kind == "witness", Addresses: q.Addrs, Portals: q.Portals,
+		TokenHash: hash[:], Release: more.Release, Times: more.Times}
 	if r.PublicKey, err = pki.PublicOfRequest(q.CSR); err != nil {
 		return nil, err
 	}
@@ -243,48 +233,33 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 		n.logRefusal(fmt.Sprintf("%s was not let in: %v", who, err))
 		return nil, err
 	}
-	type result struct {
-		JoinAnswer
-		err error
-	}
-	got := make(chan result, 1)
-	n.AddMember(r, func(a JoinAnswer, err error) { got <- result{a, err} })
-	var x result
-	select {
-	case x = <-got:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	if errors.Is(x.err, meta.ErrNoQuorum) {
+	x, err := job.Wait(ctx, func(done func(JoinAnswer, error)) { n.AddMember(r, done) })
+	if errors.Is(err, meta.ErrNoQuorum) {
 		return nil, peer.ErrNotReady
 	}
-	if x.err != nil {
-		return nil, x.err
+	if err != nil {
+		return nil, err
 	}
 	cert, err := a.Sign(q.CSR, x.Node, n.env.Wall())
 	if err != nil {
 		return nil, err
 	}
-	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.SealKey[:]}
+	answer := &peer.JoinAnswer{Node: x.Node, Cert: cert, Authority: a.CertPEM(), SealKey: x.Key[:]}
 	for _, p := range x.Peers {
 		answer.Members = append(answer.Members, peer.Peer{Node: p.Node, Addrs: p.Addresses, Name: p.Name})
 	}
 	return answer, nil
 }
 
-// extra is what a newcomer says beyond what package peer has fields for.
-type extra struct {
+// joinExtra is what a newcomer says beyond what package peer has fields for.
+type joinExtra struct {
 	Release uint32 `json:"release"`
 	Times   uint32 `json:"times"` // permille of the default intervals
 }
 
-func encodeExtra(r *JoinRequest) ([]byte, error) { return json.Marshal(extra{r.Release, r.Times}) }
-
-func decodeExtra(b []byte, r *JoinRequest) error {
-	var x extra
-	if err := json.Unmarshal(b, &x); err != nil {
-		return fmt.Errorf("the joining node's description of itself is not readable: %w", err)
+func nodeKind(witness bool) metapb.ServerKind {
+	if witness {
+		return metapb.ServerKind_WITNESS
 	}
-	r.Release, r.Times = x.Release, x.Times
-	return nil
+	return metapb.ServerKind_DATA
 }

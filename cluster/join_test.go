@@ -40,12 +40,8 @@ func TestJoinWithoutQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := &JoinRequest{Name: "n3", Addresses: []string{"127.0.1.3:1"}}
-	extra, err := encodeExtra(r)
-	if err != nil {
-		t.Fatal(err)
-	}
 	join := func(ctx context.Context) error {
-		_, err := joiner{c.nodes[1]}.Join(ctx, [16]byte{1}, &peer.JoinRequest{CSR: csr, Name: r.Name, Addrs: r.Addresses, Extra: extra})
+		_, err := joiner{c.nodes[1]}.Join(ctx, [16]byte{1}, &peer.JoinRequest{CSR: csr, Name: r.Name, Addrs: r.Addresses, Extra: []byte("{}")})
 		return err
 	}
 	if err := join(t.Context()); !errors.Is(err, peer.ErrTokenUnknown) {

@@ -16,24 +16,24 @@ import (
 // the present one is wrapped for: see package meta, trust.go.
 const keyOwner = "keys"
 
-type sealKeyBytes = [32]byte
+type secretKey = [32]byte
 
 // keyring opens the secrets in the agreed state. The first key seals what is new; with
 // the others was sealed what is there from before the key was replaced.
 type keyring struct {
-	file sealKeyBytes // what the node has got when it joined, or made
+	file secretKey // what the node has got when it joined, or made
 	now  atomic.Pointer[keys]
 }
 
 type keys struct {
 	wrapped, former []byte // that they come from
-	list            []sealKeyBytes
-	sealers         []*meta.Cipher
+	list            []secretKey
+	ciphers         []*meta.Cipher
 }
 
-func newKeyring(file sealKeyBytes) (*keyring, error) {
+func newKeyring(file secretKey) (*keyring, error) {
 	k := &keyring{file: file}
-	return k, k.set(&keys{list: []sealKeyBytes{file}})
+	return k, k.set(&keys{list: []secretKey{file}})
 }
 
 func (k *keyring) set(now *keys) error {
@@ -42,35 +42,35 @@ func (k *keyring) set(now *keys) error {
 		if err != nil {
 			return err
 		}
-		now.sealers = append(now.sealers, s)
+		now.ciphers = append(now.ciphers, s)
 	}
 	k.now.Store(now)
 	return nil
 }
 
 // key is the present one.
-func (k *keyring) key() sealKeyBytes { return k.now.Load().list[0] }
+func (k *keyring) key() secretKey { return k.now.Load().list[0] }
 
-// Seal and Open are meta.Sealer's.
-func (k *keyring) Seal(owner string, secret []byte) []byte {
-	return k.now.Load().sealers[0].Seal(owner, secret)
+// encrypt and Open are meta.Sealer's.
+func (k *keyring) encrypt(owner string, secret []byte) []byte {
+	return k.now.Load().ciphers[0].Seal(owner, secret)
 }
 
-func (k *keyring) Open(owner string, sealed []byte) (secret []byte, err error) {
-	for _, s := range k.now.Load().sealers {
-		if secret, err = s.Open(owner, sealed); err == nil {
+func (k *keyring) decrypt(owner string, encrypted []byte) (secret []byte, err error) {
+	for _, s := range k.now.Load().ciphers {
+		if secret, err = s.Open(owner, encrypted); err == nil {
 			return secret, nil
 		}
 	}
 	return nil, err
 }
 
-// follow takes the keys that a state has for this server.
-func (k *keyring) follow(own *pki.Identity, wrapped, former []byte) error {
+// update takes the keys that a state has for this server.
+func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	if now := k.now.Load(); bytes.Equal(now.wrapped, wrapped) && bytes.Equal(now.former, former) {
 		return nil
 	}
-	next := &keys{wrapped: wrapped, former: former, list: []sealKeyBytes{k.file}}
+	next := &keys{wrapped: wrapped, former: former, list: []secretKey{k.file}}
 	if len(wrapped) > 0 {
 		key, err := own.Unwrap(wrapped, keyOwner)
 		if err != nil {
@@ -87,21 +87,21 @@ func (k *keyring) follow(own *pki.Identity, wrapped, former []byte) error {
 		if err != nil {
 			return err
 		}
-		for ; len(all) >= len(sealKeyBytes{}); all = all[len(sealKeyBytes{}):] {
-			next.list = append(next.list, sealKeyBytes(all))
+		for ; len(all) >= len(secretKey{}); all = all[len(secretKey{}):] {
+			next.list = append(next.list, secretKey(all))
 		}
 	}
 	return k.set(next)
 }
 
-const adviceSeal = "copy it from another node, since all have the same, or restore it from a backup; else remove it, and set all CHAP secrets anew"
+const adviceKey = "copy it from another node, since all have the same, or restore it from a backup; else remove it, and set all CHAP secrets anew"
 
-// sealKey reads the key that secrets are sealed with, or makes one.
-func sealKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
-	b, err := readFile(fsys, sealName, 1<<10)
+// loadKey reads the key that secrets are sealed with, or makes one.
+func loadKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
+	b, err := readFile(fsys, keyFile, 1<<10)
 	if err == nil {
 		if len(b) != len(key) {
-			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: sealName, Why: fmt.Sprintf("%d bytes where a key has %d", len(b), len(key)), Advice: adviceSeal}
+			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: keyFile, Why: fmt.Sprintf("%d bytes where a key has %d", len(b), len(key)), Advice: adviceKey}
 		}
 		copy(key[:], b)
 		return key, nil
@@ -110,5 +110,5 @@ func sealKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
 		return key, err
 	}
 	random(key[:])
-	return key, writeFile(fsys, sealName, key[:])
+	return key, writeFile(fsys, keyFile, key[:])
 }

@@ -83,8 +83,9 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 			err error
 		}
 		got := make(chan result, 1)
-		r := c.nodes[i].opt.request()
-		r.Addresses = []string{c.nodes[i].opt.Name + ":1"}
+		o := &c.nodes[i].opt
+		r := JoinRequest{Name: o.Name, Site: o.Site, Witness: o.Witness, Addresses: []string{o.Name + ":1"}, Portals: o.Portals,
+			Release: meta.Release, Times: o.timesPermille()}
 		c.nodes[0].AddMember(r, func(a JoinAnswer, err error) { got <- result{a, err} })
 		x := <-got
 		if x.err != nil {

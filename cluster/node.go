@@ -53,7 +53,6 @@ type Node struct {
 	linkChanges  *linkChanges
 	lastLease    *lastLease
 	refusals     *refusalLog // of other nodes
-	up           peerTable
 
 	began      time.Duration
 	cancel     context.CancelFunc
@@ -64,9 +63,9 @@ type Node struct {
 	// The locks are taken in this order, and before those of the parts.
 	resizing sync.Mutex // serializes UpdateDisk
 	applying sync.Mutex // orders all notifications of the replica
+	up       []peerUp   // the connected peers, for a replica that opens later; under applying
 	mu       sync.Mutex // protects the fields below
 
-	phase    phase
 	recovery time.Duration
 	failure  error
 	expelled bool // another node has reported that this one was removed
@@ -76,16 +75,6 @@ type Node struct {
 	leased   bool   // the value last passed to onLease
 	members  []Peer // the list last passed to the transport
 }
-
-// phase says how far a start has come.
-type phase uint8
-
-const (
-	readingState phase = iota // for a state that is up to date
-	starting                  // an incarnation is being agreed on
-	opening                   // the brick recovers
-	serving
-)
 
 // lease is what the group said last.
 type lease struct {
@@ -139,7 +128,7 @@ func (n *Node) open() (err error) {
 	if id != nil && id.Expelled != "" {
 		return n.notMemberError(id.Expelled)
 	}
-	key, err := sealKey(n.env.FS, n.env.Rand)
+	key, err := loadKey(n.env.FS, n.env.Rand)
 	if err != nil {
 		return err
 	}
@@ -164,7 +153,7 @@ func (n *Node) open() (err error) {
 	if err := n.openGroup(); err != nil {
 		return err
 	}
-	n.Trust.checkSealKey()
+	n.Trust.checkKey()
 	n.Trust.renew()
 	switch c := n.State().ClusterID(); {
 	case id != nil && c == (meta.ID{}):
@@ -195,9 +184,9 @@ func (n *Node) makeParts(ring *keyring) {
 func (n *Node) openGroup() (err error) {
 	n.group, err = consensus.Open(consensus.Config{
 		FS: n.env.FS, Dir: "meta", Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, Wall: n.env.Wall,
-		Transport: raftTransport{n}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
+		Transport: raftTransport{&n.base}, Rand: n.env.random(), Manual: n.env.Manual, Log: n.opt.Log,
 		Healthy: n.healthy, Unreached: n.Isolation.unreached, Held: n.dataBytes.Load,
-		Witnessed: func(c meta.ID) uint64 { return witnessedIndex(n.env.Bricks, c, n.self) },
+		Witnessed: func(c meta.ID) uint64 { return highestIndexSeen(n.env.Bricks, c, n.self) },
 		OnLease:   n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
 	})
 	if err != nil {
@@ -230,11 +219,7 @@ func (n *Node) bootstrap(id *identity) error {
 		}
 	}
 	cluster := n.env.newID()
-	kind := metapb.ServerKind_DATA
-	if n.opt.Witness {
-		kind = metapb.ServerKind_WITNESS
-	}
-	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], ServerName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: kind,
+	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], ServerName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
 		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: meta.Release, TimesPermille: n.opt.timesPermille()})
 }
 
@@ -248,11 +233,7 @@ func (n *Node) Watch(f func(*meta.State)) {
 
 // Started reports whether the node serves. Failed says why it never will, nil
 // if it may or does.
-func (n *Node) Started() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.phase == serving
-}
+func (n *Node) Started() bool { return n.incarnation.Load() != 0 }
 
 // Failed returns why the node has stopped for good, or nil.
 func (n *Node) Failed() error {
@@ -270,7 +251,7 @@ func (n *Node) fail(err error) {
 	first := n.failure == nil && !n.closed.Load()
 	if first {
 		n.failure = err
-		if n.phase != serving {
+		if !n.Started() {
 			close(n.ready)
 		}
 	}

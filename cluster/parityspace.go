@@ -33,7 +33,7 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 		if !g.Scheme.Seals() {
 			continue
 		}
-		copies, places := counted(s, g, answers)
+		copies, places := coverage(s, g, answers)
 		for id, sum := range sums {
 			if f := s.Family(id); f == nil || f.GMap != g.ID {
 				continue
@@ -47,9 +47,9 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 	return out
 }
 
-// counted returns how many copies and places of each link of a placement the answers cover, on
+// coverage returns how many copies and places of each link of a placement the answers cover, on
 // average. Neither is zero. One that is being filled counts as half.
-func counted[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
+func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {
 		case !answered || !s.Serves(b):

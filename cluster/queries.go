@@ -6,8 +6,6 @@ import (
 	"petal/cluster/barrier"
 	"petal/cluster/query"
 	"petal/cluster/replica"
-	"petal/cluster/wire"
-	"petal/placement"
 )
 
 // ErrBarrier means that not all nodes that hold a disk have answered in time.
@@ -20,12 +18,12 @@ func (n *Node) Queries() *query.Service { return n.queries }
 func (n *Node) openQueries() {
 	q := query.New(query.Config{
 		Self: n.self, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Silent: n.Silent, Lapsed: n.coord.Lapsed,
-		Send:   func(to placement.NodeID, m *wire.Message) bool { return n.net != nil && n.net.Send(to, m) },
+		Send:   n.send,
 		Closed: func() bool { return n.ctx.Err() != nil },
 	})
 	n.queries, n.barriers = q, &barrier.Raiser{Queries: q, State: n.State, Propose: n.ProposeAsync}
 	query.Served.Handle(q, n.Sessions.served.answer)
-	query.Copying.Answer(q, func(query.None) query.CopyProgress { return n.copying() })
+	query.Copying.Answer(q, func(query.None) query.CopyProgress { return n.copyProgress() })
 	query.ParitySpace.Answer(q, n.parityUsage)
 	query.Sealed.Answer(q, func(f query.Freeze) uint32 { return uint32(n.SealedLinks(f.Family, time.UnixMilli(f.UnixMilli))) })
 	query.Space.Answer(q, n.ownSpace)

@@ -2,50 +2,28 @@ package cluster
 
 import (
 	"slices"
-	"sync"
 
 	"petal/cluster/wire"
 	"petal/placement"
 )
-
-// peerTable records which peers are connected, so that a replica that opens later can be told.
-type peerTable struct {
-	mu sync.Mutex
-	up []peerUp
-}
 
 type peerUp struct {
 	node        placement.NodeID
 	incarnation uint64
 }
 
-func (t *peerTable) set(p placement.NodeID, incarnation uint64, up bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.up = slices.DeleteFunc(slices.Clone(t.up), func(x peerUp) bool { return x.node == p })
-	if up {
-		t.up = append(t.up, peerUp{p, incarnation})
-	}
-}
-
-func (t *peerTable) list() []peerUp {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.up
-}
-
 // raftTransport sends the messages of raft.
-type raftTransport struct{ n *Node }
+type raftTransport struct{ *base }
 
 // Send implements consensus.Transport.
 func (a raftTransport) Send(to placement.NodeID, body []byte) bool {
-	return a.n.net != nil && a.n.net.Send(to, &wire.Message{Kind: wire.Raft, Body: body})
+	return a.send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }
 
 // Up, Down and Receive implement Handler.
 func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
 	n.applying.Lock()
-	n.up.set(peer, incarnation, true)
+	n.up = append(slices.DeleteFunc(n.up, func(p peerUp) bool { return p.node == peer }), peerUp{peer, incarnation})
 	if s := n.storage.Load(); s != nil {
 		s.replica.Up(peer, incarnation)
 	}
@@ -56,7 +34,7 @@ func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
 // Down: see Handler.
 func (n *Node) Down(peer placement.NodeID) {
 	n.applying.Lock()
-	n.up.set(peer, 0, false)
+	n.up = slices.DeleteFunc(n.up, func(p peerUp) bool { return p.node == peer })
 	if s := n.storage.Load(); s != nil {
 		s.replica.Down(peer)
 	}
@@ -80,18 +58,15 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 		n.coord.Receive(from, m)
 	case wire.Ask, wire.Answer, wire.Sessions, wire.SessionsHere, wire.Barrier, wire.BarrierDone:
 		n.queries.Receive(from, m)
-	case wire.Call, wire.Put, wire.Got, wire.CallDone:
-		if s := n.storage.Load(); s != nil {
-			s.shards.Receive(from, m)
-			return
-		}
-		n.answerNotReady(from, m)
 	default:
-		if s := n.storage.Load(); s != nil {
+		switch s := n.storage.Load(); {
+		case s == nil:
+			n.answerNotReady(from, m)
+		case m.Kind == wire.Call || m.Kind == wire.Put || m.Kind == wire.Got || m.Kind == wire.CallDone:
+			s.shards.Receive(from, m)
+		default:
 			s.replica.Receive(from, incarnation, m)
-			return
 		}
-		n.answerNotReady(from, m)
 	}
 }
 

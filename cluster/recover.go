@@ -85,8 +85,8 @@ const (
 	WholeCopy
 )
 
-// errWhole refuses to recover what works.
-func errWhole(name string) error {
+// errHasMajority refuses to recover what works.
+func errHasMajority(name string) error {
 	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + name, Why: "it has a majority without those that are lost", Advice: "start the nodes that are left: they go on by themselves; `petal cluster status` shows how"}
 }
 
@@ -152,16 +152,16 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 		return err
 	}
 	s := r.survivor.State()
-	srv := s.Node(self)
-	if srv == nil {
+	node := s.Node(self)
+	if node == nil {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d in the agreed state of %s", self, opt.Dir), Why: "it never was a member that others agreed with",
 			Advice: "recover from another node"}
 	}
-	r.Server, r.Keep = srv.Name, keep
+	r.Server, r.Keep = node.Name, keep
 	for _, name := range keep {
 		o := s.NodeByName(name)
 		if o == nil || o.ID == self {
-			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is no other member of this cluster", Advice: "the others are " + names(s, self)}
+			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is no other member of this cluster", Advice: "the others are " + otherNames(s, self)}
 		}
 		r.change.Keep = append(r.change.Keep, o.ID)
 	}
@@ -170,16 +170,16 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 			r.Lost = append(r.Lost, o.Name)
 		}
 	}
-	r.compareBricks(s, srv, bricks)
+	r.compareBricks(s, node, bricks)
 	left := append([]placement.NodeID{self}, r.change.Keep...)
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
-		return errWhole(r.Server)
+		return errHasMajority(r.Server)
 	}
 	r.Term, r.Entry = s.Position()
 	if e := s.Events(); len(e) > 0 {
 		r.Latest = e[len(e)-1].Time
 	}
-	absent := r.findAbsent(srv, bricks)
+	absent := r.findAbsent(node, bricks)
 	for _, d := range s.Disks() {
 		r.Disks = append(r.Disks, outlook(s, d, left, absent))
 	}
@@ -189,7 +189,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	return err
 }
 
-func names(s *meta.State, but placement.NodeID) string {
+func otherNames(s *meta.State, but placement.NodeID) string {
 	var out []string
 	for _, v := range s.Nodes() {
 		if v.ID != but {
@@ -209,13 +209,13 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 		id := placement.LinkID{GMap: g.ID, Position: uint32(p)}
 		parts[p].Link, tooFewShards[p] = id, !s.SealedSurvives(id, isLeft)
 		l := s.LinkInfo(id)
-		for m, srv := range l.Members() {
+		for m, node := range l.Members() {
 			is := NoCopy
 			switch {
-			case !slices.Contains(left, srv):
+			case !slices.Contains(left, node):
 			case l.InSync.Has(m) && !l.Filling.Has(m):
 				is = WholeCopy
-				if !isPresent(placement.Brick{Server: srv, Number: l.Bricks[m]}) || !tooFewShards[p] && !s.SealedSurvives(id, isPresent) {
+				if !isPresent(placement.Brick{Server: node, Number: l.Bricks[m]}) || !tooFewShards[p] && !s.SealedSurvives(id, isPresent) {
 					is = AbsentCopy
 				}
 			case l.InSync.Has(m):
@@ -224,7 +224,7 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 				is = StaleCopy
 			}
 			if is > parts[p].Copy {
-				parts[p].Copy, parts[p].Server, parts[p].Since = is, s.NameOf(srv), l.Degraded
+				parts[p].Copy, parts[p].Server, parts[p].Since = is, s.NameOf(node), l.Degraded
 			}
 		}
 	}
@@ -244,8 +244,8 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 }
 
 // probeLost finds out who of the lost answers.
-func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, patience time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s := r.survivor.State()
 	var (
@@ -253,10 +253,10 @@ func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, patience ti
 		mu sync.Mutex
 	)
 	for _, name := range r.Lost {
-		srv := s.NodeByName(name)
-		for _, addr := range srv.Addresses {
+		node := s.NodeByName(name)
+		for _, addr := range node.Addresses {
 			wg.Go(func() {
-				if !peer.Alive(ctx, own, pki.Name{Cluster: s.ClusterID(), Node: srv.ID}, addr) {
+				if !peer.Alive(ctx, own, pki.Name{Cluster: s.ClusterID(), Node: node.ID}, addr) {
 					return
 				}
 				mu.Lock()

@@ -71,17 +71,17 @@ func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) erro
 	return nil
 }
 
-// findAbsent sets r.Absent, and returns the bricks of srv whose data cannot be counted on. A stale state
+// findAbsent sets r.Absent, and returns the bricks of node whose data cannot be counted on. A stale state
 // does not say which data has moved to an absent brick, so then the result has all bricks.
-func (r *Recovery) findAbsent(srv *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
+func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
 	for _, e := range r.env.Bricks { // a stale state may not know the brick
 		if r.Stale && !slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.opt.Path == e.Path }) {
 			r.Absent = append(r.Absent, e.Path)
 		}
 	}
 	var all []placement.Brick
-	for _, known := range srv.AllBricks() {
-		at := placement.Brick{Server: srv.ID, Number: known.Number}
+	for _, known := range node.AllBricks() {
+		at := placement.Brick{Server: node.ID, Number: known.Number}
 		all = append(all, at)
 		if known.Number == 0 || slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.super.Brick == known.ID }) {
 			continue // readBricks has refused if the first brick is absent
@@ -99,7 +99,7 @@ func (r *Recovery) findAbsent(srv *meta.Node, bricks []closedBrick) (absent []pl
 
 // compareBricks finds out whether the bricks know of later events than s (R14), and which numbers
 // they have seen.
-func (r *Recovery) compareBricks(s *meta.State, srv *meta.Node, bricks []closedBrick) {
+func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closedBrick) {
 	c := &r.change
 	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, meta.Holdings{}
 	for _, b := range bricks {
@@ -110,7 +110,8 @@ func (r *Recovery) compareBricks(s *meta.State, srv *meta.Node, bricks []closedB
 		if b.state != nil && s.CheckNotOlder(b.state) != nil { // the brick was absent during an earlier recovery
 			c.Stale, c.Doubtful = true, append(c.Doubtful, sortedKeys(b.super.Links)...)
 		}
-		for id, mark := range sortedLinks(b.super.Links) {
+		for _, id := range sortedKeys(b.super.Links) {
+			mark := b.super.Links[id]
 			c.Versions[id] = max(c.Versions[id], mark.Ver)
 			l := s.LinkInfo(id)
 			if l.Ver == 0 || mark.Ver <= l.Ver {
@@ -121,11 +122,11 @@ func (r *Recovery) compareBricks(s *meta.State, srv *meta.Node, bricks []closedB
 				continue
 			}
 			c.Stale = true
-			if on := l.On(srv.ID); on.Len() == 1 && srv.Brick(l.Bricks[on.First()]).ID != b.super.Brick {
+			if on := l.On(node.ID); on.Len() == 1 && node.Brick(l.Bricks[on.First()]).ID != b.super.Brick {
 				c.Doubtful = append(c.Doubtful, id)
 			}
 		}
 	}
-	c.Stale = c.Stale || c.Incarnation > srv.Incarnation || c.Index > s.Index() || len(s.Unknown(c.Holdings)) > 0
+	c.Stale = c.Stale || c.Incarnation > node.Incarnation || c.Index > s.Index() || len(s.Unknown(c.Holdings)) > 0
 	r.Stale, r.Restored = c.Stale, r.Restored || c.Stale || r.Source != ""
 }

@@ -33,10 +33,10 @@ type recoveredKeys struct {
 func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	s := r.survivor.State()
 	self := s.NodeByName(r.Server).ID
-	var key sealKeyBytes // stays zero, which opens nothing, if there is no file
-	_, err := r.env.FS.Stat(sealName)
+	var key secretKey // stays zero, which opens nothing, if there is no file
+	_, err := r.env.FS.Stat(keyFile)
 	if err == nil {
-		key, err = sealKey(r.env.FS, r.env.Rand)
+		key, err = loadKey(r.env.FS, r.env.Rand)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -47,15 +47,15 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	}
 	if own != nil {
 		wrapped, former := s.Keys(self)
-		_ = ring.follow(own, wrapped, former) // the secrets that do not open are listed below
+		_ = ring.update(own, wrapped, former) // the secrets that do not open are listed below
 	}
 	r.Secrets = lostSecrets(s, ring)
-	cert, sealed := s.CA()
+	cert, encrypted := s.CA()
 	if len(cert) == 0 {
 		return nil
 	}
 	k := &recoveredKeys{member: r.id != nil || self != 1 || opt.networked()}
-	private, err := ring.Open(caOwner, sealed)
+	private, err := ring.decrypt(caOwner, encrypted)
 	switch {
 	case err == nil:
 		if k.authority, err = pki.OpenAuthority(cert, private); err != nil {
@@ -67,7 +67,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 		return nil // the other servers can open it
 	default:
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server, Why: "without them the nodes that are kept would not accept this one",
-			Advice: "recover from one of those nodes, or restore " + sealName + " and the directory tls from a backup"}
+			Advice: "recover from one of those nodes, or restore " + keyFile + " and the directory tls from a backup"}
 	}
 	if k.member && (own == nil || r.Secrets.Authority) {
 		k.certificate = filepath.Join(opt.Dir, "tls")
@@ -79,7 +79,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 	for _, t := range withDiscovery(s) {
 		switch closed := slices.ContainsFunc(t.Secrets(), func(x meta.Secret) bool {
-			_, err := ring.Open(owner(t.Name, x.Who, x.Mutual), x.Sealed)
+			_, err := ring.decrypt(chapOwner(t.Name, x.Who, x.Mutual), x.Sealed)
 			return err != nil
 		}); {
 		case t.Name == "":
@@ -89,7 +89,7 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 		}
 	}
 	for _, x := range s.Replications() {
-		if _, err := ring.Open(tokenOwner, x.Token); err != nil {
+		if _, err := ring.decrypt(tokenOwner, x.Token); err != nil {
 			lost.Replications = append(lost.Replications, s.DiskByID(x.Disks[0]).Name)
 		}
 	}
@@ -123,11 +123,11 @@ func (r *Recovery) restoreKeys() error {
 
 // newAuthority makes a certificate authority for the recovered state, sealed with the directory's key.
 func (r *Recovery) newAuthority(cluster meta.ID) error {
-	key, err := sealKey(r.env.FS, r.env.Rand)
+	key, err := loadKey(r.env.FS, r.env.Rand)
 	if err != nil {
 		return err
 	}
-	sealer, err := meta.NewSealer(key)
+	cipher, err := meta.NewSealer(key)
 	if err != nil {
 		return err
 	}
@@ -139,6 +139,6 @@ func (r *Recovery) newAuthority(cluster meta.ID) error {
 	if err != nil {
 		return err
 	}
-	r.keys.authority, r.change.Certificate, r.change.SealedKey = a, a.CertPEM(), sealer.Seal(caOwner, private)
+	r.keys.authority, r.change.Certificate, r.change.SealedKey = a, a.CertPEM(), cipher.Seal(caOwner, private)
 	return nil
 }

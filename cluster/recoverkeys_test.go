@@ -39,7 +39,7 @@ func TestRecoverKeys(t *testing.T) {
 			must(n.Close(ctx))
 
 			node := filepath.Join(dir, "node")
-			key, err := os.ReadFile(filepath.Join(node, sealName))
+			key, err := os.ReadFile(filepath.Join(node, keyFile))
 			must(err)
 			for file, content := range readTree(t, filepath.Join(dir, "brick")) {
 				for _, s := range [][]byte{[]byte(secret), []byte(token), access[:], key, []byte("PRIVATE KEY")} {
@@ -50,7 +50,7 @@ func TestRecoverKeys(t *testing.T) {
 			}
 			must(os.RemoveAll(node))
 			if !want.Authority {
-				writeTree(t, node, map[string][]byte{sealName: key})
+				writeTree(t, node, map[string][]byte{keyFile: key})
 			}
 			wantRefusal(t, "a member without its state", options(), meta.ErrInUse)
 			r, err := OpenRecovery(ctx, options(), nil)

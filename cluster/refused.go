@@ -11,11 +11,11 @@ import (
 // Bounds of the events about refused connections and logins: strangers must not flood the
 // event log.
 const (
-	refusedFor    = time.Hour // the same is not told again for so long
-	refusedMost   = 32        // different ones in that time
-	refusedOfHost = 4         // of them from one host
-	refusedText   = 300       // bytes
-	loginText     = 500       // bytes, of a login: two iSCSI names may be in it
+	refusedWindow     = time.Hour // the same is not told again for so long
+	refusedMax        = 32        // different ones in that time
+	refusedMaxPerHost = 4         // of them from one host
+	refusedTextMax    = 300       // bytes
+	loginTextMax      = 500       // bytes, of a login: two iSCSI names may be in it
 )
 
 // refusedKey is what was told, and of which host, if that counts.
@@ -28,13 +28,13 @@ type refusals map[refusedKey]time.Duration
 func (r refusals) add(k refusedKey, now time.Duration) bool {
 	ofHost := 0
 	for old, at := range r {
-		if now-at >= refusedFor {
+		if now-at >= refusedWindow {
 			delete(r, old)
 		} else if old.host == k.host && k.host != "" {
 			ofHost++
 		}
 	}
-	if _, told := r[k]; told || len(r) >= refusedMost || ofHost >= refusedOfHost {
+	if _, seen := r[k]; seen || len(r) >= refusedMax || ofHost >= refusedMaxPerHost {
 		return false
 	}
 	r[k] = now
@@ -63,7 +63,7 @@ func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
 // logRefusal writes an event about a server that was refused and can't write one itself. It
 // does not wait.
 func (n *Node) logRefusal(text string) {
-	if text = truncate(text, refusedText); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
+	if text = truncate(text, refusedTextMax); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
 	}
 }
@@ -72,7 +72,7 @@ func (n *Node) logRefusal(text string) {
 // not wait. Logins and servers are counted apart, so that strangers can't keep events
 // about servers out.
 func (x *Sessions) LoginRefused(host, text string) {
-	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginText)})
+	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginTextMax)})
 }
 
 // truncate makes valid text of at most most bytes.

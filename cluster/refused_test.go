@@ -41,11 +41,11 @@ func refusedStartIsTold(t *testing.T) {
 	s.Close(t.Context())
 	s.disk, s.maps = disk, maps
 	c.start(2)
-	for i := range 3 * refusedMost {
-		c.nodes[1].logRefusal(fmt.Sprintf("stranger %d was not let in", i%(2*refusedMost)))
+	for i := range 3 * refusedMax {
+		c.nodes[1].logRefusal(fmt.Sprintf("stranger %d was not let in", i%(2*refusedMax)))
 	}
-	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return hasEvent(s, fmt.Sprintf("stranger %d ", refusedMost-1)) })
-	if c.nodes[1].logRefusal("stranger 0 was not let in"); hasEvent(c.nodes[0].State(), fmt.Sprintf("stranger %d ", refusedMost)) {
+	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return hasEvent(s, fmt.Sprintf("stranger %d ", refusedMax-1)) })
+	if c.nodes[1].logRefusal("stranger 0 was not let in"); hasEvent(c.nodes[0].State(), fmt.Sprintf("stranger %d ", refusedMax)) {
 		t.Error("strangers can fill the events")
 	}
 }
@@ -57,7 +57,7 @@ func TestRefusedWords(t *testing.T) { virtual(t, refusedWords) }
 func refusedWords(t *testing.T) {
 	c := newMemCluster(t, 1, 1)
 	n := c.nodes[0].Node
-	for _, text := range []string{"a" + strings.Repeat("é", refusedText), "b\xff\xfe"} {
+	for _, text := range []string{"a" + strings.Repeat("é", refusedTextMax), "b\xff\xfe"} {
 		n.logRefusal(text)
 		eventually(t, n, func(s *meta.State) bool { return hasEvent(s, text[:1]) })
 	}

@@ -23,13 +23,13 @@ const tokenOwner = "replicate"
 // SetReplication makes a replication, or takes the place of the one of its disks. token is that of
 // the other cluster, and is kept sealed. It is durable on return.
 func (n *Node) SetReplication(ctx context.Context, x meta.Replication, token string) error {
-	x.Token = n.Trust.ring.Seal(tokenOwner, []byte(token))
+	x.Token = n.Trust.ring.encrypt(tokenOwner, []byte(token))
 	return n.Submit(ctx, x.Command())
 }
 
 // ReplicationToken returns the token of a replication in the clear.
 func (n *Node) ReplicationToken(x *meta.Replication) (string, error) {
-	token, err := n.Trust.ring.Open(tokenOwner, x.Token)
+	token, err := n.Trust.ring.decrypt(tokenOwner, x.Token)
 	return string(token), err
 }
 

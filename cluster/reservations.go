@@ -20,7 +20,7 @@ type Reservations struct {
 	// ahead is a value that has been agreed on and is not in Node.State yet, or nil.
 	ahead atomic.Pointer[meta.Reservation]
 
-	barriers    sharedQuery
+	barriers    sharedCall
 	barrierDone atomic.Uint64 // the latest meta.Disk.Revoked whose barrier is known to be complete
 }
 
@@ -76,9 +76,7 @@ func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 // that revoked rights. If it cannot be confirmed in time, the error is ErrBarrier. The value has
 // been replaced all the same, and a later Sync confirms it.
 func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
-	done := make(chan error, 1)
-	r.StoreAsync(value, version, revokes, func(err error) { done <- err })
-	return wait(ctx, done)
+	return await(ctx, func(done func(error)) { r.StoreAsync(value, version, revokes, done) })
 }
 
 // StoreAsync is Store for callers that must not wait.
@@ -124,9 +122,7 @@ func (r *Reservations) notify(now uint64) {
 // effect any more, except those that are done. A LOGICAL UNIT RESET asks for this. With hard, the other
 // nodes learn that a whole target is reset, unless some node runs an older release.
 func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
-	done := make(chan error, 1)
-	n.ResetAsync(disk, hard, func(err error) { done <- err })
-	return wait(ctx, done)
+	return await(ctx, func(done func(error)) { n.ResetAsync(disk, hard, done) })
 }
 
 // ResetAsync is Reset for callers that must not wait.

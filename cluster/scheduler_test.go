@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -143,10 +142,8 @@ func TestScheduleFails(t *testing.T) {
 func TestWrongClockIsReported(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 3)
-		ctx, stop := context.WithCancel(t.Context())
-		defer stop()
 		for _, n := range c.nodes {
-			go n.WatchClocks(ctx)
+			n.WatchClocks()
 		}
 		var events []string
 		for _, step := range []struct {

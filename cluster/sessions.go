@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -53,29 +54,8 @@ func (x *Sessions) Serve(count func() map[string]int, logins func(target string)
 // Without a majority the error is meta.ErrNoQuorum, because the list of servers may be out of
 // date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
-	return job.Wait(ctx, x.CountAsync)
-}
-
-// CountAsync is Count for callers that must not wait.
-func (x *Sessions) CountAsync(done func(SessionCount, error)) {
-	x.group.ReadIndexAsync(func(_ *meta.State, err error) { // so that the members are those of now
-		if err != nil {
-			done(SessionCount{}, err)
-			return
-		}
-		c := SessionCount{At: map[placement.NodeID]map[string]int{}}
-		query.Sessions.AskEach(context.Background(), x.queries, query.None{}, func(from placement.NodeID, count map[string]int) {
-			c.At[from] = count
-		}, func(silent []placement.NodeID) {
-			c.Silent = silent
-			if own := x.local.Load(); own != nil {
-				c.At[x.self] = own.count()
-			} else {
-				c.Silent = slices.Sorted(slices.Values(append(silent, x.self)))
-			}
-			done(c, nil)
-		})
-	})
+	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
+	return SessionCount{at, silent}, err
 }
 
 // Logins are the initiators that are logged in to a target.
@@ -87,34 +67,38 @@ type Logins struct {
 // Logins asks all servers which initiators are logged in to a target, like
 // Count.
 func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
-	return job.Wait(ctx, func(done func(Logins, error)) {
-		x.group.ReadIndexAsync(func(s *meta.State, err error) {
-			if err != nil {
-				done(Logins{}, err)
-				return
-			}
-			l := Logins{At: map[placement.NodeID][]string{}}
-			for _, srv := range s.Nodes() {
-				if srv.Kind != meta.Witness && !query.Logins.Supported(srv) && srv.Down.IsZero() && srv.Incarnation > 0 {
-					l.Silent = append(l.Silent, srv.ID)
-				}
-			}
-			query.Logins.AskEach(context.Background(), x.queries, target, func(from placement.NodeID, names []string) {
-				if len(names) > 0 {
-					l.At[from] = names
-				}
-			}, func(silent []placement.NodeID) {
-				l.Silent = append(l.Silent, silent...)
-				if own := x.local.Load(); own == nil {
-					l.Silent = append(l.Silent, x.self)
-				} else if names := own.logins(target); len(names) > 0 {
-					l.At[x.self] = names
-				}
-				slices.Sort(l.Silent)
-				done(l, nil)
-			})
-		})
+	at, silent, err := askTargets(ctx, x, &query.Logins, target, func(own *localSessions) []string { return own.logins(target) })
+	maps.DeleteFunc(at, func(_ placement.NodeID, names []string) bool { return len(names) == 0 })
+	return Logins{at, silent}, err
+}
+
+// askTargets asks all current members about their sessions, and adds this node's own answer. silent lists, in
+// ascending order, the nodes that may have sessions and have not answered or are too old to be asked.
+func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q, A], argument Q,
+	own func(*localSessions) A) (at map[placement.NodeID]A, silent []placement.NodeID, err error) {
+	if err := x.Sync(ctx); err != nil {
+		return nil, nil, err
+	}
+	at = map[placement.NodeID]A{}
+	silent, err = job.Wait(ctx, func(done func([]placement.NodeID, error)) {
+		each := func(from placement.NodeID, answer A) { at[from] = answer }
+		q.AskEach(context.Background(), x.queries, argument, each, func(silent []placement.NodeID) { done(silent, nil) })
 	})
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, node := range x.State().Nodes() {
+		if node.Kind != meta.Witness && !q.Supported(node) && node.Down.IsZero() && node.Incarnation > 0 {
+			silent = append(silent, node.ID)
+		}
+	}
+	if local := x.local.Load(); local != nil {
+		at[x.self] = own(local)
+	} else {
+		silent = append(silent, x.self)
+	}
+	slices.Sort(silent)
+	return at, silent, nil
 }
 
 // movedName is the file in the node's directory that says where sessions were sent.

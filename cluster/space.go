@@ -36,10 +36,10 @@ func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]que
 	g := s.GMap(family.GMap)
 	shares := sharesOf(s, g)
 	held, available, percent := uint64(0), math.Inf(1), uint64(100)
-	for srv, answer := range answers {
+	for node, answer := range answers {
 		held += answer.Held
 		for _, b := range answer.Bricks {
-			if share := shares[placement.Brick{Server: srv, Number: b.Number}]; share > 0 {
+			if share := shares[placement.Brick{Server: node, Number: b.Number}]; share > 0 {
 				free := b.Total - min(b.Used, b.Total)
 				available, percent = min(available, float64(free)/share), min(percent, free*100/max(b.Total, 1))
 			}
@@ -48,7 +48,7 @@ func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]que
 	if math.IsInf(available, 1) { // none of its bricks is in service
 		return Space{}
 	}
-	copies, _ := counted(s, g, answers)
+	copies, _ := coverage(s, g, answers)
 	return Space{Used: uint64(float64(held) / copies), Available: uint64(available), Percent: uint8(percent)}
 }
 

@@ -31,7 +31,7 @@ func openStandalone(ctx context.Context, opt *Options, env Env, id *identity) (*
 		return &standalone{opt: opt, env: env}, checkBricks(opt, env, meta.ID{})
 	}
 	if id != nil && id.Node != 1 {
-		return nil, memberError(opt, id)
+		return nil, alreadyMemberError(opt, id)
 	}
 	g, err := consensus.Open(consensus.Config{FS: env.FS, Dir: "meta", Self: 1, Clock: env.Clock, Times: opt.Times, Transport: noTransport{}, Rand: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())), Wall: env.Wall, Log: opt.Log})
 	if err != nil {
@@ -55,7 +55,7 @@ func (a *standalone) check(ctx context.Context, id *identity) error {
 		return nil // its first start was cut short
 	}
 	if len(s.Nodes()) != 1 || len(s.Conf().Voters) != 1 {
-		return memberError(a.opt, &identity{Cluster: hexID(s.ClusterID()), Node: 1})
+		return alreadyMemberError(a.opt, &identity{Cluster: hexID(s.ClusterID()), Node: 1})
 	}
 	s, err := a.group.ReadIndex(ctx) // with all that its log has
 	if err != nil {

@@ -30,7 +30,8 @@ func (n *Node) beginStart() {
 				return
 			}
 		}
-		if err != nil && n.failIfRemoved() {
+		if by := n.Removed(); err != nil && len(by) > 0 { // a removed node receives no state that says so
+			n.fail(n.notMemberError(", says " + strings.Join(by, ", ")))
 			return
 		}
 		if err != nil {
@@ -41,23 +42,8 @@ func (n *Node) beginStart() {
 	})
 }
 
-// failIfRemoved ends the start if other servers say that this one has been removed from the
-// cluster. They send it nothing else, so the agreed state does not tell it.
-func (n *Node) failIfRemoved() bool {
-	t, ok := n.net.(*tcp)
-	if !ok {
-		return false
-	}
-	who := t.removedBy()
-	if len(who) > 0 {
-		n.fail(n.notMemberError(", says " + strings.Join(who, ", ")))
-	}
-	return len(who) > 0
-}
-
 // start looks at the brick and asks for an incarnation.
 func (n *Node) start(s *meta.State) {
-	n.setPhase(starting)
 	cmd := &metapb.Start{Server: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: n.opt.timesPermille(), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
 	var id brick.Identity
@@ -74,8 +60,8 @@ func (n *Node) start(s *meta.State) {
 // failStart ends the start, after writing the reason into the events, which all nodes show.
 func (n *Node) failStart(err error) {
 	name := n.opt.Name
-	if srv := n.State().Node(n.self); srv != nil {
-		name = srv.Name
+	if node := n.State().Node(n.self); node != nil {
+		name = node.Name
 	}
 	n.logEvent(meta.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
 }
@@ -104,16 +90,16 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 	if err != nil && !errors.Is(err, brick.ErrNoBrick) {
 		return id, err
 	}
-	srv := s.Node(n.self)
+	node := s.Node(n.self)
 	id = brick.Identity{Cluster: s.ClusterID(), Server: uint32(n.self)}
 	switch {
 	case super != nil && (super.Cluster != id.Cluster || super.Server != id.Server):
 		return id, foreignBrickError(super, id)
-	case super != nil && numberOf(srv, super.Brick) != 0: // its data would be thrown away as that of other links
-		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", srv.Bricks[0][:]),
+	case super != nil && numberOf(node, super.Brick) != 0: // its data would be thrown away as that of other links
+		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
 			Advice: "name the bricks in the configuration in the order in which they were; if the first is lost for good, name an empty directory in its place, and `petal serve --accept-loss-of " + first.Path + "` begins with that"}
-	case super != nil && len(srv.Bricks) > 0 && srv.Bricks[0] != meta.ID(super.Brick) && !first.AcceptLoss:
-		return id, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", srv.Bricks[0][:]),
+	case super != nil && len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !first.AcceptLoss:
+		return id, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
 			Advice: "correct the path in the configuration; `petal serve --accept-loss-of " + first.Path + "` takes an empty brick in place of one that is lost"}
 	case super != nil:
 		if err := checkNotOlder(s, o, super); err != nil {
@@ -121,8 +107,8 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 		}
 		id.Brick = super.Brick
 		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
-	case len(srv.Bricks) > 0 && !first.AcceptLoss:
-		return id, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", srv.Bricks[0][:]), Why: "the node has kept its data there before",
+	case len(node.Bricks) > 0 && !first.AcceptLoss:
+		return id, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]), Why: "the node has kept its data there before",
 			Advice: "mount the disk that holds it, or correct the path in the configuration; if it is lost for good, `petal serve --accept-loss-of " + first.Path + "` begins with an empty one (the only whole copy that it held is of " + s.DisksOnlyOn(n.self) + ")"}
 	default:
 		id.Brick = n.env.newID()
@@ -137,25 +123,24 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 // brickOptions are those of a brick that has that number in the agreed state.
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e := b.env
-	o := brick.Options{FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number), JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
-		DoneFor: 4 * n.opt.Times.Lease, AcceptLoss: b.AcceptLoss, HoldPrepared: true, OnLost: func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) }, OnFail: func(err error) { n.brickFailed(number, err) }, Manual: n.env.Manual, Now: n.brickClock(), Log: n.opt.Log.With("brick", b.Path)}
+	o := brick.Options{
+		FS: e.FS, MapFS: e.MapFS, Path: e.Path, Pool: n.pool, Cache: n.cache.Part(number),
+		JournalBytes: b.Journal, SegmentBytes: b.Segment, CapacityBytes: b.Capacity, MapCacheBytes: n.opt.mapCacheBytes(len(n.bricks.all())),
+		DoneFor: 4 * n.opt.Times.Lease, AcceptLoss: b.AcceptLoss, HoldPrepared: true, Manual: n.env.Manual, Log: n.opt.Log.With("brick", b.Path),
+		OnLost: func(rec *brick.Recovery) error { return n.checkJournalLoss(b, number, rec) },
+		OnFail: func(err error) { n.brickFailed(number, err) },
+	}
+	if n.env.Manual { // a simulator has its own time
+		o.Now = func() time.Time { return time.Unix(0, int64(n.env.Clock.Now())) }
+	}
 	if n.opt.brick != nil {
 		n.opt.brick(&o)
 	}
 	return o
 }
 
-// brickClock is the calendar in a simulator, which has its own.
-func (n *Node) brickClock() func() time.Time {
-	if n.env.Manual {
-		return func() time.Time { return time.Unix(0, int64(n.env.Clock.Now())) }
-	}
-	return nil
-}
-
 // serve opens the brick under the process's incarnation and begins to serve.
 func (n *Node) serve(incarnation uint64, id brick.Identity) {
-	n.setPhase(opening)
 	if !n.opt.Witness {
 		if err := n.openStorage(incarnation, id); err != nil {
 			n.failStart(fmt.Errorf("brick %s: %w", n.opt.Bricks[0].Path, err))
@@ -173,7 +158,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 		return
 	}
 	n.incarnation.Store(incarnation)
-	n.phase, n.recovery = serving, n.env.Clock.Now()-n.began
+	n.recovery = n.env.Clock.Now() - n.began
 	close(n.ready)
 	n.mu.Unlock()
 	st := n.storage.Load()
@@ -220,7 +205,7 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	defer n.applying.Unlock()
 	n.storage.Store(s)
 	s.replica.Apply(n.State())
-	for _, p := range n.up.list() {
+	for _, p := range n.up {
 		s.replica.Up(p.node, p.incarnation)
 	}
 	if l := n.leaseNow(); l.until != 0 {
@@ -324,12 +309,6 @@ func (n *Node) confirmStart(incarnation uint64) {
 	})
 }
 
-func (n *Node) setPhase(p phase) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.phase = p
-}
-
 // healthy reports whether this server may ask for a lease: it must not keep one while all
 // its disks stand still: one does that takes two leases for a flush, or to look something
 // up in its map. If others go on, only its links are left.
@@ -346,15 +325,4 @@ func (n *Node) healthy() bool {
 		st.replica.Silent(b.number, silent && len(st.bricks) > 1)
 	}
 	return still < len(st.bricks)
-}
-
-// sortedLinks yields the marks of a superblock in order.
-func sortedLinks(m map[placement.LinkID]brick.LinkVersion) func(func(placement.LinkID, brick.LinkVersion) bool) {
-	return func(yield func(placement.LinkID, brick.LinkVersion) bool) {
-		for _, id := range sortedKeys(m) {
-			if !yield(id, m[id]) {
-				return
-			}
-		}
-	}
 }

@@ -37,9 +37,9 @@ func (x stateSource) Lagging(why error) {
 	}
 }
 
-// witnessedIndex returns the highest index of a state that any brick of a server has seen. Bricks that
+// highestIndexSeen returns the highest index of a state that any brick of a server has seen. Bricks that
 // cannot be read or belong to another server are left out; that is reported when they are opened.
-func witnessedIndex(bricks []BrickEnv, cluster meta.ID, self placement.NodeID) (index uint64) {
+func highestIndexSeen(bricks []BrickEnv, cluster meta.ID, self placement.NodeID) (index uint64) {
 	for _, b := range bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster == cluster && super.Server == uint32(self) {
 			c, _ := brick.ReadState(b.FS, super.Brick)
@@ -75,8 +75,8 @@ func (b *closedBrick) current() bool {
 	if b.state == nil || b.damage != nil || b.reached > b.state.Index() {
 		return false
 	}
-	srv := b.state.Node(placement.NodeID(b.super.Server))
-	return srv != nil && srv.Incarnation >= uint64(b.super.Incarnation)
+	node := b.state.Node(placement.NodeID(b.super.Server))
+	return node != nil && node.Incarnation >= uint64(b.super.Incarnation)
 }
 
 // checkNotOlder refuses a brick whose data depends on a later state than s (R14). s must be up to

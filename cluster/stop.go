@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -20,19 +21,16 @@ func (n *Node) Close(ctx context.Context) error {
 	n.cancel()
 	n.busy.Wait()
 	n.handOver(ctx)
-	if err := n.release(); err != nil && first == nil {
-		first = err
-	}
-	return first
+	return cmp.Or(first, n.release())
 }
 
 // handOver gives the lease and the lead back, and waits a little until the
 // others have taken over what they can.
 func (n *Node) handOver(ctx context.Context) {
-	told := make(chan struct{}, 1)
+	changed := make(chan struct{}, 1)
 	n.Watch(func(*meta.State) {
 		select {
-		case told <- struct{}{}:
+		case changed <- struct{}{}:
 		default:
 		}
 	})
@@ -46,9 +44,9 @@ func (n *Node) handOver(ctx context.Context) {
 	}
 	limit := time.NewTimer(n.opt.Times.Admission)
 	defer limit.Stop()
-	for n.isNeeded() {
+	for n.hasLinksToHandOver() {
 		select {
-		case <-told:
+		case <-changed:
 		case <-limit.C:
 			return
 		case <-ctx.Done():
@@ -57,9 +55,9 @@ func (n *Node) handOver(ctx context.Context) {
 	}
 }
 
-// isNeeded reports whether a link counts on this server that is in sync on another one,
+// hasLinksToHandOver reports whether a link counts on this server that is in sync on another one,
 // too.
-func (n *Node) isNeeded() bool {
+func (n *Node) hasLinksToHandOver() bool {
 	s := n.State()
 	for _, id := range s.LinksOf(n.self) {
 		l := s.LinkInfo(id)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/placement"
@@ -36,12 +35,8 @@ func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (
 	if cmd.Auto = lun == nil; lun != nil {
 		cmd.Number = uint32(*lun)
 	}
-	s, err := job.Wait(ctx, func(done func(*meta.State, error)) {
-		x.lunRule(cmd.Target, func(rule metapb.LunRule) {
-			cmd.LunRule = rule
-			x.ProposeAsync(meta.CommandBy(meta.CallerOf(ctx), cmd), done)
-		})
-	})
+	cmd.LunRule = x.lunRule(ctx, cmd.Target)
+	s, err := x.Propose(ctx, meta.Command(cmd))
 	if err != nil {
 		return 0, err
 	}
@@ -57,32 +52,28 @@ func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (
 	panic("cluster: a LUN was mapped and is not there")
 }
 
-// lunRule says how a disk gets its number in a target. One that another disk has had
-// is avoided while others are free, since hosts may remember it. If the target is empty
-// and nobody is logged in to it, only those remain that were taken away in use.
-func (x *Targets) lunRule(target string, then func(metapb.LunRule)) {
+// lunRule decides how a disk gets its LUN in a target. Numbers that other disks have had are avoided while unused
+// ones exist, because hosts may remember them. If the target is empty and has no sessions, only the numbers that
+// were unmapped while in use are avoided.
+func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	s := x.State()
-	t := s.Target(target)
-	switch {
+	switch t := s.Target(target); {
 	case !s.Supports(meta.LUNReuse):
-		then(metapb.LunRule_NEVER_AGAIN)
+		return metapb.LunRule_NEVER_AGAIN
 	case t == nil:
-		then(metapb.LunRule_ANEW)
+		return metapb.LunRule_ANEW
 	case len(t.LUNs) > 0 || !s.RetiredLUNs(target):
-		then(metapb.LunRule_AVOID)
-	default:
-		x.sessions.CountAsync(func(c SessionCount, err error) {
-			used := err != nil || len(c.Silent) > 0
-			for _, at := range c.At {
-				used = used || at[target] > 0
-			}
-			if used {
-				then(metapb.LunRule_AVOID)
-				return
-			}
-			then(metapb.LunRule_ANEW)
-		})
+		return metapb.LunRule_AVOID
 	}
+	c, err := x.sessions.Count(ctx)
+	used := err != nil || len(c.Silent) > 0
+	for _, at := range c.At {
+		used = used || at[target] > 0
+	}
+	if used {
+		return metapb.LunRule_AVOID
+	}
+	return metapb.LunRule_ANEW
 }
 
 // UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.

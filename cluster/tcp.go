@@ -93,20 +93,6 @@ func (t *tcp) SetPeers(list []Peer) {
 // SetIncarnation lets the data classes connect.
 func (t *tcp) SetIncarnation(n uint64) { t.Start(n) }
 
-// removedBy are the names of those who say that this server is no member any more.
-func (t *tcp) removedBy() []string {
-	return t.peersWhere(func(s peer.Status) bool { return s.DeniesMembership })
-}
-
-func (t *tcp) peersWhere(are func(peer.Status) bool) (names []string) {
-	for _, s := range t.Status() {
-		if are(s) {
-			names = append(names, s.Name)
-		}
-	}
-	return names
-}
-
 // Versions are what the servers' programs call themselves, as far as this server has heard.
 func (n *Node) Versions() map[placement.NodeID]string {
 	out := map[placement.NodeID]string{n.self: n.opt.Version}
@@ -135,18 +121,22 @@ func (n *Node) Silent(id placement.NodeID) bool {
 // Superseded returns the names of the servers that know a later start of this server than this
 // process. If there are any, another process runs with this server's identity.
 func (n *Node) Superseded() []string {
-	t, ok := n.net.(*tcp)
-	if !ok {
-		return nil
-	}
-	return t.peersWhere(func(s peer.Status) bool { return s.Superseded })
+	return n.peersWhere(func(s peer.Status) bool { return s.Superseded })
 }
 
 // Removed returns the names of the servers that say that this one is not a member of the cluster
 // any more.
 func (n *Node) Removed() []string {
+	return n.peersWhere(func(s peer.Status) bool { return s.DeniesMembership })
+}
+
+func (n *Node) peersWhere(match func(peer.Status) bool) (names []string) {
 	if t, ok := n.net.(*tcp); ok {
-		return t.removedBy()
+		for _, s := range t.Status() {
+			if match(s) {
+				names = append(names, s.Name)
+			}
+		}
 	}
-	return nil
+	return names
 }

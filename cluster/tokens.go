@@ -120,18 +120,13 @@ func (x *Trust) tokenError(hash [32]byte) error {
 func (x *Trust) awaitAuthority(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*x.opt.Times.Lease)
 	defer cancel()
-	for tick := time.NewTicker(x.opt.Times.Tick); ; {
-		s := x.State()
-		leaving := slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return srv.Leaving })
-		if !leaving && !replaceable(s) {
-			tick.Stop()
-			return
-		}
+	tick := time.NewTicker(x.opt.Times.Tick)
+	defer tick.Stop()
+	leaving := func(node *meta.Node) bool { return node.Leaving }
+	for s := x.State(); ctx.Err() == nil && (replaceable(s) || slices.ContainsFunc(s.Nodes(), leaving)); s = x.State() {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			tick.Stop()
-			return
 		}
 	}
 }

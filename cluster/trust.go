@@ -32,11 +32,11 @@ type Trust struct {
 
 // authority opens the cluster's own authority.
 func (x *Trust) authority() (*pki.Authority, error) {
-	cert, sealed := x.State().CA()
+	cert, encrypted := x.State().CA()
 	if len(cert) == 0 {
 		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "make the cluster with `petal cluster init`"}
 	}
-	key, err := x.ring.Open(caOwner, sealed)
+	key, err := x.ring.decrypt(caOwner, encrypted)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: x.ring.Seal(caOwner, key)}))
+	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: x.ring.encrypt(caOwner, key)}))
 	return a, err
 }
 
@@ -95,24 +95,24 @@ func (x *Trust) identity() (*tcp, *pki.Identity) {
 	return t, t.own
 }
 
-// takeKeys takes over the keys of a new state, and reports whether it could. That comes before
+// applyKeys takes over the keys of a new state, and reports whether it could. That comes before
 // anybody sees the state, whose secrets may be sealed with a new key.
-func (x *Trust) takeKeys(s *meta.State) bool {
+func (x *Trust) applyKeys(s *meta.State) bool {
 	_, own := x.identity()
 	if own == nil || s.Node(x.self) == nil {
 		return false
 	}
 	wrapped, former := s.Keys(x.self)
-	if err := x.ring.follow(own, wrapped, former); err != nil {
+	if err := x.ring.update(own, wrapped, former); err != nil {
 		x.opt.Log.Error("the cluster's new key can't be opened here: secrets of targets can't be read, nor certificates renewed", "error", err)
 		return false
 	}
 	return true
 }
 
-// followKeys takes over the authority of a new state, after takeKeys. The node's certificate is
+// applyAuthority takes over the authority of a new state, after applyKeys. The node's certificate is
 // renewed a moment later; until then the others recognize this server by its public key.
-func (x *Trust) followKeys(s *meta.State) {
+func (x *Trust) applyAuthority(s *meta.State) {
 	_, own := x.identity()
 	if x.outdated(own) {
 		x.later(func() { x.run(x.renewIfDue) })
@@ -162,14 +162,14 @@ func (x *Trust) publicKey(s *meta.State) []byte {
 // as that is due: see publicKey, replaceAuthority and reseal.
 func (x *Trust) maintainKeys() {
 	s := x.State()
-	if srv := s.Node(x.self); srv == nil || srv.Incarnation == 0 {
+	if node := s.Node(x.self); node == nil || node.Incarnation == 0 {
 		return
 	}
 	if key := x.publicKey(s); key != nil && x.publishing.CompareAndSwap(false, true) {
 		x.ProposeAsync(meta.Command(&metapb.UpdateServer{Server: uint32(x.self), PublicKey: key}), func(*meta.State, error) { x.publishing.Store(false) }) // again in a minute
 	}
 	x.replaceAuthority()
-	x.reseal()
+	x.reencrypt()
 }
 
 // replaceAuthority makes a new authority and a new key for the cluster if a removed server knows
@@ -190,7 +190,7 @@ func (x *Trust) replaceAuthority() {
 			x.opt.Log.Info("the cluster's authority has not been replaced yet", "reason", err)
 			return
 		}
-		x.later(x.reseal)
+		x.later(x.reencrypt)
 	})
 }
 
@@ -198,7 +198,7 @@ func (x *Trust) replaceAuthority() {
 // are known by their keys.
 func replaceable(s *meta.State) bool {
 	return s.AuthorityDue() && s.Supports(meta.NodeKeys) &&
-		!slices.ContainsFunc(s.Nodes(), func(srv *meta.Node) bool { return s.PublicKey(srv.ID) == nil })
+		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
 // nextAuthority is the command that replaces the authority.
@@ -215,9 +215,9 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	if err != nil {
 		return nil, err
 	}
-	var key sealKeyBytes
+	var key secretKey
 	x.env.Rand(key[:])
-	sealer, err := meta.NewSealer(key)
+	cipher, err := meta.NewSealer(key)
 	if err != nil {
 		return nil, err
 	}
@@ -225,14 +225,14 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	for _, k := range x.ring.now.Load().list {
 		former = append(former, k[:]...)
 	}
-	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), SealedKey: sealer.Seal(caOwner, private), FormerKeys: sealer.Seal(keyOwner, former)}
-	for _, srv := range s.Nodes() {
-		public := s.PublicKey(srv.ID)
+	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), SealedKey: cipher.Seal(caOwner, private), FormerKeys: cipher.Seal(keyOwner, former)}
+	for _, node := range s.Nodes() {
+		public := s.PublicKey(node.ID)
 		wrapped, err := pki.Wrap(public, key[:], keyOwner)
 		if err != nil {
 			return nil, err
 		}
-		cmd.Keys = append(cmd.Keys, &metapb.ServerKey{Server: uint32(srv.ID), Public: public, Wrapped: wrapped})
+		cmd.Keys = append(cmd.Keys, &metapb.ServerKey{Server: uint32(node.ID), Public: public, Wrapped: wrapped})
 	}
 	return cmd, nil
 }
@@ -270,20 +270,20 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 	return own.Store(filepath.Join(x.opt.Dir, "tls"))
 }
 
-// resealBatch is how many secrets one command replaces.
-const resealBatch = 256
+// reencryptBatch is how many secrets one command replaces.
+const reencryptBatch = 256
 
-// reseal seals with the present key the CHAP secrets and the tokens of replications that a former
+// reencrypt seals with the present key the CHAP secrets and the tokens of replications that a former
 // one has sealed, so that a removed server's key opens none in the agreed state. The leader does this.
-func (x *Trust) reseal() {
+func (x *Trust) reencrypt() {
 	s, keys := x.State(), x.ring.now.Load()
-	if len(keys.sealers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
+	if len(keys.ciphers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
 		return
 	}
 	cmd := &metapb.Reseal{}
 	add := func(t *meta.Target, guardOf []byte) {
 		for _, secret := range t.Secrets() {
-			if _, err := keys.sealers[0].Open(owner(t.Name, secret.Who, secret.Mutual), secret.Sealed); err == nil || len(cmd.Secrets) == resealBatch {
+			if _, err := keys.ciphers[0].Open(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Sealed); err == nil || len(cmd.Secrets) == reencryptBatch {
 				continue
 			}
 			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // one that no key opens is reported where it is needed
@@ -297,11 +297,11 @@ func (x *Trust) reseal() {
 	}
 	s.StoredGuards(func(disk meta.ID, g *meta.Guard) { add(&g.Target, disk[:]) })
 	for _, r := range s.Replications() {
-		if _, err := keys.sealers[0].Open(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == resealBatch {
+		if _, err := keys.ciphers[0].Open(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == reencryptBatch {
 			continue
 		}
-		if token, err := x.ring.Open(tokenOwner, r.Token); err == nil {
-			cmd.Secrets = append(cmd.Secrets, &metapb.Resealed{Token: true, Was: r.Token, Now: x.ring.Seal(tokenOwner, token)})
+		if token, err := x.ring.decrypt(tokenOwner, r.Token); err == nil {
+			cmd.Secrets = append(cmd.Secrets, &metapb.Resealed{Token: true, Was: r.Token, Now: x.ring.encrypt(tokenOwner, token)})
 		}
 	}
 	if len(cmd.Secrets) == 0 {
@@ -310,28 +310,17 @@ func (x *Trust) reseal() {
 	}
 	x.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
 		if x.reencrypting.Store(false); err == nil { // else again in a minute
-			x.later(x.reseal)
+			x.later(x.reencrypt)
 		}
 	})
 }
 
-// checkSealKey logs an error if the key does not open the secrets in the agreed state: it is
+// checkKey logs an error if the key does not open the secrets in the agreed state: it is
 // damaged, or was lost and made anew. The node serves data all the same.
-func (x *Trust) checkSealKey() {
-	s := x.State()
-	var err error
-	if cert, _ := s.CA(); len(cert) > 0 {
-		_, err = x.authority()
-	}
-	for _, t := range withDiscovery(s) {
-		for _, secret := range t.Secrets() {
-			if err == nil {
-				_, err = x.ring.Open(owner(t.Name, secret.Who, secret.Mutual), secret.Sealed)
-			}
-		}
-	}
-	if errors.Is(err, meta.ErrSeal) {
-		x.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(x.opt.Dir, sealName), "hint", adviceSeal)
+func (x *Trust) checkKey() {
+	_, err := x.authority()
+	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrSeal) || lost.Discovery || len(lost.Targets) > 0 {
+		x.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(x.opt.Dir, keyFile), "hint", adviceKey)
 	}
 }
 

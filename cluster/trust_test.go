@@ -98,7 +98,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		t.Error("no event tells of it")
 	}
 	_, sealed := s.CA()
-	if _, err := removed.Trust.ring.Open(caOwner, sealed); err == nil {
+	if _, err := removed.Trust.ring.decrypt(caOwner, sealed); err == nil {
 		t.Error("the removed server opens the key of the new authority")
 	}
 	if _, err := removed.Targets.DecryptCHAP(after, s.Target(after).CHAP); err == nil {
@@ -214,11 +214,11 @@ func tokensAreSealedAnew(t *testing.T) {
 	if err := n.SetReplication(t.Context(), meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}, "its token"); err != nil {
 		t.Fatal(err)
 	}
-	former := n.Trust.ring.now.Load().sealers[0]
-	if err := n.Trust.ring.set(&keys{list: []sealKeyBytes{{1}, n.Trust.ring.key()}}); err != nil {
+	former := n.Trust.ring.now.Load().ciphers[0]
+	if err := n.Trust.ring.set(&keys{list: []secretKey{{1}, n.Trust.ring.key()}}); err != nil {
 		t.Fatal(err)
 	}
-	n.Trust.reseal()
+	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
 		_, err := former.Open(tokenOwner, s.Replication(d.ID).Token)
 		return err != nil

@@ -55,7 +55,7 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 		return nil, err
 	}
 	if id != nil {
-		return nil, memberError(opt, id)
+		return nil, alreadyMemberError(opt, id)
 	}
 	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this node is in use, so its data stays where it is"}
 	a, err := openStandalone(ctx, opt, env, nil)

@@ -8,7 +8,6 @@ import (
 	"petal/cluster/keeper"
 	"petal/cluster/meta"
 	"petal/cluster/shard"
-	"petal/cluster/wire"
 	"petal/placement"
 )
 
@@ -19,7 +18,7 @@ const DefaultColdAfter = 4 * time.Hour
 func (n *Node) newShards(incarnation uint64) *shard.Service {
 	return shard.New(shard.Config{
 		Self: n.self, Incarnation: incarnation, Pool: n.pool, Clock: n.env.Clock, Times: n.opt.Times, State: n.State, Brick: n.brickAt, Run: n.run,
-		Send: func(to placement.NodeID, m *wire.Message) bool { return n.net != nil && n.net.Send(to, m) },
+		Send: n.send,
 		Repair: func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 			n.storage.Load().replica.Repair(link, brick, key, bad, done)
 		},

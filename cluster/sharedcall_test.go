@@ -8,9 +8,9 @@ import (
 
 // However many call, one query is under way; and nobody gets the result of one that began
 // before the call.
-func TestSharedQuery(t *testing.T) {
+func TestSharedCall(t *testing.T) {
 	var (
-		q     sharedQuery
+		q     sharedCall
 		asked []func(error)
 		got   []error
 	)
