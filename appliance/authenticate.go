@@ -20,7 +20,7 @@ import (
 	"petal/cluster/meta"
 )
 
-// adminHandlers returns the handlers of the admin listeners.
+// adminHandlers builds the handlers of the admin listeners, with authentication for admin.listen.
 func (a *appliance) adminHandlers() adminHandlers {
 	service, audit := a.service, logging.Audit(a.log)
 	refusals := newRefusalLog(audit)
@@ -53,7 +53,7 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 		why = "the cluster does not know this token: it has been removed, or it belongs to another cluster"
 	case t.Expired(now):
 		why = fmt.Sprintf("token %s has expired at %s", t.Name, t.Expires.Format(time.RFC3339))
-	case t.Authority != authority: // a removed node may have learnt the token from its holder, who still trusts that node
+	case t.Authority != authority: // the token's holder still trusts the removed node, which could steal it
 		why = fmt.Sprintf("token %s was made before a node was removed", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
@@ -61,19 +61,19 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "`petal access create` on a node makes another"}
 }
 
-// trustLeases is for how many leases a node accepts tokens without having confirmed its state.
+// trustLeases is how long, in lease periods, a node accepts tokens without confirming that its state is
+// current.
 const trustLeases = 15
 
-// tokenTrust decides whether a node's list of access tokens is recent enough to rely on. A node
-// that is cut off does not learn of tokens that the other nodes remove. So it confirms once in each
-// lease that it knows all that the cluster has agreed on. A node that has just started has
-// confirmed nothing. A tokenTrust may be used concurrently.
+// tokenTrust decides whether a node's list of access tokens is recent enough to rely on. An isolated node
+// does not learn that a token was removed, so each node confirms once per lease period that its state is
+// current. A node that has just started has confirmed nothing. A tokenTrust is safe for concurrent use.
 type tokenTrust struct {
 	sync   func(context.Context) error // returns nil when the node's state is current
 	quorum func() bool                 // false if sync would only wait and fail
 	lease  time.Duration
 
-	confirmed atomic.Pointer[time.Time] // when a sync began that has succeeded; compared by the monotonic clock
+	confirmed atomic.Pointer[time.Time] // start of the last successful sync, by the monotonic clock
 }
 
 // run keeps confirming the node's state until ctx ends.
@@ -115,9 +115,9 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		Advice:  "ask another node, or run the command on this node itself; `petal status` shows what is wrong"}
 }
 
-// Anybody who reaches the port can send requests without a valid token, and must not fill the log
-// with them. A burst of refusalBurst, and then refusalRate, are logged individually. The rest are
-// counted for summaryAfter, and logged as one line for each of the first addresses and one for all others.
+// Anybody who reaches the port can send requests without a valid token, and must not be able to flood the
+// log. Refusals are logged individually up to a burst and a rate per second. The rest are counted for
+// summaryAfter, and then logged as one line for each of the first addresses and one for all others.
 const (
 	refusalBurst     = 100
 	refusalRate      = 1

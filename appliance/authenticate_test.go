@@ -18,8 +18,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestCallerOf: one that has expired lets nobody in, nor one whose holder would believe
-// a node that was removed.
+// TestCallerOf checks that unknown and expired tokens are refused, and also those from before a node was
+// removed.
 func TestCallerOf(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	authority := [32]byte{1}

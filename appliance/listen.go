@@ -31,8 +31,7 @@ func (ls listeners) close() {
 	}
 }
 
-// bindPortals opens all portals or none. No connection is accepted yet. The kernel lets early
-// initiators wait.
+// bindPortals opens all portals or none. The kernel queues connections until the portals are served.
 func bindPortals(portals []config.Portal) (ls listeners, err error) {
 	for i, p := range portals {
 		l, err := target.ListenTCP(p.Listen)
@@ -63,8 +62,8 @@ func listenProblem(key, address string, err error) error {
 	return config.WithHint(fmt.Errorf("%s: cannot listen on %s: %w", key, address, err), advice)
 }
 
-// adminListeners are the addresses for operators: the admin socket, and over TCP the metrics and
-// the API and the dashboard for holders of a token. Only one goroutine at a time may use them.
+// adminListeners holds the admin socket and the TCP listeners for metrics and for the API and dashboard. Only
+// one goroutine at a time may use it.
 type adminListeners struct {
 	socketAt string
 	socket   net.Listener
@@ -82,13 +81,13 @@ type tcpListener struct {
 	at        string // empty if it should be closed
 	l         net.Listener
 	server    *http.Server
-	newServer func(net.Listener) (*http.Server, net.Listener) // nil while requests are not answered yet
+	newServer func(net.Listener) (*http.Server, net.Listener) // nil until adminListeners.serve
 }
 
 // open opens the listeners. Requests are answered only after serve.
 func (d *adminListeners) open(at config.Admin) error {
 	d.metrics.key, d.remote.key = "admin.metrics", "admin.listen"
-	d.certificate.Store(keypair.Load(at)) // disks are served even if it is of no use
+	d.certificate.Store(keypair.Load(at)) // a bad certificate must not keep the node from serving disks
 	if err := d.openSocket(at.Socket); err != nil {
 		return err
 	}
@@ -110,7 +109,6 @@ func (d *adminListeners) openSocket(path string) error {
 	return err
 }
 
-// adminHandlers holds the handlers behind the admin listeners.
 type adminHandlers struct {
 	admin, metrics, remote http.Handler
 	tls                    *tls.Config // of remote
@@ -121,8 +119,7 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 	warn := slog.NewLogLogger(log.Handler(), slog.LevelWarn)
 	d.admin = &http.Server{Handler: b.admin, ConnContext: server.ConnContext, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: scrapeLimit, ErrorLog: warn}
 	go d.admin.Serve(d.socket)
-	// The metrics are open to anyone who can reach the address. But they must not hold connections
-	// that nodes and initiators need.
+	// Anyone who reaches the address may read the metrics, but must not use up the node's file descriptors.
 	d.metrics.newServer = func(l net.Listener) (*http.Server, net.Listener) {
 		mux := http.NewServeMux()
 		mux.Handle("GET /metrics", b.metrics)
@@ -131,14 +128,14 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 	}
 	d.remote.newServer = func(l net.Listener) (*http.Server, net.Listener) {
 		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit, WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader,
-			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls)) // strangers must not flood the log
+			// strangers must not flood the log
+			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls))
 	}
 	d.metrics.serve()
 	d.remote.serve()
 }
 
-// move opens the listeners at other addresses and closes the old ones. If that fails, it returns
-// an error, and the old ones stay open.
+// move reopens the listeners at new addresses. If that fails, the old addresses stay open.
 func (d *adminListeners) move(to config.Admin) error {
 	old := config.Admin{Socket: d.socketAt, Metrics: d.metrics.at, Listen: d.remote.at}
 	if err := d.moveTCP(to); err != nil {
@@ -160,8 +157,7 @@ func (d *adminListeners) move(to config.Admin) error {
 	return nil
 }
 
-// moveTCP first closes all listeners whose address changes, because the new addresses may use the
-// same ports.
+// moveTCP closes all listeners whose address changes before it opens any, because they may swap ports.
 func (d *adminListeners) moveTCP(to config.Admin) (err error) {
 	d.metrics.closeUnlessAt(to.Metrics)
 	d.remote.closeUnlessAt(to.Listen)
@@ -174,7 +170,6 @@ func (d *tcpListener) closeUnlessAt(to string) {
 	}
 }
 
-// open opens the listener unless it is open.
 func (d *tcpListener) open(at string) error {
 	if d.at = at; at == "" || d.l != nil {
 		return nil
@@ -218,9 +213,8 @@ func (d *adminListeners) close() {
 	}
 }
 
-// The limits for connections over TCP: how long a request or silence may last, how long a change
-// may take, how many connections may be open, and how many bytes the header of a request may
-// have.
+// These limits apply to connections over TCP. scrapeLimit bounds reading a request and idle time, changeLimit
+// bounds an operation, maxScrapes and maxRemote count connections, and maxHeader is in bytes.
 const (
 	scrapeLimit = 10 * time.Second
 	changeLimit = 5 * time.Minute
@@ -260,9 +254,9 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// withCertificate returns a configuration that shows the operator's certificate, if there is one,
-// to browsers, and the cluster's to all others. Petal's own clients trust nothing but the cluster's
-// authority, whatever release they are of. They are told apart by not offering HTTP/2.
+// withCertificate returns a configuration that presents admin.certificate, if set, to browsers, and the
+// cluster's certificate to other clients. Petal's clients of every version trust only the cluster's
+// authority. They are recognized by not offering HTTP/2.
 func (d *adminListeners) withCertificate(cluster *tls.Config) *tls.Config {
 	c := cluster.Clone()
 	c.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -12,8 +12,7 @@ import (
 	"petal/appliance/config"
 )
 
-// TestFewConnections: beyond the bound connections are closed at once; one that
-// ends makes room for the next.
+// TestFewConnections checks that connections beyond the limit are closed, and that a closed one makes room.
 func TestFewConnections(t *testing.T) {
 	raw, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -63,8 +62,8 @@ func TestFewConnections(t *testing.T) {
 	}
 }
 
-// Metrics that could be opened neither at a new address nor again at the old one are
-// back when the configuration is read the next time.
+// TestMetricsListenerReopens checks that a reload reopens a metrics listener that an earlier failure left
+// closed.
 func TestMetricsListenerReopens(t *testing.T) {
 	var d adminListeners
 	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: "127.0.0.1:0"}
@@ -78,7 +77,7 @@ func TestMetricsListenerReopens(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d.metrics.l == nil {
-		t.Fatal("nobody listens")
+		t.Fatal("the listener is closed")
 	}
 	c, err := net.Dial("tcp", d.metrics.l.Addr().String())
 	if err != nil {
@@ -87,7 +86,8 @@ func TestMetricsListenerReopens(t *testing.T) {
 	c.Close()
 }
 
-// Doors may change places; one that can't be opened leaves both where they were.
+// TestListenersSwapAddresses checks that listeners can swap addresses, and that a failed move changes
+// neither.
 func TestListenersSwapAddresses(t *testing.T) {
 	one, two := freeAddress(t), freeAddress(t)
 	at := config.Admin{Socket: filepath.Join(t.TempDir(), "admin.sock"), Metrics: one, Listen: two}
@@ -102,14 +102,14 @@ func TestListenersSwapAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.move(config.Admin{Socket: at.Socket, Metrics: one, Listen: one}); err == nil {
-		t.Error("two doors at one address")
+		t.Error("two listeners share an address")
 	}
 	if d.metrics.l.Addr().String() != two || d.remote.l.Addr().String() != one {
 		t.Errorf("the metrics are at %v, the API at %v", d.metrics.l.Addr(), d.remote.l.Addr())
 	}
 }
 
-// freeAddress returns one of this machine that nothing else uses: connections go out from 127.0.0.1.
+// freeAddress returns an unused loopback address. It avoids 127.0.0.1, whose ports outgoing connections use.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.77.1:0")

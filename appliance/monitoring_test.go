@@ -59,8 +59,8 @@ func metricsInCode(t *testing.T) map[string]string {
 	return found
 }
 
-// TestTidyMetrics: the page has every metric with its type and labels, and no page, alert or panel
-// names one that does not exist.
+// TestTidyMetrics checks that the manual lists every metric with its type and labels, and that no page, alert
+// or panel names a metric that does not exist.
 func TestTidyMetrics(t *testing.T) {
 	texts, code, table := pages(t), metricsInCode(t), map[string]string{}
 	for _, m := range metricRow.FindAllStringSubmatch(texts[monitoringPage], -1) {
@@ -83,8 +83,8 @@ func TestTidyMetrics(t *testing.T) {
 	}
 }
 
-// TestTidyAlerts: each rule says how bad it is and what to do, is on the page, and fires in one of
-// promtool's tests. In the others it must not.
+// TestTidyAlerts checks that each alert has a severity and advice, is in the manual, and fires in a promtool
+// test.
 func TestTidyAlerts(t *testing.T) {
 	whole := regexp.MustCompile(`(?s)^(\w+)\n.*?(?:for: (\w+)[^\n]*\s+)?labels: \{severity: (warning|critical)\}\s+annotations:\s+summary: "[^\n]+"\s+description: "[^\n]+"`)
 	rules, table, tests := map[string]string{}, map[string]string{}, string(readFile(t, monitoringDir+"alerts_test.yml"))

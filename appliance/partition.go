@@ -9,14 +9,12 @@ import (
 	"time"
 )
 
-// partition is a switch in all connections to other nodes. While it is on, they carry no data in either
-// direction, and none is closed. That is how a network behaves that is cut in the middle. It is
-// for experiments (petal demo cut) and for tests.
+// partition simulates a broken network for `petal demo cut` and for tests. While it is on, connections to
+// other nodes stay open but carry no data in either direction.
 type partition struct {
-	healed atomic.Pointer[chan struct{}] // nil while the switch is off; closed when it is turned off
+	healed atomic.Pointer[chan struct{}] // nil while the partition is off; closed when it ends
 }
 
-// set turns the switch on or off.
 func (c *partition) set(on bool) {
 	if on {
 		healed := make(chan struct{})
@@ -26,8 +24,7 @@ func (c *partition) set(on bool) {
 	}
 }
 
-// wait returns when the switch is off. It returns an error when done is closed or the deadline
-// has passed.
+// wait blocks while the partition is on. It returns an error if done is closed or the deadline passes first.
 func (c *partition) wait(done <-chan struct{}, deadline time.Time) error {
 	healed := c.healed.Load()
 	if healed == nil {
@@ -49,7 +46,6 @@ func (c *partition) wait(done <-chan struct{}, deadline time.Time) error {
 	}
 }
 
-// dial connects through the switch.
 func (c *partition) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	deadline, _ := ctx.Deadline()
 	if err := c.wait(ctx.Done(), deadline); err != nil {
@@ -63,7 +59,6 @@ func (c *partition) dial(ctx context.Context, network, address string) (net.Conn
 	return c.wrap(conn), nil
 }
 
-// listener returns a listener that accepts connections through the switch.
 func (c *partition) listener(l net.Listener) net.Listener { return &partitionListener{l, c} }
 
 type partitionListener struct {
@@ -83,8 +78,8 @@ func (c *partition) wrap(conn net.Conn) net.Conn {
 	return &partitionConn{Conn: conn, partition: c, closed: make(chan struct{})}
 }
 
-// partitionConn waits before and after each read, and before each write. Data that was on its way when
-// the cut began arrives when the cut ends. It never arrives if the connection is closed before.
+// partitionConn waits after each read and before each write. Data that was in flight when the partition began
+// arrives when it ends, unless the connection is closed first.
 type partitionConn struct {
 	net.Conn
 	partition *partition

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// pair is a connection through a cut, and its other end.
+// pair returns both ends of a connection through a partition.
 func pair(t *testing.T, c *partition) (near, far net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -31,8 +31,8 @@ func pair(t *testing.T, c *partition) (near, far net.Conn) {
 	return near, far
 }
 
-// TestPartition: nothing arrives while the cut lasts, deadlines and Close hold all the
-// same, and what waited goes on when it is healed.
+// TestPartition checks that a partition blocks data but not deadlines or Close, and that blocked data arrives
+// afterwards.
 func TestPartition(t *testing.T) {
 	c := &partition{}
 	near, far := pair(t, c)
@@ -47,12 +47,12 @@ func TestPartition(t *testing.T) {
 	c.set(true)
 	near.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
 	if _, err := near.Write([]byte("two")); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("written while cut: %v", err)
+		t.Errorf("written during the partition: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
 	if _, err := c.dial(ctx, "tcp", "127.0.0.1:1"); !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, net.ErrClosed) {
-		t.Errorf("connected while cut: %v", err)
+		t.Errorf("connected during the partition: %v", err)
 	}
 	near.SetWriteDeadline(time.Time{})
 	written, read := make(chan error, 1), make(chan error, 1)
@@ -60,9 +60,9 @@ func TestPartition(t *testing.T) {
 	go func() { _, err := io.ReadFull(far, b); read <- err }()
 	select {
 	case <-written:
-		t.Error("written while cut")
+		t.Error("written during the partition")
 	case <-read:
-		t.Error("read while cut")
+		t.Error("read during the partition")
 	case <-time.After(20 * time.Millisecond):
 	}
 	c.set(false)
@@ -73,6 +73,6 @@ func TestPartition(t *testing.T) {
 	go func() { _, err := near.Write(b); written <- err }()
 	near.Close()
 	if err := <-written; err == nil {
-		t.Error("written to what is closed")
+		t.Error("written to a closed connection")
 	}
 }

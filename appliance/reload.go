@@ -20,21 +20,21 @@ import (
 	"petal/cluster/meta"
 )
 
-// Reload says how a running node is asked to read its configuration again.
+// Reload holds the signals that ask a running node to reload its configuration, and the function that reads
+// it.
 type Reload struct {
 	Requests <-chan os.Signal
 	Read     func() (*config.Config, error) // nil if there is no file to read
 }
 
-// restartKeys lists the beginnings of those keys of petal.toml that take effect only at the next start.
-// All others take effect when the file is read again.
+// restartKeys lists the prefixes of the keys in petal.toml that take effect only at the next start.
 var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
 
-// introduceRetry is how often the node retries to tell the cluster about its configuration.
+// introduceRetry is the pause between attempts to report the node's configuration to the cluster.
 const introduceRetry = time.Second
 
-// reloads reloads the configuration whenever that is requested, and tells the cluster what it
-// says about this node. It returns when ctx ends.
+// reloads handles requests to reload the configuration until ctx ends. It reports the configuration to the
+// cluster when the node is ready, and after each reload.
 func (a *appliance) reloads(ctx context.Context, r Reload) {
 	ready := a.node.Ready()
 	var retry <-chan time.Time
@@ -56,8 +56,7 @@ func (a *appliance) reloads(ctx context.Context, r Reload) {
 	}
 }
 
-// reload reads the configuration again and applies everything that can change while the node
-// runs. If some of it can't be applied, it applies nothing.
+// reload reads the configuration and applies the settings that can change at run time, either all or none.
 func (a *appliance) reload(read func() (*config.Config, error)) error {
 	notifySystemd(daemon.SdNotifyReloading)
 	defer notifySystemd(daemon.SdNotifyReady)
@@ -89,7 +88,7 @@ const needsRestartMessage = "this change of the configuration counts from the ne
 
 var errNoFile = errors.New("asked to read the configuration again, but there is no file: the node was started with --dir")
 
-// Reload reads the configuration again, as after a signal.
+// Reload reloads the configuration as a signal would, and returns the result.
 func (a *appliance) Reload(ctx context.Context) error {
 	result := make(chan error, 1)
 	select {
@@ -109,8 +108,7 @@ func needsRestart(key string) bool {
 	return slices.ContainsFunc(restartKeys, func(f string) bool { return strings.HasPrefix(key, f) })
 }
 
-// refuseReload logs what is wrong with the configuration, one line for each problem. The status
-// shows the first one until a reload succeeds.
+// refuseReload logs each problem of a configuration. The status shows the first one until a reload succeeds.
 func (a *appliance) refuseReload(err error) {
 	all := []error{err}
 	if errs := (config.Errors)(nil); errors.As(err, &errs) {
@@ -126,8 +124,7 @@ func (a *appliance) refuseReload(err error) {
 	}
 }
 
-// applyConfig applies the parts of next that can change while the node runs. The first steps may fail,
-// and then undo the steps before them.
+// applyConfig applies the settings that can change at run time. A step that fails undoes the earlier ones.
 func (a *appliance) applyConfig(next *config.Config) error {
 	now := a.live.Load()
 	certificate := keypair.Load(next.Admin)
@@ -154,8 +151,8 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	return nil
 }
 
-// applyBricks opens the bricks that are new or that could not be opened before. Other changes of
-// bricks take effect at the next start.
+// applyBricks opens new bricks and those that failed to open before. Other changes take effect at the next
+// start.
 func (a *appliance) applyBricks(next []config.Brick) {
 	now := a.live.Load().Bricks
 	first := len(now) > 0 && len(next) > 0 && now[0].Path == next[0].Path
@@ -175,8 +172,8 @@ func (a *appliance) applyBricks(next []config.Brick) {
 	}
 }
 
-// introduce tells the cluster what the configuration says about this node. It returns false if
-// the cluster could not be reached. If the cluster refuses something, the node's status says so.
+// introduce reports the node's name, site, portals and hosts to the cluster. It returns false if the cluster
+// is unreachable. If the cluster rejects a setting, the node's status shows that.
 func (a *appliance) introduce(ctx context.Context) bool {
 	conf := a.live.Load()
 	introductions := map[string]cluster.Introduction{

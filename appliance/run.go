@@ -26,9 +26,8 @@ import (
 	"petal/target"
 )
 
-// Run runs a node until ctx ends, then drains it and returns nil. Everything that was
-// acknowledged is durable whenever the process ends. An error says why the node could not start
-// or could not stop cleanly.
+// Run runs a node until ctx ends, then drains it and returns nil. It returns an error if the node could not
+// start or stop cleanly. Acknowledged writes are durable however the process ends.
 func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Writer) error {
 	a := &appliance{conf: conf, started: time.Now()}
 	a.log, a.logFormat = logging.NewAdjustable(conf.Log, io.MultiWriter(&a.recent, logTo))
@@ -67,8 +66,8 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	return a.stop()
 }
 
-// wait returns nil when ctx ends. If the node can't continue, it returns the reason. Some
-// problems of a cluster member are found only when it hears from the other members.
+// wait returns nil when ctx ends, or the reason why the node cannot continue. A node detects some problems
+// only when it hears from the other members.
 func (a *appliance) wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -85,14 +84,14 @@ func (a *appliance) wait(ctx context.Context) error {
 
 // appliance is a running node.
 type appliance struct {
-	conf      *config.Config // at the start; live has the later changes
+	conf      *config.Config // as at the start; live includes later reloads
 	log       *slog.Logger
 	logFormat *logging.Format
 	recent    logging.Tail
 	started   time.Time
 
-	live      atomic.Pointer[config.Config] // the configuration that applies at present: see reload
-	rejected  atomic.Pointer[string]        // what the cluster refuses of this node's configuration, and why; nil if nothing
+	live      atomic.Pointer[config.Config] // the configuration that is in effect
+	rejected  atomic.Pointer[string]        // why the cluster rejects a setting of this node; nil if it rejects none
 	refused   atomic.Pointer[string]        // why the last reload was refused; nil if it succeeded
 	portals   listeners                     // opened at start, and kept until they are served
 	admin     adminListeners
@@ -106,14 +105,13 @@ type appliance struct {
 	partition *partition // nil if the node has no TLS connections to other nodes
 
 	names          offline.DiskNames
-	reloadRequests chan chan error // requests to read the configuration again, besides signals
+	reloadRequests chan chan error // reload requests from the API
 	draining       chan struct{}   // closed when stopping
 	followed       chan struct{}   // closed when Exporter.Follow has returned
 	undo           []func()        // the functions that release calls, last first
 }
 
-// onRelease makes the node call f when it ends. Functions that are registered later are called
-// earlier.
+// onRelease registers f to be called when the node stops. The functions are called in reverse order.
 func (a *appliance) onRelease(f func()) { a.undo = append(a.undo, f) }
 
 func (a *appliance) release() {
@@ -172,8 +170,7 @@ func (a *appliance) process() admin.Process {
 	return p
 }
 
-// bind opens all listening addresses before anything is written. It closes those of portals again
-// until the node may serve.
+// bind opens all listening addresses, so that a conflict is found before anything is written.
 func (a *appliance) bind() (err error) {
 	if a.portals, err = bindPortals(a.conf.Portals); err != nil {
 		return err
@@ -192,8 +189,8 @@ func (a *appliance) bind() (err error) {
 	return a.admin.open(a.conf.Admin)
 }
 
-// open opens the bricks and the agreed state, which includes their recovery. That may take long.
-// If ctx ends first, open returns the error of ctx at once, and the process must end.
+// open opens and recovers the bricks and the cluster state, which may take long. If ctx ends first, open
+// returns its error immediately, and the process must exit.
 func (a *appliance) open(ctx context.Context) (err error) {
 	if err := offline.CheckConfig(a.conf, "configuration"); err != nil {
 		return err
@@ -229,8 +226,7 @@ func (a *appliance) open(ctx context.Context) (err error) {
 	return offline.ExplainOpen(err)
 }
 
-// stop ends the commands in flight and closes the node. It ends or moves the sessions first, so that
-// running commands get their answers from a working node.
+// stop ends or moves the sessions and then closes the node, so that commands in flight can complete.
 func (a *appliance) stop() error {
 	close(a.draining)
 	ctx, cancel := context.WithTimeout(context.Background(), a.live.Load().Node.Drain)
@@ -240,8 +236,7 @@ func (a *appliance) stop() error {
 		a.log.Warn("not all commands ended in time; their initiators will send them again", "err", err)
 	}
 	a.server.Close()
-	// The flush gets a time limit of its own, because it is worth waiting for even after a slow
-	// drain.
+	// The flush has a separate time limit, because it is worth waiting for even after a slow drain.
 	ctx, cancel = context.WithTimeout(context.Background(), CloseLimit)
 	defer cancel()
 	err = a.node.Close(ctx)
@@ -257,5 +252,5 @@ func (a *appliance) stop() error {
 	return err
 }
 
-// CloseLimit is how long the bricks may take to close. It begins after node.drain_timeout.
+// CloseLimit is how long the bricks may take to close, in addition to node.drain_timeout.
 const CloseLimit = 60 * time.Second

@@ -12,15 +12,14 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// notifySystemd tells the service manager, if there is one (sd_notify(3)).
+// notifySystemd sends a message to the service manager, if there is one (sd_notify(3)).
 func notifySystemd(state string) { daemon.SdNotify(false, state) }
 
-// startExtension is how much more time the node asks the service manager for while its start makes
-// progress.
+// startExtension is the extra time that a starting node requests from the service manager.
 const startExtension = time.Minute
 
-// awaitStart waits for a part of the start that may take long. If ctx ends first, it returns the
-// error of ctx. Meanwhile it asks the service manager for more time, at the interval each.
+// awaitStart waits until over is closed, and asks the service manager for more time at the interval each. If
+// ctx ends first, it returns the error of ctx.
 func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) error {
 	tick := time.NewTicker(each)
 	defer tick.Stop()
@@ -37,9 +36,8 @@ func awaitStart(ctx context.Context, over <-chan struct{}, each time.Duration) e
 	}
 }
 
-// feedWatchdog tells the service manager that the node is alive, twice as often as required. It
-// calls alive before each message. If an internal lock hangs, alive does not return, and the
-// service manager restarts the node.
+// feedWatchdog notifies the service manager's watchdog twice as often as required. It calls alive before each
+// message. If the node deadlocks, alive does not return, and the service manager restarts the node.
 func feedWatchdog(ctx context.Context, alive func()) {
 	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil || interval == 0 {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestLongStart: the service manager hears that a start goes on, until it is over.
+// TestLongStart checks that the node asks the service manager for more time until its start is complete.
 func TestLongStart(t *testing.T) {
 	address := net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify"), Net: "unixgram"}
 	manager, err := net.ListenUnixgram("unixgram", &address)

@@ -18,11 +18,9 @@ import (
 // tokens manages access tokens and join tokens.
 type tokens struct{ *core }
 
-// maxAccessLife limits the lifetime of a token, so that adding it to the present time can't
-// overflow.
+// maxAccessLife limits the lifetime of a token, so that its expiry time cannot overflow.
 const maxAccessLife = 100 * 365 * 24 * time.Hour
 
-// AccessTokens lists the tokens that allow administering the cluster over the network.
 func (a tokens) AccessTokens(context.Context) ([]api.Access, error) {
 	out := []api.Access{}
 	for _, t := range a.node.State().Access() {
@@ -45,7 +43,7 @@ func (a tokens) describeAccess(t meta.Access) api.Access {
 	return out
 }
 
-// CreateAccess creates such a token. On return all nodes accept it.
+// CreateAccess creates an access token. On return, all nodes accept it.
 func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, error) {
 	if n.Seconds < 0 || n.Seconds > int64(maxAccessLife/time.Second) {
 		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token can't be valid for %d seconds", n.Seconds), Advice: "leave out the time for a token that is valid until it is removed"}
@@ -64,16 +62,15 @@ func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, 
 			return out, nil
 		}
 	}
-	return api.Access{}, apierr.NotFound("access token", n.Name, "petal access list") // it was removed meanwhile
+	return api.Access{}, apierr.NotFound("access token", n.Name, "petal access list") // removed concurrently
 }
 
-// RemoveAccess removes a token. On return no node that has a quorum accepts it any more, and its
-// running transfers end within a second. For other nodes, see tokenTrust.
+// RemoveAccess removes a token. On return, nodes that have a quorum refuse it, and they end its running
+// transfers within a second. A node without a quorum refuses all tokens after a time limit.
 func (a tokens) RemoveAccess(ctx context.Context, name string) error {
 	return a.publish(ctx, a.node.Submit(ctx, &metapb.RemoveAccess{Name: name}))
 }
 
-// The limits of a join token.
 const (
 	defaultTokenLife = time.Hour
 	maxTokenLife     = 30 * 24 * time.Hour
@@ -99,7 +96,7 @@ func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, err
 // audit records the caller and the outcome of each request.
 type audit struct{ *core }
 
-// Attribute makes the events of a request name its sender.
+// Attribute returns a context whose events name the sender of a request.
 func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) context.Context {
 	if from.IsValid() {
 		return meta.WithCaller(ctx, who+" from "+from.String())
@@ -107,7 +104,7 @@ func (a audit) Attribute(ctx context.Context, who string, from netip.Addr) conte
 	return meta.WithCaller(ctx, who+" on "+a.conf.Node.Name)
 }
 
-// Audited logs a record of the audit. docs/api.md describes the lines.
+// Audited writes a line of the audit log. docs/api.md describes the format.
 func (a audit) Audited(c server.Change) {
 	message, outcome := "asked for a change", "done"
 	if c.Read {

@@ -47,7 +47,7 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 	return withParity(d, a.describeDisk(state, d, a.exports.SessionCounts(), family, health.NewDisks(state, a.hasQuorum()))), nil
 }
 
-// describeDisk calls tree only for a clone.
+// describeDisk calls tree, which is expensive, only for a clone.
 func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
 	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
@@ -114,7 +114,7 @@ func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) 
 	return a.Disk(ctx, d.Name)
 }
 
-// setSource says in spec of what a disk is made.
+// setSource fills in the snapshot or disk from which a new disk is cloned or copied.
 func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewDisk) (err error) {
 	if d.From == "" && !d.Copy {
 		spec.BlockSize = cmp.Or(spec.BlockSize, 512)
@@ -133,8 +133,8 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 	return err
 }
 
-// warnAboutExport warns the administrator if hosts may take a newly exported disk for another one, if
-// it is open to all of them, or if all of them see it in a target whose other LUNs have masks.
+// warnAboutExport warns if hosts may mistake a newly exported disk for another one, if every host may use it,
+// or if it has no mask although other LUNs of the target do.
 func (a *core) warnAboutExport(ctx context.Context, target, disk string) {
 	state := a.node.State()
 	d := state.Disk(disk)
@@ -162,7 +162,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 	if d == nil {
 		return api.Disk{}, apierr.NoDisk(name)
 	}
-	if !a.hasQuorum() { // otherwise a change of size would ask the data first, and its error would say less
+	if !a.hasQuorum() { // fail early: a resize would read the disk first, and report a less helpful error
 		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name, Why: "nothing can be changed here now",
 			Advice: "see `petal cluster status`; most of the voters must be up and in touch"})
 	}
@@ -173,7 +173,7 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 	}
 	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap}
 	if c.Name != nil {
-		if err := meta.CheckDiskName(*c.Name); err != nil { // an empty one, too
+		if err := meta.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
 			return api.Disk{}, apierr.From(err)
 		}
 		change.Name = *c.Name
@@ -211,8 +211,7 @@ func (a disks) DeleteDisk(ctx context.Context, name string, o api.DeleteDisk) er
 	return a.dropDefaultTarget(ctx, name)
 }
 
-// dropDefaultTarget removes the target that was created for a disk, unless it has been changed
-// since.
+// dropDefaultTarget removes the target that was created for a disk, unless it has LUNs or access rules.
 func (a *core) dropDefaultTarget(ctx context.Context, disk string) error {
 	t := a.node.State().Target(a.defaultTarget(disk))
 	if t == nil || len(t.LUNs) > 0 || len(t.ACL) > 0 || t.CHAP.Enabled() || t.Limited() {
@@ -247,7 +246,7 @@ func (a *core) usage(d *meta.Disk) (used uint64) {
 	return used
 }
 
-// describeCopy says how far a disk is that is being copied from another one. It is nil for all others.
+// describeCopy returns the progress of a disk that is being copied from another one, or nil.
 func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
 	if d.Copy == nil {
 		return nil
@@ -260,8 +259,8 @@ func describeCopy(s *meta.State, d *meta.Disk) *api.Copy {
 	return out
 }
 
-// createDisk creates a disk. For a copy of a disk in use it first makes a snapshot, so that the new disk never exists
-// without the moment that it copies being fixed.
+// createDisk creates a disk. To copy a live disk it takes a snapshot first, so that the contents of the copy
+// are fixed before the copy exists.
 func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *meta.Disk, err error) {
 	if !spec.Copy || spec.FromSnapshot != "" {
 		return a.node.CreateDisk(ctx, spec)
@@ -274,7 +273,7 @@ func (a disks) createDisk(ctx context.Context, spec cluster.DiskSpec) (made *met
 	return made, err
 }
 
-// copiedTo names the disk that is being copied from another one.
+// copiedTo returns the name of the disk to which d is being copied, or "".
 func copiedTo(s *meta.State, d *meta.Disk) string {
 	if x := s.CopyOf(d.ID); x != nil {
 		return x.Name
@@ -282,8 +281,8 @@ func copiedTo(s *meta.State, d *meta.Disk) string {
 	return ""
 }
 
-// rewrite gives a disk data of its own, in another scheme or in the same one. It begins a copy with
-// which the disk goes on when that is whole.
+// rewrite flattens a clone or changes the scheme of a disk, if c asks for that. It starts a copy, which
+// replaces the disk's data when it is complete.
 func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) error {
 	s := a.node.State()
 	_, clone := cloneSource(s, d)
@@ -328,12 +327,12 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 	if scheme != "" {
 		kind, err := placement.ParseScheme(scheme)
 		if err != nil {
-			return nil // the cluster refuses that
+			return nil // the cluster refuses an invalid scheme
 		}
 		copies = kind.Copies()
 	}
 	free := a.freeSpace(ctx, s)
-	if a.usage(d)*uint64(copies) <= free { // with its snapshots and clones
+	if a.usage(d)*uint64(copies) <= free { // an upper bound, which includes snapshots and clones
 		return nil
 	}
 	if tooLarge, err := transfer.Exceeds(ctx, a.node, disk, snapshot, free/uint64(copies)); !tooLarge {
@@ -344,7 +343,7 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 		Advice:  "let another node join, give one another disk (`petal brick add`), or delete what is not needed"}
 }
 
-// freeSpace is what copies may fill of the nodes that take new data.
+// freeSpace returns the bytes that copies may use on the nodes that accept new data.
 func (a disks) freeSpace(ctx context.Context, s *meta.State) (free uint64) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()

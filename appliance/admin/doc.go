@@ -6,6 +6,6 @@
 //
 //  1. Resolve names, and check what the cluster state cannot know, such as sessions and free space.
 //  2. Propose the command. Package meta validates it again when every node applies it.
-//  3. Call core.changed, which waits until all nodes serve the result and converts errors.
+//  3. Call core.publish, which waits until all nodes serve the result and converts errors.
 //  4. Log the change, and describe the result in the types of package api.
 package admin

@@ -11,17 +11,16 @@ import (
 	"petal/placement"
 )
 
-// familyIndex knows which disks lie in a family, or have snapshots there. It follows the agreed state
-// by its differences, so that a question about one disk does not look at all others. It is safe for
-// concurrent use.
+// familyIndex maps each family to the disks that are in it or have snapshots in it. It is updated from the
+// differences between states, so describing one disk does not visit all others. It is safe for concurrent
+// use.
 type familyIndex struct {
 	mu    sync.Mutex
-	state *meta.State                          // that parts is of
-	parts map[placement.Family]map[meta.ID]int // by disk: how many of it and its snapshots
+	state *meta.State                          // the state that parts describes
+	parts map[placement.Family]map[meta.ID]int // how many of a disk and its snapshots are in the family
 }
 
-// disksIn returns the disks that have a part in one of the families, by name. s may be older than the
-// state of an earlier call.
+// disksIn returns the disks of some families, sorted by name. s may be older than in an earlier call.
 func (x *familyIndex) disksIn(s *meta.State, families ...placement.Family) []*meta.Disk {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -70,22 +69,22 @@ func (x *familyIndex) count(f placement.Family, disk meta.ID, change int) {
 	}
 }
 
-// tree says which disks were made of which snapshots.
+// tree records which disks were cloned from which snapshots.
 type tree struct {
 	snapshots  map[epoch]string   // as DISK@NAME
-	clones     map[epoch][]string // disks that begin there
+	clones     map[epoch][]string // names of the disks that were cloned from the epoch
 	referenced func() map[meta.Source]uint64
 	state      *meta.State
-	bases      map[epoch]base // of the families that baseOf was asked about
+	bases      map[epoch]base // cache of baseOf
 }
 
-// base is what an epoch node builds on.
+// base describes the ancestors of an epoch.
 type base struct {
-	snapshot string // the nearest one among its ancestors, as DISK@NAME
-	bytes    uint64 // stored at all its ancestors
+	snapshot string // the nearest snapshot among them, as DISK@NAME
+	bytes    uint64 // stored in all of them
 }
 
-// baseOf goes through a family once, however many of its snapshots are listed.
+// baseOf computes the bases of a whole family in one pass, and caches them in t.
 func (a snapshots) baseOf(t tree, at epoch) base {
 	if _, known := t.bases[at]; !known {
 		for _, x := range t.state.Family(at.family).Nodes { // parents come first
@@ -99,22 +98,21 @@ func (a snapshots) baseOf(t tree, at epoch) base {
 	return t.bases[at]
 }
 
-// epoch is an epoch node of any family.
+// epoch identifies an epoch among those of all families.
 type epoch struct {
 	family placement.Family
 	epoch  placement.Epoch
 }
 
-// treeOf returns the tree of all disks.
 func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
 
-// treeAmong returns a tree that is right for the families in which no other disks have a part.
+// treeAmong returns the tree of some disks. It is complete for a family only if all its disks are given.
 func treeAmong(s *meta.State, disks []*meta.Disk) tree {
-	nodes := 0 // about
+	nodes := 0 // an estimate, to size the maps
 	for _, d := range disks {
 		nodes += len(s.Family(d.Family).Nodes)
 	}
-	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones count the same ones
+	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones share their epochs
 	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
 	for _, d := range disks {
 		for _, snap := range s.Snapshots(d.ID) {
@@ -129,7 +127,7 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 	return t
 }
 
-// cloneSource returns where a clone has its first blocks from.
+// cloneSource returns the epoch from which a disk was cloned. ok is false if the disk is not a clone.
 func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
 	nodes := s.Family(d.Family).Nodes
 	at := slices.IndexFunc(nodes, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
@@ -139,8 +137,8 @@ func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
 	return epoch{d.Family, nodes[at].Parent}, true
 }
 
-// origin is the snapshot of which a disk is a clone, as DISK@NAME; empty if it is none, or
-// the snapshot is deleted, or is its own, as the first one of a disk that was received.
+// origin returns the snapshot from which a disk was cloned, as DISK@NAME. It returns "" if the disk is not a
+// clone, if the snapshot was deleted, or if the snapshot belongs to the disk itself, as after a receive.
 func (t tree) origin(s *meta.State, d *meta.Disk) string {
 	from, _ := cloneSource(s, d)
 	if name := t.snapshots[from]; !strings.HasPrefix(name, d.Name+"@") {

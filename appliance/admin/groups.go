@@ -52,20 +52,20 @@ func (a groups) DeleteGroup(ctx context.Context, name string) error {
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: targetName(name), Delete: true}), "group deleted", "group", name)
 }
 
-// hostList is accessList for names of which those of groups must exist.
+// hostList is like accessList, and also checks that the named groups exist.
 func (a *core) hostList(ctx context.Context, names []string) ([]string, error) {
 	list, err := accessList(names)
 	if err != nil || a.node.State().CheckGroups(list) == nil {
 		return list, err
 	}
-	if err := a.node.Sync(ctx); err != nil { // the group may just have been made through another node
+	if err := a.node.Sync(ctx); err != nil { // the group may have just been created through another node
 		return nil, apierr.From(err)
 	}
 	return list, apierr.From(a.node.State().CheckGroups(list))
 }
 
-// accessList normalizes the names of initiators and groups, and removes duplicates. So a name that
-// is typed in any case matches the one that the host sends.
+// accessList normalizes the names of initiators and groups, so that case does not matter, and removes
+// duplicates.
 func accessList(names []string) (list []string, err error) {
 	for _, typed := range names {
 		name, err := target.InitiatorName(typed)

@@ -16,11 +16,11 @@ import (
 	"petal/cluster/phrase"
 )
 
-// exportRequest holds the target and the initiators that a request asks for. Without initiators and open, the disk
-// inherits the access rules of its source.
+// exportRequest says how to export a new disk. Without initiators and open, the disk inherits the access
+// rules of its source.
 type exportRequest struct {
-	target     string  // empty: a target of its own
-	lun        *uint16 // nil: the lowest that is free
+	target     string  // empty for the disk's default target
+	lun        *uint16 // nil for the lowest free LUN
 	initiators []string
 	open       bool
 }
@@ -33,8 +33,8 @@ func checkOpen(open, noExport bool, initiators []string) error {
 	return nil
 }
 
-// inherits returns the access rules of the source, g, unless the wish replaces them. It warns if that
-// leaves the disk without CHAP or subnets.
+// inherits returns g, the access rules of the source, or nil if the request replaces them. It warns if the
+// disk loses CHAP accounts or subnets that way.
 func (w exportRequest) inherits(ctx context.Context, disk string, g *cluster.Guard) *cluster.Guard {
 	if g == nil || !w.open && len(w.initiators) == 0 {
 		return g
@@ -52,7 +52,7 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	if err := checkOpen(d.Open, d.NoExport, d.Initiators); err != nil || spec.FromDisk == "" {
 		return err
 	}
-	if err := node.Sync(ctx); err != nil { // the source may just have been restricted through another node
+	if err := node.Sync(ctx); err != nil { // the source may have just been restricted through another node
 		return apierr.From(err)
 	}
 	s := node.State()
@@ -100,7 +100,7 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	return err
 }
 
-// warnInherited tells the administrator which access rules a disk was to be exported with. g may be nil.
+// warnInherited reports the access rules that a new disk has inherited. g may be nil.
 func warnInherited(ctx context.Context, disk string, g *cluster.Guard) {
 	switch {
 	case g == nil:
@@ -148,8 +148,8 @@ func storedRules(node *cluster.Node, s *meta.State, d *meta.Disk) string {
 	return describeGuard(g)
 }
 
-// warnNotApplied warns the administrator if a disk had stored access rules before it was mapped, and its
-// target lacks a kind of rule that they had.
+// warnNotApplied warns if a disk had stored access rules before it was mapped, and its target lacks one of
+// their kinds.
 func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk string) {
 	d, t := before.Disk(disk), after.Target(target)
 	if d == nil || t == nil || len(before.Exports(d.ID)) > 0 {
@@ -174,8 +174,8 @@ func warnNotApplied(ctx context.Context, before, after *meta.State, target, disk
 	}
 }
 
-// warnOpen warns the administrator if every initiator can use a disk of a target. If disk is not empty,
-// the other disks are ignored.
+// warnOpen warns about the disks of a target that every initiator may use. If disk is set, it checks only
+// that one.
 func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 	t := s.Target(target)
 	if t == nil {

@@ -24,10 +24,10 @@ import (
 // moves drains nodes and bricks, and rebalances data.
 type moves struct{ *core }
 
-// copyingTimeout is how long other nodes may take to report what they copy.
+// copyingTimeout is how long other nodes may take to report their progress and their space.
 const copyingTimeout = time.Second
 
-// Moves says which copies are still to be made, and how far the nodes are.
+// Moves lists the data that has yet to move, and the progress of each node.
 func (a moves) Moves(ctx context.Context) (api.Moves, error) {
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
@@ -50,7 +50,7 @@ func describeCopying(node string, c query.CopyProgress) api.Copying {
 	return out
 }
 
-// sumMoves adds up the copies that go from one server to another.
+// sumMoves groups moves by source and destination.
 func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query.CopyProgress) []api.Move {
 	type way struct{ from, to placement.Brick } // from one node to another, or between two bricks of a node
 	perLink := map[placement.NodeID]uint64{}
@@ -82,9 +82,8 @@ func sumMoves(s *meta.State, all []meta.Move, copying map[placement.NodeID]query
 	return out
 }
 
-// linkSize estimates the size of a link from the links of servers that hold all of it. It uses
-// the smallest average: a server that is nearly empty has few links for the space it uses,
-// because it still deletes old data.
+// linkSize estimates the bytes of a link from the average link size of the nodes that have a complete copy.
+// It uses the smallest average, because a nearly drained node still counts data that it is deleting.
 func linkSize(l meta.Link, perLink map[placement.NodeID]uint64) (least uint64) {
 	for m, member := range l.Members() {
 		if size := perLink[member]; (l.InSync &^ l.Filling).Has(m) && size > 0 && (least == 0 || size < least) {
@@ -105,7 +104,6 @@ func describeRoute(s *meta.State, from, to placement.Brick) *api.Move {
 	return m
 }
 
-// DrainNode moves a node's data to the other nodes, or stops doing so.
 func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 	s := a.node.State()
 	member, err := findNode(s, name)
@@ -120,18 +118,15 @@ func (a moves) DrainNode(ctx context.Context, name string, on bool) error {
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.Drain{Name: member.Name, Off: !on}), "drain", "node", member.Name, "on", on)
 }
 
-// Rebalance says whether data should also move only to make shares even.
 func (a moves) Rebalance(ctx context.Context, on bool) error {
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.Rebalance{Off: !on}), "rebalance", "on", on)
 }
 
-// RebalanceNow moves data at once until the shares are even.
 func (a moves) RebalanceNow(ctx context.Context) error {
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.Rebalance{Now: true}), "rebalance now")
 }
 
-// checkDrain returns an error if a drain could not end because the other nodes are too few or too
-// small.
+// checkDrain returns an error if the other nodes are too few or too small to take a node's data.
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
 	homes := health.HomesWithout(s, member, time.Now())
 	if why := health.DrainObstacle(s, member, homes); why != "" {
@@ -147,8 +142,8 @@ func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node)
 	return nil
 }
 
-// spaceObstacle says that the other nodes lack the space for a node's data. It is empty if they have
-// enough space, or if not all of them have reported their space.
+// spaceObstacle explains that the other nodes lack the space for a node's data. It returns "" if they have
+// enough, or if some node has not reported its space.
 func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) string {
 	own, known := space[member.ID]
 	free := uint64(0)
@@ -170,10 +165,9 @@ func nodeNames(list []*meta.Node) (out []string) {
 	return out
 }
 
-// usableSpace returns how many bytes may be copied to a node: a brick that is 95 % full counts as full.
+// usableSpace returns how many bytes may be copied to a node. The last 5 % of its bricks are kept free.
 func usableSpace(c query.CopyProgress) uint64 { return c.Available - min(c.Available, c.Total/20) }
 
-// DrainBrick moves the data of one of a node's disks to others, or stops doing so.
 func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
 	s := a.node.State()
 	member, err := findNode(s, node)
@@ -187,7 +181,6 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: member.Name, Brick: brick, Off: !on}), "drain", "node", member.Name, "brick", brick, "on", on)
 }
 
-// RemoveBrick removes an empty disk from a node.
 func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error {
 	member, err := findNode(a.node.State(), node)
 	if err != nil {

@@ -11,13 +11,13 @@ import (
 	"petal/placement"
 )
 
-// TestMoves: what is said of data that moves follows from what is agreed.
+// TestMoves checks the moves that are reported during a drain and after a failure.
 func TestMoves(t *testing.T) { synctest.Test(t, checkMoves) }
 
 func checkMoves(t *testing.T) {
 	agree := stateMachine(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
-	copying := map[placement.NodeID]query.CopyProgress{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 a link
+	copying := map[placement.NodeID]query.CopyProgress{1: {Used: 500}, 2: {Used: 500}, 3: {Used: 500}} // 100 bytes per link
 	says := func(s *meta.State, now time.Time, from string, links int) {
 		t.Helper()
 		got, bytes := 0, uint64(0)
@@ -35,7 +35,7 @@ func checkMoves(t *testing.T) {
 	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}, join("n4"), start(4))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
-	// A copy comes before another one goes: until then the link has one more.
+	// The new copy is added before the old one is removed, so the link has an extra member for a while.
 	m := s.Moves(time.Now())[0]
 	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
@@ -45,18 +45,19 @@ func checkMoves(t *testing.T) {
 	says(s, time.Now(), "n2", 0)
 }
 
-// TestLinkSize: who has few links left, or none whole, does not say how large one is.
+// TestLinkSize checks that nodes with few links left, or without a complete copy, do not distort the
+// estimate.
 func TestLinkSize(t *testing.T) {
 	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)}, Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
 	if got := linkSize(l, map[placement.NodeID]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
-		t.Errorf("it is taken to have %d bytes", got)
+		t.Errorf("the estimate is %d bytes", got)
 	}
 	if got := linkSize(l, map[placement.NodeID]uint64{1: 5}); got != 5 {
-		t.Errorf("one has said, and the link is taken to have %d bytes", got)
+		t.Errorf("with one report, the estimate is %d bytes", got)
 	}
 }
 
-// TestSpaceObstacle: a drain needs space, as far as it is known.
+// TestSpaceObstacle checks that a drain is refused for lack of space only if all nodes have reported theirs.
 func TestSpaceObstacle(t *testing.T) {
 	member, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
 	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
@@ -69,6 +70,6 @@ func TestSpaceObstacle(t *testing.T) {
 	}
 	delete(space, 3)
 	if why := spaceObstacle(member, others, space); why != "" {
-		t.Errorf("one has not said: %q", why)
+		t.Errorf("with a missing report: %q", why)
 	}
 }

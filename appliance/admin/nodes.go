@@ -20,12 +20,11 @@ import (
 // nodes describes and removes the members of the cluster.
 type nodes struct{ *core }
 
-// Quorum reports whether this node has recently heard from a majority. If not, its information
-// about the cluster may be old.
+// Quorum reports whether this node has recently heard from a majority. If not, its state may be outdated.
 func (a nodes) Quorum() bool { return a.hasQuorum() }
 
-// Settled waits a moment until a node that has just joined has heard what its cluster has
-// agreed on. Changes are worked out from that; without, the cluster refuses them.
+// Settled waits briefly until a node that has just joined has received the cluster state. The cluster would
+// refuse changes that were computed from an empty state.
 func (a nodes) Settled(ctx context.Context) {
 	if a.node.State().ClusterID() != (meta.ID{}) {
 		return
@@ -37,7 +36,7 @@ func (a nodes) Settled(ctx context.Context) {
 	}
 }
 
-// firstStateLimit is more than the start of a node takes that has just joined.
+// firstStateLimit exceeds the time that a newly joined node needs to start.
 const firstStateLimit = 10 * time.Second
 
 func (a nodes) Nodes(context.Context) ([]api.Node, error) {
@@ -90,14 +89,13 @@ func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 	return out
 }
 
-// isUp reports whether a node is up, as far as this one can know. Without a majority the agreed
-// state is old and does not say who is up.
+// isUp reports whether this node can assume that a member is up. Without a quorum the cluster state is
+// outdated, so only open connections count.
 func (a *core) isUp(member *meta.Node, quorum bool) bool {
 	return quorum || member.ID == a.node.Self() || a.node.Connected(member.ID)
 }
 
-// findNode finds a member by its name. If no member has that name, it takes the text as a
-// member's number.
+// findNode finds a node by its name or, failing that, by its number.
 func findNode(s *meta.State, typed string) (*meta.Node, error) {
 	if member := s.NodeByName(typed); member != nil {
 		return member, nil
@@ -132,7 +130,6 @@ func (a nodes) Events(_ context.Context, after uint64) ([]api.Event, error) {
 	return health.Events(a.node.State(), after), nil
 }
 
-// MaintainNode says that a node will be off for a while, or that this time is over.
 func (a nodes) MaintainNode(ctx context.Context, name string, on bool) (api.Maintenance, error) {
 	member, err := findNode(a.node.State(), name)
 	if err != nil {
@@ -163,7 +160,7 @@ func (a control) Cut(_ context.Context, on bool) error {
 	return nil
 }
 
-// Diagnostics returns the node's configuration, its recent log and what its program is made of.
+// Diagnostics returns the node's configuration, recent log and build information.
 func (a control) Diagnostics(context.Context) (api.Diagnostics, error) {
 	conf, err := json.Marshal(a.process.Config())
 	out := api.Diagnostics{Config: conf, Log: a.process.RecentLog(), Build: "petal " + a.process.Version + "\n"}

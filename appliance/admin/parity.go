@@ -21,8 +21,8 @@ import (
 // parity seals disks with parity, and reports usable space.
 type parity struct{ *core }
 
-// queryTimeout limits how long other nodes may take to report their space. Without a majority nobody
-// learns that nodes are down, so each call would wait in vain; then they get no time at all.
+// queryTimeout limits how long other nodes may take to report their space. Without a quorum no node is marked
+// down, so every query would time out; in that case it does not wait at all.
 func (a *core) queryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !a.hasQuorum() {
 		return context.WithTimeout(ctx, 0)
@@ -33,8 +33,8 @@ func (a *core) queryTimeout(ctx context.Context) (context.Context, context.Cance
 // gmapOf returns the placement of a disk.
 func gmapOf(s *meta.State, d *meta.Disk) *placement.GMap { return s.GMap(s.Family(d.Family).GMap) }
 
-// parities returns a function that adds to a disk's description what it holds, if it has parity. The
-// nodes are asked at most once: about one family, or about all if that is 0.
+// parities returns a function that adds the space figures to the description of a disk with parity. It
+// queries the nodes at most once, about the family only, or about all families if only is 0.
 func (a *core) parities(ctx context.Context, s *meta.State, only placement.Family) func(*meta.Disk, api.Disk) api.Disk {
 	spaces := sync.OnceValue(func() map[placement.Family]cluster.ParitySpace {
 		ctx, cancel := a.queryTimeout(ctx)
@@ -52,7 +52,7 @@ func (a *core) parities(ctx context.Context, s *meta.State, only placement.Famil
 		}
 		out.Parity = &api.Parity{Waits: waits[g.ID]}
 		addSpace(out.Parity, spaces()[d.Family])
-		out.Used = out.Parity.Hot + out.Parity.Sealed // which is better than this node's estimate
+		out.Used = out.Parity.Hot + out.Parity.Sealed // more accurate than this node's estimate
 		out.Own = min(out.Own, out.Used)
 		return out
 	}
@@ -63,7 +63,7 @@ func addSpace(p *api.Parity, x cluster.ParitySpace) {
 	p.Overhead += x.Stored - min(x.Stored, x.Hot+x.Sealed)
 }
 
-// parityDisk returns the disk of that name, if it has parity.
+// parityDisk returns the named disk, or an error if it has no parity.
 func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
 	switch d := s.Disk(name); {
 	case d == nil:
@@ -122,7 +122,7 @@ func (a parity) Space(ctx context.Context) (out api.Space, _ error) {
 	return out, nil
 }
 
-// capacities returns how much data those of some nodes take that have reported their space.
+// capacities returns the usable space under each scheme. It ignores nodes that have not reported their space.
 func capacities(homes []*meta.Node, space map[placement.NodeID]query.CopyProgress) []api.Capacity {
 	var available, total []uint64
 	for _, v := range homes {
@@ -139,8 +139,7 @@ func capacities(homes []*meta.Node, space map[placement.NodeID]query.CopyProgres
 	return out
 }
 
-// scheme returns the scheme of a new disk for the one that was asked for, and tells the caller what
-// there is to know about it.
+// scheme resolves the requested scheme of a new disk, and sends the notes about it as warnings.
 func (a *core) scheme(ctx context.Context, asked string) string {
 	name, notes := chooseScheme(a.node.State(), asked, time.Now())
 	for _, text := range notes {
@@ -149,8 +148,8 @@ func (a *core) scheme(ctx context.Context, asked string) string {
 	return name
 }
 
-// parityFor returns the scheme that "parity" means on so many nodes. Surviving a second loss counts
-// for more than space, once that takes less than a mirror.
+// parityFor returns the scheme that "parity" means for a number of nodes. It prefers surviving two failures
+// to saving space, provided that this takes less space than a mirror.
 func parityFor(nodes int) placement.Scheme {
 	for _, s := range []placement.Scheme{placement.Parity(8, 2), placement.Parity(4, 2), placement.Parity(4, 1)} {
 		if s.Width() <= nodes {
@@ -160,8 +159,8 @@ func parityFor(nodes int) placement.Scheme {
 	return placement.Parity(2, 1)
 }
 
-// chooseScheme resolves "parity", and notes where a cluster is too small for all that the scheme
-// promises. It leaves impossible schemes for the cluster to refuse.
+// chooseScheme resolves "parity", and returns notes if the cluster is too small for all guarantees of the
+// scheme. It leaves impossible schemes for the cluster to refuse.
 func chooseScheme(s *meta.State, asked string, now time.Time) (name string, notes []string) {
 	nodes := len(s.Homes(now))
 	kind, _ := placement.ParseScheme(asked)

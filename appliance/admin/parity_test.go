@@ -10,7 +10,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// wantWords checks that some sentences have all the words.
+// wantWords checks that each of words occurs in got.
 func wantWords(t *testing.T, got []string, words ...string) {
 	t.Helper()
 	for _, w := range words {

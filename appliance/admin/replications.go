@@ -24,7 +24,7 @@ func (a replications) Replications(context.Context) ([]api.Replication, error) {
 	return health.Replications(a.node.State(), time.Now()), nil
 }
 
-// disksNamed returns disks by their names, each once.
+// disksNamed looks up disks by name, and removes duplicates.
 func (a *core) disksNamed(names []string) (out []*meta.Disk, err error) {
 	for _, name := range names {
 		d := a.node.State().Disk(name)
@@ -75,14 +75,14 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		}
 		return health.Replication(state, now, time.Now()), nil
 	}
-	return api.Replication{}, noReplication(n.Disks[0]) // it was removed meanwhile
+	return api.Replication{}, noReplication(n.Disks[0]) // removed concurrently
 }
 
 func noReplication(disk string) error {
 	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` shows those that are"}
 }
 
-// replicationOf returns the replication that has a disk of that name.
+// replicationOf returns the replication that includes the named disk.
 func (a replications) replicationOf(disk string) (*meta.Replication, error) {
 	found, err := a.disksNamed([]string{disk})
 	if err != nil {
@@ -102,7 +102,7 @@ func (a replications) DeleteReplication(ctx context.Context, disk string) error 
 	return a.commit(ctx, a.node.Submit(ctx, &metapb.RemoveReplication{Disk: x.Disks[0][:]}), "replication deleted", "disk", disk)
 }
 
-// ReplicateNow makes a snapshot as a schedule does. The node that replicates finds it there.
+// ReplicateNow takes a snapshot as the replication's schedule would. The replicating node then sends it.
 func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapshot, error) {
 	x, err := a.replicationOf(disk)
 	if err != nil {
@@ -121,7 +121,7 @@ func (a replications) ReplicateNow(ctx context.Context, disk string) (api.Snapsh
 	return a.api.Snapshot(ctx, disk, name)
 }
 
-// Yield makes replicas of disks, in one step.
+// Yield turns disks into replicas atomically.
 func (a replications) Yield(ctx context.Context, y api.Yield) (out api.Switched, err error) {
 	disks, err := a.disksNamed(y.Disks)
 	if err != nil {
@@ -164,8 +164,8 @@ func (a replications) describeSwitch(ctx context.Context, disks []*meta.Disk, sn
 	return out, nil
 }
 
-// TakeOver makes ordinary disks of replicas, in one step, and then exports them. For disks that have been
-// taken over and are not exported, it does only the second part.
+// TakeOver turns replicas into ordinary disks atomically, and then exports them. If an earlier call has left
+// the disks taken over but not exported, it only exports them.
 func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Switched, err error) {
 	if err := cmp.Or(checkOpen(t.Open, t.NoExport, t.Initiators), apierr.From(a.node.Sync(ctx))); err != nil {
 		return out, err
@@ -201,7 +201,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 		}
 		a.log.Info("disks taken over", "disks", t.Disks, "snapshot", latest[0].Name)
 	}
-	for _, d := range disks { // they are taken over, whatever fails now
+	for _, d := range disks { // the takeover has happened, so continue after an error
 		err = cmp.Or(err, a.receiver.DropParts(ctx, d.Name, ""), a.exportTakenOver(ctx, d, t))
 	}
 	if err != nil {
@@ -210,19 +210,19 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	return a.describeSwitch(ctx, disks, latest[0].Name)
 }
 
-// exportTakenOver exports a disk that has been taken over. It is never open unless the request says so.
+// exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request says so.
 func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.Takeover) error {
 	s := a.node.State()
 	g, _, err := a.node.Targets.GuardOf(s, d)
 	if err == nil && len(s.Guards(d.ID)) == 0 {
 		g = &cluster.Guard{Closed: true}
-		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // for its clones, if it stays unexported
+		err = a.node.Targets.StoreGuard(ctx, d.ID, g) // clones inherit the rules even if the disk stays unexported
 	}
 	if err != nil || t.NoExport {
 		return apierr.From(err)
 	}
-	// The disk's own target may have stayed when it yielded, or an administrator may have prepared it. If that
-	// has rules of its own which contradict those of the source, they are the ones for this cluster.
+	// The disk's default target may be left from a yield, or an administrator may have prepared it. If its
+	// rules contradict those of the source, the target's rules apply.
 	request := exportRequest{initiators: t.Initiators, open: t.Open}
 	own := s.Target(a.defaultTarget(d.Name))
 	if own != nil && !own.OpenToAll(meta.LUN{}) && len(own.LUNs) == 0 && !t.Open && len(t.Initiators) == 0 && a.node.Targets.CheckGuarded(own.Name, g) != nil {

@@ -32,7 +32,7 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun), a.node.Submit(ctx, &metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
 }
 
-// warnUnmasked warns the administrator if all hosts see a LUN of a target in which others have masks.
+// warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
 func warnUnmasked(ctx context.Context, s *meta.State, x meta.Export) {
 	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
 		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, unlike others of %s: `petal target mask` changes that", x.LUN, x.Target))
@@ -61,7 +61,7 @@ func (a targets) LimitTarget(ctx context.Context, name string, l api.TargetLimit
 	return a.afterAccessChange(ctx, t.Name, "subnets or portals", a.node.Targets.LimitTarget(ctx, t.Name, limits))
 }
 
-// parseList converts a list, if there is one, and removes duplicates.
+// parseList parses the elements of an optional list, and removes duplicates.
 func parseList[T any, V comparable](list *[]T, parse func(T) (V, error)) (*[]V, error) {
 	if list == nil {
 		return nil, nil
@@ -79,7 +79,7 @@ func parseList[T any, V comparable](list *[]T, parse func(T) (V, error)) (*[]V, 
 	return &out, nil
 }
 
-// parseSubnet takes a subnet, or an address as the subnet that has no other.
+// parseSubnet parses a subnet or a single address.
 func parseSubnet(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if ip, notOne := netip.ParseAddr(text); notOne == nil && ip.Zone() == "" {
@@ -160,7 +160,7 @@ func (a targets) SetDiscoveryCHAP(ctx context.Context, account api.CHAPAccount) 
 	return a.commit(ctx, a.node.Targets.SetCHAP(ctx, "", cluster.Account(account)), "discovery chap changed")
 }
 
-// checkAccount makes the checks that the cluster can't make, because it sees only sealed secrets.
+// checkAccount makes the checks that the cluster cannot make, because it sees only encrypted secrets.
 func checkAccount(c api.CHAPAccount) error {
 	invalid := func(advice, format string, args ...any) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf(format, args...), Advice: advice}
@@ -201,7 +201,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 	return t, err
 }
 
-// warnOnlyUsers warns the administrator if the accounts of a target are not for all initiators.
+// warnOnlyUsers warns if a target has CHAP accounts for some initiators, but no default account.
 func warnOnlyUsers(ctx context.Context, t api.Target) {
 	if t.CHAP.User == "" && len(t.Users) > 0 {
 		api.Warn(ctx, "only initiators with an account of their own, or of one of their groups, can log in to "+t.Name+" now")

@@ -45,7 +45,7 @@ func (a scrubs) setScrub(ctx context.Context, c *metapb.SetScrub) (api.Scrub, er
 	return a.Scrub(ctx)
 }
 
-// The daily window of scrubs is written as two times of day, or as the word for the whole day.
+// The daily window for scrubs is written as two times of day, or as wholeDay.
 const (
 	timeOfDay = "15:04"
 	wholeDay  = "always"
@@ -65,8 +65,8 @@ func parseWindow(text string) (*[2]uint32, error) {
 	return &[2]uint32{seconds(from), seconds(until)}, nil
 }
 
-// describeScrub adds up the scrubs of all links. A link that was never scrubbed is overdue only
-// by the time since this node has started: an old cluster that was just upgraded is not late.
+// describeScrub sums up the scrubs of all links. For a link that was never scrubbed, the delay counts from
+// the start of this node, so that a cluster is not overdue right after an upgrade.
 func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 	x := s.Scrub()
 	out := api.Scrub{Every: uint32(x.Every / time.Second), Rate: x.Rate, Between: wholeDay}
@@ -108,8 +108,7 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 	return out
 }
 
-// addFindings tells findings by disk and LBA. Those in data that has been deleted since are taken
-// out of the totals.
+// addFindings lists findings by disk and LBA. It subtracts findings in deleted data from the totals.
 func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 	readersOf := readers(s)
 	for _, f := range findings {
@@ -141,8 +140,8 @@ func addFindings(out *api.Scrub, s *meta.State, findings []meta.Finding) {
 	slices.SortStableFunc(out.Findings, func(a, b api.Finding) int { return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.LBA, b.LBA)) })
 }
 
-// readers returns a function that names who reads the data of an epoch node: the nearest disk or
-// snapshot, and then all further disks.
+// readers returns a function that names the users of an epoch's data: first the nearest disk or snapshot,
+// then all other disks.
 func readers(s *meta.State) func(epoch) []string {
 	snapshots, disks, children, known := treeOf(s).snapshots, map[epoch]string{}, map[epoch][]epoch{}, map[epoch][]string{}
 	for _, d := range s.Disks() {

@@ -11,8 +11,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestScrubReport checks that findings are told by disk and LBA as long as somebody has the data,
-// and when a scrub counts as late.
+// TestScrubReport checks that findings are reported by disk and LBA while the data exists, and when a scrub
+// is overdue.
 func TestScrubReport(t *testing.T) { synctest.Test(t, scrubReport) }
 
 func scrubReport(t *testing.T) {

@@ -116,8 +116,8 @@ type core struct {
 	families familyIndex
 }
 
-// publish ends a request that changed the state. On return, all nodes serve the new state to
-// hosts. A warning names the nodes that have not confirmed that in time.
+// publish completes a request that has tried to change the state; err is the result of that attempt. On
+// success all nodes serve the new state to hosts, except those that a warning names.
 func (a *core) publish(ctx context.Context, err error) error {
 	s := a.node.State()
 	a.exports.Apply(s)
@@ -134,7 +134,7 @@ func (a *core) publish(ctx context.Context, err error) error {
 	return nil
 }
 
-// commit is like changed, and also logs a message if the change succeeded.
+// commit is like publish, and also logs a message if the change succeeded.
 func (a *core) commit(ctx context.Context, err error, message string, attrs ...any) error {
 	if err = a.publish(ctx, err); err == nil {
 		a.log.Info(message, attrs...)
@@ -151,11 +151,11 @@ func nodeList(s *meta.State, ids []placement.NodeID) string {
 	return phrase.And(names)
 }
 
-// cutTimeout is how long a cut is tried again that nodes were too slow for, or that another
-// one of the same disk was in the way of.
+// cutTimeout is how long a cut is retried if nodes are too slow or another cut of the disk is in progress.
 const cutTimeout = 5 * time.Second
 
-// cutDisks makes a cut that lasts when it returns.
+// cutDisks takes snapshots or rolls disks back in one atomic step. The result is durable and published on
+// return.
 func (a *core) cutDisks(ctx context.Context, disks []cluster.CutDisk, labels []string) (*meta.State, error) {
 	for end := time.Now().Add(cutTimeout); ; {
 		state, err := a.node.Snapshots().Take(ctx, disks, labels)

@@ -21,8 +21,8 @@ type sessions struct {
 	api.ActivityService
 }
 
-// Logins lists the initiators that are logged in to a target at any node. A warning names the
-// nodes that do not answer.
+// Logins lists the initiators that are logged in to a target at any node. It warns about nodes that do not
+// answer.
 func (a sessions) Logins(ctx context.Context, name string) ([]api.Login, error) {
 	t, err := a.api.Target(ctx, name)
 	if err != nil {
@@ -63,11 +63,10 @@ const (
 	harmOfRollback = "a host that has it mounted then damages its file system"
 )
 
-// checkUnused returns an error if initiators are logged in to the thing at any node. targets
-// returns the targets that lead to the thing. It is called with the state that is agreed on when
-// the nodes have answered. An initiator that logs in after the check loses the thing as if it had
-// been removed with force: it is told, and gets I/O errors. cutOff says that a host has lost its
-// session without logging out. Such a host may come back with writes that it still holds.
+// checkUnused returns an error if initiators at any node are logged in to the targets of a disk or target,
+// which thing names. It calls targets with the state as it is after the nodes have answered. An initiator
+// that logs in after the check is treated as with --force. cutOff reports that a host has lost its session
+// without logging out; such a host may return with pending writes.
 func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func(*meta.State) []string) (cutOff bool, err error) {
 	count, err := a.node.Sessions.Count(ctx)
 	if err != nil {
@@ -81,14 +80,13 @@ func (a *core) checkUnused(ctx context.Context, thing, harm string, targets func
 	return cutOff, inUse(s.Nodes(), thing, harm, list, count)
 }
 
-// checkDiskUnused is checkUnused for a disk.
 func (a *core) checkDiskUnused(ctx context.Context, d *meta.Disk, harm string) (cutOff bool, err error) {
 	return a.checkUnused(ctx, fmt.Sprintf("disk %q", d.Name), harm, func(s *meta.State) []string {
 		return exportingTargets(s, d.ID)
 	})
 }
 
-// inUse returns the error for a thing that is in use, or may be.
+// inUse returns an error if the targets have sessions, or if a node has not answered.
 func inUse(members []*meta.Node, thing, harm string, targets []string, count cluster.SessionCount) error {
 	if len(targets) == 0 {
 		return nil

@@ -10,8 +10,7 @@ import (
 	"petal/placement"
 )
 
-// TestInUse: sessions count wherever they are, and a node that does not say
-// counts as one that has some.
+// TestInUse checks that sessions at all nodes count, and that a node which does not answer may have some.
 func TestInUse(t *testing.T) {
 	all := []*meta.Node{{ID: 1, Name: "n1"}, {ID: 2, Name: "n2"}, {ID: 5, Name: "n5"}}
 	type at = map[placement.NodeID]map[string]int

@@ -14,16 +14,17 @@ import (
 	"petal/cluster/phrase"
 )
 
-// shares shares a disk between hosts.
+// shares lets several hosts use one disk.
 type shares struct{ *core }
 
-// ShareDisk takes steps of which each can be repeated, and none opens the disk to another host.
+// ShareDisk exports a disk to exactly the given hosts. Each step can be repeated, and none exposes the disk
+// to other hosts.
 func (a shares) ShareDisk(ctx context.Context, name string, initiators []string) (api.Share, error) {
 	hosts, err := a.hostList(ctx, initiators)
 	if err != nil {
 		return api.Share{}, err
 	}
-	if err := a.node.Sync(ctx); err != nil { // an export that this node did not know would stay open
+	if err := a.node.Sync(ctx); err != nil { // an export that this node does not know yet would stay open
 		return api.Share{}, apierr.From(err)
 	}
 	state := a.node.State()
@@ -54,13 +55,12 @@ func (a shares) ShareDisk(ctx context.Context, name string, initiators []string)
 	return a.describeShare(ctx, name, hosts)
 }
 
-// hasOtherDisks reports whether a target exports another disk than d.
 func hasOtherDisks(t *meta.Target, d *meta.Disk) bool {
 	return slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Disk != d.ID })
 }
 
-// checkShare refuses what ShareDisk could do only by changing who sees other disks, or by taking
-// LUNs away. t is nil if the target has to be made.
+// checkShare refuses a share that would remove LUNs or change which hosts see other disks. t is nil if the
+// target does not exist yet.
 func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) error {
 	thing := fmt.Sprintf("disk %q: ", d.Name)
 	switch exports := s.Exports(d.ID); {
@@ -81,8 +81,8 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	return nil
 }
 
-// exportOnlyTo lets only some hosts see a disk: by the access list of a target that has no other
-// disk, and by a mask in one that has.
+// exportOnlyTo restricts a disk to hosts. It uses the access list if the target has no other disk, and a mask
+// otherwise.
 func (a shares) exportOnlyTo(ctx context.Context, s *meta.State, d *meta.Disk, name string, hosts []string) error {
 	t := s.Target(name)
 	if t == nil {

@@ -61,7 +61,7 @@ func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.
 	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created, Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: transfer.ContentsID(s)}
 	on := a.baseOf(t, epoch{s.Family, s.Epoch})
 	out.Parent, out.Shared = on.snapshot, on.bytes
-	if out.Deleting = s.Ending; s.IsSource() { // nothing refers to others
+	if out.Deleting = s.Ending; s.IsSource() { // only sources are referenced
 		out.Referenced = t.referenced()[meta.Source{Disk: s.Disk, Snapshot: s.Name}]
 	}
 	if out.Clones == nil {
@@ -86,7 +86,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	}
 	var labels []string
 	for key, value := range n.Labels {
-		if meta.IsAutomatic(key+"=") || key+"=" == transfer.ReceivedLabel { // they decide which snapshots are deleted, and what a stream builds on
+		if meta.IsAutomatic(key+"=") || key+"=" == transfer.ReceivedLabel { // these labels control retention and incremental streams
 			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: petal sets that one itself", key), Advice: "choose another key"}
 		}
 		labels = append(labels, key+"="+value)
@@ -107,11 +107,11 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	return a.describeSnapshots(state, made...), nil
 }
 
-// fewSnapshots is when people are told that a disk will have no more soon.
+// fewSnapshots is the number of remaining snapshots below which the administrator gets a warning.
 const fewSnapshots = meta.MaxEpochs / 16
 
-// timestampName is the name of snapshots that are to have none: a prefix, the time, and a number if one of
-// the disks has a snapshot of that second.
+// timestampName returns a default name for snapshots: the prefix, the time, and a number if one of the disks
+// already has a snapshot of that name.
 func timestampName(s *meta.State, prefix string, disks []string, now time.Time) string {
 	second := prefix + now.UTC().Format(time.RFC3339)
 	name := second
@@ -158,8 +158,8 @@ const (
 // cleanupTimeout is how long a request waits for the deletion of its temporary snapshot.
 const cleanupTimeout = 3 * time.Second
 
-// withSnapshot makes a temporary snapshot of a disk, calls use with its name, and deletes the snapshot unless a copy is
-// reading it. If that fails, or this node dies, the cluster deletes it later (see snapshot.Manager.Reserve).
+// withSnapshot calls use with a temporary snapshot of a disk, and then deletes the snapshot unless a copy is
+// reading it. If the deletion fails or this node crashes, the cluster deletes the snapshot later.
 func (a *core) withSnapshot(ctx context.Context, disk, purpose string, use func(snapshot string) error) error {
 	x := a.node.Snapshots().Reserve(purpose)
 	defer x.Release()

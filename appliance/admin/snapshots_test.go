@@ -10,8 +10,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestDescribeAmongMany: what it takes to describe one disk or snapshot, as each one that is made
-// is, does not grow with the others. Allocations stand for the work. The lists say the same of it.
+// TestDescribeAmongMany checks that describing one disk or snapshot does not get more expensive with the
+// number of others, measured in allocations, and that lists give the same description.
 func TestDescribeAmongMany(t *testing.T) {
 	const disks, snapshots = 50, 20
 	a, ctx := loneService(t), t.Context()

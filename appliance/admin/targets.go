@@ -23,7 +23,7 @@ func (a targets) Targets(context.Context) ([]api.Target, error) {
 	return out, nil
 }
 
-// targetName returns the stored form of a target's name. People may type capitals (RFC 3722).
+// targetName returns the stored form of a target's name. Names are case-insensitive (RFC 3722).
 func targetName(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
 
 func (a targets) Target(_ context.Context, name string) (api.Target, error) {
@@ -59,7 +59,7 @@ func describeTarget(state *meta.State, t *meta.Target, sessions map[string]int) 
 
 func describeCHAP(c meta.CHAP) api.CHAP { return api.CHAP{User: c.User, MutualUser: c.MutualUser} }
 
-// afterChange returns the target after a change.
+// afterChange publishes and logs a change of a target, and returns the target.
 func (a targets) afterChange(ctx context.Context, name, what string, err error) (api.Target, error) {
 	if err := a.commit(ctx, err, "target changed", "target", name, "what", what); err != nil {
 		return api.Target{}, err
@@ -94,8 +94,8 @@ func (a targets) DeleteTarget(ctx context.Context, name string, force bool) erro
 	return a.commit(ctx, a.node.Targets.DeleteTarget(ctx, name), "target deleted", "target", name, "force", force)
 }
 
-// checkTargetUnused returns a target if no initiator uses it, or in any case with force. inUse
-// says that hosts may go on using it.
+// checkTargetUnused returns a target if no initiator uses it or force is set. inUse reports that hosts may
+// still try to use it.
 func (a targets) checkTargetUnused(ctx context.Context, name string, force bool) (t api.Target, inUse bool, err error) {
 	t, err = a.Target(ctx, name)
 	if inUse = force; err == nil && !force {
@@ -137,7 +137,6 @@ func (a targets) SetACL(ctx context.Context, name string, initiators []string) (
 	return a.afterAccessChange(ctx, name, "access list", a.node.Targets.SetACL(ctx, name, list))
 }
 
-// findTarget returns the target with a name as people type it.
 func findTarget(s *meta.State, name string) (*meta.Target, error) {
 	if t := s.Target(targetName(name)); t != nil {
 		return t, nil

@@ -20,8 +20,9 @@ import (
 // transfers sends and receives the contents of disks.
 type transfers struct{ *core }
 
-// Send writes a stream of a snapshot, or of what has changed since another one. If no snapshot is named, it sends a
-// temporary one. That needs release 4 on all nodes, because older ones would delete the snapshot while it is being sent.
+// Send writes a stream of a snapshot, or of its changes since another one. If no snapshot is named, it sends
+// a temporary one. That needs petal 0.3 on all nodes, because older nodes would delete the snapshot too
+// early.
 func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io.Writer) error {
 	if of == (api.Contents{}) && a.node.State().Supports(meta.TemporarySnapshots) {
 		return a.withSnapshot(ctx, disk, forExport, func(snapshot string) error {
@@ -98,8 +99,8 @@ func (a transfers) storedGuard(disk string) *cluster.Guard {
 	return g
 }
 
-// guardOfStream returns the access rules for the disk that a stream makes, or nil if there are none. If the
-// stream is from a snapshot of this cluster, those of its disk apply, including the CHAP accounts.
+// guardOfStream returns the access rules for the disk that a stream creates, or nil. If the stream is from a
+// snapshot of this cluster, the rules of that disk apply, including its CHAP accounts.
 func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) {
 	x, s := h.Access, node.State()
 	if d := s.Disk(h.Disk); d != nil {
@@ -145,15 +146,15 @@ func validAccess(x *stream.Access) bool {
 	return true
 }
 
-// storeGuard updates the access rules of a disk that has received a stream and is in no target. A stream
-// without rules leaves the old ones, so a disk never becomes less restricted than its source once was.
+// storeGuard updates the access rules of an unexported disk that has received a stream. A stream without
+// rules keeps the old ones, so the disk never becomes less restricted than its source once was.
 func storeGuard(ctx context.Context, node *cluster.Node, disk string, g *cluster.Guard) error {
 	s := node.State()
 	d := s.Disk(disk)
 	if g == nil || d == nil || len(s.Exports(d.ID)) > 0 {
 		return nil
 	}
-	// Rules that mean the same stay: those of a disk that has yielded still name its groups and portals.
+	// Keep equivalent rules: those of a disk that has yielded still name its groups and portals.
 	if old, _, err := node.Targets.GuardOf(s, d); err == nil && len(s.Guards(d.ID)) > 0 && (old.Equal(g) || old.Portable(s).Equal(g)) {
 		return nil
 	}

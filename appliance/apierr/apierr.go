@@ -14,7 +14,7 @@ import (
 	"petal/cluster/volume"
 )
 
-// From converts an error of the node into an error of the API.
+// From converts an error of a node into an *api.Error. It returns nil and errors of the API unchanged.
 func From(err error) error {
 	var known *api.Error
 	if err == nil || errors.As(err, &known) {
@@ -33,7 +33,7 @@ func From(err error) error {
 		out.Kind, out.Advice = api.Unavailable, "nothing has changed: try again; `petal cluster status` shows which nodes are slow or down"
 	case volume.Unavailable(err), errors.Is(err, volume.ErrClosed):
 		out.Kind, out.Advice = api.Unavailable, "try again, or ask another node; `petal cluster status` shows which nodes are down"
-		out.Message, _, _ = strings.Cut(out.Message, "\n") // requests that fail together give the same reason
+		out.Message, _, _ = strings.Cut(out.Message, "\n") // concurrent requests repeat the same reason
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		out.Kind, out.Advice = api.Unavailable, "try again"
 	}
@@ -55,7 +55,6 @@ func NotFound(what, name, list string) error {
 	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s %q: not found", what, name), Advice: fmt.Sprintf("`%s` shows those there are", list)}
 }
 
-// NoDisk returns the error for a disk that does not exist.
 func NoDisk(name string) error { return NotFound("disk", name, "petal disk list") }
 
 func NoSnapshot(disk, name string) error {

@@ -21,7 +21,6 @@ import (
 	"petal/target/lun"
 )
 
-// This is where package cluster implements the interfaces of package lun.
 var (
 	_ lun.Disk         = (*volume.Volume)(nil)
 	_ lun.Reservations = reservations{}
@@ -39,19 +38,19 @@ func (r reservations) Store(ctx context.Context, value []byte, version uint64, r
 	return err
 }
 
-// Exporter makes the target serve what the agreed state says. It is safe for concurrent use.
+// Exporter makes a node's iSCSI server serve the cluster state. It is safe for concurrent use.
 //
-// Invariant between calls of apply: each disk of the state has one unit, and each target has one
-// device with the units of its LUNs. problems lists the exceptions with their reasons.
+// Invariant between calls of Apply: each disk of the state has one unit, and each target has one device with
+// the units of its LUNs. problems lists the exceptions with their reasons.
 type Exporter struct {
 	node   *cluster.Node
 	server *target.Server
 	log    *slog.Logger
 	own    []config.Portal    // the portals of this node
-	forget func([]*meta.Disk) // called with the disks whose names are gone; may be nil
+	forget func([]*meta.Disk) // see Config.Forget
 	copier *lun.Copier
 
-	takeover time.Duration // the longest that other nodes need to serve in place of one that has died
+	takeover time.Duration // maximum time until other nodes take over from a failed one
 
 	changes   chan struct{} // signals a change of the cluster state or the lease; its capacity is one
 	suspended bool          // the portals are closed; only applyState uses it
@@ -62,17 +61,16 @@ type Exporter struct {
 	state    *meta.State // the state that was applied last
 	units    map[meta.ID]*unit
 	targets  map[string]*exportedTarget
-	problems map[string]exportError // keyed by the thing that is not served
+	problems map[string]exportError // by the name of the disk or target that is not served
 
-	// names is for metrics. It is the last state in which disks or targets changed.
 	names atomic.Pointer[meta.State]
 }
 
-// exportError says why a thing is not served. apply tries again with every new state.
+// exportError records why a disk, a target or discovery is not served. Apply retries with every new state.
 type exportError struct {
 	why    string
-	disk   meta.ID // if the thing is a disk
-	target string  // if the thing is a target
+	disk   meta.ID // set for a disk
+	target string  // set for a target
 }
 
 type unit struct {
@@ -86,7 +84,7 @@ type exportedTarget struct {
 	device *lun.Device
 	luns   map[uint16]meta.ID
 	target *meta.Target
-	served bool // the server serves it
+	served bool // the iSCSI server has the target
 }
 
 // Config holds what an Exporter needs.
@@ -145,11 +143,11 @@ func (e *Exporter) Apply(state *meta.State) {
 	e.applyDiscovery(state)
 }
 
-// applyChanges applies the differences between two states. New disks come before the targets that
-// export them. Removed targets come before their disks.
+// applyChanges applies the differences between two states. It adds disks before the targets that export them,
+// and removes targets before their disks.
 func (e *Exporter) applyChanges(state, old *meta.State) {
 	var disks, gone, renamed []*meta.Disk
-	var whole []meta.ID // those that were being copied
+	var whole []meta.ID // disks whose copy has just completed
 	state.DisksSince(old, func(then, now *meta.Disk) {
 		if now == nil {
 			gone = append(gone, then)
@@ -158,7 +156,7 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 		if then != nil && then.Name != now.Name {
 			renamed = append(renamed, then)
 		}
-		if now.Copy != nil { // nobody uses it yet
+		if now.Copy != nil { // a disk is not served while it is being copied
 			return
 		}
 		disks = append(disks, now)
@@ -194,7 +192,6 @@ func (e *Exporter) applyChanges(state, old *meta.State) {
 	}
 }
 
-// retryProblems tries again to serve what could not be served before.
 func (e *Exporter) retryProblems(state *meta.State, list map[string]exportError) {
 	for _, p := range list {
 		if d := state.DiskByID(p.disk); d != nil {
@@ -209,7 +206,7 @@ func (e *Exporter) retryProblems(state *meta.State, list map[string]exportError)
 	}
 }
 
-// setGroups gives all devices the ports of all nodes, if these have changed.
+// setGroups updates the target port groups of all devices, if they have changed.
 func (e *Exporter) setGroups(groups []lun.Group) {
 	ports := &lun.Ports{Local: uint16(e.node.Self()), Groups: groups, Transition: e.takeover}
 	if ports.Equal(e.groups) {
@@ -224,7 +221,7 @@ func (e *Exporter) setGroups(groups []lun.Group) {
 	}
 }
 
-// setOwn sets the portals that this node has from this moment.
+// setOwn replaces the portals of this node.
 func (e *Exporter) setOwn(own []config.Portal) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -233,8 +230,8 @@ func (e *Exporter) setOwn(own []config.Portal) {
 	e.setGroups(groups)
 }
 
-// setLeased says whether this node may serve. After an interruption, initiators must be told that
-// access states may have changed.
+// setLeased records whether this node may serve. A change notifies initiators that access states have
+// changed.
 func (e *Exporter) setLeased(leased bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -246,8 +243,7 @@ func (e *Exporter) setLeased(leased bool) {
 	e.setGroups(groups)
 }
 
-// applyDisk creates the unit of a new disk. For an existing disk, it tells initiators what has
-// changed.
+// applyDisk creates the unit of a new disk, or notifies initiators of changes to an existing one.
 func (e *Exporter) applyDisk(d *meta.Disk) {
 	u := e.units[d.ID]
 	if u == nil {
@@ -290,17 +286,18 @@ func (e *Exporter) newUnit(d *meta.Disk) (*unit, error) {
 // resetLimit is how long the other nodes may take to abort the commands that came before a reset.
 const resetLimit = 15 * time.Second
 
-// reset ensures that no command that any node received before it has an effect any more.
+// reset ensures that commands which any node received earlier can no longer take effect.
 func (e *Exporter) reset(u *unit, id meta.ID, hard bool, done func(error)) {
 	u.resets.Add(1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), resetLimit)
 		defer cancel()
 		err := e.node.Reset(ctx, id, hard)
-		// The state that contains the reset has been applied already, or is applied here.
+		// Apply the state with the reset while resets is still raised, so that it is not taken for another
+		// node's.
 		e.Apply(e.node.State())
 		u.resets.Add(-1)
-		if err == nil { // the other nodes know of the reset before it is answered
+		if err == nil { // inform the other nodes before the initiator gets its answer
 			e.node.Reservations(id).Announce(ctx)
 		}
 		done(err)
@@ -321,7 +318,7 @@ func (e *Exporter) applyTarget(t *meta.Target) {
 	}
 	x.served = err == nil
 	if err != nil {
-		// The secret can't be read, for example. It is safer to let nobody log in than everybody.
+		// This happens if a secret cannot be decrypted. It is safer to refuse all logins than to accept all.
 		e.problem(fmt.Sprintf("target %q", t.Name), exportError{why: err.Error(), target: t.Name})
 		e.server.RemoveTarget(t.Name)
 		e.applyLUNs(x, t)
@@ -371,7 +368,7 @@ func (e *Exporter) applyDiscovery(state *meta.State) {
 	}
 	if err != nil {
 		e.problem("discovery", exportError{why: err.Error()})
-		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // a valid account that nobody has is safer than none
+		_ = e.server.SetDiscovery(target.CHAP{User: "nobody", Secret: rand.Text()}) // an unknown secret refuses all logins
 	}
 }
 
@@ -391,8 +388,8 @@ func (e *Exporter) Problems() []string {
 	return out
 }
 
-// watchSpace lets the units tell their initiators of thresholds that are reached. How full the
-// bricks are is agreed on, so the hosts of all nodes hear what events, logs and status say.
+// watchSpace makes the units notify initiators when a space threshold is reached. The thresholds come from
+// the cluster state, so hosts at all nodes get the same warning as the administrator.
 func (e *Exporter) watchSpace() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -404,7 +401,7 @@ func (e *Exporter) watchSpace() {
 	}
 }
 
-// space is the lun.UnitConfig.Space of a disk.
+// space implements lun.UnitConfig.Space.
 func (e *Exporter) space(id meta.ID, done func(lun.Space)) {
 	d := e.node.State().DiskByID(id)
 	if d == nil {

@@ -51,7 +51,7 @@ func TestExports(t *testing.T) {
 	}
 	e.Apply(e.node.State())
 
-	t.Run("a reset through another node is told as what it is", func(t *testing.T) {
+	t.Run("a reset through another node raises the matching unit attention", func(t *testing.T) {
 		nexus := e.targets[name].device.Attach(lun.NexusConfig{TargetPort: 1})
 		attention := func() scsi.Code {
 			c := &lun.Command{CDB: make([]byte, 16)} // TEST UNIT READY
@@ -71,7 +71,7 @@ func TestExports(t *testing.T) {
 		}
 	})
 
-	t.Run("nobody discovers if the secret can't be read", func(t *testing.T) {
+	t.Run("discovery is refused if its secret cannot be decrypted", func(t *testing.T) {
 		if _, err := initiator.Discover(ctx, portal, initiator.Options{}); err != nil {
 			t.Fatal(err)
 		}

@@ -33,7 +33,7 @@ func (e *Exporter) Start(listeners []net.Listener) {
 	e.applyState()
 }
 
-// wakeFollower makes Follow look at the state. It never blocks.
+// wakeFollower makes Follow apply the current state. It never blocks.
 func (e *Exporter) wakeFollower() {
 	select {
 	case e.changes <- struct{}{}:
@@ -41,9 +41,8 @@ func (e *Exporter) wakeFollower() {
 	}
 }
 
-// Follow applies changes of the lease, and changes of the state that come from other nodes.
-// Changes that were requested at this node's admin socket are applied before the request is
-// answered.
+// Follow applies changes of the lease and of the cluster state until stop is closed. It calls observe after
+// each change, and at least once per retryPortals. Start must have returned before.
 func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 	retry := time.NewTicker(retryPortals)
 	defer retry.Stop()
@@ -68,11 +67,9 @@ func (e *Exporter) Follow(stop <-chan struct{}, observe func(*meta.State)) {
 // retryPortals is how often the node tries again to open a portal.
 const retryPortals = time.Second
 
-// applyState makes the node serve what the agreed state and the lease allow. It is called by one
-// goroutine at a time.
-//
-//	no lease   drop sessions and close portals at once; then the rest
-//	lease      first apply the state that the lease begins with; then open the portals
+// applyState makes the node serve what the cluster state and the lease allow. Only one goroutine at a time
+// may call it. When the lease is lost, it drops the sessions and closes the portals before anything else.
+// When the lease returns, it applies the state before it opens the portals.
 func (e *Exporter) applyState() {
 	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
@@ -95,7 +92,7 @@ func (e *Exporter) applyState() {
 	}
 }
 
-// serves reports whether a node may have sessions and can serve them as well as other nodes.
+// serves reports whether a node should accept hosts: it has a lease, and reaches all nodes that others reach.
 func serves(leased bool, isolatedFrom []string) bool { return leased && len(isolatedFrom) == 0 }
 
 // portalsMissing reports whether a portal that should be open is not.
@@ -103,8 +100,7 @@ func (e *Exporter) portalsMissing() bool {
 	return serves(e.node.Leased(), e.node.Isolation.From()) && slices.ContainsFunc(e.server.Portals(), func(p target.PortalInfo) bool { return !p.Listening })
 }
 
-// upToDate makes the target serve at least everything that any node had agreed on before the
-// call.
+// upToDate makes the server reflect every change that was committed before the call.
 func (e *Exporter) upToDate(ctx context.Context) error {
 	err := e.node.Sync(ctx)
 	if err == nil {

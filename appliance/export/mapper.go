@@ -35,8 +35,8 @@ func (m mapper) Refer(to [16]byte, at lun.Range, from [16]byte, image string, of
 	m.node.Snapshots().ReferAsync(to, cluster.Range(at), meta.Source{Disk: from, Snapshot: image}, off, done)
 }
 
-// newCopier returns the copy manager of a node. Its tokens are valid at all nodes, and its window
-// is shorter than the life of an ordinary command.
+// newCopier returns a node's manager for copy offload. Its tokens are valid at all nodes, and its window is
+// shorter than the timeout of an ordinary command.
 func newCopier(node *cluster.Node, t times.Times) *lun.Copier {
 	return lun.NewCopier(lun.CopierConfig{
 		Key:    func() [32]byte { return node.Trust.DerivedKey("ROD tokens") },

@@ -16,29 +16,26 @@ import (
 	"petal/target/lun"
 )
 
-// In a cluster every node is a target port group, and every portal group of a node is a target
-// port. Their numbers are derived from the server's number. So they are unique in the cluster and
-// are never reused:
+// In a cluster every node is a target port group, and every portal group of a node is a target port. Their
+// numbers are derived from the node's number, so they are unique in the cluster and are never reused:
 //
-//	target port group            server
-//	target portal group tag,     (portal group - 1) x 4096 + server
+//	target port group            node
+//	target portal group tag,     (portal group - 1) x 4096 + node
 //	relative target port
 //
-// A node tells the others its portals as "HOST:PORT,GROUP" in the agreed state.
+// The cluster state lists the portals of each node as "HOST:PORT,GROUP".
 
-// maxNodeID is the greatest number of a server that leaves enough bits for the group.
+// maxNodeID is the greatest node number that leaves enough bits for the portal group.
 const maxNodeID = 1<<12 - 1
 
-// takeoverLeases is how many times the length of a lease it takes at most until other nodes serve in
-// place of one that has died, even if that was raft's leader.
+// takeoverLeases is the maximum time, in lease periods, until other nodes take over from a failed one, even
+// if it was the raft leader.
 const takeoverLeases = 3
 
-// portTag returns the tag of a portal group of a server.
 func portTag(group uint16, node placement.NodeID) uint16 {
 	return (group-1)<<12 | uint16(node)&maxNodeID
 }
 
-// portal converts a portal of the configuration for package target.
 func (e *Exporter) portal(p config.Portal) target.Portal {
 	return target.Portal{Listen: p.Listen, Advertise: p.Advertise, TPGT: portTag(p.Group, e.node.Self())}
 }
@@ -46,17 +43,15 @@ func (e *Exporter) portal(p config.Portal) target.Portal {
 // GroupOf returns the portal group of a tag.
 func GroupOf(tag uint16) uint16 { return tag>>12 + 1 }
 
-// portOwner reports whether a target port belongs to this node, and whether its node is down or
-// has left the cluster.
+// portOwner reports whether a target port belongs to this node, and whether its node is down or was removed.
 func portOwner(s *meta.State, self placement.NodeID, port uint16) (here, down bool) {
 	id := placement.NodeID(port & maxNodeID)
 	member := s.Node(id)
 	return id == self, member == nil || !member.Down.IsZero()
 }
 
-// Announce returns what the other nodes are told about this node's portals. A portal that listens
-// on all addresses is announced with each address that the machine has at the moment. If those
-// cannot be listed, the portal is left out, and AddressProblem says so.
+// Announce returns this node's portals in the form that the cluster state stores. A wildcard portal is listed
+// with each current address of the machine, or left out if they are unknown (see AddressProblem).
 func Announce(portals []config.Portal) (out []string) {
 	for _, p := range portals {
 		address := cmp.Or(p.Advertise, p.Listen)
@@ -82,7 +77,7 @@ func isWildcard(host string) bool {
 	return host == "" || err == nil && ip.IsUnspecified()
 }
 
-// AddressProblem says if announce has to leave out a portal. Otherwise it is empty.
+// AddressProblem explains why Announce has to leave out a portal. It returns "" if it leaves out none.
 func AddressProblem(portals []config.Portal) string {
 	for _, p := range portals {
 		if host, _, err := net.SplitHostPort(cmp.Or(p.Advertise, p.Listen)); err != nil || !isWildcard(host) {
@@ -96,7 +91,7 @@ func AddressProblem(portals []config.Portal) string {
 	return ""
 }
 
-// ParseAnnounced parses a text that announce has written, and returns false for any other.
+// ParseAnnounced parses an element of the result of Announce.
 func ParseAnnounced(s string) (address string, group uint16, ok bool) {
 	address, tail, found := strings.Cut(s, ",")
 	n, err := strconv.ParseUint(tail, 10, 16)
@@ -109,8 +104,8 @@ func ParseAnnounced(s string) (address string, group uint16, ok bool) {
 	return address, uint16(n), true
 }
 
-// nodePorts returns the target ports of all nodes as initiators are told them: the groups of all
-// nodes, and the portals of the others.
+// nodePorts returns the target port groups of all nodes and the portals of the other nodes, as initiators see
+// them.
 func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased bool) (groups []lun.Group, peers []target.Peer) {
 	site := ""
 	if member := s.Node(self); member != nil {
@@ -150,8 +145,8 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 	return groups, peers
 }
 
-// ReplacePortals opens and closes portals that differ. A portal whose group has changed is closed
-// and opened again.
+// ReplacePortals changes the open portals from now to next. It reopens a portal whose group has changed.
+// After an error the portals are unchanged.
 func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 	same := func(p config.Portal) func(config.Portal) bool {
 		return func(q config.Portal) bool { return p.Listen == q.Listen && p.Group == q.Group }

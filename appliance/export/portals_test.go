@@ -24,7 +24,7 @@ func TestAnnounce(t *testing.T) {
 	}
 	any := Announce([]config.Portal{{Listen: "0.0.0.0:3260", Group: 1}})
 	if len(any) == 0 || slices.ContainsFunc(any, func(a string) bool { return strings.HasPrefix(a, "0.0.0.0") || !strings.HasSuffix(a, ":3260,1") }) {
-		t.Errorf("all addresses are told as %v", any)
+		t.Errorf("a wildcard portal is announced as %v", any)
 	}
 	for _, bad := range []string{"", "192.0.2.1:3260", "192.0.2.1:3260,0", "192.0.2.1:3260,16", "192.0.2.1,1", "192.0.2.1:3260,x"} {
 		if _, _, ok := ParseAnnounced(bad); ok {
@@ -33,21 +33,21 @@ func TestAnnounce(t *testing.T) {
 	}
 }
 
-// TestPortTag: no two portal groups of any two servers share a tag.
+// TestPortTag checks that all portal groups of all nodes have different tags.
 func TestPortTag(t *testing.T) {
 	seen := map[uint16]bool{}
 	for _, server := range []uint32{1, 2, 255, 256, maxNodeID} {
 		for group := uint16(1); group <= config.MaxPortalGroup; group++ {
 			tag := portTag(group, placement.NodeID(server))
 			if seen[tag] || tag == 0 {
-				t.Errorf("group %d of server %d has the tag %#x again", group, server, tag)
+				t.Errorf("group %d of node %d has the tag %#x again", group, server, tag)
 			}
 			seen[tag] = true
 		}
 	}
 }
 
-// TestStepsBack: a node that lives and is in sync nowhere, as a slow one, and one that is drained.
+// TestStepsBack checks that hosts are steered away from a node that is drained or is in sync on no link.
 func TestStepsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agree := stateMachine(t)

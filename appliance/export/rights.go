@@ -10,10 +10,8 @@ import (
 	"petal/target/lun"
 )
 
-// Groups of initiators and names of nodes exist only in the agreed state. The functions here turn
-// them into the initiators and the portal groups that package target goes by.
-
-// rights says who may log in to a target, how and where. It fails if a secret can't be opened.
+// rights translates the access rules of a target for package target, which knows neither groups of initiators
+// nor nodes. It fails if a secret cannot be decrypted.
 func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
 	t := x.target
 	chap, err := e.node.Targets.DecryptCHAP(t.Name, t.CHAP)
@@ -31,7 +29,7 @@ func (e *Exporter) rights(x *exportedTarget) (target.Target, error) {
 	return out, nil
 }
 
-// masks says which initiators see the LUNs of a target that not all see.
+// masks returns the initiators that may see each masked LUN of a target.
 func masks(s *meta.State, t *meta.Target) lun.Masks {
 	out := lun.Masks{}
 	for _, l := range t.LUNs {
@@ -47,8 +45,8 @@ func offeredAt(t *meta.Target, tag uint16) bool {
 	return t.Offered(placement.NodeID(tag&maxNodeID), GroupOf(tag))
 }
 
-// offered returns the target port groups of all nodes without the ports that do not offer the
-// target, and without groups that have no other. It does not modify them.
+// offered returns all without the ports that do not offer the target, and without empty groups. It does not
+// modify all.
 func (x *exportedTarget) offered(all *lun.Ports) *lun.Ports {
 	if len(x.target.Nodes)+len(x.target.PortalGroups) == 0 {
 		return all // most targets share them

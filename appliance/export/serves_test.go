@@ -7,8 +7,7 @@ type reach struct {
 	cutOff []string
 }
 
-// TestServes: without a lease, or cut off from whom others reach, a node is no place
-// for hosts.
+// TestServes checks that a node accepts no hosts without a lease, or while it is partly isolated.
 func TestServes(t *testing.T) {
 	for want, nodes := range map[bool][]reach{
 		true:  {{leased: true}},

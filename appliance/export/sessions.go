@@ -12,12 +12,11 @@ import (
 	"petal/target"
 )
 
-// LostHostsPrefix begins the entries of SessionCounts that count the hosts which a target has lost
-// without a logout. No target's name begins with it, so older nodes ignore these entries.
+// LostHostsPrefix marks the entries of SessionCounts that count hosts which lost their session without a
+// logout. No target name begins with it, so older nodes ignore these entries.
 const LostHostsPrefix = "!"
 
-// SessionCounts counts the sessions of each target at this node. Discovery sessions are counted
-// under the empty name.
+// SessionCounts counts this node's sessions by target. Discovery sessions have the empty name.
 func (e *Exporter) SessionCounts() map[string]int {
 	count := map[string]int{}
 	for _, s := range e.server.Sessions() {
@@ -42,7 +41,7 @@ func (e *Exporter) loginsTo(name string) (out []string) {
 	return out
 }
 
-// moving connects the target with those of the other nodes, so that they can move sessions.
+// moving connects the iSCSI server to those of the other nodes, so that they can move sessions.
 func (e *Exporter) moving(t times.Times) target.Moving {
 	stored, err := e.node.Sessions.Moved()
 	return target.Moving{Stored: stored, Unreadable: err, Store: e.node.Sessions.StoreMoved, Patience: HostTimeout(t),
@@ -51,22 +50,22 @@ func (e *Exporter) moving(t times.Times) target.Moving {
 		}}
 }
 
-// watchRest makes the target send hosts away if this node is about to rest. That is not in the
-// agreed state, so it is called once a second.
+// watchRest redirects hosts if this node is about to suspend itself. That is not in the cluster state, so it
+// is polled.
 func (e *Exporter) watchRest() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stepBack()
 }
 
-// stepBack tells the target whether this node is going to be off. The caller holds mu.
+// stepBack notifies the iSCSI server whether this node is about to stop serving. The caller holds mu.
 func (e *Exporter) stepBack() {
 	if member := e.state.Node(e.node.Self()); member != nil {
 		e.server.StepBack(willStop(member) || e.node.RestsSoon())
 	}
 }
 
-// willStop reports whether an administrator has said that a node is going to be off.
+// willStop reports whether an administrator has announced that a node will stop serving.
 func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }
 
 // HostTimeout returns how long initiators must keep a command whose path is lost before they send it

@@ -31,7 +31,7 @@ const (
 type keyPair struct {
 	certificates []*x509.Certificate
 	keys         []crypto.Signer
-	skipped      error // why the first block that is no certificate was unusable; it counts only if something is missing
+	skipped      error // error of the first unusable block that is not a certificate; reported only if something is missing
 }
 
 // readKeyPair returns the certificate that belongs to a private key in the files, followed by its
@@ -54,7 +54,7 @@ func readKeyPair(files ...string) (*tls.Certificate, error) {
 // line break between them. That happens when files are pasted or joined.
 var pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 #]+)-----(.*?)-----END [A-Z0-9 #]+-----`)
 
-// add takes the contents of one file.
+// add parses the contents of one file.
 func (p *keyPair) add(file string, data []byte) error {
 	text, _ := config.Text(data) // a binary file has no text
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
@@ -77,7 +77,6 @@ func (p *keyPair) add(file string, data []byte) error {
 	return nil
 }
 
-// addBlock takes one PEM block.
 func (p *keyPair) addBlock(file, label, body string) error {
 	if strings.Contains(label+body, "ENCRYPTED") {
 		return encryptedKeyError(file)
@@ -101,7 +100,7 @@ func encryptedKeyError(file string) error {
 		"write it without one, to a file that only petal can read: openssl pkey -in "+file+" -out dashboard.key")
 }
 
-// addDER takes certificates or a key in binary form, and names the containers that it cannot open.
+// addDER parses certificates or a key in binary form. Its errors name the containers that it cannot open.
 func (p *keyPair) addDER(file string, der []byte) error {
 	certificates, certErr := x509.ParseCertificates(der)
 	if len(certificates) > 0 {
@@ -148,8 +147,8 @@ func parsePrivateKey(der []byte) crypto.Signer {
 	return signer
 }
 
-// assemble chooses the certificate for a key. If a renewed one stands beside its predecessor, the
-// one that expires last is chosen.
+// assemble chooses the certificate for a key and orders its chain. Of several, it takes the one that expires
+// last.
 func (p *keyPair) assemble() (*tls.Certificate, error) {
 	switch {
 	case p.skipped != nil && (len(p.certificates) == 0 || len(p.keys) == 0):
@@ -185,8 +184,8 @@ func (p *keyPair) assemble() (*tls.Certificate, error) {
 	return &out, nil
 }
 
-// Certificate is the operator's certificate for browsers, or why it could not be read. Without
-// admin.certificate both are nil.
+// Certificate holds the administrator's certificate for browsers, or the error from reading it. Both are nil
+// if admin.certificate is not set.
 type Certificate struct {
 	*tls.Certificate
 	err error
@@ -200,7 +199,7 @@ func Load(at config.Admin) *Certificate {
 	return &Certificate{cert, err}
 }
 
-// Check returns why the certificate could not be read or is not valid at a time, or nil.
+// Check returns an error if the certificate could not be read or is not valid at the given time.
 func (c *Certificate) Check(now time.Time) error {
 	switch {
 	case c.Certificate == nil:

@@ -20,7 +20,7 @@ func New(conf config.Log, w io.Writer) *slog.Logger {
 	return log
 }
 
-// Format holds the format and level of a log. They may change at any time.
+// Format holds the format and level of a log. Set may change them at any time.
 type Format struct {
 	level slog.LevelVar
 	json  atomic.Bool
@@ -36,7 +36,7 @@ func NewAdjustable(conf config.Log, w io.Writer) (*slog.Logger, *Format) {
 // maxLogValue is the greatest length of the message or another value in a line of the log, in bytes.
 const maxLogValue = 8 << 10
 
-// boundValue cuts values that are too long, and hides tokens. See api.Excerpt.
+// boundValue truncates long values and hides tokens. See api.Excerpt.
 func boundValue(_ []string, a slog.Attr) slog.Attr {
 	if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny {
 		text := a.Value.String()
@@ -52,7 +52,7 @@ func (t *Format) Set(conf config.Log) {
 	t.json.Store(conf.Format == "json")
 }
 
-// formatHandler writes text or JSON, according to the present Format.
+// formatHandler is a slog.Handler that writes text or JSON, according to the current Format.
 type formatHandler struct {
 	*Format
 	text, asJSON slog.Handler
@@ -65,7 +65,6 @@ func (e formatHandler) now() slog.Handler {
 	return e.text
 }
 
-// Enabled and the other methods implement slog.Handler.
 func (e formatHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= e.level.Level() }
 
 func (e formatHandler) Handle(ctx context.Context, r slog.Record) error {
@@ -80,27 +79,25 @@ func (e formatHandler) WithGroup(name string) slog.Handler {
 	return formatHandler{e.Format, e.text.WithGroup(name), e.asJSON.WithGroup(name)}
 }
 
-// Audit returns a logger that writes to the same place as log, whatever log.level is. Its lines
-// have the attribute audit=true.
+// Audit returns a logger that writes to log regardless of log.level, with the attribute audit=true.
 func Audit(log *slog.Logger) *slog.Logger {
 	return slog.New(anyLevel{log.Handler().WithAttrs([]slog.Attr{slog.Bool("audit", true)})})
 }
 
 type anyLevel struct{ slog.Handler }
 
-// Enabled implements slog.Handler.
 func (anyLevel) Enabled(context.Context, slog.Level) bool { return true }
 
-// logTailBytes is how much of its log a node remembers, at least. It takes up to twice as much.
+// logTailBytes is the minimum that a Tail keeps. It uses up to twice as much memory.
 const logTailBytes = 512 << 10
 
-// Tail keeps the latest lines that are written to it. It may be used concurrently.
+// Tail keeps the latest lines that are written to it. It is safe for concurrent use.
 type Tail struct {
 	mu   sync.Mutex
 	text []byte
 }
 
-// Write takes whole lines. It never fails.
+// Write expects whole lines. It never fails.
 func (t *Tail) Write(lines []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -32,13 +32,12 @@ type BrickReport struct {
 	Problems []string `json:"problems"` // at most maxProblems of them
 }
 
-// maxProblems limits the problems that a report lists. It counts all of them.
+// maxProblems limits the problems that a report lists. Found counts all of them.
 const maxProblems = 1000
 
-// CheckBrick verifies the brick in a directory: its superblock, journal, map and the checksum of
-// every block. No node may have the brick open. CheckBrick changes nothing. nodeDir is the
-// directory of the brick's node, where the names of its disks are stored. Without it, problems
-// are reported with numbers instead of names.
+// CheckBrick verifies the superblock, the journal, the map and every block checksum of a brick, and changes
+// nothing. No node may have the brick open. If nodeDir, the directory of the brick's node, is given, problems
+// name disks instead of numbers.
 func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 	r := BrickReport{Path: dir, Problems: []string{}}
 	path, err := filepath.Abs(dir)
@@ -73,9 +72,8 @@ func CheckBrick(dir, nodeDir string) (BrickReport, error) {
 
 const checkMemory = 64 << 20 // bytes of buffers
 
-// disksFile is a file in the node's directory that lists the disks with their numbers. `petal
-// brick check` uses it to print names while no node runs. Nothing else depends on the file, so it
-// need not be durable.
+// disksFile, in the node's directory, maps families to disk names for CheckBrick. Nothing else depends on the
+// file, so it need not be durable.
 const disksFile = "disks.json"
 
 // diskNote describes a disk in disksFile.
@@ -128,7 +126,7 @@ const notePause = 500 * time.Millisecond
 
 const maxDisksFile = 64 << 20 // bytes
 
-// readNotes reads the disksFile in dir. If it can't be read, the result is empty.
+// readNotes reads the disksFile in dir. It returns nil if the file is missing or invalid.
 func readNotes(dir string) map[placement.Family][]diskNote {
 	path := filepath.Join(dir, disksFile)
 	if info, err := os.Stat(path); err != nil || info.Size() > maxDisksFile {
@@ -148,8 +146,8 @@ func readNotes(dir string) map[placement.Family][]diskNote {
 	return out
 }
 
-// describeLocation says which blocks of which disk a problem affects, in the numbering of initiators. It is
-// empty if that is unknown. A shard has no LBA here: only the members of its link know what it holds.
+// describeLocation returns the disk and the LBAs that a problem affects, or "" if they are unknown. It gives
+// no LBA for a shard, because only the members of the link know what a shard holds.
 func describeLocation(p brick.Problem, names map[placement.Family][]diskNote) string {
 	family := p.Key.Family.Disks()
 	disks := names[family]
@@ -183,7 +181,7 @@ func oneOf(disks []diskNote) string {
 	return "disk " + phrase.Or(phrase.First(4, names))
 }
 
-// ReplaceJSON replaces a file as a whole. It is not durable on return.
+// ReplaceJSON replaces a file atomically with v as JSON. The file is not durable on return.
 func ReplaceJSON(path string, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {

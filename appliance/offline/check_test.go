@@ -10,7 +10,7 @@ import (
 	"petal/placement"
 )
 
-// TestDescribeLocation: a chunk and a mask of blocks in a disk's own terms.
+// TestDescribeLocation checks the conversion of a chunk and a block mask into a disk name and LBAs.
 func TestDescribeLocation(t *testing.T) {
 	dir := t.TempDir()
 	notes := `[{"disk": "a", "family": 3, "block_size": 512}, {"disk": "b", "family": 4, "block_size": 4096}, {"disk": "c", "family": 5, "block_size": 0},
@@ -31,8 +31,8 @@ func TestDescribeLocation(t *testing.T) {
 		{placement.Family(3).DataShards(), 1 << 28, 1, "disk a, a data shard"},
 		{placement.Family(4).ParityShards(), 1 << 28, 1, "disk b, a parity shard"},
 		{7, 0, 1, "disk d, e, e, e or 2 more, LBA 0 to 7"},
-		{5, 1, 1, ""}, // a block size that cannot be
-		{6, 1, 1, ""}, // a disk that nobody has noted
+		{5, 1, 1, ""}, // an invalid block size
+		{6, 1, 1, ""}, // a family that the file does not list
 		{3, 1, 0, ""},
 	} {
 		p := brick.Problem{Key: placement.Key{Family: c.family, Chunk: c.chunk}, Blocks: c.blocks}

@@ -21,10 +21,9 @@ import (
 	"petal/cluster/meta"
 )
 
-// CheckMachine checks the directories and files of a configuration on this machine: whether they
-// are what the node expects, and whether the user that runs it (the owner of node.dir) may use them.
-// It changes nothing. The error is a config.Errors. doubts are problems that exist only if the
-// node does not run as root, while root asks.
+// CheckMachine checks that the directories and files of a configuration are usable by the owner of node.dir,
+// who runs the node. It changes nothing. The error is a config.Errors. If root calls it, problems that only
+// the owner would have are returned as warnings.
 func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 	owner, known := ownerOf(conf.Node.Dir)
 	given := dirsToChown(conf)
@@ -75,7 +74,7 @@ func ownerOf(dir string) (owner *syscall.Stat_t, known bool) {
 	return owner, known
 }
 
-// nearestExisting returns the nearest parent of dir that exists, or dir itself. It may also be a file.
+// nearestExisting returns dir if it exists, or else its nearest existing parent. The result may be a file.
 func nearestExisting(dir string) (path string, info fs.FileInfo, err error) {
 	info, err = os.Stat(dir)
 	for errors.Is(err, fs.ErrNotExist) && dir != "/" {
@@ -85,21 +84,21 @@ func nearestExisting(dir string) (path string, info fs.FileInfo, err error) {
 	return dir, info, err
 }
 
-// checkDir says why a path can't be a directory.
+// checkDir explains why a path cannot be a directory. The results are empty if it can.
 func checkDir(dir string) (problem, advice string) {
 	_, info, err := nearestExisting(dir)
 	switch {
-	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // one that does not exist would be made, in memory
+	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // a missing directory would be created in memory
 		return "this is the name of a device, and no directory", "make a file system on the device, mount it, and name the directory where it is mounted"
 	case errors.Is(err, syscall.ENOTDIR):
 		return "a part of this path is a file, and no directory", "correct the path"
 	case err == nil && !info.IsDir():
 		return "this is a file, and no directory", "name a directory, which petal makes if it is missing"
 	}
-	return "", "" // it may be fine, but this user can't see it
+	return "", "" // other errors may only mean that this user cannot see the path
 }
 
-// checkAccess says why the node can't use or create a directory.
+// checkAccess explains why the node cannot use or create a directory. The results are empty if it can.
 func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice string) {
 	nearest, _, err := nearestExisting(dir)
 	if err != nil || !known || mayWrite(nearest, owner) {
@@ -122,15 +121,15 @@ func mayWrite(dir string, user *syscall.Stat_t) bool {
 	return mayAccess(dir, user, unix.W_OK|unix.X_OK)
 }
 
-// mayAccess reports whether a user has the access(2) mode to a path. Only root and the user itself
-// can find that out. For others the answer is yes.
+// mayAccess reports whether a user has an access(2) mode to a path. Only root and that user can find this
+// out; for other callers it returns true.
 func mayAccess(path string, user *syscall.Stat_t, mode uint32) bool {
 	if self := os.Geteuid(); self != 0 && self != int(user.Uid) {
 		return true
 	}
 	answer := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the goroutine, and so does its change of user
+		runtime.LockOSThread() // never unlocked, so the thread and its changed user end with the goroutine
 		if os.Geteuid() == 0 {
 			syscall.Setfsgid(int(user.Gid))
 			syscall.Setfsuid(int(user.Uid))
@@ -152,8 +151,8 @@ func freeForBrick(dir string) (uint64, bool) {
 	return s.Bavail * uint64(s.Bsize), true
 }
 
-// checkFiles checks the files that a configuration names in the way in which the node reads them.
-// doubts are files that the caller can read, but perhaps not the owner of node.dir.
+// checkFiles reads the files that a configuration names as the node would. It returns warnings for files that
+// the caller can read, but the owner of node.dir perhaps cannot.
 func checkFiles(conf *config.Config) (warnings, errs config.Errors) {
 	if err := keypair.Load(conf.Admin).Check(time.Now()); err != nil {
 		errs = append(errs, conf.Source.Blame("admin.certificate", conf.Admin.Certificate, err.Error(), meta.HintOf(err)))
@@ -187,9 +186,9 @@ func contentsOf(dir string) ([]fs.DirEntry, error) {
 // serviceUser is the user that the service runs as: see packaging/petal.service.
 const serviceUser = "petal"
 
-// ActAsOwner gives up root for the rest of the process's life, for the user whose node that
-// is: what root would write there the service could not read. Before, that user gets what
-// only root can give: the directory of the admin socket, and directories for new bricks.
+// ActAsOwner permanently switches a root process to the user that owns the node, because the service could
+// not read files that root creates. Before that, it gives the user the directory of the admin socket and
+// those of new bricks. It does nothing if the caller is not root.
 func ActAsOwner(conf *config.Config) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -209,15 +208,15 @@ func ActAsOwner(conf *config.Config) error {
 	return nil
 }
 
-// ownerOfNode is the user who has written a node's state, else whose directory it is; nil if
-// nobody's. If dir is the service's and not there yet, it is made for the service's user.
+// ownerOfNode returns the owner of a node's state, or else of its directory, or else nil. If dir is the
+// service's default directory and is missing, it is created for the service's user.
 func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	if owner, known := ownerOf(filepath.Join(dir, "meta")); known {
 		return owner, nil
 	}
 	if _, err := os.Stat(dir); dir == config.DefaultDir && errors.Is(err, fs.ErrNotExist) {
 		if u, err := user.Lookup(serviceUser); err == nil {
-			uid, _ := strconv.Atoi(u.Uid) // numbers on this system
+			uid, _ := strconv.Atoi(u.Uid) // always numeric on Linux
 			gid, _ := strconv.Atoi(u.Gid)
 			if err := createOwned(dir, &syscall.Stat_t{Uid: uint32(uid), Gid: uint32(gid)}); err != nil {
 				return nil, err
@@ -228,9 +227,9 @@ func ownerOfNode(dir string) (*syscall.Stat_t, error) {
 	return owner, nil
 }
 
-// dirsToChown lists the directories of a node that root is to give to its user: that of the
-// admin socket, which is gone while the service is stopped, and bricks that are missing, or
-// empty as fresh file systems are. Where a disk should be mounted and is not, nothing is given.
+// dirsToChown lists the directories that root must give to the node's user: that of the admin socket, which
+// is missing while the service is stopped, and missing or empty bricks. It skips a brick whose drive is not
+// mounted.
 func dirsToChown(conf *config.Config) (dirs []string) {
 	if _, err := os.Stat(filepath.Dir(conf.Admin.Socket)); err != nil {
 		dirs = append(dirs, filepath.Dir(conf.Admin.Socket))

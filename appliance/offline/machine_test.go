@@ -10,8 +10,8 @@ import (
 	"petal/appliance/config"
 )
 
-// TestCheckMachine: a brick where the user that runs the node may not write is told of
-// with its line; root, who might run it, only hears a doubt.
+// TestCheckMachine checks that a brick which the node's user cannot create is reported with its line: as an
+// error, or as a warning if root runs the check.
 func TestCheckMachine(t *testing.T) {
 	dir := t.TempDir()
 	node, brick := filepath.Join(dir, "node"), filepath.Join(dir, "brick")
@@ -23,11 +23,11 @@ func TestCheckMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warnings, err := CheckMachine(conf); err != nil || len(warnings) > 0 {
-		t.Fatalf("where all is well: %v, %v", err, warnings)
+		t.Fatalf("with correct permissions: %v, %v", err, warnings)
 	}
 	root := os.Geteuid() == 0
 	if root {
-		err = errors.Join(os.Chown(node, 65534, 65534), os.Chmod(filepath.Dir(dir), 0o755)) // so that it gets there
+		err = errors.Join(os.Chown(node, 65534, 65534), os.Chmod(filepath.Dir(dir), 0o755)) // lets that user enter
 	} else {
 		err = os.Chmod(brick, 0o500)
 	}
@@ -37,7 +37,7 @@ func TestCheckMachine(t *testing.T) {
 	warnings, err := CheckMachine(conf)
 	reported := warnings
 	if !root && !errors.As(err, &reported) || root && err != nil || len(reported) != 1 {
-		t.Fatalf("error %v, doubts %v", err, warnings)
+		t.Fatalf("error %v, warnings %v", err, warnings)
 	}
 	if e := reported[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "can't make it in "+brick) {
 		t.Errorf("%+v", e)

@@ -44,7 +44,8 @@ func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo i
 // Member reports whether the node with that directory is in a cluster with other nodes.
 func Member(dir string) bool { return cluster.Member(dir) }
 
-// clusterOptions returns the parts of a configuration that init and join need.
+// clusterOptions checks a configuration for init or join, switches to the node's user, and converts the
+// configuration.
 func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return cluster.Options{}, err
@@ -58,9 +59,8 @@ func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, erro
 	return NodeOptions(conf, logging.New(conf.Log, logTo)), nil
 }
 
-// CheckUnused returns nil if the node of conf is alone, and holds nothing that an administrator has made.
-// With discard it then removes the node's state and empties its bricks. The node must not be running. If
-// root calls it, the process acts as the node's user from then on.
+// CheckUnused returns nil if the node runs alone and has nothing that an administrator has created. With
+// discard it then removes the node's state and empties its bricks.
 func CheckUnused(ctx context.Context, conf *config.Config, discard bool, logTo io.Writer) error {
 	if err := ActAsOwner(conf); err != nil {
 		return err

@@ -14,11 +14,9 @@ import (
 	"petal/appliance/config"
 )
 
-// PrepareBrick prepares a directory as an additional brick of the node with that configuration.
-// If it is missing, root creates it. If it is empty, root gives it to the user that runs the
-// node. PrepareBrick refuses directories that are probably a mistake: one with files in it, one
-// on the same disk as another brick, and one where a disk should be mounted but is not. With
-// force it accepts the last two.
+// PrepareBrick prepares a directory as an additional brick of a node. If root calls it, it creates the
+// directory for the node's user. It refuses a directory that contains other files. Without force it also
+// refuses one on the same file system as another brick, and one whose drive is not mounted.
 func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	refuse := func(why, advice string) error {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("brick %s: %s", b.Path, why), Advice: advice}
@@ -38,7 +36,8 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	if err != nil {
 		return refuse(err.Error(), "run the command as root, or as the user that runs the node")
 	}
-	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) { // otherwise the node says whose brick it is
+	// the node itself checks an existing brick
+	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) {
 		return refuse(fmt.Sprintf("something else is in it: %s", names[0].Name()), "name an empty directory, or one that petal can make")
 	}
 	if free, ok := freeForBrick(b.Path); ok && free < uint64(max(b.Journal, config.MinJournal)) {
@@ -73,8 +72,7 @@ func readText(file string) string {
 	return string(text)
 }
 
-// unmounted returns the place at or above a path where fstab says that a disk should be mounted,
-// but none is. It is empty if there is no such place.
+// unmounted returns a mount point at or above path that fstab lists but that is not mounted, or "".
 func unmounted(path, fstab, mounts string) string {
 	mounted, spaced := map[string]bool{}, strings.NewReplacer(`\040`, " ")
 	for line := range strings.Lines(mounts) {
@@ -94,15 +92,14 @@ func unmounted(path, fstab, mounts string) string {
 	return ""
 }
 
-// sameFileSystem reports whether two directories are on the same file system, or would be if they
-// existed.
+// sameFileSystem reports whether two directories, which need not exist, are on the same file system.
 func sameFileSystem(a, b string) bool {
 	_, x, errX := nearestExisting(a)
 	_, y, errY := nearestExisting(b)
 	return errX == nil && errY == nil && x.Sys().(*syscall.Stat_t).Dev == y.Sys().(*syscall.Stat_t).Dev
 }
 
-// ReplaceFile replaces a file durably and as a whole. It keeps the file's owner and mode.
+// ReplaceFile replaces a file atomically and durably. The new file gets the owner and mode of like.
 func ReplaceFile(name, text string, like fs.FileInfo) (err error) {
 	next, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"petal/appliance/config"
 )
 
-// TestUnmounted: a directory where a disk should be mounted, or below one, is told by fstab.
+// TestUnmounted checks that a directory at or below an unmounted entry of fstab is detected.
 func TestUnmounted(t *testing.T) {
 	const fstab = "# <file system> <mount point>\nUUID=1 / ext4\nUUID=2 /srv/a xfs defaults 0 2\nUUID=3 /srv/b\\040c ext4\nUUID=4 none swap\n#UUID=5 /srv/d ext4\n"
 	const mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n30 22 8:2 / /srv/a rw - xfs /dev/sdb rw\n"
@@ -25,7 +25,7 @@ func TestUnmounted(t *testing.T) {
 	}
 }
 
-// TestPrepareBrick: what nobody would mean by one more disk is refused, and left as it is.
+// TestPrepareBrick checks that unsuitable directories are refused.
 func TestPrepareBrick(t *testing.T) {
 	dir := t.TempDir()
 	conf := config.Default(filepath.Join(dir, "n"))
@@ -53,7 +53,8 @@ func TestPrepareBrick(t *testing.T) {
 	}
 }
 
-// TestReplaceFile: what is written is there as a whole, with the mode that the file had.
+// TestReplaceFile checks that the file gets the new contents and keeps its mode, and that no temporary file
+// is left.
 func TestReplaceFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "petal.toml")
 	if err := os.WriteFile(name, []byte("old"), 0o640); err != nil {

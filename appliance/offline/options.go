@@ -38,8 +38,7 @@ func BrickOptions(b config.Brick, log *slog.Logger) cluster.BrickOptions {
 	return cluster.BrickOptions{Path: b.Path, Journal: b.Journal, Capacity: b.Capacity}
 }
 
-// ExplainOpen adds advice to the error for a directory that can't be opened, if the error has
-// none.
+// ExplainOpen adds a hint to the common errors of opening a node's directories.
 func ExplainOpen(err error) error {
 	var path *fs.PathError
 	switch {
@@ -59,8 +58,7 @@ func ExplainOpen(err error) error {
 	return err
 }
 
-// warnVolatile logs a warning if a brick's directory is on a file system that does not survive a
-// restart of the machine. The directory need not exist yet.
+// warnVolatile logs a warning if a brick's directory, which need not exist yet, is in memory.
 func warnVolatile(dir string, log *slog.Logger) {
 	var st unix.Statfs_t
 	for at := dir; unix.Statfs(at, &st) != nil; at = filepath.Dir(at) {
@@ -73,8 +71,7 @@ func warnVolatile(dir string, log *slog.Logger) {
 	}
 }
 
-// Times returns the intervals that a configuration specifies. Those that it leaves out have their
-// defaults. All are multiplied by the configuration's scale.
+// Times returns the intervals of a configuration, with defaults filled in and the scale applied.
 func Times(c config.Time) times.Times {
 	t := times.Default()
 	for i, field := range fields(&t) {
@@ -88,11 +85,10 @@ func Times(c config.Time) times.Times {
 	return t
 }
 
-// defaultHostTimeout is HostPatience for the default times.
+// defaultHostTimeout is export.HostTimeout for the default times, and the default of many initiators.
 const defaultHostTimeout = 5 * time.Second
 
-// TimeoutNote says which setting initiators need because of a configuration's times. It is empty
-// if they need none.
+// TimeoutNote describes the initiator settings that a configuration's times require, or returns "".
 func TimeoutNote(c config.Time) string {
 	d := export.HostTimeout(Times(c))
 	if d <= defaultHostTimeout {
@@ -106,9 +102,8 @@ func fields(t *times.Times) [len(config.TimeNames)]*time.Duration {
 	return [...]*time.Duration{&t.Lease, &t.Renewal, &t.Guard, &t.Collect, &t.Tick, &t.Heartbeat, &t.Election, &t.Admission, &t.Command, &t.Complain, &t.Barrier, &t.Replace}
 }
 
-// CheckConfig makes the checks that package config can't make because it does not know the
-// cluster: that the times have the relations that the protocol needs. It also sets conf.Time to
-// the times that apply. file is the name for errors.
+// CheckConfig checks that the times satisfy the relations that the protocol needs, which package config does
+// not know. It also fills in the defaults of conf.Time. Errors name file.
 func CheckConfig(conf *config.Config, file string) error {
 	source := config.Source{File: file, Lines: conf.Source.Lines}
 	t := Times(conf.Time)

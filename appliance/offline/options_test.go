@@ -10,8 +10,8 @@ import (
 	"petal/cluster/times"
 )
 
-// TestTimes: the keys of [time] are the fields of times.Times, all of them, and
-// the example shows the default ones.
+// TestTimes checks that the keys of [time] match the fields of times.Times, and that the example shows the
+// defaults.
 func TestTimes(t *testing.T) {
 	typ := reflect.TypeFor[times.Times]()
 	if typ.NumField() != len(config.TimeNames) {

@@ -17,17 +17,17 @@ import (
 	"petal/cluster"
 )
 
-// RecoverPlan says what a cluster would keep if it were recovered from a node.
+// RecoverPlan describes what a cluster would keep if it were recovered from one node.
 type RecoverPlan struct {
 	Node     string        `json:"node"`
 	Lost     []string      `json:"lost"`
 	Keep     []string      `json:"keep"`
-	Answer   []string      `json:"answer"`           // nodes declared lost that answer, so they are not lost
-	Leased   *time.Time    `json:"leased,omitempty"` // until when the node certainly took part in the cluster
-	Position string        `json:"position"`         // term.entry; of several nodes, the one with the highest position knows most
+	Answer   []string      `json:"answer"`           // nodes that were declared lost but still answer
+	Leased   *time.Time    `json:"leased,omitempty"` // time until which the node was certainly active in the cluster
+	Position string        `json:"position"`         // term.entry; the node with the highest position has the newest state
 	Restored bool          `json:"restored"`         // the state in the node's directory is missing or older than the bricks
-	Source   string        `json:"source,omitempty"` // the brick whose copy of the state is used; empty: the node's directory
-	Absent   []string      `json:"absent,omitempty"` // the paths of the node's bricks that are empty, not mounted or not configured
+	Source   string        `json:"source,omitempty"` // brick whose copy of the state is used; empty for the node's directory
+	Absent   []string      `json:"absent,omitempty"` // bricks that are empty, not mounted or not configured
 	Disks    []RecoverDisk `json:"disks"`
 	Warnings []string      `json:"warnings"`
 	Next     []string      `json:"next"` // commands to run when the node runs again
@@ -35,16 +35,17 @@ type RecoverPlan struct {
 	recovery *cluster.Recovery
 }
 
-// RecoverDisk says what is left of a disk.
+// RecoverDisk describes what is left of a disk. Left applies to its worst part, and is one of whole, absent
+// (needs an absent brick), partial (blocks are missing), older (writes are lost), gone, and found (built from
+// data that the state does not describe).
 type RecoverDisk struct {
 	Name string `json:"name"`
-	Left string `json:"left"` // whole, absent (needs an absent brick), partial (blocks are missing), older (writes are lost), gone, found (made of data that the state lacked); the worst part of the disk counts
+	Left string `json:"left"`
 	Text string `json:"text"`
 }
 
-// PlanRecovery determines what would be left if all nodes except that of conf and those in keep
-// were lost for good. The node of conf must not be running. PlanRecovery changes nothing. The
-// caller must close the plan.
+// PlanRecovery determines what would be left if all nodes except this one and those in keep were permanently
+// lost. It changes nothing. The caller must close the plan.
 func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo io.Writer) (*RecoverPlan, error) {
 	if err := CheckConfig(conf, "configuration"); err != nil {
 		return nil, err
@@ -67,7 +68,7 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo
 	}
 	for _, d := range r.Disks {
 		left, next := describeOutlook(d)
-		if r.Stale && left.Left == "absent" { // the share is not known
+		if r.Stale && left.Left == "absent" { // the percentage is unknown
 			left.Text = "may have data on an absent brick"
 		}
 		if slices.Contains(r.Salvage.Outdated, d.Disk) && left.Left != "gone" {
@@ -83,8 +84,7 @@ func PlanRecovery(ctx context.Context, conf *config.Config, keep []string, logTo
 	return p, nil
 }
 
-// stateOwner returns a path that belongs to the user who runs the node: its state, or else the
-// journal of its first brick, which has a copy of the state.
+// stateOwner returns a path that the node's user owns: the state, or else the journal of the first brick.
 func stateOwner(conf *config.Config) string {
 	state := filepath.Join(conf.Node.Dir, "meta")
 	if _, err := os.Stat(state); err != nil && len(conf.Bricks) > 0 {
@@ -93,8 +93,8 @@ func stateOwner(conf *config.Config) string {
 	return state
 }
 
-// checkOwner returns an error if the node's directory belongs to another user. In that case the
-// node could not read the files that this process would write.
+// checkOwner returns an error if dir belongs to another user, who could not read the files that this process
+// writes.
 func checkOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {
@@ -107,7 +107,7 @@ func checkOwner(dir string) error {
 	return nil
 }
 
-// recoverWarnings lists what the plan can't know.
+// recoverWarnings lists possible losses that the plan cannot determine.
 func recoverWarnings(r *cluster.Recovery) []string {
 	local := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	out := []string{}
@@ -128,7 +128,7 @@ func recoverWarnings(r *cluster.Recovery) []string {
 	return out
 }
 
-// stateWarnings says where the state comes from, and what it lacks.
+// stateWarnings describes the source of the recovered state, and what it lacks.
 func stateWarnings(r *cluster.Recovery) (out []string) {
 	if r.Source != "" {
 		out = append(out, "the state in this node's directory is missing or older than its bricks; the copy on brick "+r.Source+" is used instead")
@@ -159,7 +159,7 @@ func stateWarnings(r *cluster.Recovery) (out []string) {
 	return out
 }
 
-// secretWarnings says what has to be set up again because the node's key is lost.
+// secretWarnings lists the secrets that must be set again because the node's key is lost.
 func secretWarnings(lost cluster.LostSecrets) (out []string) {
 	if len(lost.Targets) > 0 {
 		out = append(out, "these targets refuse all logins until `petal target chap` sets their secrets again: "+strings.Join(lost.Targets, ", "))
@@ -179,8 +179,7 @@ func secretWarnings(lost cluster.LostSecrets) (out []string) {
 	return out
 }
 
-// describeOutlook says what is left of a disk, and which commands are needed to serve the parts
-// that are not served automatically.
+// describeOutlook returns what is left of a disk, and the commands that make its outdated parts available.
 func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	word := map[cluster.SurvivingCopy]string{cluster.WholeCopy: "whole", cluster.AbsentCopy: "absent", cluster.PartialCopy: "partial",
 		cluster.StaleCopy: "older", cluster.NoCopy: "gone"}
@@ -188,7 +187,7 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	share := map[cluster.SurvivingCopy]int{}
 	since := map[cluster.SurvivingCopy]time.Time{}
 	var members []string
-	links := map[string][]string{} // links to be forced, by server
+	links := map[string][]string{} // links to force, by node
 	for _, p := range d.Parts {
 		share[p.Copy] += p.Buckets
 		since[p.Copy] = health.Earlier(since[p.Copy], p.Since)
@@ -235,5 +234,5 @@ func (p *RecoverPlan) Recover() error {
 	return nil
 }
 
-// Close stops using the node's directory.
+// Close releases the node's directory.
 func (p *RecoverPlan) Close() error { return p.recovery.Close() }

@@ -33,7 +33,7 @@ type Monitor struct {
 	growth growthLog
 }
 
-// maxConcurrentReports bounds the questions of other nodes that this one works on. Others are asked again.
+// maxConcurrentReports limits the reports that a node prepares concurrently. Nodes repeat dropped requests.
 const maxConcurrentReports = 32
 
 // ServeReports makes this node answer other nodes that ask for its activity or its sessions.
@@ -67,9 +67,8 @@ func (m *Monitor) ownSessions() sessionsReport {
 	return sessionsReport{len(list), list}
 }
 
-// reachableAt turns an address to listen on into one to connect to. A host that stands for all of
-// the machine's is replaced by the one at which other nodes or initiators find the node, or else by
-// the machine's name. srv may be nil.
+// reachableAt converts a listening address into one that clients can connect to. It replaces a wildcard host
+// with a cluster or portal address of member, which may be nil, or else with the machine's name.
 func reachableAt(listen string, member *meta.Node) string {
 	specific := func(host string) bool { return host != "" && !net.ParseIP(host).IsUnspecified() }
 	host, port, err := net.SplitHostPort(listen)
@@ -94,8 +93,8 @@ func reachableAt(listen string, member *meta.Node) string {
 	return net.JoinHostPort(cmp.Or(host, "localhost"), port)
 }
 
-// askAll returns the reports of all nodes by their names, and the sorted names of those that have
-// sent none that makes sense.
+// askAll returns the reports of all nodes by name, and the sorted names of the nodes that sent no valid
+// report.
 func askAll[R any](ctx context.Context, m *Monitor, question byte, own func() R, parse func([]byte) (R, bool)) (reports map[string]R, silent []string) {
 	others := make(chan map[placement.NodeID][]byte, 1)
 	go func() { others <- query.Report.AskAll(ctx, m.Node.Queries(), []byte{question}) }()

@@ -38,7 +38,8 @@ func TestLatencyBuckets(t *testing.T) {
 	}
 }
 
-// TestIOMetrics: Prometheus gets the buckets that it always got, and counting allocates nothing.
+// TestIOMetrics checks that the buckets equal those of a Prometheus histogram, and that counting does not
+// allocate.
 func TestIOMetrics(t *testing.T) {
 	l, registry := &lunMetrics{disk: "d", initiator: "h"}, prometheus.NewPedanticRegistry()
 	twin := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "twin", Buckets: prometheus.ExponentialBuckets(25e-6, 2, 20)})
@@ -62,7 +63,7 @@ func TestIOMetrics(t *testing.T) {
 	}
 }
 
-// TestLoadMeter: the load is the present one, however long ago and however often others have asked.
+// TestLoadMeter checks that the load is current regardless of when and how often it was requested before.
 func TestLoadMeter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, idle, reads := &lunMetrics{disk: "d", initiator: "h"}, &lunMetrics{disk: "idle", initiator: "idle"}, 0
@@ -105,7 +106,7 @@ func TestLoadMeter(t *testing.T) {
 	})
 }
 
-// reportOf is the report of a node that has ended n reads of a disk, each after d.
+// reportOf returns the report of a node that has completed n reads of a disk, each with latency d.
 func reportOf(span time.Duration, disk string, n uint64, d time.Duration) activityReport {
 	p := newPeriod(span)
 	p.total.flows[0].buckets[bucketOf(d)], p.total.flows[0].bytes, p.total.errors = n, 512*n, 1
@@ -113,7 +114,8 @@ func reportOf(span time.Duration, disk string, n uint64, d time.Duration) activi
 	return activityReport{3, "192.0.2.1:1", []api.BrickSpace{{Number: 2, Path: "/b", Used: 1, Available: 100, Total: 101, Growth: 0.5, Watched: 60}}, p}
 }
 
-// TestMergeActivity: nodes count by their rates, and percentiles are those of all commands.
+// TestMergeActivity checks that nodes are added by their rates, and that percentiles cover the commands of
+// all nodes.
 func TestMergeActivity(t *testing.T) {
 	reports, now := map[string]activityReport{}, time.Unix(1e9, 0)
 	for name, r := range map[string]activityReport{"n1": reportOf(2*time.Second, "d", 1940, time.Millisecond),
@@ -139,7 +141,8 @@ func TestMergeActivity(t *testing.T) {
 
 var someSessions = sessionsReport{1, []api.Session{{ID: "7", TSIH: 7, Target: "t", Initiator: "i", ISID: "80", Remote: "r", Portal: "p", DataDigest: true, Since: time.Unix(1e9, 5), Outstanding: 3}}}
 
-// TestReportLimits: what is too long is cut so that the busiest stay, and what is cut short is refused.
+// TestReportLimits checks that an oversized report keeps the busiest rows, and that a truncated report is
+// refused.
 func TestReportLimits(t *testing.T) {
 	r, s := reportOf(time.Second, "z", 9, 0), sessionsReport{count: 9000}
 	for _, whole := range [][]byte{r.encode(), someSessions.encode()} {
@@ -166,7 +169,7 @@ func TestReportLimits(t *testing.T) {
 	}
 }
 
-// FuzzReports: whatever a node says, what is made of it can be sent as JSON.
+// FuzzReports checks that every accepted report can be encoded as JSON.
 func FuzzReports(f *testing.F) {
 	f.Add(reportOf(time.Second, "d", 9, time.Millisecond).encode())
 	f.Add(someSessions.encode())
@@ -196,7 +199,7 @@ func TestReachableAt(t *testing.T) {
 	}
 }
 
-// TestGrowth: each case says how much is used after so many seconds.
+// TestGrowth checks forecasts. Each case gives the used bytes as a function of the elapsed seconds.
 func TestGrowth(t *testing.T) {
 	const day, total = 86400, 1e12
 	ramp := func(s, from, long, bytes float64) float64 { return bytes * min(max(s-from, 0)/long, 1) }
@@ -233,7 +236,7 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-// FuzzGrowthFile: a damaged file, or one from another time, gives a forecast that is a number.
+// FuzzGrowthFile checks that a damaged or outdated file still gives a finite forecast.
 func FuzzGrowthFile(f *testing.F) {
 	f.Add(`{"1":[{"t":1,"used":5},{"t":1,"used":9},{"t":2},{"t":3},{"t":4},{"t":2},{"t":5},{"t":6},{"t":9999}]}`)
 	f.Add(`null`)

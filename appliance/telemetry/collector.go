@@ -80,11 +80,9 @@ var (
 	descProblems        = desc("petal_problems", "Number of problems that `petal status` lists.")
 )
 
-// Describe describes nothing. So the collector is unchecked, which allows disks to appear and
-// disappear.
+// Describe sends nothing. That makes the collector unchecked, which lets disks appear and disappear.
 func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect sends the present figures.
 func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
@@ -213,7 +211,7 @@ var (
 	descHeldFor   = desc("petal_disk_held_seconds_total", "How long this node has held answers back, all added up.", "disk")
 )
 
-// collectLimits tells of the disks that have limits, or have waited for others.
+// collectLimits reports the disks that have limits or have been delayed in favor of other disks.
 func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 	pacers := c.Node.Pacers.All()
 	for _, d := range c.Node.State().Disks() {

@@ -16,20 +16,20 @@ import (
 	"petal/cluster"
 )
 
-// growthFile is a file in the node's directory that says how full its bricks have been. Only
-// forecasts depend on it, so it need not be durable.
+// growthFile, in the node's directory, stores the usage history of its bricks. Only forecasts depend on the
+// file, so it need not be durable.
 const growthFile = "growth.json"
 
 const (
-	growthEvery      = 30 * time.Second   // between samples of the last hour; of older ones, one an hour is kept
-	growthKept       = 7 * 24 * time.Hour // the age of the oldest
+	growthEvery      = 30 * time.Second   // between samples; after an hour, one sample per hour is kept
+	growthKept       = 7 * 24 * time.Hour // maximum age of a sample
 	growthStored     = 10 * time.Minute   // between writes of growthFile
 	growthMinSamples = 6                  // samples that a forecast needs
 	maxGrowthFile    = 4 << 20            // bytes
 	farFuture        = 10 * 365 * 24 * time.Hour
 )
 
-// useSample says how many bytes of a brick were used at a time.
+// useSample records the used bytes of a brick at one time.
 type useSample struct {
 	Unix int64  `json:"t"`
 	Used uint64 `json:"used"`
@@ -38,8 +38,8 @@ type useSample struct {
 // useHistory holds the samples of one brick, the oldest first.
 type useHistory []useSample
 
-// with returns the history with one more sample, and without those that are no longer needed.
-// Samples from the future go too: the clock has been set back.
+// with returns the history plus s, without the samples that are no longer needed. It also drops samples that
+// are later than s, because the clock must have been set back.
 func (h useHistory) with(s useSample) (out useHistory) {
 	const hour = int64(time.Hour / time.Second)
 	for _, x := range h {
@@ -54,9 +54,9 @@ func (h useHistory) with(s useSample) (out useHistory) {
 	return append(out, s)
 }
 
-// growth returns the bytes per second by which use has grown, and over how many seconds; 0 and 0
-// if there are too few samples. One import or deletion is no trend, so the step that is furthest
-// from the mean is left out. A step is two intervals long, since a sample may fall in its middle.
+// growth returns the growth in bytes per second and the observed period in seconds, or zeros if there are too
+// few samples. A single import or deletion is not a trend, so it ignores the step that deviates most from the
+// mean. A step spans two intervals, because a sample may fall in the middle of an import.
 func (h useHistory) growth() (rate, watched float64) {
 	if len(h) < growthMinSamples {
 		return 0, 0
@@ -68,7 +68,7 @@ func (h useHistory) growth() (rate, watched float64) {
 	furthest := -1.0
 	for i := range len(h) - 2 {
 		bytes, seconds := between(i, i+2)
-		// A step that takes most of the time, as while the node was off, is the trend.
+		// Never ignore a step that covers most of the period, such as one during which the node was off.
 		if off := math.Abs(bytes - seconds*grown/watched); off > furthest && seconds <= watched/2 {
 			furthest, rate = off, (grown-bytes)/(watched-seconds)
 		}
@@ -76,8 +76,8 @@ func (h useHistory) growth() (rate, watched float64) {
 	return rate, watched
 }
 
-// forecast is the growth of the whole history. But if that of the last hour is faster and fills
-// the brick within a day, it is that: a quiet week must not hide it.
+// forecast returns the growth over the whole history. It returns the growth of the last hour instead if that
+// is faster and would fill the brick within a day, so that a quiet week does not hide it.
 func (h useHistory) forecast(available uint64, now time.Time) (rate, watched float64) {
 	rate, watched = h.growth()
 	first := slices.IndexFunc(h, func(s useSample) bool { return s.Unix >= now.Add(-time.Hour).Unix() })
@@ -89,7 +89,7 @@ func (h useHistory) forecast(available uint64, now time.Time) (rate, watched flo
 	return rate, watched
 }
 
-// fullAt returns when a brick will be full if it goes on growing, or nil if that is not in sight.
+// fullAt returns when a brick will be full at its current growth, or nil if that is too far away.
 func fullAt(b api.BrickSpace, now time.Time) *time.Time {
 	seconds := float64(b.Available) / b.Growth
 	if b.Growth <= 0 || seconds > farFuture.Seconds() {
@@ -110,8 +110,8 @@ func (g *growthLog) histories() map[uint32]useHistory {
 	return g.bricks
 }
 
-// sample adds a sample for each brick that serves, and forgets those that do not. While one is being
-// opened it does nothing, because its number is not known yet.
+// sample records the usage of each working brick, and forgets the others. It does nothing while a brick is
+// being opened, because the number of that brick is not known yet.
 func (g *growthLog) sample(bricks []cluster.BrickStatus, now time.Time) {
 	if len(bricks) == 0 || slices.ContainsFunc(bricks, func(b cluster.BrickStatus) bool { return b.Failed == cluster.ErrOpening }) {
 		return
@@ -127,8 +127,8 @@ func (g *growthLog) sample(bricks []cluster.BrickStatus, now time.Time) {
 	g.bricks = next
 }
 
-// describe returns the space and the growth of the bricks that serve. FullAt is left to the node
-// that was asked, so that all times of an answer are by one clock.
+// describe returns the space and growth of the working bricks. The node that merges the reports sets FullAt,
+// so that all times in an answer come from one clock.
 func (g *growthLog) describe(bricks []cluster.BrickStatus, now time.Time) (out []api.BrickSpace) {
 	for _, b := range bricks {
 		if b.Failed == nil {
@@ -140,14 +140,14 @@ func (g *growthLog) describe(bricks []cluster.BrickStatus, now time.Time) (out [
 	return out
 }
 
-// read takes the histories from a file's text. If that makes no sense, they begin anew.
+// read loads the histories from the contents of growthFile. It ignores invalid contents.
 func (g *growthLog) read(r io.Reader, now time.Time) {
 	var stored map[uint32]useHistory
 	if json.NewDecoder(io.LimitReader(r, maxGrowthFile)).Decode(&stored) != nil {
 		return
 	}
 	for number, h := range stored {
-		h = h.with(useSample{Unix: now.Unix()}) // drops what is out of order
+		h = h.with(useSample{Unix: now.Unix()}) // drops samples that are out of order
 		stored[number] = h[:len(h)-1]
 	}
 	g.mu.Lock()

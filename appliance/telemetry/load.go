@@ -8,7 +8,7 @@ import (
 	"petal/appliance/api"
 )
 
-// tally is a number of commands: the reads and the writes by their latency, and all that failed.
+// tally counts reads and writes by latency, and failed commands of all kinds.
 type tally struct {
 	flows [2]struct { // reads, writes
 		buckets [latencyBuckets]uint64
@@ -17,7 +17,7 @@ type tally struct {
 	errors uint64
 }
 
-// combine replaces each figure by f of it and the same figure of o.
+// combine sets each counter of t to f of that counter and the corresponding counter of o.
 func (t *tally) combine(o *tally, f func(own, other uint64) uint64) {
 	for i := range t.flows {
 		own, other := &t.flows[i], &o.flows[i]
@@ -31,17 +31,16 @@ func (t *tally) combine(o *tally, f func(own, other uint64) uint64) {
 
 func (t *tally) add(o *tally) { t.combine(o, func(a, b uint64) uint64 { return a + b }) }
 
-// rateUnit is the time to which tallies are scaled before those of several nodes are added, since
-// each node counts over a time of its own.
+// rateUnit is the common period to which the tallies of nodes are scaled before they are added.
 const rateUnit = 1000 * time.Second
 
-// addRate adds what o would be after rateUnit, if it has taken span.
+// addRate adds o, which covers span, scaled to rateUnit.
 func (t *tally) addRate(o *tally, span time.Duration) {
 	factor := float64(rateUnit) / float64(span)
 	t.combine(o, func(a, b uint64) uint64 { return a + uint64(float64(b)*factor+0.5) })
 }
 
-// load describes a tally of rateUnit.
+// load converts a tally that covers rateUnit into rates and percentiles.
 func (t *tally) load() api.Load {
 	var flows [2]api.Flow
 	for i := range t.flows {
@@ -55,8 +54,8 @@ func (t *tally) load() api.Load {
 	return api.Load{Read: flows[0], Write: flows[1], Errors: float64(t.errors) / rateUnit.Seconds()}
 }
 
-// latencyAt returns, in seconds, the latency of the command of that rank. It takes the commands of
-// a bucket to be evenly spread.
+// latencyAt returns the latency in seconds of the command with the given rank. It interpolates within a
+// bucket.
 func latencyAt(buckets *[latencyBuckets]uint64, rank float64) float64 {
 	for b, n := range buckets {
 		if n > 0 && rank <= float64(n) {
@@ -68,7 +67,6 @@ func latencyAt(buckets *[latencyBuckets]uint64, rank float64) float64 {
 	return 0
 }
 
-// tallies has a tally for each name.
 type tallies map[string]*tally
 
 func (m tallies) of(name string) *tally {
@@ -78,7 +76,7 @@ func (m tallies) of(name string) *tally {
 	return m[name]
 }
 
-// period holds the commands that a node has ended during some time.
+// period holds the commands that a node has completed during span.
 type period struct {
 	span         time.Duration
 	total        tally
@@ -89,32 +87,31 @@ func newPeriod(span time.Duration) *period {
 	return &period{span: span, disks: tallies{}, hosts: tallies{}}
 }
 
-// The times of a loadMeter.
 const (
-	shortestPeriod = 200 * time.Millisecond  // less says too little; a first call waits so long
+	shortestPeriod = 200 * time.Millisecond  // a shorter sample is too noisy; a first call waits this long
 	loadWindow     = 900 * time.Millisecond  // periods are added until they are this long
-	longestPeriod  = 2500 * time.Millisecond // more is not the present any more
+	longestPeriod  = 2500 * time.Millisecond // an older sample is not current
 )
 
-// loadMeter derives the present load from counters that only grow. It reads them when it is asked
-// and does nothing otherwise. All who ask share its samples. It is safe for concurrent use.
+// loadMeter derives the current load from counters that only grow. It samples them only on request, and all
+// callers share the samples. It is safe for concurrent use.
 type loadMeter struct {
 	series func() []*lunMetrics
 
 	mu      sync.Mutex
 	sampled time.Time // when the counters were last read
-	periods []*period // without gaps back from sampled, the latest first
+	periods []*period // contiguous periods up to sampled, the latest first
 }
 
-// current returns the commands of about the last second. If nobody has asked lately, it watches
-// for shortestPeriod. The result must not be changed.
+// current returns the commands of about the last second. If there is no recent sample, it measures for
+// shortestPeriod first.
 func (m *loadMeter) current() *period {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Since(m.sampled) > longestPeriod {
 		m.sample()
 		m.periods = nil
-		time.Sleep(shortestPeriod) // with the lock: whoever else asks needs the same wait
+		time.Sleep(shortestPeriod) // keep the lock: other callers would have to wait just as long
 	}
 	if len(m.periods) == 0 || time.Since(m.sampled) >= shortestPeriod {
 		m.periods = slices.Insert(m.periods, 0, m.sample())

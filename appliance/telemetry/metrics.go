@@ -56,7 +56,7 @@ func operationOf(opcode byte) operation {
 	return opOther
 }
 
-// Metrics holds the figures of a node that Prometheus reads.
+// Metrics counts a node's SCSI commands by disk and initiator. It is safe for concurrent use.
 type Metrics struct {
 	Refused prometheus.Counter // requests without a valid token
 
@@ -101,8 +101,8 @@ func (m *Metrics) Session(targetName, initiator string) target.SessionObserver {
 	return &sessionMetrics{m: m, target: targetName, initiator: m.label(initiator), luns: map[uint64]*lunMetrics{}}
 }
 
-// sessionMetrics caches the series of one session. So counting a command needs no lookup by name
-// and no allocation. It is used by one goroutine at a time.
+// sessionMetrics caches the series of one session, so that counting a command needs no lookup by name and no
+// allocation. It is used by one goroutine at a time.
 type sessionMetrics struct {
 	m                 *Metrics
 	target, initiator string
@@ -110,7 +110,6 @@ type sessionMetrics struct {
 	luns              map[uint64]*lunMetrics
 }
 
-// Command counts one command.
 func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status byte, d time.Duration) {
 	if names := s.m.names(); names != s.names {
 		s.names = names
@@ -123,8 +122,8 @@ func (s *sessionMetrics) Command(lun uint64, opcode byte, in, out int, status by
 	l.ops[operationOf(opcode)].count(d, in+out, status != 0)
 }
 
-// Closed is called when the session has ended. It keeps the series, because a counter that
-// vanishes looks like a reset. They are removed with their disk.
+// Closed keeps the series, because a counter that vanishes looks like a reset. Forget removes them with their
+// disk.
 func (s *sessionMetrics) Closed() {}
 
 func (s *sessionMetrics) resolve(lun uint64) *lunMetrics {
@@ -152,8 +151,7 @@ func diskAt(s *meta.State, name string, lun uint16) string {
 	return ""
 }
 
-// series returns the series of a disk and an initiator. If the disk has been deleted meanwhile,
-// its commands are counted with those to no disk.
+// series returns the series of a disk and an initiator. A deleted disk counts as noDisk.
 func (m *Metrics) series(disk, initiator string) *lunMetrics {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -169,7 +167,6 @@ func (m *Metrics) series(disk, initiator string) *lunMetrics {
 	return m.disks[disk][initiator]
 }
 
-// allSeries returns the series of all disks and initiators.
 func (m *Metrics) allSeries() (out []*lunMetrics) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -190,8 +187,8 @@ func (m *Metrics) Forget(gone []*meta.Disk) {
 	}
 }
 
-// Commands are counted by their latency. Prometheus gets buckets that double, from 25 µs to 13 s.
-// Each of these is kept in four equal parts, so that percentiles are off by a few percent only.
+// Commands are counted by latency. The Prometheus buckets double from 25 µs to 13 s. Internally each is
+// divided into four equal parts, which keeps the error of percentiles to a few percent.
 const (
 	firstBound     = 25 * time.Microsecond
 	doublings      = 20
@@ -202,7 +199,7 @@ const (
 // bucketOf returns the first bucket whose upper bound is at least d.
 func bucketOf(d time.Duration) int {
 	steps := uint64(max(d-1, 0) / (firstBound / bucketParts))
-	shift := max(bits.Len64(steps)-3, 0) // three bits stay: 4 to 7, or less in the first buckets
+	shift := max(bits.Len64(steps)-3, 0) // keep three bits: 4 to 7, or less in the first buckets
 	return min(shift*bucketParts+int(steps>>shift), latencyBuckets-1)
 }
 
@@ -232,10 +229,9 @@ type lunMetrics struct {
 	disk, initiator string
 	created         time.Time
 	ops             [operations]opCounters
-	sampled         tally // what ops held at the last sample; it belongs to the loadMeter
+	sampled         tally // the counts at the last sample; owned by the loadMeter
 }
 
-// tally returns what has been counted so far.
 func (l *lunMetrics) tally() (t tally) {
 	for i, op := range [...]operation{opRead, opWrite} {
 		c := &l.ops[op]
@@ -259,14 +255,12 @@ var (
 // ioCollector gives Prometheus the counters of commands.
 type ioCollector struct{ m *Metrics }
 
-// Describe implements prometheus.Collector.
 func (ioCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descIOLatency
 	ch <- descIOBytes
 	ch <- descIOErrors
 }
 
-// Collect implements prometheus.Collector.
 func (c ioCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range c.m.allSeries() {
 		for op, name := range operationNames {

@@ -14,12 +14,12 @@ import (
 	"petal/cluster/query"
 )
 
-// Reports are what nodes tell each other for people who watch. Numbers are unsigned varints, a
-// text is its length and its bytes, and a list is its length and its rows. Later releases may
-// append something to a report.
+// Nodes send each other reports for `petal top` and the dashboard. A number is an unsigned varint, a text is
+// its length and its bytes, and a list is its length and its rows. Later versions may append fields to a
+// report.
 //
 //	activity  sessions, listen, list of bricks, span in ns, tally, list of disks, list of hosts
-//	sessions  how many there are, list of sessions
+//	sessions  total number, list of sessions
 //	tally     errors; then for reads and for writes: bytes, list of (bucket, commands)
 const (
 	askActivity = 1 // the first byte of a question
@@ -32,7 +32,7 @@ const (
 	maxLoginList  = query.MaxReport - 100 // bytes
 )
 
-// activityReport is what one node is doing.
+// activityReport describes the load and the bricks of one node.
 type activityReport struct {
 	sessions int
 	listen   string
@@ -40,7 +40,7 @@ type activityReport struct {
 	*period
 }
 
-// sessionsReport lists the sessions of one node, as far as they fit.
+// sessionsReport lists as many sessions of one node as fit into a report.
 type sessionsReport struct {
 	count int
 	list  []api.Session
@@ -89,7 +89,7 @@ func appendTally(b []byte, t *tally) []byte {
 	return b
 }
 
-// appendTallies leaves out those with the fewest commands if not all fit.
+// appendTallies drops the tallies with the fewest commands if not all fit.
 func appendTallies(b []byte, m tallies) []byte {
 	commands := make(map[string]uint64, len(m))
 	for name, t := range m {
@@ -119,7 +119,7 @@ func (r sessionsReport) encode() []byte {
 	})
 }
 
-// reportReader takes a report apart. After the first fault it is bad, and returns zeros.
+// reportReader parses a report. After the first error it sets bad and returns zeros.
 type reportReader struct {
 	rest []byte
 	bad  bool
@@ -158,7 +158,7 @@ func (r *reportReader) list(most uint64, row func()) {
 }
 
 func (r *reportReader) tally(t *tally) {
-	const most = 1 << 44 // far more than a node does in a period, and little enough to be scaled
+	const most = 1 << 44 // far above any real count, but small enough to scale without overflow
 	t.errors = r.number(most)
 	for i := range t.flows {
 		f := &t.flows[i]

@@ -15,15 +15,15 @@ import (
 	"petal/placement"
 )
 
-// queriesAhead is how many questions about single ranges are under way at a time.
+// queriesAhead limits the concurrent queries about single ranges.
 const queriesAhead = 64
 
-// contents is a disk as it is, or as it was, or what has changed there since.
+// contents selects the data of a disk or a snapshot, or only the changes since an earlier snapshot.
 type contents struct {
 	node     *cluster.Node
 	disk     *meta.Disk
-	snapshot *meta.Snapshot // nil: the disk as it is
-	since    *meta.Snapshot // nil: all that holds data counts
+	snapshot *meta.Snapshot // nil for the live disk
+	since    *meta.Snapshot // nil for all data
 	volume   *volume.Volume
 }
 
@@ -52,8 +52,8 @@ func openContents(node *cluster.Node, disk string, of api.Contents) (*contents, 
 	return c, apierr.From(err)
 }
 
-// sinceEpoch returns the epoch node behind which changes count, or 0. A snapshot may get another node
-// when others are deleted.
+// sinceEpoch returns the epoch after which changes count, or 0. It looks the snapshot up again, because a
+// merge can move it to another epoch.
 func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	if c.since == nil {
 		return 0, nil
@@ -80,8 +80,8 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 	return since.Epoch, nil
 }
 
-// changed lists in order what holds data, or has changed, from an offset on, in whole blocks of
-// 4 KiB but for the disk's end. Neighbours may come as several ranges.
+// changed lists the selected ranges in ascending order, beginning at offset from. Ranges consist of whole 4
+// KiB blocks, except at the end of the disk. Adjacent ranges are not always joined.
 func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range, error] {
 	return func(yield func(api.Range, error) bool) {
 		size := c.volume.Size()
@@ -109,8 +109,8 @@ func (c *contents) changed(ctx context.Context, from uint64) iter.Seq2[api.Range
 	}
 }
 
-// confirmSince returns an error if the earlier snapshot has been deleted during a listing. A merge then moves later
-// blocks into its epoch node, so the listing may lack them.
+// confirmSince returns an error if the earlier snapshot was deleted during a listing. A merge then moves
+// later blocks into its epoch, so the listing may lack them.
 func (c *contents) confirmSince(ctx context.Context) error {
 	if c.since == nil {
 		return nil
@@ -122,7 +122,7 @@ func (c *contents) confirmSince(ctx context.Context) error {
 	return err
 }
 
-// changedBlocks asks once for the changed blocks from a chunk on, and returns the chunk at which to continue.
+// changedBlocks makes one query for changed blocks, and returns the chunk at which to continue.
 func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size uint64) (iter.Seq[api.Range], placement.Chunk, error) {
 	after, err := c.sinceEpoch()
 	if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -141,7 +141,7 @@ func (c *contents) changedBlocks(ctx context.Context, from placement.Chunk, size
 	}, next, err
 }
 
-// joined makes one of neighbours that are alike.
+// joined merges adjacent ranges of the same kind.
 func joined(in iter.Seq[api.Range]) iter.Seq[api.Range] {
 	return func(yield func(api.Range) bool) {
 		var last api.Range
@@ -161,7 +161,7 @@ func joined(in iter.Seq[api.Range]) iter.Seq[api.Range] {
 	}
 }
 
-// Changes lists what holds data, or has changed.
+// Changes calls each, in ascending order, for the ranges that hold data or that have changed since of.Since.
 func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Contents, each func(api.Range) error) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
@@ -191,7 +191,7 @@ func Changes(ctx context.Context, node *cluster.Node, disk string, of api.Conten
 	return apierr.From(err)
 }
 
-// zeros finds out which parts of a range hold nothing.
+// zeros splits a changed range into mapped and unmapped parts.
 func (c *contents) zeros(r api.Range) (out []api.Range, err error) {
 	if c.since == nil {
 		return []api.Range{r}, nil

@@ -9,8 +9,8 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// TestBaseSnapshotDeletedDuringListing checks that a listing of changes does not end as if it were complete when the
-// earlier snapshot is deleted, or replaced by one of the same name, after the last question to the nodes has begun.
+// TestBaseSnapshotDeletedDuringListing checks that a listing of changes fails if the earlier snapshot is
+// deleted, or replaced by one with the same name, after the last query has begun.
 func TestBaseSnapshotDeletedDuringListing(t *testing.T) {
 	node, ctx := loneNode(t), t.Context()
 	must := func(_ any, err error) {

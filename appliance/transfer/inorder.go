@@ -6,11 +6,11 @@ import (
 	"iter"
 )
 
-// errStopped ends inOrder before its end.
+// errStopped stops inOrder early.
 var errStopped = errors.New("enough")
 
-// inOrder has do work on elements, up to ahead of them at a time, and gives the results to then in
-// the order of the elements. It returns the first error, after all that it has begun has ended.
+// inOrder calls do concurrently for up to ahead elements, and passes the results to then in the order of the
+// elements. It returns the first error, after all started calls have returned.
 func inOrder[T, R any](ctx context.Context, ahead int, in iter.Seq2[T, error], do func(T) (R, error), then func(R) error) error {
 	type result struct {
 		r   R

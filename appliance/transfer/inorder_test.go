@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestInOrder: results come in order whatever takes longest, no more is under way than may be, and
-// after an error nothing goes on.
+// TestInOrder checks that results keep their order, that concurrency is limited, and that an error stops the
+// work.
 func TestInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		numbers := func(yield func(int, error) bool) {
@@ -46,7 +46,7 @@ func TestInOrder(t *testing.T) {
 			return nil
 		})
 		if err != failed || next != 10 || now.Load() != 0 {
-			t.Errorf("%v at %d, %d under way", err, next, now.Load())
+			t.Errorf("%v at %d, %d in progress", err, next, now.Load())
 		}
 	})
 }

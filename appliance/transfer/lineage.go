@@ -11,9 +11,8 @@ import (
 	"petal/placement"
 )
 
-// LatestCut returns the snapshots of disks, in their order, that were made at one moment, the
-// latest at which all have one; nil: there is none. What a disk was before it went back to an
-// earlier snapshot does not count.
+// LatestCut returns the latest set of snapshots that were taken of all disks at the same moment, in the order
+// of disks, or nil. It ignores snapshots that a rollback has left behind.
 func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	var cut []*meta.Snapshot
 	for _, first := range history(s, disks[0]) {
@@ -34,15 +33,15 @@ func LatestCut(s *meta.State, disks []meta.ID) []*meta.Snapshot {
 	return nil
 }
 
-// history returns the snapshots from which a disk has become what it is, the latest first.
+// history returns the snapshots from which a disk descends, the latest first.
 func history(s *meta.State, disk meta.ID) []*meta.Snapshot {
 	if d := s.DiskByID(disk); d != nil {
 		return snapshotsUpTo(s, disk, d.Family, d.Epoch)
 	}
-	return nil // it was deleted meanwhile
+	return nil // deleted concurrently
 }
 
-// snapshotsUpTo returns the snapshots of a disk from which an epoch node was made, the latest first.
+// snapshotsUpTo returns the snapshots of a disk from which an epoch descends, the latest first.
 func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch placement.Epoch) []*meta.Snapshot {
 	line := s.Family(family).Lineage(epoch)
 	all := slices.DeleteFunc(s.Snapshots(disk), func(x *meta.Snapshot) bool { return x.Family != family || !slices.Contains(line, x.Epoch) })
@@ -50,7 +49,7 @@ func snapshotsUpTo(s *meta.State, disk meta.ID, family placement.Family, epoch p
 	return all
 }
 
-// AwaitsExport reports whether a disk is in no target, and follows a snapshot from another cluster.
+// AwaitsExport reports whether a disk was taken over from another cluster but is not exported yet.
 func AwaitsExport(s *meta.State, d *meta.Disk) bool {
 	past := history(s, d.ID)
 	return !d.Replica && len(s.Exports(d.ID)) == 0 && len(past) > 0 && ContentsID(past[0]) != meta.UUID(past[0].AsDisk().ID)
@@ -59,13 +58,13 @@ func AwaitsExport(s *meta.State, d *meta.Disk) bool {
 // The source of a replica may delete a snapshot and use its name again. The replica then renames its
 // older snapshot, so that one name means the same contents in both clusters and nothing is lost.
 
-// mayRename reports whether a disk renames its snapshot when it receives another one of the same name.
+// mayRename reports whether a disk renames its snapshot when it receives another one with the same name.
 func mayRename(s *meta.State, d *meta.Disk) bool {
 	return d.Replica && s.Supports(meta.SnapshotRenames)
 }
 
-// freeSnapshotName renames a snapshot of a replica that has the name of the one which arrives, but other
-// contents. The new name ends with the time at which the snapshot was made.
+// freeSnapshotName renames a replica's snapshot that has the same name as the arriving one, but other
+// contents. The new name ends with the snapshot's creation time.
 func freeSnapshotName(ctx context.Context, node *cluster.Node, disk, name, contents string) error {
 	s := node.State()
 	d := s.Disk(disk)

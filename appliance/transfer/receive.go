@@ -37,22 +37,22 @@ type Receiver struct {
 	DeleteDisk func(ctx context.Context, name string, o api.DeleteDisk) error
 }
 
-// receiving is a stream on its way in. It goes to a disk of its own, the part. That is made from the
-// snapshot on which the stream builds, if there is one. So the disk that is asked for is there, or
-// has changed, only when all has come. Each step finds out itself whether it is done already: after
-// a crash, the next Receive of the same contents goes on (see resume.go).
+// receiving is the state of an incoming stream. The data goes to a temporary disk, the part, which is a clone
+// of the stream's base snapshot if it has one. The requested disk is created or changed only when the stream
+// is complete. Each step detects whether it is already done, so after a crash the next Receive of the same
+// contents continues.
 type receiving struct {
 	*Receiver
-	name string // of the disk that is asked for
-	part string // the name of the part
+	name string // name of the requested disk
+	part string // name of the part
 	h    stream.Header
-	base *meta.Snapshot // nil: the stream has it all
+	base *meta.Snapshot // nil for a full stream
 	ask  api.Receive
 
-	guard *cluster.Guard // the access rules of the source; nil: it has none
+	guard *cluster.Guard // access rules of the source, or nil
 }
 
-// completeName is the part's snapshot if the stream does not name one.
+// completeName is the name of the complete part's snapshot if the stream does not name one.
 const completeName = "whole"
 
 var validID = regexp.MustCompile(`^[0-9A-Za-z-]{1,64}$`)
@@ -89,19 +89,19 @@ func (r *Receiver) Receive(ctx context.Context, name string, ask api.Receive, gu
 	return nil
 }
 
-// PartName returns the name of the disk that holds what has arrived of a stream, until the stream is complete.
+// PartName returns the name of the temporary disk that receives a stream.
 func PartName(disk string, h stream.Header) string {
 	id := sha256.Sum256(fmt.Append(nil, h.ID, "\n", h.SinceID))
 	return fmt.Sprintf("%s%x", partsOf(disk), id[:6])
 }
 
-// partsOf is how the names of a disk's parts begin.
+// partsOf returns the prefix of the names of a disk's parts.
 func partsOf(disk string) string {
 	id := sha256.Sum256([]byte(disk))
 	return fmt.Sprintf("%s.part-%x", disk[:min(len(disk), 40)], id[:2])
 }
 
-// DropParts deletes the parts of a disk but one: nobody goes on with them.
+// DropParts deletes the parts of a disk that earlier attempts have left, except the one named but.
 func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	for _, d := range r.Node.State().Disks() {
 		if d.Name != but && meta.IsPart(d.Name) && strings.HasPrefix(d.Name, partsOf(disk)) {
@@ -113,7 +113,7 @@ func (r *Receiver) DropParts(ctx context.Context, disk, but string) error {
 	return nil
 }
 
-// badStream says what is wrong with a stream.
+// badStream converts an error from reading a stream into an error of the API.
 func badStream(err error) error {
 	var damage *stream.Damage
 	switch {
@@ -148,7 +148,7 @@ func (in *receiving) alreadyReceived() bool {
 	return x != nil && ContentsID(x) == in.h.ID
 }
 
-// checkReplica refuses what is for a replica if the disk is none, and the other way round.
+// checkReplica refuses a replication stream for an ordinary disk, and an ordinary stream for a replica.
 func (in *receiving) checkReplica() error {
 	switch d := in.Node.State().Disk(in.name); {
 	case d == nil || d.Replica == in.ask.Replica:
@@ -159,7 +159,7 @@ func (in *receiving) checkReplica() error {
 	return apierr.From(meta.RefuseTaken(in.name))
 }
 
-// checkDisk finds out whether the stream is for the disk as it is.
+// checkDisk checks that the stream applies to the disk in its current state, and sets in.base.
 func (in *receiving) checkDisk(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)
@@ -179,13 +179,13 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	if in.base = in.findBase(state, d); in.base == nil {
 		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream builds", in.name, in.h.Since), Advice: "receive that snapshot first, or send all: `petal snapshot send` without --since"}
 	}
-	if d.Replica { // nobody can change it, and what it held before is a snapshot
+	if d.Replica { // hosts cannot write to a replica, and its previous contents are in a snapshot
 		return in.checkReplica()
 	}
 	return in.checkUnchanged(ctx, d)
 }
 
-// findBase returns the snapshot of the disk on which the stream builds, or nil.
+// findBase returns the disk's snapshot on which the stream is based, or nil.
 func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
 	for _, x := range state.Snapshots(d.ID) {
 		if ContentsID(x) == in.h.SinceID {
@@ -195,14 +195,12 @@ func (in *receiving) findBase(state *meta.State, d *meta.Disk) *meta.Snapshot {
 	return nil
 }
 
-// createdFromPart reports whether a disk was made of the part.
 func (in *receiving) createdFromPart(state *meta.State, d *meta.Disk) bool {
 	part := state.Disk(in.part)
 	return part != nil && part.Family == d.Family
 }
 
-// checkUnchanged refuses a disk that is not as it was at the snapshot on which the stream builds,
-// or that hosts may be about to change.
+// checkUnchanged refuses a disk that has changed since the base snapshot, or that hosts are using.
 func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
 	c, err := openContents(in.Node, in.name, api.Contents{Since: in.base.Name})
 	if err != nil {
@@ -226,7 +224,7 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
 	return err
 }
 
-// finish has the disk that is asked for become what the part is.
+// finish gives the requested disk the contents of the part, and deletes the part.
 func (in *receiving) finish(ctx context.Context) error {
 	snapshot := cmp.Or(in.h.Snapshot, completeName)
 	part := in.Node.State().Disk(in.part)
@@ -252,7 +250,7 @@ func (in *receiving) finish(ctx context.Context) error {
 		return err
 	}
 	if in.h.Snapshot != "" && in.Node.State().Snapshot(d.ID, snapshot) == nil {
-		if in.base != nil { // it has taken a while since that was looked at
+		if in.base != nil { // the disk may have changed while the stream arrived
 			if err := in.checkDisk(ctx); err != nil {
 				return err
 			}
@@ -273,7 +271,8 @@ func (in *receiving) finish(ctx context.Context) error {
 	return in.DeleteDisk(ctx, in.part, api.DeleteDisk{Snapshots: true})
 }
 
-// rollBackReplica has a replica that has the contents as a snapshot, but holds something else, go back to that.
+// rollBackReplica rolls a replica back to the stream's snapshot, which it has received earlier, unless that
+// is current.
 func (in *receiving) rollBackReplica(ctx context.Context) error {
 	state := in.Node.State()
 	d := state.Disk(in.name)

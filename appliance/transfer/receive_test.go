@@ -6,12 +6,12 @@ import (
 	"petal/appliance/stream"
 )
 
-// TestChangesWithoutSnapshot: a disk takes changes by going on as their snapshot. Without one they would
-// be received, and thrown away.
+// TestChangesWithoutSnapshot checks that a stream of changes must name a snapshot. A disk applies changes by
+// switching to that snapshot, so without one they would be discarded.
 func TestChangesWithoutSnapshot(t *testing.T) {
 	h := stream.Header{ID: "2", Since: "monday", SinceID: "1"}
 	if checkHeader(h) == nil {
-		t.Error("they are taken")
+		t.Error("the header is accepted")
 	}
 	h.Snapshot = "tuesday"
 	if err := checkHeader(h); err != nil {

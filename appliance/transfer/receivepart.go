@@ -22,11 +22,11 @@ import (
 	"petal/placement"
 )
 
-// chunksAhead is how many chunks a stream may be ahead of its first write that is not done. So if a
-// part has data in more chunks than that, all but the last chunksAhead of them are there.
+// chunksAhead is how many chunks a stream may be ahead of its oldest incomplete write. After a crash, all
+// chunks of a part except the last chunksAhead are therefore complete.
 const chunksAhead = 512
 
-// writePart writes the stream to its part and takes the part's snapshot, unless there is one.
+// writePart writes the stream to its part and takes a snapshot of the part, unless that snapshot exists.
 func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	if in.ask.Replica {
 		if err := in.DropParts(ctx, in.name, in.part); err != nil {
@@ -71,7 +71,6 @@ func (in *receiving) writePart(ctx context.Context, s *stream.Reader) error {
 	return err
 }
 
-// resizePart gives the part a size in bytes.
 func (in *receiving) resizePart(ctx context.Context, size uint64) error {
 	part := in.Node.State().Disk(in.part)
 	if part == nil {
@@ -90,7 +89,7 @@ func (in *receiving) partGone() error {
 		Advice: "if no other command is creating the same disk, try again"}
 }
 
-// Reached returns the offset before which a part has all of what is being sent.
+// Reached returns the offset at which the sender of an interrupted stream can resume.
 func (r *Receiver) Reached(ctx context.Context, disk string, of api.Reached) (api.Offset, error) {
 	h, state := stream.Header{ID: of.ID, SinceID: of.Since}, r.Node.State()
 	in := &receiving{Receiver: r, name: disk, part: PartName(disk, h), h: h}
@@ -108,14 +107,14 @@ func (r *Receiver) Reached(ctx context.Context, disk string, of api.Reached) (ap
 	return api.Offset{Offset: at}, apierr.From(err)
 }
 
-// reached returns the offset up to which a part surely has what came before a crash.
+// reached returns the offset below which a part is certainly complete, even after a crash.
 func (in *receiving) reached(ctx context.Context, part *meta.Disk) (uint64, error) {
 	v, err := in.Node.Volume(part.ID)
 	if err != nil {
 		return 0, err
 	}
 	c := &contents{node: in.Node, disk: part, since: in.base, volume: v}
-	var last []api.Range // so many that they have chunksAhead chunks at least
+	var last []api.Range // the shortest suffix that covers chunksAhead chunks
 	chunks := uint64(0)
 	for r, err := range c.changed(ctx, 0) {
 		if err != nil {
@@ -132,12 +131,13 @@ func (in *receiving) reached(ctx context.Context, part *meta.Disk) (uint64, erro
 	return last[0].Offset, nil
 }
 
-// chunksOf is how many chunks a range touches.
+// chunksOf returns the number of chunks that a range touches.
 func chunksOf(offset, length uint64) uint64 {
 	return (offset+length-1)/placement.ChunkSize - offset/placement.ChunkSize + 1
 }
 
-// writeStream writes a stream to a part. earlier is what the part holds from an earlier attempt, or nil if it is new.
+// writeStream writes a stream to a part. earlier selects the data of an earlier attempt, or is nil for a new
+// part.
 func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlier *contents) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -156,7 +156,7 @@ func writeStream(ctx context.Context, v *volume.Volume, s *stream.Reader, earlie
 		}
 		return nil
 	})
-	if err == nil { // an empty extent, so that the verifier looks at the rest of the disk
+	if err == nil { // an empty extent at the end makes the verifier check the rest of the disk
 		err = write(ctx, stream.Extent{Offset: s.Size()})
 	}
 	w.all.Wait()
@@ -174,16 +174,16 @@ func frames(s *stream.Reader) iter.Seq2[stream.Frame, error] {
 	}
 }
 
-// streamWriter begins writes in order, up to chunksAhead chunks of them at a time.
+// streamWriter starts writes in order, and keeps up to chunksAhead chunks in flight.
 type streamWriter struct {
 	do    func(stream.Extent) error
-	fail  context.CancelCauseFunc // ends it all
-	ahead chan struct{}           // has one for each chunk from the first write on that is not done
-	last  chan struct{}           // closed when all writes are done that have begun; nil: none has
+	fail  context.CancelCauseFunc // cancels the stream
+	ahead chan struct{}           // one element per chunk, from the oldest incomplete write on
+	last  chan struct{}           // closed when all started writes are complete; nil before the first
 	all   sync.WaitGroup
 }
 
-// write begins to write an extent.
+// write starts to write an extent. It blocks while the window is full.
 func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 	const most = chunksAhead / 4 * placement.ChunkSize // bytes of one write
 	for x.Length > 0 {
@@ -204,7 +204,7 @@ func (w *streamWriter) write(ctx context.Context, x stream.Extent) error {
 		w.last = done
 		w.all.Go(func() {
 			if err := retry(ctx, streamTimeout, func() error { return w.do(part) }); err != nil {
-				w.fail(err) // and nothing begins any more
+				w.fail(err) // no further write starts
 				return
 			}
 			if before != nil {
@@ -240,17 +240,17 @@ func writeExtent(v *volume.Volume, x stream.Extent) error {
 	return <-done
 }
 
-// A stream that was cut short resumes over the part that the earlier attempt left. Nothing in that part is trusted
-// where the new stream covers it: a verifier compares both, and writes what differs.
+// An interrupted stream resumes in the part that the earlier attempt left. Where the new stream overlaps that
+// data, a verifier compares the two and writes the differences.
 //
-// A stream of a snapshot has the same contents every time, so its attempts share one part. The source of an import may
-// have changed, and the earlier attempt may still be writing. So an import continues in a clone of the earlier part,
-// and deletes that part, which ends the earlier attempt.
+// A stream of a snapshot always has the same contents, so its attempts share one part. The source of an
+// import may have changed, and the earlier attempt may still be writing. An import therefore continues in a
+// clone of the earlier part and deletes the original, which stops the earlier attempt.
 
-// isImport reports whether the stream comes from something else than a snapshot, whose contents could change.
+// isImport reports whether the source of the stream is not a snapshot, and so may change between attempts.
 func (in *receiving) isImport() bool { return in.h.Snapshot == "" && in.h.From == 0 }
 
-// openPart returns the part to which the stream goes, and whether it holds data of an earlier attempt.
+// openPart finds or creates the part. resumed reports that it holds data of an earlier attempt.
 func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed bool, err error) {
 	reached := uint64(0)
 	if part = in.Node.State().Disk(in.part); part != nil && !in.isImport() {
@@ -283,8 +283,9 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 	return part, false, err
 }
 
-// cloneEarlierPart creates the part as a clone of one that an earlier attempt left, if that has the right size, block
-// size and scheme. It returns nil if there is none or cloning fails: the import then starts with an empty part.
+// cloneEarlierPart creates the part as a clone of one from an earlier attempt that has the same size, block
+// size and scheme. It returns nil if there is none or cloning fails; the import then starts from the
+// beginning.
 func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part *meta.Disk) {
 	s := in.Node.State()
 	scheme = cmp.Or(scheme, meta.DefaultScheme(s))
@@ -307,24 +308,24 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 	return part
 }
 
-// errPartChanged ends a stream of changes whose part has a change that the stream does not have.
+// errPartChanged fails a stream of changes if its part contains a change that the stream does not.
 var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "that data is deleted now: run the command again",
 	Message: "the data that an earlier attempt left has been modified"}
 
-// verifier writes a stream to a part that holds data already. It skips data that the part has, and erases data that
-// the stream does not have.
+// verifier writes a stream to a part that already holds data. It skips matching data, and erases data that is
+// not in the stream.
 type verifier struct {
 	part *contents
 	w    *streamWriter
-	next func() (api.Range, error, bool) // lists what the part held before
+	next func() (api.Range, error, bool) // lists the ranges that the part held before
 	stop func()                          // ends that listing
 
-	at      uint64        // all before this offset has been dealt with
+	at      uint64        // everything below this offset is done
 	held    api.Range     // the last range that next has returned
 	heldEnd atomic.Uint64 // its end, for the goroutines of w
 }
 
-// newVerifier returns a verifier of all that lies at or after from. It makes w compare before it writes.
+// newVerifier returns a verifier that starts at offset from. It makes w compare data before writing it.
 func newVerifier(ctx context.Context, part *contents, from uint64, w *streamWriter) *verifier {
 	v := &verifier{part: part, w: w, at: from}
 	v.next, v.stop = iter.Pull2(part.changed(ctx, from))
@@ -340,7 +341,7 @@ func newVerifier(ctx context.Context, part *contents, from uint64, w *streamWrit
 	return v
 }
 
-// write erases what the part holds between the previous extent and x, and then begins to write x.
+// write erases the part's data between the previous extent and x, and then starts to write x.
 func (v *verifier) write(ctx context.Context, x stream.Extent) error {
 	for {
 		end := v.held.Offset + v.held.Length

@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// TestStreamWaitsForSlowWrite: a stream that was cut short goes on chunksAhead chunks before the last
-// one that has come. So it must never be further than that ahead of a write that is not done.
+// TestStreamWaitsForSlowWrite checks that a stream never gets more than chunksAhead chunks ahead of an
+// incomplete write. An interrupted stream resumes that far before its last chunk.
 func TestStreamWaitsForSlowWrite(t *testing.T) {
 	const chunks, slow = 3 * chunksAhead, 7
 	for _, c := range []struct {

@@ -18,9 +18,9 @@ import (
 	"petal/cluster/meta"
 )
 
-// replicator has other clusters kept up to date, while this node is the one that does that for
-// all. What is to be sent follows from the agreed state, and what is there already from asking, so
-// another node goes on where this one was.
+// replicator keeps replicas in other clusters up to date while this node is responsible for replication. It
+// reads what to send from the cluster state and asks the other cluster what has arrived, so any node can
+// continue its work.
 type replicator struct {
 	node *cluster.Node
 	log  *slog.Logger
@@ -28,20 +28,20 @@ type replicator struct {
 	late lateReplications
 }
 
-// replicateJob sends snapshots to one cluster, one moment after the other.
+// replicateJob is one attempt to send a cut, the snapshots of a replication's disks from one moment.
 type replicateJob struct {
-	*meta.Replication // as it was when the job began
+	*meta.Replication // as at the start of the job
 	stop              context.CancelFunc
 	ended             chan struct{}
 
-	// Of the attempt that has ended:
+	// These are valid after ended is closed.
 	err    error
-	next   time.Time // when another one is due
-	latest meta.ID   // the latest cut that there was: a later one is reason for another attempt
+	next   time.Time // time of the next attempt
+	latest meta.ID   // the latest cut at the start; a newer one ends the pause
 }
 
-// How often the replicator looks, how long it pauses after a failure at first and at most, and how
-// long the other cluster may take nothing.
+// The replicator polls the state every replicatePoll. The pause after a failure doubles from replicatePause
+// to replicateMaxPause. A transfer fails if the other cluster accepts no data for replicateTimeout.
 const (
 	replicatePoll     = time.Second
 	replicatePause    = 5 * time.Second
@@ -49,7 +49,8 @@ const (
 	replicateTimeout  = 5 * time.Minute
 )
 
-// Replicate runs until ctx ends.
+// Replicate sends snapshots to other clusters until ctx ends. Every node runs it, and one is active at a
+// time.
 func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
 	r := &replicator{node: node, log: log, jobs: map[meta.ID]*replicateJob{}}
 	ticker := time.NewTicker(replicatePoll)
@@ -67,7 +68,7 @@ func Replicate(ctx context.Context, node *cluster.Node, log *slog.Logger) {
 	}
 }
 
-// poll begins what is due, and ends what nobody wants any more.
+// poll starts the jobs that are due, and stops those whose replication has changed or was removed.
 func (r *replicator) poll(ctx context.Context) {
 	state, mine := r.node.State(), r.node.Replicates()
 	for id, j := range r.jobs {
@@ -108,13 +109,12 @@ func (r *replicator) poll(ctx context.Context) {
 	}
 }
 
-// isFor reports whether the job does what a replication asks for.
+// isFor reports whether the job still matches the settings of a replication.
 func (j *replicateJob) isFor(x *meta.Replication) bool {
 	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) && slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
 }
 
-// isDue reports whether the job has ended and another attempt is due, as it is at once when
-// there is a later cut.
+// isDue reports whether the job has ended and another attempt is due. A newer cut makes it due immediately.
 func (j *replicateJob) isDue(latest meta.ID) bool {
 	select {
 	case <-j.ended:
@@ -124,14 +124,14 @@ func (j *replicateJob) isDue(latest meta.ID) bool {
 	}
 }
 
-// canResume reports whether the next attempt is to send the same cut: the way there was broken, and
-// nobody has refused it.
+// canResume reports whether the next attempt should send the same cut, because the other cluster has not
+// refused it.
 func (j *replicateJob) canResume() bool {
 	kind := errorKind(j.err)
 	return kind == "" || kind == api.Unreachable || kind == api.Unavailable
 }
 
-// cutsOf returns the snapshots of disks that were made in a cut, or nil if one has none.
+// cutsOf returns the snapshots of disks that belong to a cut, or nil if a disk has none.
 func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) {
 	for _, id := range disks {
 		x := health.SnapshotOfCut(s, id, cut)
@@ -143,17 +143,17 @@ func cutsOf(s *meta.State, disks []meta.ID, cut meta.ID) (out []*meta.Snapshot) 
 	return out
 }
 
-// run sends one cut, and notes how that went.
+// run sends one cut, and records the outcome in the cluster state.
 func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Logger, cut []*meta.Snapshot) {
 	now := j.Replicated
-	if now.Sending != cut[0].Cut { // before anything is sent, so that the snapshots stay
+	if now.Sending != cut[0].Cut { // record it first, so that retention keeps the snapshots
 		now.Sending = cut[0].Cut
 		if j.err = node.Submit(ctx, j.Replication.Note(now)); j.err != nil {
 			return
 		}
 	}
 	if j.err = j.send(ctx, node, cut); ctx.Err() != nil {
-		return // another node goes on with it
+		return // another node continues
 	}
 	if j.err == nil {
 		now = meta.Replicated{Sent: cut[0].Cut, SentAt: time.Now()}
@@ -172,8 +172,7 @@ func (j *replicateJob) run(ctx context.Context, node *cluster.Node, log *slog.Lo
 	}
 }
 
-// send has the other cluster receive all snapshots of a cut, and then delete those that it need
-// not keep.
+// send sends all snapshots of a cut, and then deletes the surplus snapshots of the replicas.
 func (j *replicateJob) send(ctx context.Context, node *cluster.Node, cut []*meta.Snapshot) error {
 	remote, err := connect(ctx, node, j.Replication)
 	if err != nil {
@@ -192,7 +191,7 @@ func (j *replicateJob) send(ctx context.Context, node *cluster.Node, cut []*meta
 	return nil
 }
 
-// connect returns a client of the first node there that answers.
+// connect returns a client for the first node of the other cluster that answers.
 func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api.Client, error) {
 	token, err := node.ReplicationToken(x)
 	if err != nil {
@@ -212,8 +211,8 @@ func connect(ctx context.Context, node *cluster.Node, x *meta.Replication) (*api
 	return nil, first
 }
 
-// sendSnapshot brings a replica up to a snapshot: with what has changed since the latest one that
-// it has of those before, or with all if there is no replica.
+// sendSnapshot updates a replica to snapshot x. It sends the changes since the latest common snapshot, or all
+// data if the replica does not exist.
 func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x *meta.Snapshot, name, scheme string) error {
 	state := node.State()
 	d := state.DiskByID(x.Disk)
@@ -246,7 +245,8 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 	return explainUsedName(pipe(ctx, node, remote, d.Name, name, scheme, of, from.Offset), has, x)
 }
 
-// hasReplica reports whether the other cluster has a replica. It refuses a disk that is none.
+// hasReplica reports whether the other cluster has the replica. It fails if the name belongs to an ordinary
+// disk.
 func hasReplica(ctx context.Context, remote *api.Client, name string) (bool, error) {
 	d, err := remote.Disk(ctx, name)
 	switch {
@@ -266,13 +266,13 @@ func hasContents(list []api.Snapshot, x *meta.Snapshot) bool {
 	return slices.ContainsFunc(list, func(s api.Snapshot) bool { return s.Contents == id })
 }
 
-// cannotFollow reports whether a replica without a snapshot to build on can't get another one. It can
-// if it has that already, or none yet: then the first one was cut short in its last step.
+// cannotFollow reports whether a replica without a common base cannot receive x. It can if it already has x,
+// or if it has no snapshots because its first stream was interrupted in the last step.
 func cannotFollow(has []api.Snapshot, x *meta.Snapshot) bool {
 	return len(has) > 0 && !hasContents(has, x)
 }
 
-// baseOf returns the latest snapshot from which another one was made and that is in a list, or nil.
+// baseOf returns the latest ancestor of x that is in list, or nil.
 func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot {
 	for _, base := range snapshotsUpTo(s, x.Disk, x.Family, x.Epoch) {
 		if base != x && hasContents(list, base) {
@@ -282,10 +282,10 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 	return nil
 }
 
-// errRemoteComplete ends a stream of which the other side has all that it needs.
+// errRemoteComplete stops a stream when the other cluster needs no more of it.
 var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster has it"}
 
-// pipe sends a stream, from an offset on.
+// pipe streams a snapshot to the other cluster, beginning at offset from.
 func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -305,12 +305,12 @@ func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, nam
 	r.CloseWithError(ended)
 	all.Wait()
 	if failed != nil && failed != ended {
-		return failed // the other side only knows that no more has come
+		return failed // the other cluster only sees that the stream has stopped
 	}
 	return err
 }
 
-// watchdogReader puts off a timer with each read.
+// watchdogReader restarts a timer on each read.
 type watchdogReader struct {
 	r     io.Reader
 	timer *time.Timer
@@ -324,7 +324,7 @@ func (m *watchdogReader) Read(b []byte) (int, error) {
 // pruneReplica deletes the oldest snapshots that a replica has received, until keep are left. The snapshot
 // with the current contents always stays, because after a rollback it is not the newest.
 func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int, current string) error {
-	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // a client waits without end for a change
+	ctx, cancel := context.WithTimeout(ctx, replicateTimeout) // the client has no timeout for changes
 	defer cancel()
 	all, err := remote.Snapshots(ctx, name)
 	if err != nil {
@@ -339,7 +339,7 @@ func pruneReplica(ctx context.Context, remote *api.Client, name string, keep int
 	return nil
 }
 
-// CheckReplication finds out whether the other cluster would take anything.
+// CheckReplication checks that the other cluster is reachable and would accept the replicas.
 func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replication) error {
 	remote, err := connect(ctx, node, x)
 	if err != nil {
@@ -365,8 +365,8 @@ func errorKind(err error) api.Kind {
 	return ""
 }
 
-// explainUsedName replaces the hint with which a cluster of an older release refuses a snapshot whose name
-// its replica has already. It returns other errors unchanged.
+// explainUsedName replaces the error with which petal 0.2 refuses a snapshot whose name the replica already
+// uses. It returns other errors unchanged.
 func explainUsedName(err error, has []api.Snapshot, x *meta.Snapshot) error {
 	if errorKind(err) == api.Exists {
 		for _, old := range has {

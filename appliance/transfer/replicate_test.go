@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestCannotFollow: a replica whose first snapshot was cut short in its last step has none, and gets
-// it again. One that has only others is not overwritten.
+// TestCannotFollow checks that a replica without snapshots can receive a full stream again, and that one with
+// only unrelated snapshots is not overwritten.
 func TestCannotFollow(t *testing.T) {
 	x := &meta.Snapshot{Name: "one"}
 	same, other := api.Snapshot{Contents: ContentsID(x)}, api.Snapshot{Contents: "another"}

@@ -19,13 +19,13 @@ import (
 	"petal/cluster/volume"
 )
 
-// framesAhead is how many frames of a stream are read or written at a time. Each takes some MiB.
+// framesAhead is how many frames of a stream are processed concurrently. Each takes a few MiB.
 const framesAhead = 4
 
-// ReceivedLabel is of a snapshot that came from elsewhere: which contents it has.
+// ReceivedLabel is the prefix of the label that holds the ContentsID of a received snapshot.
 const ReceivedLabel = "received="
 
-// ContentsID returns a name that only these contents have, in whatever cluster.
+// ContentsID returns an identifier of a snapshot's contents that is the same in every cluster.
 func ContentsID(x *meta.Snapshot) string {
 	for _, l := range x.Labels {
 		if id, ok := strings.CutPrefix(l, ReceivedLabel); ok {
@@ -36,7 +36,7 @@ func ContentsID(x *meta.Snapshot) string {
 }
 
 // Send writes a stream of a snapshot, or of its changes since another one, beginning at offset from.
-// With secrets, the stream has the disk's CHAP accounts.
+// of.Snapshot must be set. With secrets, the stream includes the disk's CHAP accounts.
 func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents, from uint64, secrets bool, to io.Writer) error {
 	c, err := openContents(node, disk, of)
 	if err != nil {
@@ -51,7 +51,8 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	if err != nil {
 		return err
 	}
-	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }, func(p *stream.Packed) error {
+	pack := func(batch []api.Range) (*stream.Packed, error) { return c.pack(ctx, batch) }
+	err = inOrder(ctx, framesAhead, batches(c.changed(ctx, from)), pack, func(p *stream.Packed) error {
 		if p == nil {
 			return nil
 		}
@@ -73,7 +74,7 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	return w.End()
 }
 
-// unreadable explains a block that keeps a disk from being exported, sent or replicated.
+// unreadable returns the error for a block that prevents a disk from being exported, sent or replicated.
 func unreadable(c *contents, bad *volume.MediumError) error {
 	what := fmt.Sprintf("%d bytes at offset %d of disk %q cannot be read", bad.N, bad.Off, c.disk.Name)
 	if bad.Offline {
@@ -84,7 +85,7 @@ func unreadable(c *contents, bad *volume.MediumError) error {
 		Advice: "`petal scrub now --wait` lists all damaged blocks; overwrite them from a host, then use the disk or a new snapshot of it"}
 }
 
-// batches puts as much together as one frame takes.
+// batches groups and splits ranges so that each batch fits into one frame.
 func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 	return func(yield func([]api.Range, error) bool) {
 		var batch []api.Range
@@ -112,8 +113,7 @@ func batches(in iter.Seq2[api.Range, error]) iter.Seq2[[]api.Range, error] {
 	}
 }
 
-// pack reads ranges and packs them. It returns nil if there is nothing to say of them: a stream
-// without a snapshot before it has no zeros.
+// pack reads and packs ranges. It returns nil if nothing is left to send, because a full stream omits zeros.
 func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed, error) {
 	var data []byte
 	err := retry(ctx, streamTimeout, func() (err error) {
@@ -139,7 +139,7 @@ func (c *contents) pack(ctx context.Context, batch []api.Range) (*stream.Packed,
 	return &p, nil
 }
 
-// read reads ranges, one after the other, into new memory.
+// read reads ranges concurrently, and returns their data in one new slice.
 func (c *contents) read(batch []api.Range) ([]byte, error) {
 	total := uint64(0)
 	for _, r := range batch {
@@ -169,8 +169,8 @@ func (c *contents) read(batch []api.Range) ([]byte, error) {
 }
 
 const (
-	streamTimeout = time.Minute            // how long a stream waits for data that cannot be reached
-	listTimeout   = 10 * time.Second       // how long a listing of ranges does, which is enough for a failover
+	streamTimeout = time.Minute            // how long a stream waits for unavailable data
+	listTimeout   = 10 * time.Second       // the same for a listing; long enough for a failover
 	streamPause   = 200 * time.Millisecond // between two attempts
 )
 
