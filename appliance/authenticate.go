@@ -52,13 +52,13 @@ func callerOf(t meta.Access, known bool, authority [32]byte, now time.Time) (api
 	case !known:
 		why = "the cluster does not know this token: it has been removed, or it belongs to another cluster"
 	case t.Expired(now):
-		why = fmt.Sprintf("token %s has expired at %s", t.Name, t.Expires.Format(time.RFC3339))
+		why = fmt.Sprintf("token %s expired at %s", t.Name, t.Expires.Format(time.RFC3339))
 	case t.Authority != authority: // the token's holder still trusts the removed node, which could steal it
-		why = fmt.Sprintf("token %s was made before a node was removed", t.Name)
+		why = fmt.Sprintf("token %s was created before a node was removed", t.Name)
 	default:
 		return api.Caller{Name: "token " + t.Name, Role: api.Role(t.Role)}, nil
 	}
-	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "`petal access create` on a node makes another"}
+	return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: why, Advice: "run `petal access create` on a node to get a new token"}
 }
 
 // trustLeases is how long, in lease periods, a node accepts tokens without confirming that its state is
@@ -111,7 +111,7 @@ func (t *tokenTrust) check(ctx context.Context) error {
 		since = fmt.Sprintf("for more than %v", limit)
 	}
 	return &api.Error{Kind: api.Unavailable,
-		Message: "this node has had no quorum " + since + " and can't know whether the token was removed, so it accepts tokens only for its status",
+		Message: "this node has had no quorum " + since + " and cannot know whether the token was removed, so it answers only status requests",
 		Advice:  "ask another node, or run the command on this node itself; `petal status` shows what is wrong"}
 }
 
@@ -165,7 +165,7 @@ func (l *refusalLog) summarize() {
 		if address.IsValid() {
 			from = address.String()
 		}
-		l.log.Warn(refusedMessage, "from", from, "why", "no valid token; too many such requests came to list them all", "requests", n)
+		l.log.Warn(refusedMessage, "from", from, "why", "no valid token; there were too many such requests to log each one", "requests", n)
 	}
 	clear(l.counted)
 }

@@ -35,7 +35,7 @@ func TestCallerOf(t *testing.T) {
 	}{
 		{false, authority, now, "does not know"},
 		{true, [32]byte{2}, now, "before a node was removed"},
-		{true, authority, now.Add(time.Second), "has expired"},
+		{true, authority, now.Add(time.Second), "expired at"},
 	} {
 		if who, err := callerOf(token, x.known, x.authority, x.now); err == nil || who != (api.Caller{}) || !strings.Contains(err.Error(), x.want) {
 			t.Errorf("%s: %+v, %v", x.want, who, err)

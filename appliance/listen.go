@@ -53,7 +53,7 @@ func listenProblem(key, address string, err error) error {
 		case syscall.EADDRINUSE:
 			advice = fmt.Sprintf("another process listens there (`ss -ltnp sport = :%s` shows it); stop it or choose another port", port)
 		case syscall.EADDRNOTAVAIL:
-			advice = fmt.Sprintf("this machine has no address %s (`ip addr` shows those it has)", host)
+			advice = fmt.Sprintf("this machine has no address %s (`ip addr` lists its addresses)", host)
 		case syscall.EACCES:
 			advice = "ports below 1024 need root or CAP_NET_BIND_SERVICE"
 		}
@@ -95,7 +95,7 @@ func (d *adminListeners) open(at config.Admin) error {
 }
 
 func (d *adminListeners) openSocket(path string) error {
-	const advice = "run the command as root: it then acts as the user whose node this is, and makes that directory for it; or change admin.socket"
+	const advice = "run the command as root, which creates the directory and then switches to the node's user; or change admin.socket"
 	if dir := filepath.Dir(path); os.MkdirAll(dir, 0o700) != nil {
 		return config.WithHint(fmt.Errorf("directory %s: %w", dir, os.MkdirAll(dir, 0o700)), advice)
 	}
@@ -127,9 +127,10 @@ func (d *adminListeners) serve(b adminHandlers, log *slog.Logger) {
 			ErrorLog: warn}, &limitedListener{l, make(chan struct{}, maxScrapes)}
 	}
 	d.remote.newServer = func(l net.Listener) (*http.Server, net.Listener) {
-		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit, WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader,
-			// strangers must not flood the log
-			ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}, tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls))
+		quiet := slog.NewLogLogger(log.Handler(), slog.LevelDebug) // strangers must not flood the log
+		l = tls.NewListener(&limitedListener{l, make(chan struct{}, maxRemote)}, d.withCertificate(b.tls))
+		return &http.Server{Handler: b.remote, ReadHeaderTimeout: scrapeLimit, ReadTimeout: 3 * scrapeLimit,
+			WriteTimeout: changeLimit, IdleTimeout: scrapeLimit, MaxHeaderBytes: maxHeader, ErrorLog: quiet}, l
 	}
 	d.metrics.serve()
 	d.remote.serve()
@@ -140,7 +141,7 @@ func (d *adminListeners) move(to config.Admin) error {
 	old := config.Admin{Socket: d.socketAt, Metrics: d.metrics.at, Listen: d.remote.at}
 	if err := d.moveTCP(to); err != nil {
 		if reopenErr := d.moveTCP(old); reopenErr != nil {
-			d.log.Error("a listener over TCP stays closed", "err", reopenErr)
+			d.log.Error("cannot reopen a TCP listener", "err", reopenErr)
 		}
 		return err
 	}

@@ -52,7 +52,8 @@ func metricsInCode(t *testing.T) map[string]string {
 		found[m[2]] = shapeOf(m[1], lists[m[3]])
 	}
 	for _, m := range metricDesc.FindAllStringSubmatch(code, -1) {
-		if use := regexp.MustCompile(fmt.Sprintf(`(gauge|counter)\(%s,|\(%[1]s, prometheus\.(\w+)Value|Const(Histogram)\w*\(%[1]s,`, m[1])).FindStringSubmatch(code); use != nil {
+		if use := regexp.MustCompile(fmt.Sprintf(`(gauge|counter)\(%s,|\(%[1]s, prometheus\.(\w+)Value|Const(Histogram)\w*\(%[1]s,`,
+			m[1])).FindStringSubmatch(code); use != nil {
 			found[m[2]] = shapeOf(use[1]+use[2]+use[3], m[3])
 		}
 	}
@@ -86,7 +87,8 @@ func TestTidyMetrics(t *testing.T) {
 // TestTidyAlerts checks that each alert has a severity and advice, is in the manual, and fires in a promtool
 // test.
 func TestTidyAlerts(t *testing.T) {
-	whole := regexp.MustCompile(`(?s)^(\w+)\n.*?(?:for: (\w+)[^\n]*\s+)?labels: \{severity: (warning|critical)\}\s+annotations:\s+summary: "[^\n]+"\s+description: "[^\n]+"`)
+	whole := regexp.MustCompile(`(?s)^(\w+)\n.*?(?:for: (\w+)[^\n]*\s+)?labels: \{severity: (warning|critical)\}` +
+		`\s+annotations:\s+summary: "[^\n]+"\s+description: "[^\n]+"`)
 	rules, table, tests := map[string]string{}, map[string]string{}, string(readFile(t, monitoringDir+"alerts_test.yml"))
 	for _, rule := range strings.Split(string(readFile(t, monitoringDir+"alerts.yml")), "- alert: ")[1:] {
 		m := whole.FindStringSubmatch(rule)

@@ -28,7 +28,8 @@ type Reload struct {
 }
 
 // restartKeys lists the prefixes of the keys in petal.toml that take effect only at the next start.
-var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain", "cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
+var restartKeys = []string{"node.dir", "cluster.listen", "cluster.advertise", "cluster.peers", "cluster.plain",
+	"cluster.witness", "cluster.certificate_life", "cluster.cold_after", "time.", "cache."}
 
 // introduceRetry is the pause between attempts to report the node's configuration to the cluster.
 const introduceRetry = time.Second
@@ -84,9 +85,9 @@ func (a *appliance) reload(read func() (*config.Config, error)) error {
 	return nil
 }
 
-const needsRestartMessage = "this change of the configuration counts from the next start"
+const needsRestartMessage = "this configuration change takes effect at the next start"
 
-var errNoFile = errors.New("asked to read the configuration again, but there is no file: the node was started with --dir")
+var errNoFile = errors.New("there is no configuration file to reload: the node was started with --dir")
 
 // Reload reloads the configuration as a signal would, and returns the result.
 func (a *appliance) Reload(ctx context.Context) error {
@@ -99,7 +100,7 @@ func (a *appliance) Reload(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if err := <-result; err != nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was not taken: %v", err), Advice: meta.HintOf(err)}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the configuration was rejected: %v", err), Advice: meta.HintOf(err)}
 	}
 	return nil
 }
@@ -120,7 +121,7 @@ func (a *appliance) refuseReload(err error) {
 	a.refused.Store(new(fmt.Sprintf("the last reload was refused, and the node still uses its earlier configuration: %v; "+
 		"correct that, and run `systemctl reload petal`", all[0])))
 	for _, err := range all {
-		a.log.Error("the configuration was not taken; nothing has changed", "err", err, "hint", meta.HintOf(err))
+		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", meta.HintOf(err))
 	}
 }
 
@@ -147,7 +148,7 @@ func (a *appliance) applyConfig(next *config.Config) error {
 	a.applyBricks(next.Bricks)
 	a.live.Store(next)
 	changed := slices.DeleteFunc(config.Changes(now, next), needsRestart)
-	a.log.Info("the configuration was read again", "changed", strings.Join(changed, " "))
+	a.log.Info("configuration reloaded", "changed", strings.Join(changed, " "))
 	return nil
 }
 

@@ -37,7 +37,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 		return err
 	}
 	if self := os.Geteuid(); self != caller {
-		a.log.Info("acting as the user whose node this is", "uid", self)
+		a.log.Info("switched to the user that owns the node", "uid", self)
 	}
 	if err := a.start(ctx); err != nil {
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
@@ -201,7 +201,8 @@ func (a *appliance) open(ctx context.Context) (err error) {
 		a.log.Warn(note)
 	}
 	if a.conf.Cluster.Plain {
-		a.log.Warn("cluster.plain: nodes talk without TLS; whoever reaches cluster.listen reads all data and may claim to be a node", "listen", a.conf.Cluster.Listen)
+		a.log.Warn("cluster.plain: nodes communicate without TLS; anyone who can reach cluster.listen can read all data and impersonate a node",
+			"listen", a.conf.Cluster.Listen)
 	}
 	if k := a.conf.Cluster; k.Listen != "" && !k.Plain {
 		a.partition = &partition{}
@@ -233,7 +234,7 @@ func (a *appliance) stop() error {
 	defer cancel()
 	err := a.server.Drain(ctx)
 	if err != nil {
-		a.log.Warn("not all commands ended in time; their initiators will send them again", "err", err)
+		a.log.Warn("not all commands completed in time; their initiators will send them again", "err", err)
 	}
 	a.server.Close()
 	// The flush has a separate time limit, because it is worth waiting for even after a slow drain.
@@ -241,7 +242,8 @@ func (a *appliance) stop() error {
 	defer cancel()
 	err = a.node.Close(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = config.WithHint(fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err), "nothing acknowledged is lost; the next start recovers from the journal")
+		err = config.WithHint(fmt.Errorf("the bricks did not close within %v: %w", CloseLimit, err),
+			"nothing acknowledged is lost; the next start recovers from the journal")
 	}
 	select {
 	case <-a.followed:

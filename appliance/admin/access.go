@@ -46,14 +46,15 @@ func (a tokens) describeAccess(t meta.Access) api.Access {
 // CreateAccess creates an access token. On return, all nodes accept it.
 func (a tokens) CreateAccess(ctx context.Context, n api.NewAccess) (api.Access, error) {
 	if n.Seconds < 0 || n.Seconds > int64(maxAccessLife/time.Second) {
-		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token can't be valid for %d seconds", n.Seconds), Advice: "leave out the time for a token that is valid until it is removed"}
+		return api.Access{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("an access token cannot be valid for %d seconds", n.Seconds),
+			Advice: "omit the lifetime to create a token that is valid until it is removed"}
 	}
 	secret, authority, err := a.node.Trust.CreateAccess(ctx, n.Name, string(n.Role), time.Duration(n.Seconds)*time.Second)
 	if err := a.publish(ctx, err); err != nil {
 		return api.Access{}, err
 	}
 	if a.process.Config().Admin.Listen == "" {
-		api.Warn(ctx, "this node can't be administered over the network: set `listen` under [admin] in petal.toml, and `systemctl reload petal`")
+		api.Warn(ctx, "this node cannot be administered over the network: set `listen` under [admin] in petal.toml, and run `systemctl reload petal`")
 	}
 	for _, t := range a.node.State().Access() {
 		if t.Name == n.Name {
@@ -80,16 +81,18 @@ const (
 func (a tokens) CreateToken(ctx context.Context, t api.NewToken) (api.Token, error) {
 	life, uses := cmp.Or(time.Duration(t.Seconds)*time.Second, defaultTokenLife), cmp.Or(t.Uses, 1)
 	if t.Seconds < 0 || t.Seconds > int64(maxTokenLife/time.Second) || uses < 1 || uses > maxTokenUses {
-		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a token for %v and %d uses", life, uses), Advice: fmt.Sprintf("at most %v and %d uses", maxTokenLife, maxTokenUses)}
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a join token cannot be valid for %v and %d uses", life, uses),
+			Advice: fmt.Sprintf("the limits are %v and %d uses", maxTokenLife, maxTokenUses)}
 	}
 	if a.conf.Cluster.Listen == "" {
-		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes", Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and start it again"}
+		return api.Token{}, &api.Error{Kind: api.Invalid, Message: "this node has no address for other nodes",
+			Advice: "set cluster.listen in petal.toml, run `petal cluster init`, and restart the node"}
 	}
 	token, expires, err := a.node.Trust.CreateToken(ctx, life, uses)
 	if err != nil {
 		return api.Token{}, apierr.From(err)
 	}
-	a.log.Info("join token made", "expires", expires, "uses", uses)
+	a.log.Info("join token created", "expires", expires, "uses", uses)
 	return api.Token{Token: token, Expires: expires, Uses: uses}, nil
 }
 

@@ -12,12 +12,12 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
-	"petal/appliance/config"
 	"petal/appliance/export"
 	"petal/appliance/health"
 	"petal/appliance/transfer"
 	"petal/cluster"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/placement"
 	"petal/target/lun"
 )
@@ -50,9 +50,12 @@ func (a disks) Disk(ctx context.Context, name string) (api.Disk, error) {
 // describeDisk calls tree, which is expensive, only for a clone.
 func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string]int, tree func() tree, disks health.Disks) api.Disk {
 	snapshots := slices.DeleteFunc(state.Snapshots(d.ID), (*meta.Snapshot).ForCopy)
-	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d), Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
-		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(), Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
-		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(state.Family(d.Family)), Replica: d.Replica, Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
+	out := api.Disk{ID: meta.UUID(d.ID), Name: d.Name, WWID: fmt.Sprintf("%x", lun.NAA(d.ID)), Size: d.Size, Used: a.usage(d),
+		Own: a.node.Stored(d.Family, d.Epoch), BlockSize: d.BlockSize,
+		WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Created: d.Created, Scheme: gmapOf(state, d).Scheme.String(),
+		Health: disks.Of(d), Earlier: disks.Earlier(d, snapshots), Exports: []api.Export{}, URLs: []string{},
+		Snapshots: len(snapshots), SnapshotsLeft: state.SnapshotsLeft(state.Family(d.Family)), Replica: d.Replica,
+		Part: meta.IsPart(d.Name), Copy: describeCopy(state, d), CopiedTo: copiedTo(state, d)}
 	if _, out.Clone = cloneSource(state, d); out.Clone {
 		out.From = tree().origin(state, d)
 	}
@@ -88,7 +91,8 @@ func exportingTargets(state *meta.State, id meta.ID) []string {
 
 func (a disks) CreateDisk(ctx context.Context, d api.NewDisk) (api.Disk, error) {
 	d.Scheme = a.scheme(ctx, d.Scheme)
-	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly, Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
+	spec := cluster.DiskSpec{Name: d.Name, Size: d.Size, BlockSize: d.BlockSize, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
+		Scheme: d.Scheme, Target: targetName(d.Target), LUN: d.LUN}
 	err := a.setSource(ctx, &spec, d)
 	if err != nil {
 		return api.Disk{}, err
@@ -121,8 +125,10 @@ func (a disks) setSource(ctx context.Context, spec *cluster.DiskSpec, d api.NewD
 		return nil
 	}
 	if d.Size != 0 || d.BlockSize != 0 || d.Scheme != "" && !d.Copy {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q: a clone has the size, block size and scheme of its snapshot, and a copy the size and block size of its disk", d.Name),
-			Advice: "leave them out, and resize it afterwards: `petal disk resize`"}
+		return &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("disk %q: a clone has the size, block size and scheme of its snapshot, "+
+				"and a copy the size and block size of its disk", d.Name),
+			Advice: "omit those options; `petal disk resize` can change the size afterwards"}
 	}
 	if d.Copy {
 		spec.Copy = true
@@ -147,7 +153,8 @@ func (a *core) warnAboutExport(ctx context.Context, target, disk string) {
 			warnUnmasked(ctx, state, x)
 		}
 		if x.Target == target && state.Mistaken(d.ID, x) {
-			api.Warn(ctx, fmt.Sprintf("LUN %d of %s was taken away from another disk while hosts may have used it: one that was cut off then, and comes back, writes to disk %q as if it were the old one; log such hosts out first", x.LUN, x.Target, disk))
+			api.Warn(ctx, fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using: "+
+				"a host that reconnects would write to disk %q as if it were the old disk; log such hosts out first", x.LUN, x.Target, disk))
 		}
 	}
 }
@@ -163,15 +170,16 @@ func (a disks) ChangeDisk(ctx context.Context, name string, c api.DiskChange) (a
 		return api.Disk{}, apierr.NoDisk(name)
 	}
 	if !a.hasQuorum() { // fail early: a resize would read the disk first, and report a less helpful error
-		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name, Why: "nothing can be changed here now",
-			Advice: "see `petal cluster status`; most of the voters must be up and in touch"})
+		return api.Disk{}, apierr.From(&meta.Error{Kind: meta.ErrNoQuorum, Thing: "node " + a.conf.Node.Name, Why: "changes are not possible without a quorum",
+			Advice: "see `petal cluster status`; a majority of the voters must be up and reachable"})
 	}
 	if c.Size != nil && *c.Size < d.Size && c.Shrink && !c.Force {
 		if _, err := a.checkDiskUnused(ctx, d, harmOfRemoval); err != nil {
 			return api.Disk{}, err
 		}
 	}
-	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap}
+	change := cluster.DiskChange{Size: c.Size, Shrink: c.Shrink, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly,
+		ClearLoss: c.ClearLoss, Limits: limitsChange(c.Limits), ByMap: c.OffloadByMap}
 	if c.Name != nil {
 		if err := meta.CheckDiskName(*c.Name); err != nil { // also refuses an empty name
 			return api.Disk{}, apierr.From(err)
@@ -292,7 +300,8 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) erro
 	}
 	switch {
 	case c.Flatten && !clone:
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is no clone: all its data are its own", d.Name), Advice: "`petal disk list` shows of what disks were made"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a clone, so there is nothing to flatten", d.Name),
+			Advice: "`petal disk list` shows the origin of each clone"}
 	case c.Scheme != nil && *c.Scheme != scheme:
 		scheme = *c.Scheme
 	case !c.Flatten:
@@ -301,13 +310,15 @@ func (a disks) rewrite(ctx context.Context, d *meta.Disk, c api.DiskChange) erro
 	if err := a.checkCopySpace(ctx, d.Name, scheme); err != nil {
 		return err
 	}
-	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]), FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
+	_, err := a.node.CreateDisk(ctx, cluster.DiskSpec{Name: fmt.Sprintf("%s.copy-%x", d.Name[:min(len(d.Name), 50)], d.ID[:3]),
+		FromDisk: d.Name, Copy: true, Replaces: true, Scheme: scheme})
 	if err := a.publish(ctx, err); err != nil {
 		return err
 	}
-	a.log.Info("a disk gets other copies", "disk", d.Name, "scheme", scheme)
+	a.log.Info("disk rewrite started", "disk", d.Name, "scheme", scheme)
 	if s.Replication(d.ID) != nil {
-		api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this, all of it has to be sent again, to a new replica; `petal replicate list` will say so", d.Name))
+		api.Warn(ctx, fmt.Sprintf("disk %s is replicated: after this change it must be sent in full to a new replica; "+
+			"`petal replicate list` will show how", d.Name))
 	}
 	return nil
 }
@@ -339,8 +350,8 @@ func (a disks) checkCopySpace(ctx context.Context, from, scheme string) error {
 		return err
 	}
 	return &api.Error{Kind: api.NoSpace,
-		Message: fmt.Sprintf("a copy of %s has no room: it needs more than the %s that the nodes have left", from, config.FormatSize(free)),
-		Advice:  "let another node join, give one another disk (`petal brick add`), or delete what is not needed"}
+		Message: fmt.Sprintf("there is not enough space for a copy of %s: the nodes have only %s left", from, phrase.Size(free)),
+		Advice:  "add a node, add a drive (`petal brick add`), or delete unneeded data"}
 }
 
 // freeSpace returns the bytes that copies may use on the nodes that accept new data.

@@ -72,7 +72,8 @@ func accessList(names []string) (list []string, err error) {
 		if group := targetName(typed); meta.IsGroupName(group) {
 			name = group
 		} else if err != nil {
-			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err), Advice: "open-iscsi has its name in /etc/iscsi/initiatorname.iscsi; `petal session list` shows the names of those that are logged in"}
+			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("initiator %q: %v", typed, err),
+				Advice: "open-iscsi has its name in /etc/iscsi/initiatorname.iscsi; `petal session list` shows the names of those that are logged in"}
 		}
 		if !slices.Contains(list, name) {
 			list = append(list, name)

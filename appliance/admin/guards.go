@@ -28,7 +28,7 @@ type exportRequest struct {
 func checkOpen(open, noExport bool, initiators []string) error {
 	if open && (noExport || len(initiators) > 0) {
 		return &api.Error{Kind: api.Invalid, Message: "a disk cannot be open to every initiator and also restricted or not exported",
-			Advice: "leave out open, or leave out initiators and no_export"}
+			Advice: "omit open, or omit initiators and no_export"}
 	}
 	return nil
 }
@@ -66,7 +66,8 @@ func inheritGuard(ctx context.Context, node *cluster.Node, spec *cluster.DiskSpe
 	}
 	spec.Guard = exportRequest{initiators: spec.ACL, open: d.Open}.inherits(ctx, d.Name, g)
 	if spec.Guard != nil && len(skipped) > 0 {
-		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s", source.Name, d.Name, phrase.Some(skipped)))
+		api.Warn(ctx, fmt.Sprintf("disk %s is in targets with different access rules; disk %s does not get those of %s",
+			source.Name, d.Name, phrase.Some(skipped)))
 	}
 	if spec.Guard != nil && g.Closed && d.Target == "" {
 		spec.Target = ""
@@ -95,7 +96,8 @@ func (a *core) exportDisk(ctx context.Context, name string, w exportRequest, g *
 	}
 	err = a.publish(ctx, err)
 	if e, ok := errors.AsType[*api.Error](err); ok {
-		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message), Advice: e.Advice + "; `petal target map` exports it"}
+		return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("disk %q is complete, but not exported: %s", name, e.Message),
+			Advice: e.Advice + "; `petal target map` exports it"}
 	}
 	return err
 }
@@ -128,7 +130,7 @@ func describeGuard(g *cluster.Guard) string {
 		words = append(words, "from "+phrase.Count(len(g.Subnets), "subnet"))
 	}
 	if len(g.Nodes)+len(g.PortalGroups) > 0 {
-		words = append(words, "at some portals")
+		words = append(words, "only at some portals")
 	}
 	return strings.Join(words, ", ")
 }
@@ -188,6 +190,7 @@ func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 		}
 	}
 	if len(open) > 0 {
-		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s", health.DisksAre(phrase.First(3, open)), target))
+		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s",
+			health.DisksAre(phrase.First(3, open)), target))
 	}
 }

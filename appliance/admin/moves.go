@@ -12,7 +12,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
-	"petal/appliance/config"
 	"petal/appliance/health"
 	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
@@ -130,14 +129,14 @@ func (a moves) RebalanceNow(ctx context.Context) error {
 func (a moves) checkDrain(ctx context.Context, s *meta.State, member *meta.Node) error {
 	homes := health.HomesWithout(s, member, time.Now())
 	if why := health.DrainObstacle(s, member, homes); why != "" {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q can't be drained: %s", member.Name, why),
-			Advice: "let another node join first (`petal cluster token`), or start one that is down; or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
+			Advice: "add a node (`petal cluster token`), start one that is down, or give these disks a scheme for fewer nodes (`petal disk set NAME --scheme`)"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyingTimeout)
 	defer cancel()
 	if why := spaceObstacle(member, homes, a.node.Copying(ctx)); why != "" {
-		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q can't be drained: %s", member.Name, why),
-			Advice: "give their bricks more space, let another node join first (`petal cluster token`), or delete or unmap what is not needed"}
+		return &api.Error{Kind: api.NoSpace, Message: fmt.Sprintf("node %q cannot be drained: %s", member.Name, why),
+			Advice: "add space to the other nodes, add a node (`petal cluster token`), or delete or unmap unneeded data"}
 	}
 	return nil
 }
@@ -155,7 +154,7 @@ func spaceObstacle(member *meta.Node, homes []*meta.Node, space map[placement.No
 	if !known || own.Used <= free {
 		return ""
 	}
-	return fmt.Sprintf("it holds %s, and there is room for %s at %s", config.FormatSize(own.Used), config.FormatSize(free), phrase.Some(nodeNames(homes)))
+	return fmt.Sprintf("it holds %s, but only %s is free on %s", phrase.Size(own.Used), phrase.Size(free), phrase.Some(nodeNames(homes)))
 }
 
 func nodeNames(list []*meta.Node) (out []string) {
@@ -175,10 +174,11 @@ func (a moves) DrainBrick(ctx context.Context, node string, brick uint32, on boo
 		return err
 	}
 	if why := health.BrickDrainObstacle(s, member, brick, time.Now()); on && why != "" {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q can't be drained: %s", brick, member.Name, why),
-			Advice: "give the node one more disk first (`petal brick add`), or let another node join (`petal cluster token`)"}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %d of node %q cannot be drained: %s", brick, member.Name, why),
+			Advice: "first add a drive to the node (`petal brick add`), or add a node (`petal cluster token`)"}
 	}
-	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: member.Name, Brick: brick, Off: !on}), "drain", "node", member.Name, "brick", brick, "on", on)
+	return a.commit(ctx, a.node.Submit(ctx, &metapb.DrainBrick{Node: member.Name, Brick: brick, Off: !on}), "drain", "node",
+		member.Name, "brick", brick, "on", on)
 }
 
 func (a moves) RemoveBrick(ctx context.Context, node string, brick uint32) error {
@@ -213,10 +213,12 @@ func (a links) ForceLink(ctx context.Context, name string, f api.ForceLink) erro
 	}
 	member, err := findNode(s, f.Node)
 	if err != nil || !slices.Contains(members, member.ID) {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q holds nothing of link %s", f.Node, name), Advice: "`petal link list` shows which nodes do"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q has no copy of link %s", f.Node, name),
+			Advice: "`petal link list` shows which nodes do"}
 	}
 	if !f.AcceptLoss {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("taking the copy of %s for the truth loses the writes that it has not seen", f.Node), Advice: "start the nodes that are in sync, or accept the loss"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("forcing the copy on %s loses the writes that it has missed", f.Node),
+			Advice: "start the nodes that are in sync, or accept the loss"}
 	}
 	if err := a.publish(ctx, a.node.ForceLink(ctx, id, member.ID, true, meta.CallerOf(ctx))); err != nil {
 		return err

@@ -32,23 +32,25 @@ func checkMoves(t *testing.T) {
 	}
 	says(s, time.Now(), "n3", 0)
 
-	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}, join("n4"), start(4))
+	s = agree(meta.Command(&metapb.Drain{Name: "n3"}), join("n4"), start(4))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
 	// The new copy is added before the old one is removed, so the link has an extra member for a while.
 	m := s.Moves(time.Now())[0]
-	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
+	s = agree(meta.Command(&metapb.AddMember{Gmap: m.Link.GMap,
+		Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
 	// The copies of a node that has just gone down do not move yet.
-	s = agree(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
+	s = agree(meta.Command(&metapb.Reconfigure{Down: []uint32{2}}))
 	says(s, time.Now(), "n2", 0)
 }
 
 // TestLinkSize checks that nodes with few links left, or without a complete copy, do not distort the
 // estimate.
 func TestLinkSize(t *testing.T) {
-	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)}, Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
+	l := meta.Link{Config: placement.Config{InSync: placement.Members(0).With(0).With(1).With(2)},
+		Nodes: []placement.NodeID{1, 2, 3, 4}, Filling: placement.Members(0).With(2)}
 	if got := linkSize(l, map[placement.NodeID]uint64{1: 183 << 20, 2: 8 << 20, 3: 1 << 20, 4: 2 << 20}); got != 8<<20 {
 		t.Errorf("the estimate is %d bytes", got)
 	}
@@ -60,12 +62,13 @@ func TestLinkSize(t *testing.T) {
 // TestSpaceObstacle checks that a drain is refused for lack of space only if all nodes have reported theirs.
 func TestSpaceObstacle(t *testing.T) {
 	member, others := &meta.Node{ID: 1, Name: "n1"}, []*meta.Node{{ID: 2, Name: "n2"}, {ID: 3, Name: "n3"}}
-	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30}, 3: {Available: 60 << 30, Total: 200 << 30}}
+	space := map[placement.NodeID]query.CopyProgress{1: {Used: 100 << 30}, 2: {Available: 60 << 30, Total: 200 << 30},
+		3: {Available: 60 << 30, Total: 200 << 30}}
 	if why := spaceObstacle(member, others, space); why != "" {
 		t.Errorf("100 GiB into 2 x 50: %q", why)
 	}
 	space[1] = query.CopyProgress{Used: 101 << 30}
-	if why := spaceObstacle(member, others, space); why != "it holds 101GiB, and there is room for 100GiB at n2 and n3" {
+	if why := spaceObstacle(member, others, space); why != "it holds 101 GiB, but only 100 GiB is free on n2 and n3" {
 		t.Errorf("101 GiB into 2 x 50: %q", why)
 	}
 	delete(space, 3)

@@ -44,8 +44,12 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 	conf, needed, versions := s.Conf(), health.NeededVoters(s), a.node.Versions()
 	out := []api.Node{}
 	for _, member := range s.Nodes() {
-		n := api.Node{Bricks: bricksOf(s, member), Full: member.Fullest(), Draining: member.Draining, Maintenance: member.Maintenance, Links: len(s.PartsOf(member.ID)), Shards: len(s.PlacesOf(member.ID)), Needed: slices.Contains(needed, member.Name), ID: uint32(member.ID), Name: member.Name, Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
-			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release, Version: versions[member.ID], Addresses: append([]string{}, member.Addresses...), Portals: []string{}, Joined: member.Joined}
+		n := api.Node{Bricks: bricksOf(s, member), Full: member.Fullest(), Draining: member.Draining,
+			Maintenance: member.Maintenance, Links: len(s.PartsOf(member.ID)), Shards: len(s.PlacesOf(member.ID)),
+			Needed: slices.Contains(needed, member.Name), ID: uint32(member.ID), Name: member.Name,
+			Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
+			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release,
+			Version: versions[member.ID], Addresses: append([]string{}, member.Addresses...), Portals: []string{}, Joined: member.Joined}
 		for _, p := range member.Portals {
 			if address, _, ok := export.ParseAnnounced(p); ok {
 				n.Portals = append(n.Portals, address)
@@ -77,7 +81,8 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 func bricksOf(s *meta.State, member *meta.Node) []api.NodeBrick {
 	out := []api.NodeBrick{}
 	for _, b := range member.AllBricks() {
-		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full, Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining}
+		x := api.NodeBrick{Number: b.Number, Path: b.Path, State: "ok", Total: b.Capacity, Full: b.Full,
+			Links: len(s.PartsOn(member.ID, b.Number)), Shards: len(s.PlacesOn(member.ID, b.Number)), Draining: b.Draining}
 		switch {
 		case !b.Failed.IsZero():
 			x.State, x.Since = "failed", &b.Failed
@@ -122,7 +127,7 @@ func (a nodes) ReportEnd(_ context.Context, name string, incarnation uint64) err
 		return err
 	}
 	a.node.ReportDeath(member.ID, incarnation)
-	a.log.Info("a supervisor reports that a node's process has ended", "name", name, "incarnation", incarnation)
+	a.log.Info("a supervisor reported that a node's process has exited", "name", name, "incarnation", incarnation)
 	return nil
 }
 
@@ -152,11 +157,11 @@ func (a control) Reload(ctx context.Context) error { return a.process.Reload(ctx
 
 func (a control) Cut(_ context.Context, on bool) error {
 	if a.process.Partition == nil {
-		return &api.Error{Kind: api.Invalid, Message: "this node has no connections to others that could be cut",
-			Advice: "only nodes of a cluster that talk TLS have (not cluster.plain)"}
+		return &api.Error{Kind: api.Invalid, Message: "this node cannot simulate a network partition",
+			Advice: "that needs a cluster whose nodes use TLS (without cluster.plain)"}
 	}
 	a.process.Partition(on)
-	a.log.Warn("connections to other nodes", "cut", on)
+	a.log.Warn("simulated network partition", "cut", on)
 	return nil
 }
 

@@ -69,8 +69,9 @@ func parityDisk(s *meta.State, name string) (*meta.Disk, error) {
 	case d == nil:
 		return nil, apierr.NoDisk(name)
 	case !gmapOf(s, d).Scheme.Seals():
-		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, gmapOf(s, d).Scheme),
-			Advice: fmt.Sprintf("`petal disk set %s --scheme parity` gives it parity, on three nodes or more", name)}
+		return nil, &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("disk %q has the scheme %s, and only disks with parity are sealed", name, gmapOf(s, d).Scheme),
+			Advice:  fmt.Sprintf("`petal disk set %s --scheme parity` converts it; that needs at least three nodes", name)}
 	default:
 		return d, nil
 	}
@@ -172,13 +173,16 @@ func chooseScheme(s *meta.State, asked string, now time.Time) (name string, note
 	}
 	k, m := kind.Shards()
 	if asked == api.AnyParity {
-		notes = append(notes, fmt.Sprintf("%d nodes allow %v: sealed data takes %g times its size, and outlives the loss of %s", nodes, kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
+		notes = append(notes, fmt.Sprintf("%d nodes allow %v: sealed data takes %g times its size, and survives the loss of %s",
+			nodes, kind, float64(k+m)/float64(k), phrase.Count(m, "node")))
 	}
 	if nodes == k+m {
-		notes = append(notes, fmt.Sprintf("%v needs all %d nodes: none can be drained, and the shards of a lost one are not rebuilt, until another node joins", kind, nodes))
+		notes = append(notes, fmt.Sprintf("%v needs all %d nodes: until another node joins, "+
+			"no node can be drained and the shards of a lost node cannot be rebuilt", kind, nodes))
 	}
 	if len(s.Nodes()) <= 2*m {
-		notes = append(notes, fmt.Sprintf("the data outlives the loss of %s, but the majority of the voters may not, and then nothing is served: add a witness (`petal witness`) or a node", phrase.Count(m, "node")))
+		notes = append(notes, fmt.Sprintf("the data survives the loss of %s, "+
+			"but the cluster may then lose its quorum and stop serving: add a witness (`petal witness`) or a node", phrase.Count(m, "node")))
 	}
 	return kind.String(), notes
 }

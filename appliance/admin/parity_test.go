@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
 
@@ -48,7 +49,7 @@ func movesOfShards(t *testing.T) {
 	if b := bricksOf(s, s.Node(5))[0]; b.Links != 5 || b.Shards != 5 {
 		t.Errorf("a brick with two copies and five places: %+v", b)
 	}
-	agree(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2, 4}}}})
+	agree(meta.Command(&metapb.Reconfigure{Down: []uint32{2, 4}}))
 	s = agree(join("n6"), start(6), join("n7"), start(7))
 	places := 0
 	for _, m := range sumMoves(s, s.Moves(time.Now().Add(time.Hour)), nil) {

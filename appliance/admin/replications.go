@@ -49,7 +49,8 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 		}
 	}
 	if n.Token == "" {
-		return api.Replication{}, &api.Error{Kind: api.Invalid, Message: "no access token of the other cluster", Advice: "`petal access create replication --role operator` makes one there; name its file with --to-token-file"}
+		return api.Replication{}, &api.Error{Kind: api.Invalid, Message: "an access token of the other cluster is required",
+			Advice: "`petal access create replication --role operator` creates one there; pass its file with --to-token-file"}
 	}
 	if _, err := api.ParseAccessToken(n.Token); err != nil {
 		return api.Replication{}, err
@@ -71,7 +72,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 	state := a.node.State()
 	if now := state.Replication(x.Disks[0]); now != nil {
 		if err := transfer.CheckReplication(ctx, a.node, now); err != nil {
-			api.Warn(ctx, fmt.Sprintf("set, but nothing can be sent at present: %v; %s", err, meta.HintOf(err)))
+			api.Warn(ctx, fmt.Sprintf("the replication is set, but nothing can be sent yet: %v; %s", err, meta.HintOf(err)))
 		}
 		return health.Replication(state, now, time.Now()), nil
 	}
@@ -79,7 +80,7 @@ func (a replications) SetReplication(ctx context.Context, n api.NewReplication) 
 }
 
 func noReplication(disk string) error {
-	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` shows those that are"}
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q is not replicated", disk), Advice: "`petal replicate list` lists the replicated disks"}
 }
 
 // replicationOf returns the replication that includes the named disk.
@@ -182,14 +183,15 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	var ids []meta.ID
 	for _, d := range disks {
 		if !d.Replica && !again {
-			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is no replica: hosts may use it already", d.Name), Advice: "`petal target map` exports it"}
+			return out, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q is not a replica: hosts can already use it", d.Name),
+				Advice: "`petal target map` exports it"}
 		}
 		ids = append(ids, d.ID)
 	}
 	latest := transfer.LatestCut(s, ids)
 	if latest == nil {
-		return out, &api.Error{Kind: api.Invalid, Message: "these disks have no snapshots that were made at the same moment: " + strings.Join(t.Disks, ", "),
-			Advice: "`petal snapshot list` shows what they have; disks that do not belong together are taken over one by one"}
+		return out, &api.Error{Kind: api.Invalid, Message: "these disks have no snapshots from the same moment: " + strings.Join(t.Disks, ", "),
+			Advice: "`petal snapshot list` shows their snapshots; take over unrelated disks one at a time"}
 	}
 	if !again {
 		var cut []cluster.CutDisk
@@ -210,7 +212,7 @@ func (a replications) TakeOver(ctx context.Context, t api.Takeover) (out api.Swi
 	return a.describeSwitch(ctx, disks, latest[0].Name)
 }
 
-// exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request says so.
+// exportTakenOver exports a disk after a takeover. The disk is open to all hosts only if the request asks for that.
 func (a replications) exportTakenOver(ctx context.Context, d *meta.Disk, t api.Takeover) error {
 	s := a.node.State()
 	g, _, err := a.node.Targets.GuardOf(s, d)

@@ -23,19 +23,22 @@ func (a targets) MaskLUN(ctx context.Context, name string, lun uint16, initiator
 	}
 	at := slices.IndexFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == lun })
 	if at < 0 {
-		return api.Target{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("LUN %d of target %q: not found", lun, t.Name), Advice: "see `petal target list`"}
+		return api.Target{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("LUN %d of target %q: not found", lun, t.Name),
+			Advice: "see `petal target list`"}
 	}
 	l := t.LUNs[at]
 	if l.Mask, err = a.hostList(ctx, initiators); err != nil {
 		return api.Target{}, err
 	}
-	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun), a.node.Submit(ctx, &metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
+	return a.afterAccessChange(ctx, t.Name, fmt.Sprintf("mask of %d", lun),
+		a.node.Submit(ctx, &metapb.MaskLun{Target: t.Name, Number: uint32(l.Number), Disk: l.Disk[:], Mask: l.Mask}))
 }
 
 // warnUnmasked warns if a LUN has no mask although other LUNs of its target do.
 func warnUnmasked(ctx context.Context, s *meta.State, x meta.Export) {
 	if t := s.Target(x.Target); t.Masked() && slices.ContainsFunc(t.LUNs, func(l meta.LUN) bool { return l.Number == x.LUN && len(l.Mask) == 0 }) {
-		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, unlike others of %s: `petal target mask` changes that", x.LUN, x.Target))
+		api.Warn(ctx, fmt.Sprintf("every initiator that may log in sees LUN %d, although other LUNs of %s are masked: "+
+			"`petal target mask` restricts it", x.LUN, x.Target))
 	}
 }
 
@@ -85,11 +88,11 @@ func parseSubnet(text string) (netip.Prefix, error) {
 	if ip, notOne := netip.ParseAddr(text); notOne == nil && ip.Zone() == "" {
 		p, err = ip.Prefix(ip.BitLen())
 	}
-	advice := "a subnet looks like 192.0.2.0/24 or 2001:db8::/64, and one address like 192.0.2.7"
+	advice := "a subnet looks like 192.0.2.0/24 or 2001:db8::/64, and a single address like 192.0.2.7"
 	switch {
 	case err != nil || p.Addr().Is4In6():
 	case p != p.Masked():
-		advice = fmt.Sprintf("write %s for the subnet, or %s for the one address", p.Masked(), p.Addr())
+		advice = fmt.Sprintf("write %s for the subnet, or %s for the single address", p.Masked(), p.Addr())
 	default:
 		return p, nil
 	}
@@ -102,14 +105,15 @@ func offeringNode(s *meta.State, node string) (placement.NodeID, error) {
 	case member == nil:
 		return 0, apierr.NotFound("node", node, "petal node list")
 	case member.Kind != meta.Data:
-		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q: a witness offers no targets", node), Advice: "leave it out"}
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("node %q: a witness offers no targets", node), Advice: "remove it from the list"}
 	}
 	return member.ID, nil
 }
 
 func checkPortalGroup(group uint16) (uint16, error) {
 	if group < 1 || group > config.MaxPortalGroup {
-		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("portal group %d: invalid", group), Advice: fmt.Sprintf("it is the group of a [[portal]] in petal.toml, 1 to %d", config.MaxPortalGroup)}
+		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("portal group %d: invalid", group),
+			Advice: fmt.Sprintf("use the group of a [[portal]] in petal.toml, 1 to %d", config.MaxPortalGroup)}
 	}
 	return group, nil
 }
@@ -126,7 +130,7 @@ func checkOffered(s *meta.State, t meta.Target, l cluster.TargetLimits) error {
 		return nil
 	}
 	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("target %q: no portal would offer it", t.Name),
-		Advice: "choose nodes and portal groups that go together; a portal gets its group in the petal.toml of its node"}
+		Advice: "choose portal groups that exist on the chosen nodes; each node's petal.toml sets the groups of its portals"}
 }
 
 // The limits of a CHAP secret: at least 96 bits (RFC 7143 section 12.1.4), and no more than every
@@ -173,14 +177,16 @@ func checkAccount(c api.CHAPAccount) error {
 	}
 	for _, s := range []struct{ user, secret string }{{c.User, c.Secret}, {c.MutualUser, c.MutualSecret}} {
 		if n := len(s.secret); s.user != "" && (n < minSecret || n > maxSecret) {
-			return invalid("some initiators take only 12 to 16 bytes: 16 random letters and digits suit all", "CHAP secret of user %q: %d bytes; it must have %d to %d", s.user, n, minSecret, maxSecret)
+			return invalid("some initiators accept only 12 to 16 bytes; 16 random letters and digits work with all",
+				"CHAP secret of user %q: %d bytes; it must have %d to %d", s.user, n, minSecret, maxSecret)
 		}
 	}
 	if c.MutualUser == "" && c.MutualSecret != "" {
 		return invalid("give the target's user too", "mutual CHAP secret without a user")
 	}
 	if c.MutualUser != "" && c.MutualSecret == c.Secret {
-		return invalid("with equal secrets each side could answer with what it was asked (RFC 7143 section 12.1.4)", "CHAP secrets of both directions are the same")
+		return invalid("use two different secrets, because equal ones allow a reflection attack (RFC 7143 section 12.1.4)",
+			"CHAP secrets of both directions are the same")
 	}
 	return nil
 }
@@ -204,7 +210,7 @@ func (a targets) SetCHAPUser(ctx context.Context, name, who string, account api.
 // warnOnlyUsers warns if a target has CHAP accounts for some initiators, but no default account.
 func warnOnlyUsers(ctx context.Context, t api.Target) {
 	if t.CHAP.User == "" && len(t.Users) > 0 {
-		api.Warn(ctx, "only initiators with an account of their own, or of one of their groups, can log in to "+t.Name+" now")
+		api.Warn(ctx, "only initiators that have a CHAP account, or whose group has one, can log in to "+t.Name)
 	}
 }
 

@@ -59,7 +59,8 @@ func parseWindow(text string) (*[2]uint32, error) {
 	from, err1 := time.Parse(timeOfDay, first)
 	until, err2 := time.Parse(timeOfDay, second)
 	if err1 != nil || err2 != nil || from.Equal(until) {
-		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a part of the day", text), Advice: "write two different times in UTC, such as 22:00-06:00, or " + wholeDay}
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("%q is not a valid time window", text),
+			Advice: "write two different times in UTC, such as 22:00-06:00, or " + wholeDay}
 	}
 	seconds := func(t time.Time) uint32 { return uint32(t.Hour()*3600 + t.Minute()*60) }
 	return &[2]uint32{seconds(from), seconds(until)}, nil

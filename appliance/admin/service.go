@@ -129,7 +129,7 @@ func (a *core) publish(ctx context.Context, err error) error {
 		return apierr.From(err)
 	}
 	if who := nodeList(s, silent); who != "" {
-		api.Warn(ctx, fmt.Sprintf("done, but %s did not say in time that hosts find it there too: until then logins there may be put off; see `petal node list`", who))
+		api.Warn(ctx, fmt.Sprintf("the change is made, but %s did not confirm it in time: logins there may be delayed; see `petal node list`", who))
 	}
 	return nil
 }

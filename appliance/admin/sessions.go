@@ -118,7 +118,7 @@ func inUse(members []*meta.Node, thing, harm string, targets []string, count clu
 	}
 	if len(silent) > 0 {
 		who := phrase.And(silent)
-		what, advice = append(what, "it may be in use at "+who+", of which there is no answer"), append(advice, "see with `petal node list` what is wrong with "+who)
+		what, advice = append(what, "it may be in use at "+who+", which did not answer"), append(advice, "check "+who+" with `petal node list`")
 	}
 	return &api.Error{Kind: api.InUse, Message: thing + ": " + strings.Join(what, "; and "),
 		Advice: strings.Join(advice, ", and ") + ", or use --force: " + harm}

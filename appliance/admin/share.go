@@ -65,18 +65,19 @@ func checkShare(s *meta.State, d *meta.Disk, t *meta.Target, hosts []string) err
 	thing := fmt.Sprintf("disk %q: ", d.Name)
 	switch exports := s.Exports(d.ID); {
 	case len(hosts) == 0:
-		return &api.Error{Kind: api.Invalid, Message: thing + "it would be shared with nobody", Advice: "name initiators or groups"}
+		return &api.Error{Kind: api.Invalid, Message: thing + "no hosts were named to share it with", Advice: "name initiators or groups"}
 	case d.Replica:
 		return apierr.From(meta.RefuseReplica(d))
 	case len(exports) > 1:
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported at %d LUNs", thing, len(exports)), Advice: "take all but one away with `petal target unmap`; `petal disk show` lists them"}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sit is exported at %d LUNs", thing, len(exports)),
+			Advice: "remove all but one with `petal target unmap`; `petal disk show` lists them"}
 	case t == nil || len(t.ACL) == 0 || !hasOtherDisks(t, d):
 		return nil
 	}
 	admitted := s.Initiators(t.ACL...)
 	if out := slices.DeleteFunc(s.Initiators(hosts...), func(name string) bool { return slices.Contains(admitted, name) }); len(out) > 0 {
 		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("%sits target %s has other disks, and does not let %s log in", thing, t.Name, phrase.And(out)),
-			Advice: "add them with `petal target acl`, which also shows them the LUNs without a mask; or give the disk a target of its own"}
+			Advice: "add them with `petal target acl`, which also shows them the LUNs without a mask; or move the disk to a separate target"}
 	}
 	return nil
 }
@@ -115,7 +116,7 @@ func (a shares) describeShare(ctx context.Context, name string, hosts []string) 
 		return api.Share{}, err
 	}
 	if len(d.Exports) == 0 {
-		return api.Share{}, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: somebody has unmapped it meanwhile", name), Advice: "try again"}
+		return api.Share{}, &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q: another request has just unmapped it", name), Advice: "try again"}
 	}
 	state := a.node.State()
 	t, err := findTarget(state, d.Exports[0].Target)
@@ -123,7 +124,7 @@ func (a shares) describeShare(ctx context.Context, name string, hosts []string) 
 		return api.Share{}, err
 	}
 	if d.ReadOnly {
-		api.Warn(ctx, fmt.Sprintf("disk %s refuses writes: `petal disk set %s --read-only no` changes that", name, name))
+		api.Warn(ctx, fmt.Sprintf("disk %s is read-only: `petal disk set %s --read-only no` allows writes", name, name))
 	}
 	return api.Share{Disk: name, WWID: d.WWID, Export: d.Exports[0], Portals: export.PortalsOf(state, t), Initiators: hosts, CHAP: len(t.Secrets()) > 0}, nil
 }

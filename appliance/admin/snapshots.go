@@ -58,7 +58,8 @@ func (a snapshots) describeSnapshots(state *meta.State, list ...*meta.Snapshot) 
 }
 
 func (a snapshots) describeSnapshot(t tree, d *meta.Disk, s *meta.Snapshot) api.Snapshot {
-	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created, Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: transfer.ContentsID(s)}
+	out := api.Snapshot{Disk: d.Name, Name: s.Name, Size: s.Size, Own: a.node.Stored(s.Family, s.Epoch), Created: s.Created,
+		Labels: map[string]string{}, Cut: meta.UUID(s.Cut), Clones: t.clones[epoch{s.Family, s.Epoch}], Contents: transfer.ContentsID(s)}
 	on := a.baseOf(t, epoch{s.Family, s.Epoch})
 	out.Parent, out.Shared = on.snapshot, on.bytes
 	if out.Deleting = s.Ending; s.IsSource() { // only sources are referenced
@@ -87,7 +88,7 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	var labels []string
 	for key, value := range n.Labels {
 		if meta.IsAutomatic(key+"=") || key+"=" == transfer.ReceivedLabel { // these labels control retention and incremental streams
-			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: petal sets that one itself", key), Advice: "choose another key"}
+			return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("label %q: this key is reserved for petal", key), Advice: "choose another key"}
 		}
 		labels = append(labels, key+"="+value)
 	}
@@ -95,13 +96,13 @@ func (a snapshots) CreateSnapshots(ctx context.Context, n api.NewSnapshots) ([]a
 	if err != nil {
 		return nil, err
 	}
-	a.log.Info("snapshots made", "disks", n.Disks, "name", name)
+	a.log.Info("snapshots created", "disks", n.Disks, "name", name)
 	var made []*meta.Snapshot
 	for _, x := range disks {
 		d := state.Disk(x.Disk)
 		made = append(made, state.Snapshot(d.ID, name))
 		if left := state.SnapshotsLeft(state.Family(d.Family)); left < fewSnapshots {
-			api.Warn(ctx, fmt.Sprintf("disk %s and its clones can have %s: delete old ones", d.Name, phrase.Count(left, "more snapshot")))
+			api.Warn(ctx, fmt.Sprintf("disk %s and its clones have room for only %s: delete old snapshots", d.Name, phrase.Count(left, "more snapshot")))
 		}
 	}
 	return a.describeSnapshots(state, made...), nil

@@ -161,7 +161,7 @@ func (a targets) RenameTarget(ctx context.Context, name string, r api.Rename) (a
 	state := a.node.State()
 	for _, l := range t.LUNs {
 		if err == nil && state.Mistaken(l.Disk, meta.Export{Target: to, LUN: l.Number}) {
-			api.Warn(ctx, fmt.Sprintf("LUN %d of %s was taken away from another disk while hosts may have used it: log such hosts out", l.Number, to))
+			api.Warn(ctx, fmt.Sprintf("LUN %d of %s belonged to another disk that hosts may still be using: log such hosts out", l.Number, to))
 		}
 	}
 	return now, err

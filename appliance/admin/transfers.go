@@ -30,7 +30,9 @@ func (a transfers) Send(ctx context.Context, disk string, of api.Contents, to io
 		})
 	}
 	if of.Snapshot == "" {
-		return &api.Error{Kind: api.Invalid, Message: "disk " + disk + " as it is can't be sent, since it may change meanwhile", Advice: "make a snapshot and send that: `petal snapshot create " + disk + "`"}
+		return &api.Error{Kind: api.Invalid,
+			Message: "disk " + disk + " cannot be sent without a snapshot, because it may change during the transfer",
+			Advice:  "create a snapshot and send it: `petal snapshot create " + disk + "`"}
 	}
 	return transfer.Send(ctx, a.node, disk, of, 0, false, to)
 }
@@ -77,7 +79,7 @@ func (a transfers) requestedExport(ctx context.Context, ask api.Receive) (w expo
 	if ask.LUN != "" {
 		n, err := strconv.ParseUint(ask.LUN, 10, 8)
 		if err != nil {
-			return w, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("LUN %q", ask.LUN), Advice: "use 0 to 255"}
+			return w, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("LUN %q: invalid", ask.LUN), Advice: "use 0 to 255"}
 		}
 		w.lun = new(uint16(n))
 	}
@@ -118,7 +120,7 @@ func guardOfStream(node *cluster.Node, h stream.Header) (*cluster.Guard, error) 
 		g.Accounts[who] = cluster.Account(account)
 	}
 	if !validAccess(x) {
-		return nil, &api.Error{Kind: api.Invalid, Message: "the stream has invalid access rules", Advice: "make it again with `petal snapshot send`"}
+		return nil, &api.Error{Kind: api.Invalid, Message: "the stream has invalid access rules", Advice: "create the stream again with `petal snapshot send`"}
 	}
 	return g, nil
 }

@@ -26,7 +26,7 @@ func From(err error) error {
 	case errors.As(err, &kind):
 		out.Kind = kindOf[kind]
 	case errors.Is(err, syscall.ENOSPC):
-		out.Kind, out.Advice = api.NoSpace, "delete or unmap something, or give the brick more capacity"
+		out.Kind, out.Advice = api.NoSpace, "delete or unmap unneeded data, or give the brick more capacity"
 	case errors.Is(err, meta.ErrSeal):
 		out.Advice = "set the secret again: with `petal target chap` for a target, or with `petal replicate set --to-token-file` for a replication"
 	case errors.Is(err, cluster.ErrBarrier):
@@ -41,7 +41,7 @@ func From(err error) error {
 		out.Kind = api.Internal
 	}
 	if out.Advice == "" {
-		out.Advice = "the node's log says more"
+		out.Advice = "see the node's log for details"
 	}
 	return out
 }
@@ -52,7 +52,7 @@ var kindOf = map[meta.Kind]api.Kind{
 }
 
 func NotFound(what, name, list string) error {
-	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s %q: not found", what, name), Advice: fmt.Sprintf("`%s` shows those there are", list)}
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("%s %q: not found", what, name), Advice: fmt.Sprintf("`%s` lists the existing ones", list)}
 }
 
 func NoDisk(name string) error { return NotFound("disk", name, "petal disk list") }

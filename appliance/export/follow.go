@@ -4,10 +4,10 @@ import (
 	"context"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/cluster/query"
 	"petal/placement"
 	"petal/target"
@@ -73,9 +73,9 @@ const retryPortals = time.Second
 func (e *Exporter) applyState() {
 	leased := serves(e.node.Leased(), e.node.Isolation.From())
 	if !leased && !e.suspended {
-		why := "no lease: the portals are closed until the cluster gives one"
+		why := "no lease: the portals are closed until the cluster grants one"
 		if lost := e.node.Isolation.From(); len(lost) > 0 {
-			why = "another node reaches " + strings.Join(lost, " and ") + ", and this one does not: the portals are closed until it does"
+			why = "this node cannot reach " + phrase.And(lost) + ", although another node can: the portals are closed until it reconnects"
 		}
 		e.log.Warn(why)
 		e.server.Suspend()

@@ -165,7 +165,7 @@ func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 	}
 	if len(gone)+len(new) > 0 {
 		if err := e.server.ReplacePortals(gone, new); err != nil {
-			return config.WithHint(fmt.Errorf("portal: %w", err), "`ss -ltnp` shows who listens where, `ip addr` which addresses this machine has")
+			return config.WithHint(fmt.Errorf("portal: %w", err), "`ss -ltnp` shows the ports in use, and `ip addr` shows this machine's addresses")
 		}
 	}
 	for _, p := range next {

@@ -13,7 +13,8 @@ import (
 )
 
 func TestAnnounce(t *testing.T) {
-	got := Announce([]config.Portal{{Listen: "192.0.2.1:3260", Group: 1}, {Listen: "0.0.0.0:3261", Advertise: "198.51.100.1:3260", Group: 2}, {Listen: "[2001:db8::1]:3260", Group: 1}})
+	got := Announce([]config.Portal{{Listen: "192.0.2.1:3260", Group: 1},
+		{Listen: "0.0.0.0:3261", Advertise: "198.51.100.1:3260", Group: 2}, {Listen: "[2001:db8::1]:3260", Group: 1}})
 	if want := []string{"192.0.2.1:3260,1", "198.51.100.1:3260,2", "[2001:db8::1]:3260,1"}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
@@ -65,6 +66,6 @@ func TestStepsBack(t *testing.T) {
 		want(s)
 		want(agree(exclude(s, 2)), 2)
 		want(agree(create("one", 2, "stripe")), 2)
-		want(agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}}), 2, 3)
+		want(agree(meta.Command(&metapb.Drain{Name: "n3"})), 2, 3)
 	})
 }

@@ -50,8 +50,8 @@ func (e *Exporter) moving(t times.Times) target.Moving {
 		}}
 }
 
-// watchRest redirects hosts if this node is about to suspend itself. That is not in the cluster state, so it
-// is polled.
+// watchRest redirects hosts if this node is so slow that it will soon lose its lease. The cluster state does
+// not show that, so it is polled.
 func (e *Exporter) watchRest() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -15,26 +15,27 @@ import (
 	"petal/placement"
 )
 
-// still is a bubble's clock; a test that waits for nothing sees no time pass.
-type still struct{ began time.Time }
+// bubbleClock is the clock of a synctest bubble.
+type bubbleClock struct{ began time.Time }
 
-func (c still) Now() time.Duration { return time.Since(c.began) }
+func (c bubbleClock) Now() time.Duration { return time.Since(c.began) }
 
-func (c still) AfterFunc(d time.Duration, f func()) times.Timer { return time.AfterFunc(d, f) }
+func (c bubbleClock) AfterFunc(d time.Duration, f func()) times.Timer { return time.AfterFunc(d, f) }
 
-type nobody struct{}
+type noPeers struct{}
 
-func (nobody) Send(placement.NodeID, []byte) bool { return false }
+func (noPeers) Send(placement.NodeID, []byte) bool { return false }
 
-// stateMachine is a lone node that agrees on whatever it is told.
+// stateMachine returns a function that applies commands to a new cluster state, and returns the result.
 func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
-	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
-		Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
+	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: bubbleClock{time.Now().Add(-time.Hour)},
+		Times: times.Default(), Transport: noPeers{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), ServerName: "n1", Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), ServerName: "n1", Release: meta.Release,
+		Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
 	return func(cmds ...*metapb.Command) (s *meta.State) {
@@ -49,26 +50,28 @@ func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: id, Release: meta.Release}}}
+	return meta.Command(&metapb.Start{Server: id, Release: meta.Release})
 }
 
 func join(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: meta.Release}}}
+	return meta.Command(&metapb.Join{Name: name, Release: meta.Release})
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme}}}
+	return meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id),
+		Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme})
 }
 
-// exclude takes a server out of all links where another one is in sync.
+// exclude removes a node from the in-sync set of all links on which another node is in sync.
 func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 	r := &metapb.Reconfigure{}
 	for _, id := range s.LinksOf(who) {
 		m, _ := s.MemberOf(id, who)
 		l := s.Link(id)
 		if in := l.InSync.Without(m); in != l.InSync && in != 0 {
-			r.Links = append(r.Links, &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(in), Head: uint32(in.First()), Reason: fmt.Sprint("without ", who)})
+			r.Links = append(r.Links, &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(in),
+				Head: uint32(in.First()), Reason: fmt.Sprint("without ", who)})
 		}
 	}
-	return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
+	return meta.Command(r)
 }

@@ -81,7 +81,7 @@ func TestResumeVerifies(t *testing.T) {
 	if disks, err := n.client().Disks(ctx); err != nil || slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Part }) {
 		t.Errorf("a part is left: %v", err)
 	}
-	if !strings.Contains(n.log.String(), "an import resumes") {
+	if !strings.Contains(n.log.String(), "resuming an import") {
 		t.Error("the import started from the beginning")
 	}
 }
@@ -106,7 +106,7 @@ func TestImportLosesItsName(t *testing.T) {
 	n.createDisk(t, "data", 1<<20)
 	s.End()
 	w.Close()
-	if err := <-received; err == nil || !strings.Contains(err.Error(), "created by something else") {
+	if err := <-received; err == nil || !strings.Contains(err.Error(), "created by another request") {
 		t.Errorf("the import ends with %v", err)
 	}
 }

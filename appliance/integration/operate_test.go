@@ -113,7 +113,7 @@ func TestForce(t *testing.T) {
 		t.Errorf("cluster status does not say %q:\n%s", advice, o.stdout)
 	}
 	d.refuses(1, 2, []string{"loses the writes"}, force("n4")...)
-	d.refuses(1, 5, []string{"holds nothing"}, force("n1", "--accept-loss")...)
+	d.refuses(1, 5, []string{"has no copy of"}, force("n1", "--accept-loss")...)
 	eventually(t, healLimit, "n3 is surely dead", func() bool {
 		return d.at(1, force("n4", "--accept-loss")...).status == 0
 	})

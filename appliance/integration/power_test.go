@@ -171,7 +171,7 @@ func TestDrain(t *testing.T) {
 	_, ended := d.startLoad(3, "--state", state, "--new", "--time", "30s", "--read", "30", "--depth", "32", "--reconnect", "0s")
 	d.stop()
 	<-ended
-	if log := d.log(); !strings.Contains(log, "msg=stopped") || strings.Contains(log, "not all commands ended in time") || strings.Contains(log, "level=ERROR") {
+	if log := d.log(); !strings.Contains(log, "msg=stopped") || strings.Contains(log, "not all commands completed in time") || strings.Contains(log, "level=ERROR") {
 		t.Errorf("not stopped in order:\n%s", log)
 	}
 	d = startDemo(t, dir)

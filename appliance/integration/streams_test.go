@@ -65,7 +65,7 @@ func TestStreamCutShort(t *testing.T) {
 	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(made(reached.Offset, turned))); err != nil {
 		t.Fatal(err)
 	}
-	if !regexp.MustCompile(`a stream goes on.* offset=[1-9]`).MatchString(n.log.String()) {
+	if !regexp.MustCompile(`resuming a stream.* offset=[1-9]`).MatchString(n.log.String()) {
 		t.Error("it began anew")
 	}
 	// It yields, and is sent the same again: as a replica it goes back to that.
@@ -91,7 +91,7 @@ func TestStreamCutShort(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, onWrite(remove)); err == nil || !strings.Contains(err.Error(), "near@monday was deleted while it was sent") {
+	if err := n.client().Send(ctx, "near", api.Contents{Snapshot: "monday"}, onWrite(remove)); err == nil || !strings.Contains(err.Error(), "near@monday was deleted while it was being sent") {
 		t.Errorf("a snapshot that is deleted while it is sent: %v", err)
 	}
 }

@@ -59,7 +59,7 @@ func (p *keyPair) add(file string, data []byte) error {
 	text, _ := config.Text(data) // a binary file has no text
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
 	if len(blocks) != strings.Count(text, "-----BEGIN ") {
-		return config.WithHint(fmt.Errorf("%s is cut off: a BEGIN line has no END line", file), "copy the file again")
+		return config.WithHint(fmt.Errorf("%s is truncated: a BEGIN line has no END line", file), "copy the file again")
 	}
 	if len(blocks) == 0 {
 		if der, err := decodeBase64(text); err == nil && len(der) > 0 {
@@ -97,7 +97,7 @@ func decodeBase64(text string) ([]byte, error) {
 
 func encryptedKeyError(file string) error {
 	return config.WithHint(fmt.Errorf("the key in %s is protected by a password", file),
-		"write it without one, to a file that only petal can read: openssl pkey -in "+file+" -out dashboard.key")
+		"save it without a password, in a file that only petal can read: openssl pkey -in "+file+" -out dashboard.key")
 }
 
 // addDER parses certificates or a key in binary form. Its errors name the containers that it cannot open.
@@ -170,7 +170,7 @@ func (p *keyPair) assemble() (*tls.Certificate, error) {
 	}
 	if out.Leaf == nil {
 		return nil, config.WithHint(errors.New("the private key does not belong to any certificate in the file"),
-			"name in admin.key the key with which the signing request was made")
+			"set admin.key to the key that was used for the signing request")
 	}
 	chain := []*x509.Certificate{out.Leaf}
 	for i := 0; i < len(chain); i++ {

@@ -84,7 +84,7 @@ func TestCertificateFiles(t *testing.T) {
 		"other blocks":   {chain + inPEM("X509 CRL", []byte{1}), inPEM("PUBLIC KEY", []byte{1}) + key, ""},
 		"damaged chain":  {chain + inPEM("CERTIFICATE", []byte{1}), key, "neither a certificate"},
 		"missing":        {"", "", "no such file"},
-		"cut off":        {chain[:len(chain)-40], key, "cut off"},
+		"cut off":        {chain[:len(chain)-40], key, "truncated"},
 		"without key":    {chain, "", "key is missing"},
 		"another key":    {chain, expired.keyPEM(), "does not belong"},
 		"request":        {inPEM("CERTIFICATE REQUEST", []byte{1}), key, "signing request"},

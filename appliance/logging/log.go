@@ -26,6 +26,7 @@ type Format struct {
 	json  atomic.Bool
 }
 
+// NewAdjustable is like New, and also returns the Format by which the log can be changed later.
 func NewAdjustable(conf config.Log, w io.Writer) (*slog.Logger, *Format) {
 	t := &Format{}
 	t.Set(conf)

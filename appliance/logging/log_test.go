@@ -28,7 +28,8 @@ func TestLogTail(t *testing.T) {
 		fmt.Fprintf(&tail, "%099d\n", i)
 	}
 	fmt.Fprintln(&tail, "last")
-	if text := tail.String(); len(text) < logTailBytes-100 || len(text) > 2*logTailBytes || strings.Index(text, "\n") != 99 || !strings.HasSuffix(text, "\nlast\n") {
+	if text := tail.String(); len(text) < logTailBytes-100 || len(text) > 2*logTailBytes || strings.Index(text, "\n") != 99 ||
+		!strings.HasSuffix(text, "\nlast\n") {
 		t.Errorf("%d bytes: %.120q", len(text), text)
 	}
 }

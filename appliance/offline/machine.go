@@ -19,6 +19,7 @@ import (
 	"petal/appliance/config"
 	"petal/appliance/keypair"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 // CheckMachine checks that the directories and files of a configuration are usable by the owner of node.dir,
@@ -36,7 +37,7 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 		}
 		if problem, advice = checkAccess(dir, owner, known); problem != "" && os.Geteuid() == 0 && owner.Uid != 0 {
 			if slices.Contains(given, dir) {
-				advice = "`petal cluster init`, `node join` and `serve` do that if root runs them; if the service comes first, " + advice
+				advice = "`petal cluster init`, `node join` and `serve` fix this when root runs them; if the service starts first, " + advice
 			}
 			warnings = append(warnings, conf.Source.Blame(key, dir, problem, advice))
 		} else if problem != "" {
@@ -51,12 +52,13 @@ func CheckMachine(conf *config.Config) (warnings config.Errors, err error) {
 			continue
 		}
 		if free, ok := freeForBrick(b.Path); ok && free < uint64(b.Journal) {
-			errs = append(errs, conf.Source.Blame(key, b.Path, fmt.Sprintf("%s are free there, and the journal takes %s", config.FormatSize(free), config.FormatSize(uint64(b.Journal))),
-				"make room on that file system, or give the brick a smaller journal (brick.journal)"))
+			errs = append(errs, conf.Source.Blame(key, b.Path,
+				fmt.Sprintf("only %s is free there, but the journal needs %s", phrase.Size(free), phrase.Size(b.Journal)),
+				"free space on that file system, or give the brick a smaller journal (brick.journal)"))
 		}
 	}
 	if info, err := os.Stat(conf.Admin.Socket); err == nil && info.Mode()&fs.ModeSocket == 0 {
-		errs = append(errs, conf.Source.Blame("admin.socket", conf.Admin.Socket, "there is something of that name which is no socket", "choose another name"))
+		errs = append(errs, conf.Source.Blame("admin.socket", conf.Admin.Socket, "this path exists and is not a socket", "choose another name"))
 	}
 	if len(errs) > 0 {
 		return warnings, errs
@@ -89,11 +91,11 @@ func checkDir(dir string) (problem, advice string) {
 	_, info, err := nearestExisting(dir)
 	switch {
 	case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir+"/", "/dev/shm/"): // a missing directory would be created in memory
-		return "this is the name of a device, and no directory", "make a file system on the device, mount it, and name the directory where it is mounted"
+		return "this is the name of a device, not a directory", "make a file system on the device, mount it, and name the directory where it is mounted"
 	case errors.Is(err, syscall.ENOTDIR):
-		return "a part of this path is a file, and no directory", "correct the path"
+		return "a part of this path is a file, not a directory", "correct the path"
 	case err == nil && !info.IsDir():
-		return "this is a file, and no directory", "name a directory, which petal makes if it is missing"
+		return "this is a file, not a directory", "name a directory, which petal creates if it is missing"
 	}
 	return "", "" // other errors may only mean that this user cannot see the path
 }
@@ -104,16 +106,18 @@ func checkAccess(dir string, owner *syscall.Stat_t, known bool) (problem, advice
 	if err != nil || !known || mayWrite(nearest, owner) {
 		return "", ""
 	}
-	who := fmt.Sprintf("user %d, who runs the node (node.dir is theirs), ", owner.Uid)
+	who := fmt.Sprintf("user %d, who owns node.dir and runs the node, ", owner.Uid)
 	for above := filepath.Dir(nearest); above != "/"; above = filepath.Dir(above) {
 		if !mayAccess(above, owner, unix.X_OK) && mayAccess(filepath.Dir(above), owner, unix.X_OK) {
 			return who + "may not enter " + above, "name a directory elsewhere, or change the permissions of " + above
 		}
 	}
 	if nearest == dir {
-		return who + "may not write there", fmt.Sprintf("as root: `chown %d:%d %s`; under systemd, root's `petal config check` says what else is needed", owner.Uid, owner.Gid, dir)
+		return who + "may not write there", fmt.Sprintf("as root: `chown %d:%d %s`; under systemd, "+
+			"run `petal config check` as root to see what else is needed", owner.Uid, owner.Gid, dir)
 	}
-	return who + "can't make it in " + nearest, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; is a disk to be mounted there?", owner.Uid, owner.Gid, dir)
+	return who + "cannot create it in " + nearest, fmt.Sprintf("as root: `install -d -o %d -g %d -m 700 %s`; "+
+		"if a drive belongs there, mount it first", owner.Uid, owner.Gid, dir)
 }
 
 // mayWrite reports whether a user may create files in a directory.
@@ -203,7 +207,7 @@ func ActAsOwner(conf *config.Config) error {
 		}
 	}
 	if err := errors.Join(syscall.Setgroups([]int{int(owner.Gid)}), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid))); err != nil {
-		return fmt.Errorf("acting as the owner of %s: %w", conf.Node.Dir, err)
+		return fmt.Errorf("cannot switch to the owner of %s: %w", conf.Node.Dir, err)
 	}
 	return nil
 }

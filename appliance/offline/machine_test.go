@@ -39,7 +39,7 @@ func TestCheckMachine(t *testing.T) {
 	if !root && !errors.As(err, &reported) || root && err != nil || len(reported) != 1 {
 		t.Fatalf("error %v, warnings %v", err, warnings)
 	}
-	if e := reported[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "can't make it in "+brick) {
+	if e := reported[0]; e.Line != 4 || e.Key != "brick[0].path" || !strings.Contains(e.Problem, "cannot create it in "+brick) {
 		t.Errorf("%+v", e)
 	}
 }

@@ -33,10 +33,11 @@ func JoinCluster(ctx context.Context, conf *config.Config, token string, logTo i
 	err = cluster.Join(ctx, opt, token)
 	var unreachable *net.OpError
 	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &unreachable) {
-		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err), "are the nodes that the token names up, and can this machine reach their cluster.listen addresses?")
+		err = config.WithHint(fmt.Errorf("no node of the cluster has answered: %w", err),
+			"check that the cluster's nodes are up, and that this machine can reach their cluster.listen addresses")
 	}
 	if err = ExplainOpen(err); err != nil && meta.HintOf(err) == "" {
-		err = config.WithHint(err, "`petal cluster token` on a node of the cluster makes another token")
+		err = config.WithHint(err, "run `petal cluster token` on a node of the cluster to get a new token")
 	}
 	return err
 }
@@ -51,7 +52,8 @@ func clusterOptions(conf *config.Config, logTo io.Writer) (cluster.Options, erro
 		return cluster.Options{}, err
 	}
 	if conf.Cluster.Listen == "" {
-		return cluster.Options{}, config.WithHint(errors.New("the node has no address for other nodes"), "set listen in the [cluster] table of petal.toml, or give --listen ADDRESS:PORT with --dir")
+		return cluster.Options{}, config.WithHint(errors.New("the node has no address for other nodes"),
+			"set listen in the [cluster] table of petal.toml, or give --listen ADDRESS:PORT with --dir")
 	}
 	if err := ActAsOwner(conf); err != nil {
 		return cluster.Options{}, err

@@ -12,6 +12,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 // PrepareBrick prepares a directory as an additional brick of a node. If root calls it, it creates the
@@ -25,11 +26,13 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 		return refuse(why, advice)
 	}
 	if at := unmounted(b.Path, readText("/etc/fstab"), readText("/proc/self/mountinfo")); at != "" && !force {
-		return refuse(fmt.Sprintf("/etc/fstab has a disk for %s, and none is mounted there", at), fmt.Sprintf("`mount %s` first; --force takes the directory as it is", at))
+		return refuse(fmt.Sprintf("/etc/fstab lists a drive for %s, but it is not mounted", at),
+			fmt.Sprintf("`mount %s` first; --force uses the directory anyway", at))
 	}
 	for _, o := range conf.Bricks {
 		if sameFileSystem(b.Path, o.Path) && !force {
-			return refuse(fmt.Sprintf("it is on the same file system as brick %s, and would add no space", o.Path), "mount another disk there; --force takes it all the same")
+			return refuse(fmt.Sprintf("it is on the same file system as brick %s, and would add no space", o.Path),
+				"mount another drive there; --force uses the directory anyway")
 		}
 	}
 	names, err := contentsOf(b.Path)
@@ -38,10 +41,10 @@ func PrepareBrick(conf *config.Config, b config.Brick, force bool) error {
 	}
 	// the node itself checks an existing brick
 	if len(names) > 0 && !slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == "super" }) {
-		return refuse(fmt.Sprintf("something else is in it: %s", names[0].Name()), "name an empty directory, or one that petal can make")
+		return refuse(fmt.Sprintf("the directory is not empty: %s", names[0].Name()), "name an empty directory, or one that petal can create")
 	}
 	if free, ok := freeForBrick(b.Path); ok && free < uint64(max(b.Journal, config.MinJournal)) {
-		return refuse(fmt.Sprintf("only %s are free there", config.FormatSize(free)), "make room, or choose a smaller --journal")
+		return refuse(fmt.Sprintf("only %s is free there", phrase.Size(free)), "free some space, or choose a smaller --journal")
 	}
 	owner, known := ownerOf(conf.Node.Dir)
 	nearest, _, _ := nearestExisting(b.Path)

@@ -43,17 +43,20 @@ func ExplainOpen(err error) error {
 	var path *fs.PathError
 	switch {
 	case errors.Is(err, cluster.ErrNoCluster):
-		return config.WithHint(err, "`petal cluster init` makes it the first node of a cluster, `petal node join --token TOKEN` a further one, `petal witness --token TOKEN` one that only votes; without [cluster] in petal.toml it runs alone")
+		return config.WithHint(err, "run `petal cluster init` to create a cluster, `petal node join --token TOKEN` to join one, "+
+			"or `petal witness --token TOKEN` to join only as a voter; to run alone, remove [cluster] from petal.toml")
 	case errors.Is(err, vfs.ErrLocked):
-		return config.WithHint(err, "a petal runs there: stop it first (`systemctl stop petal`), or use directories that are free")
+		return config.WithHint(err, "another petal process uses this directory: stop it first (`systemctl stop petal`), or use other directories")
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return config.WithHint(err, "make room on that file system, or give the brick a smaller journal (brick.journal)")
+		return config.WithHint(err, "free space on that file system, or give the brick a smaller journal (brick.journal)")
 	case errors.Is(err, syscall.EROFS):
-		return config.WithHint(err, "if the service may not write there, `petal config check`, run as root, says what to change; otherwise see `dmesg` for errors of that disk")
+		return config.WithHint(err, "run `petal config check` as root to see whether the service may write there; "+
+			"otherwise check `dmesg` for errors of that drive")
 	case errors.As(err, &path) && path.Op == "mkdir" && errors.Is(err, fs.ErrPermission):
 		return config.WithHint(err, fmt.Sprintf("as root, with the user that runs petal: `install -d -o petal -g petal -m 700 %s`", path.Path))
 	case errors.Is(err, fs.ErrPermission):
-		return config.WithHint(err, "the user that runs petal needs to own the directory and all in it: as root, `chown -R petal: DIR` (under systemd, see `petal config check`, too)")
+		return config.WithHint(err, "the user that runs petal must own the directory and its contents: as root, run `chown -R petal: "+
+			"DIR` (under systemd, see `petal config check`, too)")
 	}
 	return err
 }
@@ -94,12 +97,14 @@ func TimeoutNote(c config.Time) string {
 	if d <= defaultHostTimeout {
 		return ""
 	}
-	return fmt.Sprintf("with these times initiators must keep commands for %v after a path is lost: open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s unless set) must be no less", d)
+	return fmt.Sprintf("with these times initiators must keep commands for %v after a path is lost: "+
+		"open-iscsi's replacement_timeout and multipathd's fast_io_fail_tmo (5 s by default) must be at least that long", d)
 }
 
 // fields returns the intervals in the order of config.TimeNames.
 func fields(t *times.Times) [len(config.TimeNames)]*time.Duration {
-	return [...]*time.Duration{&t.Lease, &t.Renewal, &t.Guard, &t.Collect, &t.Tick, &t.Heartbeat, &t.Election, &t.Admission, &t.Command, &t.Complain, &t.Barrier, &t.Replace}
+	return [...]*time.Duration{&t.Lease, &t.Renewal, &t.Guard, &t.Collect, &t.Tick, &t.Heartbeat, &t.Election, &t.Admission,
+		&t.Command, &t.Complain, &t.Barrier, &t.Replace}
 }
 
 // CheckConfig checks that the times satisfy the relations that the protocol needs, which package config does
@@ -108,7 +113,8 @@ func CheckConfig(conf *config.Config, file string) error {
 	source := config.Source{File: file, Lines: conf.Source.Lines}
 	t := Times(conf.Time)
 	if err := t.Check(); err != nil {
-		return config.Errors{source.Blame("time", "", err.Error(), "leave out the keys of [time] but for scale, which multiplies all of them and breaks no relation")}
+		return config.Errors{source.Blame("time", "", err.Error(),
+			"remove all keys of [time] except scale, which multiplies all times and keeps them consistent")}
 	}
 	whole := Times(config.Time{Intervals: conf.Time.Intervals})
 	for i, field := range fields(&whole) {

@@ -98,11 +98,11 @@ func stateOwner(conf *config.Config) string {
 func checkOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {
-		return config.WithHint(fmt.Errorf("there is no state of a node here: %w", err), "name the node's configuration (--config) or directory (--dir)")
+		return config.WithHint(fmt.Errorf("this directory has no node state: %w", err), "name the node's configuration (--config) or directory (--dir)")
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
-		return config.WithHint(fmt.Errorf("%s belongs to the user with number %d, and this one has number %d", dir, st.Uid, os.Geteuid()),
-			"run it as root: it then acts as the owner of the node's directory, which has to exist and belong to that user")
+		return config.WithHint(fmt.Errorf("%s belongs to user %d, but this command runs as user %d", dir, st.Uid, os.Geteuid()),
+			"run it as root, which switches to the owner of the node's directory; that directory must exist and belong to the node's user")
 	}
 	return nil
 }
@@ -114,16 +114,19 @@ func recoverWarnings(r *cluster.Recovery) []string {
 	switch {
 	case len(r.Lost)+len(r.Keep) == 0: // no other node can have acknowledged anything
 	case r.Leased.IsZero():
-		out = append(out, fmt.Sprintf("it is not known until when %s took part in the cluster, only that it did at %s: writes that other nodes acknowledged later, without it, are lost", r.Server, local(r.Latest)))
+		out = append(out, fmt.Sprintf("%s took part in the cluster at %s, and it is unknown for how long after that: "+
+			"writes that other nodes acknowledged without it are lost", r.Server, local(r.Latest)))
 	default:
-		out = append(out, fmt.Sprintf("%s certainly took part in the cluster until %s: if other nodes went on without it after that, the writes that they acknowledged are lost", r.Server, local(r.Leased)))
+		out = append(out, fmt.Sprintf("%s certainly took part in the cluster until %s: if other nodes continued without it after that, "+
+			"the writes that they acknowledged are lost", r.Server, local(r.Leased)))
 	}
 	if len(r.Keep) > 0 {
-		out = append(out, fmt.Sprintf("of the nodes that are left, recover from the one that knows most: this one knows what was agreed on until %d.%d; the same command shows it on the others", r.Term, r.Entry))
+		out = append(out, fmt.Sprintf("recover from the remaining node with the newest state: this node is at position %d.%d; "+
+			"run the same command on the others to compare", r.Term, r.Entry))
 	}
 	out = append(append(out, stateWarnings(r)...), secretWarnings(r.Secrets)...)
 	if r.Expelled != "" {
-		out = append(out, fmt.Sprintf("%s has said that the cluster goes on without this node: this gives up what was written there since", r.Expelled))
+		out = append(out, fmt.Sprintf("%s reported that the cluster continued without this node: recovery discards everything written there since", r.Expelled))
 	}
 	return out
 }
@@ -134,13 +137,13 @@ func stateWarnings(r *cluster.Recovery) (out []string) {
 		out = append(out, "the state in this node's directory is missing or older than its bricks; the copy on brick "+r.Source+" is used instead")
 	}
 	for _, err := range r.Unread {
-		out = append(out, err.Error()+"; if you can correct that, do so before you go on")
+		out = append(out, err.Error()+"; if you can correct that, do so before you continue")
 	}
 	for _, path := range r.Absent {
-		text := "brick " + path + " is absent: data that only it has is not served until it is back"
+		text := "brick " + path + " is absent: data that is stored only there is unavailable until the brick is back"
 		if r.Restored {
-			text += "; if it has disks, snapshots or writes that the recovered state does not describe, going on without it " +
-				"loses them for good, even if it is mounted later"
+			text += "; if it has disks, snapshots or writes that the recovered state does not describe, continuing without it " +
+				"loses them permanently, even if it is mounted later"
 		}
 		out = append(out, text)
 	}
@@ -174,7 +177,8 @@ func secretWarnings(lost cluster.LostSecrets) (out []string) {
 		out = append(out, "the cluster gets a new certificate authority, and all access tokens and join tokens have to be created again")
 	}
 	if len(out) > 0 {
-		out = append([]string{"the key to the cluster's secrets is lost; to keep them, put seal.key and tls back into the node's directory before you go on"}, out...)
+		out = append([]string{"the key to the cluster's secrets is lost; to keep them, " +
+			"put seal.key and tls back into the node's directory before you continue"}, out...)
 	}
 	return out
 }

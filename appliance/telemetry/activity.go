@@ -169,7 +169,8 @@ func (m *Monitor) AllSessions(ctx context.Context) ([]api.NodeSession, error) {
 			out = append(out, api.NodeSession{Node: node, Session: s})
 		}
 		if r.count > len(r.list) {
-			api.Warn(ctx, fmt.Sprintf("%s has %d sessions more than it could tell: `petal session list` there shows all", node, r.count-len(r.list)))
+			api.Warn(ctx, fmt.Sprintf("%s has %d more sessions than fit into its report: `petal session list` on that node shows all",
+				node, r.count-len(r.list)))
 		}
 	}
 	slices.SortFunc(out, func(x, y api.NodeSession) int {

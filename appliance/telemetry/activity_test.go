@@ -90,7 +90,8 @@ func TestLoadMeter(t *testing.T) {
 			a := ask()
 			near(t, fmt.Sprint("IOPS after ", pause), a.Total.Read.IOPS, 1000, 0.01)
 			near(t, "bytes", a.Total.Read.Bytes, 4096e3, 0.01)
-			if a.Total.Write != (api.Flow{}) || a.Total.Errors != 0 || len(a.Disks) != 1 || len(a.Hosts) != 1 || a.Disks[0].Load != a.Total || a.Hosts[0].Load != a.Total {
+			if a.Total.Write != (api.Flow{}) || a.Total.Errors != 0 || len(a.Disks) != 1 || len(a.Hosts) != 1 ||
+				a.Disks[0].Load != a.Total || a.Hosts[0].Load != a.Total {
 				t.Errorf("after %v: %+v", pause, a)
 			}
 		}
@@ -139,7 +140,8 @@ func TestMergeActivity(t *testing.T) {
 	}
 }
 
-var someSessions = sessionsReport{1, []api.Session{{ID: "7", TSIH: 7, Target: "t", Initiator: "i", ISID: "80", Remote: "r", Portal: "p", DataDigest: true, Since: time.Unix(1e9, 5), Outstanding: 3}}}
+var someSessions = sessionsReport{1, []api.Session{{ID: "7", TSIH: 7, Target: "t", Initiator: "i", ISID: "80", Remote: "r",
+	Portal: "p", DataDigest: true, Since: time.Unix(1e9, 5), Outstanding: 3}}}
 
 // TestReportLimits checks that an oversized report keeps the busiest rows, and that a truncated report is
 // refused.
@@ -189,7 +191,8 @@ func FuzzReports(f *testing.F) {
 
 func TestReachableAt(t *testing.T) {
 	member := &meta.Node{Addresses: []string{"0.0.0.0:3259", "[2001:db8::1]:3259"}}
-	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9", ":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
+	for listen, want := range map[string]string{"": "", "127.0.0.1:9": "127.0.0.1:9", "name:9": "name:9",
+		":9": "[2001:db8::1]:9", "0.0.0.0:9": "[2001:db8::1]:9", "[::]:9": "[2001:db8::1]:9"} {
 		if got := reachableAt(listen, member); got != want {
 			t.Errorf("%q: %q, want %q", listen, got, want)
 		}

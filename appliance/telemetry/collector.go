@@ -49,32 +49,32 @@ var (
 	descDiskServed      = desc("petal_disk_served_percent", "Part of a disk that the cluster serves now.", "disk")
 	descDiskRatio       = desc("petal_disk_served_ratio", "Part of a disk that the cluster serves now, from 0 to 1.", "disk")
 	descDiskHealthy     = desc("petal_disk_healthy", "1 while a disk has all its copies and shards.", "disk")
-	descDiskLost        = desc("petal_disk_lost_links", "Links of a disk that have lost data for good, until `petal disk set --clear-loss`.", "disk")
+	descDiskLost        = desc("petal_disk_lost_links", "Links of a disk that have permanently lost data, until `petal disk set --clear-loss`.", "disk")
 	descLease           = desc("petal_lease", "1 while the cluster lets this node serve disks.")
 	descQuorum          = desc("petal_quorum", "1 while this node hears from a majority of the voters.")
 	descNodes           = desc("petal_nodes", "Members of the cluster.", "state")
-	descNodeFull        = desc("petal_node_full_percent", "The threshold that a node's brick is beyond, 80 or 95; 0: none. Every node tells of all.", "node")
-	descNodeLinks       = desc("petal_node_links", "Links of which a node has a copy or shards; 0 once it is drained. Every node tells of all.", "node")
-	descMoves           = desc("petal_moves", "Copies and shard places of links that are still to be made at other nodes: missing ones, those of nodes that are drained, and for even shares. Every node tells of all.")
-	descResyncLeft      = desc("petal_resync_left_bytes", "What this node still has to copy of what it missed.", "link")
-	descResyncCopied    = desc("petal_resync_copied_bytes", "What this node has copied since it began to catch up.", "link")
-	descResyncRate      = desc("petal_resync_bytes_per_second", "How fast this node catches up.", "link")
-	descResyncETA       = desc("petal_resync_seconds_left", "How long this node still catches up at its present rate; absent while it copies nothing.", "link")
-	descUnrecovered     = desc("petal_unrecoverable_bytes", "What this node misses and no node has any more: reading it is an error.", "link")
-	descPath            = desc("petal_path_total", "Parts of commands by what became of them on the way: remote (sent to another node), redirect (by a view that was old), retry, cancel, expired, hedge (a late read asked of another copy too), hedge_won.", "what")
-	descReplicaLag      = desc("petal_replication_lag_seconds", "How old the latest snapshot is that the other cluster has; absent: it has none. Every node tells of all.", "disk")
-	descReplicaFails    = desc("petal_replication_failures", "Attempts to send snapshots to the other cluster that have failed since the last success. Every node tells of all.", "disk")
-	descReplicaLate     = desc("petal_replication_late", "1 while the latest snapshot at the other cluster is older than promised. Every node reports all disks.", "disk")
-	descSchedule        = desc("petal_schedule_failing", "1 while a schedule cannot create or delete snapshots, or is late. Every node reports all schedules.", "schedule")
-	descNodeClock       = desc("petal_node_clock_wrong", "1 while the clock of a node differs from those of the others. Every node reports all nodes.", "node")
-	descScrubLinks      = desc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was away. Every node tells of all.", "state")
-	descScrubDamage     = desc("petal_scrub_damage_bytes", "What the last scrub of each link has found: mended, lost, differing, unmended. Every node tells of all.", "kind")
-	descDiskParity      = desc("petal_disk_parity_bytes", "What a disk with parity takes on all bricks: hot, sealed, overhead.", "disk", "kind")
-	descUpkeep          = desc("petal_upkeep_bytes_total", "What this node has done for the links that it leads: sealed, rebuilt, collected (shards that nobody needs), scrubbed.", "what")
+	descNodeFull        = desc("petal_node_full_percent", "Threshold that a node's fullest brick exceeds: 80, 95 or 0.", "node")
+	descNodeLinks       = desc("petal_node_links", "Links of which a node has a copy or shards; 0 once it is drained.", "node")
+	descMoves           = desc("petal_moves", "Copies and shards that have yet to move for repair, draining or rebalancing, in the whole cluster.")
+	descResyncLeft      = desc("petal_resync_left_bytes", "Data that this node still has to resync.", "link")
+	descResyncCopied    = desc("petal_resync_copied_bytes", "Data that this node has copied since the resync began.", "link")
+	descResyncRate      = desc("petal_resync_bytes_per_second", "Rate of this node's resync.", "link")
+	descResyncETA       = desc("petal_resync_seconds_left", "Remaining time of the resync; absent while nothing is copied.", "link")
+	descUnrecovered     = desc("petal_unrecoverable_bytes", "Data that this node lacks and no other node has; reads of it fail.", "link")
+	descPath            = desc("petal_path_total", "Requests by outcome: remote, redirect, retry, cancel, expired, hedge, hedge_won.", "what")
+	descReplicaLag      = desc("petal_replication_lag_seconds", "Age of the latest replicated snapshot; absent if there is none.", "disk")
+	descReplicaFails    = desc("petal_replication_failures", "Failed attempts to replicate since the last success.", "disk")
+	descReplicaLate     = desc("petal_replication_late", "1 while the latest replicated snapshot is older than its schedule allows.", "disk")
+	descSchedule        = desc("petal_schedule_failing", "1 while a schedule cannot create or delete snapshots, or is late.", "schedule")
+	descNodeClock       = desc("petal_node_clock_wrong", "1 while the clock of a node differs from those of the others.", "node")
+	descScrubLinks      = desc("petal_scrub_links", "Links whose scrub is due, is overdue, or was partial because a node was down.", "state")
+	descScrubDamage     = desc("petal_scrub_damage_bytes", "Damage that the last scrub of each link found, by kind.", "kind")
+	descDiskParity      = desc("petal_disk_parity_bytes", "Space of a disk with parity on all bricks: hot, sealed, overhead.", "disk", "kind")
+	descUpkeep          = desc("petal_upkeep_bytes_total", "Data that this node has sealed, rebuilt, collected (unused shards) or scrubbed.", "what")
 	descDegraded        = desc("petal_degraded_reads_total", "Reads of sealed data that this node has computed from other shards.")
 	descNodeInfo        = desc("petal_node_info", "Always 1: the name and the version of this node.", "node", "version")
-	descNodeUp          = desc("petal_node_up", "1 unless the cluster misses a node, or it was never started. Every node tells of all.", "node")
-	descNodeMaintenance = desc("petal_node_maintenance", "1 while a node is in maintenance. Every node tells of all.", "node")
+	descNodeUp          = desc("petal_node_up", "1 unless a node is down or has never started.", "node")
+	descNodeMaintenance = desc("petal_node_maintenance", "1 while a node is in maintenance.", "node")
 	descUnreached       = desc("petal_unreached_nodes", "Nodes that another node reaches and this one does not; its portals are closed unless it is 0.")
 	descNotifyFails     = desc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", "receiver")
 	descProblems        = desc("petal_problems", "Number of problems that `petal status` lists.")
@@ -160,7 +160,8 @@ func (c nodeCollector) collectNodes(gauge func(*prometheus.Desc, float64, ...str
 
 func (c nodeCollector) collectWork(counter func(*prometheus.Desc, uint64, ...string)) {
 	path := c.Node.Status().Path
-	for what, n := range map[string]uint64{"remote": path.Remote, "redirect": path.Redirects, "retry": path.Retries, "cancel": path.Cancels, "expired": path.Expired,
+	for what, n := range map[string]uint64{"remote": path.Remote, "redirect": path.Redirects, "retry": path.Retries,
+		"cancel": path.Cancels, "expired": path.Expired,
 		"hedge": path.Hedges, "hedge_won": path.HedgeWins} {
 		counter(descPath, n, what)
 	}
@@ -207,8 +208,8 @@ func one(b bool) float64 {
 
 var (
 	descDiskLimit = desc("petal_disk_limit", "A limit that a disk has over all nodes: iops, bytes_per_second, burst_seconds.", "disk", "kind")
-	descHeld      = desc("petal_disk_held_answers", "Answers that this node holds back, for a disk's limits or for other disks' shares.", "disk")
-	descHeldFor   = desc("petal_disk_held_seconds_total", "How long this node has held answers back, all added up.", "disk")
+	descHeld      = desc("petal_disk_held_answers", "Responses that this node is delaying to enforce limits or fairness.", "disk")
+	descHeldFor   = desc("petal_disk_held_seconds_total", "Total time by which this node has delayed responses.", "disk")
 )
 
 // collectLimits reports the disks that have limits or have been delayed in favor of other disks.

@@ -165,7 +165,7 @@ func (m *Monitor) WatchGrowth(ctx context.Context) {
 	store := func() {
 		if h := m.growth.histories(); len(h) > 0 {
 			if err := offline.ReplaceJSON(path, h); err != nil {
-				m.Log.Warn("how full the bricks have been could not be written down", "err", err)
+				m.Log.Warn("cannot save the usage history of the bricks", "err", err)
 			}
 		}
 	}

@@ -115,7 +115,8 @@ func (r activityReport) encode() []byte {
 func (r sessionsReport) encode() []byte {
 	return appendList(appendNumbers(nil, uint64(r.count)), r.list, maxLoginList, func(b []byte, s api.Session) []byte {
 		b = appendTexts(b, s.Target, s.Initiator, s.ISID, s.Remote, s.Portal)
-		return appendNumbers(b, uint64(s.TSIH), uint64(one(s.HeaderDigest)), uint64(one(s.DataDigest)), uint64(max(s.Since.UnixNano(), 0)), uint64(s.Outstanding))
+		return appendNumbers(b, uint64(s.TSIH), uint64(one(s.HeaderDigest)), uint64(one(s.DataDigest)),
+			uint64(max(s.Since.UnixNano(), 0)), uint64(s.Outstanding))
 	})
 }
 
@@ -191,7 +192,8 @@ func parseSessions(b []byte) (out sessionsReport, ok bool) {
 	out.count = int(r.number(math.MaxInt32))
 	r.list(maxReportRows, func() {
 		s := api.Session{Target: r.text(), Initiator: r.text(), ISID: r.text(), Remote: r.text(), Portal: r.text(), TSIH: uint16(r.number(math.MaxUint16)),
-			HeaderDigest: r.number(1) == 1, DataDigest: r.number(1) == 1, Since: time.Unix(0, int64(r.number(math.MaxInt64))), Outstanding: int(r.number(math.MaxInt32))}
+			HeaderDigest: r.number(1) == 1, DataDigest: r.number(1) == 1, Since: time.Unix(0, int64(r.number(math.MaxInt64))),
+			Outstanding: int(r.number(math.MaxInt32))}
 		s.ID = strconv.Itoa(int(s.TSIH))
 		out.list = append(out.list, s)
 	})

@@ -70,12 +70,14 @@ func (c *contents) sinceEpoch() (placement.Epoch, error) {
 		}
 	}
 	if since.Family != family {
-		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the disk has been copied to another scheme or placement after it", d.Name, since.Name),
-			Advice: "send all, or name a snapshot that was made since then: `petal snapshot list`"}
+		return 0, &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("the changes since %s@%s are unknown: the disk was flattened or got another scheme after that snapshot", d.Name, since.Name),
+			Advice:  "send the whole snapshot, or name a later base snapshot from `petal snapshot list`"}
 	}
 	if !slices.Contains(state.Family(family).Lineage(at), since.Epoch) {
-		return 0, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("what has changed since %s@%s is not known: the second state is not a later one of that snapshot", d.Name, since.Name),
-			Advice: "name the earlier snapshot first; after a rollback, one that is no later than what it went back to"}
+		return 0, &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("the changes since %s@%s are unknown: the requested contents do not descend from that snapshot", d.Name, since.Name),
+			Advice:  "name the earlier snapshot first; after a rollback, name the snapshot that was restored or an earlier one"}
 	}
 	return since.Epoch, nil
 }

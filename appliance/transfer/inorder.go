@@ -7,7 +7,7 @@ import (
 )
 
 // errStopped stops inOrder early.
-var errStopped = errors.New("enough")
+var errStopped = errors.New("stopped early")
 
 // inOrder calls do concurrently for up to ahead elements, and passes the results to then in the order of the
 // elements. It returns the first error, after all started calls have returned.

@@ -120,7 +120,7 @@ func badStream(err error) error {
 	case errors.As(err, &damage):
 		return &api.Error{Kind: api.Invalid, Message: damage.Error(), Advice: damage.Hint()}
 	case errors.Is(err, stream.ErrNewer), errors.Is(err, stream.ErrNoStream):
-		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` takes images of other programs"}
+		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` reads images in other formats"}
 	}
 	return apierr.From(err)
 }
@@ -132,7 +132,7 @@ func checkHeader(h stream.Header) error {
 		}
 	}
 	if !validID.MatchString(h.ID) || h.Since != "" && (h.Snapshot == "" || h.Unsized || !validID.MatchString(h.SinceID)) {
-		return &api.Error{Kind: api.Invalid, Message: "the stream does not say which contents it has", Advice: "make it with `petal snapshot send`"}
+		return &api.Error{Kind: api.Invalid, Message: "the stream does not identify its contents", Advice: "create the stream with `petal snapshot send`"}
 	}
 	return nil
 }
@@ -169,15 +169,20 @@ func (in *receiving) checkDisk(ctx context.Context) error {
 	case in.isImport():
 		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or delete that disk first"}
 	case in.h.Since == "":
-		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name), Advice: "choose another name, or send only what has changed since a snapshot that it has: `petal snapshot send --since`"}
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q: exists already", in.name),
+			Advice: "choose another name, or send only the changes since one of its snapshots: `petal snapshot send --since`"}
 	case d == nil:
-		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q: not found, and the stream only has what has changed since %s", in.name, in.h.Since), Advice: "receive that snapshot first"}
+		return &api.Error{Kind: api.NotFound,
+			Message: fmt.Sprintf("disk %q: not found, and the stream contains only the changes since %s", in.name, in.h.Since),
+			Advice:  "receive that snapshot first"}
 	}
 	if err := state.CheckCut(d, in.h.Snapshot, ""); err != nil && !(errors.Is(err, meta.ErrExists) && mayRename(state, d)) {
 		return apierr.From(err)
 	}
 	if in.base = in.findBase(state, d); in.base == nil {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream builds", in.name, in.h.Since), Advice: "receive that snapshot first, or send all: `petal snapshot send` without --since"}
+		return &api.Error{Kind: api.Invalid,
+			Message: fmt.Sprintf("disk %q does not have snapshot %s, on which the stream is based", in.name, in.h.Since),
+			Advice:  "receive that snapshot first, or send the whole snapshot: `petal snapshot send` without --since"}
 	}
 	if d.Replica { // hosts cannot write to a replica, and its previous contents are in a snapshot
 		return in.checkReplica()
@@ -215,7 +220,8 @@ func (in *receiving) checkUnchanged(ctx context.Context, d *meta.Disk) error {
 		break
 	}
 	if changed {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q has changed since %s, on which the stream builds", in.name, in.base.Name), Advice: fmt.Sprintf("`petal snapshot rollback %s@%s` takes it back", in.name, in.base.Name)}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q has changed since %s, on which the stream is based", in.name, in.base.Name),
+			Advice: fmt.Sprintf("`petal snapshot rollback %s@%s` discards the changes", in.name, in.base.Name)}
 	}
 	if in.ask.Force {
 		return nil
@@ -232,8 +238,10 @@ func (in *receiving) finish(ctx context.Context) error {
 		return in.partGone()
 	}
 	if in.base == nil && in.Node.State().Disk(in.name) == nil {
-		_, err := in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack, ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica,
-			Guard: in.guard})
+		_, err := in.Node.CreateDisk(ctx,
+			cluster.DiskSpec{Name: in.name, FromDisk: in.part, FromSnapshot: snapshot, WriteBack: in.ask.WriteBack,
+				ReadOnly: in.ask.ReadOnly, Replica: in.ask.Replica,
+				Guard: in.guard})
 		if err := in.Publish(ctx, err); err != nil {
 			return err
 		}
@@ -243,7 +251,7 @@ func (in *receiving) finish(ctx context.Context) error {
 		return apierr.NoDisk(in.name)
 	}
 	if in.base == nil && d.Family != part.Family && !in.alreadyReceived() {
-		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by something else while the data was arriving", in.name),
+		return &api.Error{Kind: api.Exists, Message: fmt.Sprintf("disk %q was created by another request while the data was arriving", in.name),
 			Advice: fmt.Sprintf("rename that disk and run the command again, or give up with `petal disk delete %s --snapshots`", in.part)}
 	}
 	if err := freeSnapshotName(ctx, in.Node, in.name, snapshot, in.h.ID); err != nil {

@@ -85,7 +85,7 @@ func (in *receiving) resizePart(ctx context.Context, size uint64) error {
 
 // partGone returns the error for a part that was deleted while the stream was arriving.
 func (in *receiving) partGone() error {
-	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q, to which the stream went, was deleted", in.part),
+	return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("disk %q was deleted while it was receiving the stream", in.part),
 		Advice: "if no other command is creating the same disk, try again"}
 }
 
@@ -260,10 +260,10 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 	}
 	switch {
 	case in.h.From > reached:
-		return nil, false, &api.Error{Kind: api.Unavailable, Advice: "send it again from there",
-			Message: fmt.Sprintf("the stream begins at offset %d, and only what lies before %d has come", in.h.From, reached)}
+		return nil, false, &api.Error{Kind: api.Unavailable, Advice: "send the stream again from that point",
+			Message: fmt.Sprintf("the stream begins at offset %d, but data has arrived only up to offset %d", in.h.From, reached)}
 	case part != nil && !in.isImport():
-		in.Log.Info("a stream goes on", "disk", in.name, "offset", reached)
+		in.Log.Info("resuming a stream", "disk", in.name, "offset", reached)
 		return part, true, nil
 	case in.base != nil:
 		part, err = in.Node.CreateDisk(ctx, cluster.DiskSpec{Name: in.part, FromDisk: in.name, FromSnapshot: in.base.Name})
@@ -272,7 +272,7 @@ func (in *receiving) openPart(ctx context.Context) (part *meta.Disk, resumed boo
 	scheme := in.Scheme(ctx, in.ask.Scheme)
 	if in.isImport() {
 		if part = in.cloneEarlierPart(ctx, scheme); part != nil {
-			in.Log.Info("an import resumes, and verifies the data of the earlier attempt", "disk", in.name)
+			in.Log.Info("resuming an import; verifying the data of the earlier attempt", "disk", in.name)
 			return part, true, in.DropParts(ctx, in.name, in.part)
 		}
 		if err := in.DropParts(ctx, in.name, ""); err != nil {
@@ -309,7 +309,7 @@ func (in *receiving) cloneEarlierPart(ctx context.Context, scheme string) (part 
 }
 
 // errPartChanged fails a stream of changes if its part contains a change that the stream does not.
-var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "that data is deleted now: run the command again",
+var errPartChanged = &api.Error{Kind: api.Unavailable, Advice: "that data has been deleted; run the command again",
 	Message: "the data that an earlier attempt left has been modified"}
 
 // verifier writes a stream to a part that already holds data. It skips matching data, and erases data that is

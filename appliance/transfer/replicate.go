@@ -111,7 +111,8 @@ func (r *replicator) poll(ctx context.Context) {
 
 // isFor reports whether the job still matches the settings of a replication.
 func (j *replicateJob) isFor(x *meta.Replication) bool {
-	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) && slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
+	return slices.Equal(j.Disks, x.Disks) && slices.Equal(j.Names, x.Names) && slices.Equal(j.To, x.To) &&
+		slices.Equal(j.Token, x.Token) && j.Keep == x.Keep && j.Scheme == x.Scheme
 }
 
 // isDue reports whether the job has ended and another attempt is due. A newer cut makes it due immediately.
@@ -231,8 +232,8 @@ func sendSnapshot(ctx context.Context, node *cluster.Node, remote *api.Client, x
 		}
 		base := baseOf(state, x, has)
 		if base == nil && cannotFollow(has, x) {
-			return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the replica %q has no snapshot that disk %q still has", name, d.Name),
-				Advice: fmt.Sprintf("have all sent to a new replica: give the `petal replicate set` of %s again, with --as NEW-NAME; then delete the old one", d.Name)}
+			return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the replica %q has no snapshot in common with disk %q", name, d.Name),
+				Advice: fmt.Sprintf("start a new replica: repeat `petal replicate set` for %s with --as NEW-NAME, then delete the old replica", d.Name)}
 		}
 		if base != nil {
 			of.Since, since = base.Name, ContentsID(base)
@@ -283,7 +284,7 @@ func baseOf(s *meta.State, x *meta.Snapshot, list []api.Snapshot) *meta.Snapshot
 }
 
 // errRemoteComplete stops a stream when the other cluster needs no more of it.
-var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster has it"}
+var errRemoteComplete error = &api.Error{Kind: api.Exists, Message: "the other cluster already has the snapshot"}
 
 // pipe streams a snapshot to the other cluster, beginning at offset from.
 func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, name, scheme string, of api.Contents, from uint64) error {
@@ -297,7 +298,8 @@ func pipe(ctx context.Context, node *cluster.Node, remote *api.Client, disk, nam
 		w.CloseWithError(failed)
 	})
 	silent := time.AfterFunc(replicateTimeout, func() {
-		cancel(&api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("the other cluster has taken nothing for %v", replicateTimeout), Advice: "look at its nodes and at the network"})
+		cancel(&api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("the other cluster has accepted no data for %v", replicateTimeout),
+			Advice: "check its nodes and the network"})
 	})
 	defer silent.Stop()
 	_, err := remote.Receive(ctx, name, api.Receive{Replica: true, Scheme: scheme}, &watchdogReader{r, silent})
@@ -346,7 +348,7 @@ func CheckReplication(ctx context.Context, node *cluster.Node, x *meta.Replicati
 		return err
 	}
 	if status, err := remote.Status(ctx); err == nil && !meta.Guards.In(status.Cluster.Release) {
-		api.Warn(ctx, "the other cluster has nodes of an older release, so its replicas do not get the access rules of these disks: "+
+		api.Warn(ctx, "the other cluster has nodes older than petal 0.3, so its replicas do not get the access rules of these disks: "+
 			"upgrade it, or give --to and set CHAP when you take over there")
 	}
 	for _, name := range x.Names {

@@ -42,7 +42,8 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 	if err != nil {
 		return err
 	}
-	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: ContentsID(c.snapshot), Size: c.snapshot.Size, BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
+	h := stream.Header{Disk: disk, Snapshot: of.Snapshot, ID: ContentsID(c.snapshot), Size: c.snapshot.Size,
+		BlockSize: c.disk.BlockSize, Created: c.snapshot.Created, Cut: meta.UUID(c.snapshot.Cut), From: from}
 	h.Access = accessOf(node, c.disk, secrets)
 	if c.since != nil {
 		h.Since, h.SinceID = of.Since, ContentsID(c.since)
@@ -63,7 +64,8 @@ func Send(ctx context.Context, node *cluster.Node, disk string, of api.Contents,
 			return &api.Error{Kind: api.Unavailable, Message: fmt.Sprintf("the temporary snapshot of disk %q was deleted during the export", disk),
 				Advice: "that happens when this node loses contact with the others: try again"}
 		}
-		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was sent", disk, of.Snapshot), Advice: "send a later one"}
+		return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %s@%s was deleted while it was being sent", disk, of.Snapshot),
+			Advice: "send another snapshot"}
 	}
 	if bad, ok := errors.AsType[*volume.MediumError](err); ok {
 		return unreadable(c, bad)
