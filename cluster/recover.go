@@ -175,7 +175,7 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	if s.Majority(left) && !r.Restored && r.Expelled == "" {
 		return errHasMajority(r.Server)
 	}
-	r.Term, r.Entry = s.Position()
+	r.Term, r.Entry = s.Term(), s.Index()
 	if e := s.Events(); len(e) > 0 {
 		r.Latest = e[len(e)-1].Time
 	}

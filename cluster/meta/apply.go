@@ -24,7 +24,7 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 			return err
 		}
 	}
-	if _, taken := n.diskNames.find(c.Name); taken {
+	if n.Disk(c.Name) != nil {
 		return refuse(ErrExists, diskThing(c.Name), "", "choose another name, or see `petal disk list`")
 	}
 	if n.disks.get(id) != nil {
@@ -62,28 +62,6 @@ func (n *State) createDisk(c *metapb.CreateDisk) error {
 	}
 	return n.mapLUN(&metapb.MapLun{Target: c.Target, Disk: c.Name, Number: c.Lun, Auto: c.AutoLun, LunRule: c.LunRule,
 		Make: !c.TargetExists, Acl: c.Acl, Mask: c.Mask, Guard: c.Guard})
-}
-
-// targetFor makes the target of a disk, unless it is there.
-func (n *State) targetFor(c *metapb.MapLun) error {
-	if c.Guard != nil {
-		return n.createGuardedTarget(c.Target, c.Guard)
-	}
-	there := n.targets.get(c.Target) != nil
-	if there && len(c.Acl) > 0 {
-		return refuse(ErrExists, targetThing(c.Target), "only a target that is made with the disk gets an access list with it",
-			"choose another target; or leave the list out, and see `petal target acl`")
-	}
-	if there || !c.Make {
-		return nil
-	}
-	if err := n.createTarget(&metapb.CreateTarget{Name: c.Target}); err != nil || len(c.Acl) == 0 {
-		return err
-	}
-	t := *n.targets.get(c.Target)
-	t.WithDisk = true
-	n.setTarget(&t)
-	return n.setACL(&metapb.SetAcl{Target: c.Target, Acl: c.Acl, Text: true})
 }
 
 // blankDisk makes a disk in a family of its own.
@@ -178,7 +156,7 @@ func (n *State) renameDisk(d *Disk, name string) error {
 	if err := CheckDiskName(name); err != nil {
 		return err
 	}
-	if _, taken := n.diskNames.find(name); taken {
+	if n.Disk(name) != nil {
 		return refuse(ErrExists, diskThing(name), "", "choose another name, or see `petal disk list`")
 	}
 	n.diskNames.remove(d.Name)
@@ -193,14 +171,27 @@ func NoDisk(name string) error {
 	return refuse(ErrNotFound, diskThing(name), "", "see `petal disk list`")
 }
 
+func noDiskWithID(id ID) error {
+	return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
+}
+
+// diskWithID returns the disk that a command names by its id. The caller must not modify it.
+func (s *State) diskWithID(b []byte) (*Disk, error) {
+	id, err := idOf(b, "disk id")
+	d := s.disks.get(id)
+	if err == nil && d == nil {
+		err = noDiskWithID(id)
+	}
+	return d, err
+}
+
 // diskForChange returns a copy of the named disk.
 func (n *State) diskForChange(name string) (*Disk, error) {
 	old := n.Disk(name)
 	if old == nil {
 		return nil, NoDisk(name)
 	}
-	d := *old
-	return &d, nil
+	return new(*old), nil
 }
 
 func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
@@ -227,198 +218,21 @@ func (n *State) deleteDisk(c *metapb.DeleteDisk) error {
 	return nil
 }
 
-// unexport takes a disk out of all targets. With inUse, hosts may remember it.
-func (n *State) unexport(d *Disk, inUse bool) {
-	n.keepGuard(d.ID, n.Exports(d.ID)...)
-	for _, x := range n.Exports(d.ID) {
-		if inUse {
-			n.remember(remembered{x, d.ID})
-		}
-		t := *n.targets.get(x.Target)
-		t.LUNs = slices.DeleteFunc(slices.Clone(t.LUNs), func(l LUN) bool { return l.Number == x.LUN })
-		n.setTarget(&t)
-		if t.WithDisk && len(t.LUNs) == 0 {
-			n.deleteTarget(&metapb.DeleteTarget{Name: t.Name, Forget: true})
-		}
-	}
-}
-
-func (n *State) createTarget(c *metapb.CreateTarget) error {
-	name := c.GetName()
-	if err := CheckISCSIName(name); err != nil {
-		return err
-	}
-	if n.targets.get(name) != nil {
-		return refuse(ErrExists, targetThing(name), "", "see `petal target list`")
-	}
-	n.setTarget(&Target{Name: name})
-	n.event("target.created", AboutName("target", name), "created target %s", name)
-	return nil
-}
-
-func (n *State) deleteTarget(c *metapb.DeleteTarget) error {
-	t, err := n.targetForChange(c.Name)
-	if err != nil {
-		return err
-	}
-	if len(t.LUNs) > 0 {
-		return refuse(ErrInUse, targetThing(c.Name), fmt.Sprintf("it exports %d LUNs", len(t.LUNs)), "unmap them first: `petal target unmap`")
-	}
-	n.dropTarget(t)
-	if c.Forget {
-		n.forgetLUNs(t)
-	}
-	n.event("target.deleted", AboutName("target", c.Name), "deleted target %s", c.Name)
-	return nil
-}
-
-// targetForChange returns a copy of the named target, its LUNs cloned.
-func (n *State) targetForChange(name string) (*Target, error) {
-	old := n.targets.get(name)
-	if old == nil {
-		return nil, refuse(ErrNotFound, targetThing(name), "", "see `petal target list`")
-	}
-	t := *old
-	t.LUNs = slices.Clone(old.LUNs)
-	return &t, nil
-}
-
-func (n *State) mapLUN(c *metapb.MapLun) error {
-	if err := n.targetFor(c); err != nil {
-		return err
-	}
-	t, err := n.targetForChange(c.Target)
-	if err != nil {
-		return err
-	}
-	d, err := n.diskForChange(c.Disk)
-	if err != nil {
-		return err
-	}
-	if d.Replica {
-		return RefuseReplica(d)
-	}
-	if err := n.checkHosts(c.Mask); err != nil {
-		return err
-	}
-	lun, err := n.chooseLUN(t, d.ID, c)
-	if err != nil {
-		return err
-	}
-	at, taken := slices.BinarySearchFunc(t.LUNs, lun, func(l LUN, want uint16) int { return int(l.Number) - int(want) })
-	if taken {
-		if t.LUNs[at].Disk == d.ID {
-			return t.checkSameMask(t.LUNs[at], c.Mask)
-		}
-		return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk is mapped there", "leave --lun out to take the next free one")
-	}
-	t.LUNs = slices.Insert(t.LUNs, at, LUN{Number: lun, Disk: d.ID, Mask: slices.Clone(c.Mask)})
-	n.setTarget(t)
-	n.guards.remove(d.ID)
-	n.retired.set(retiredKey{t.Name, lun}, d.ID)
-	n.event("target.mapped", AboutName("target", t.Name), "mapped disk %s as LUN %d of %s", d.Name, lun, t.Name)
-	return nil
-}
-
-func (n *State) unmapLUN(c *metapb.UnmapLun) error {
-	t, err := n.targetForChange(c.Target)
-	if err != nil {
-		return err
-	}
-	at := slices.IndexFunc(t.LUNs, func(l LUN) bool { return uint32(l.Number) == c.Number })
-	if at < 0 {
-		return refuse(ErrNotFound, fmt.Sprintf("LUN %d of %s", c.Number, targetThing(c.Target)), "", "see `petal target list`")
-	}
-	if d := n.disks.get(t.LUNs[at].Disk); d != nil {
-		n.event("target.unmapped", AboutName("target", t.Name), "unmapped disk %s from LUN %d of %s", d.Name, c.Number, t.Name)
-	}
-	if c.InUse {
-		n.remember(remembered{Export{t.Name, t.LUNs[at].Number}, t.LUNs[at].Disk})
-	}
-	n.keepGuard(t.LUNs[at].Disk, Export{t.Name, t.LUNs[at].Number})
-	t.LUNs = slices.Delete(t.LUNs, at, at+1)
-	n.setTarget(t)
-	return nil
-}
-
-func (n *State) setACL(c *metapb.SetAcl) error {
-	t, err := n.targetForChange(c.Target)
-	if err != nil {
-		return err
-	}
-	if err := checkACL(c.Acl, c.Text); err != nil {
-		return err
-	}
-	t.ACL = slices.Clone(c.Acl)
-	if len(t.ACL) == 0 {
-		n.event("target.acl", AboutName("target", t.Name), "every initiator may log in to %s", t.Name)
-	} else {
-		n.event("target.acl", AboutName("target", t.Name), "changed the access list of %s (entries: %d)", t.Name, len(t.ACL))
-	}
-	n.setTarget(t)
-	return nil
-}
-
-func (n *State) setCHAP(c *metapb.SetChap) error {
-	account := chapOf(c.Chap)
-	if err := checkCHAP(account); err != nil {
-		return err
-	}
-	if c.Target == "" {
-		n.discovery = account
-		n.event("target.chap", About{}, "%s", chapText("discovery", account))
-		return nil
-	}
-	t, err := n.targetForChange(c.Target)
-	if err != nil {
-		return err
-	}
-	t.CHAP = account
-	if len(t.Users) == 0 || account.Enabled() {
-		n.event("target.chap", AboutName("target", t.Name), "%s", chapText(t.Name, account))
-	} else {
-		n.event("target.chap", AboutName("target", t.Name), "removed the shared CHAP account of %s; only initiators with their own account may log in", t.Name)
-	}
-	n.setTarget(t)
-	return nil
-}
-
-// chapText says for the event log what a change of CHAP means.
-func chapText(where string, c CHAP) string {
-	if !c.Enabled() {
-		return "turned CHAP off for " + where
-	}
-	return "changed the CHAP names and secrets of " + where
-}
-
 func (n *State) swapReservation(c *metapb.SwapReservation) error {
-	id, err := idOf(c.Disk, "disk id")
+	d, err := n.diskWithID(c.Disk)
 	if err != nil {
 		return err
-	}
-	d := n.disks.get(id)
-	if d == nil {
-		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	if len(c.Value) > MaxReservation {
 		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("reservation value of %d bytes", len(c.Value)), "")
 	}
-	old := n.reservations.get(id)
+	old := n.reservations.get(d.ID)
 	if old.Version != c.Version {
 		return refuse(ErrStale, diskThing(d.Name), "its reservations", "")
 	}
-	n.reservations.set(id, Reservation{Version: old.Version + 1, Value: bytes.Clone(c.Value)})
+	n.reservations.set(d.ID, Reservation{Version: old.Version + 1, Value: bytes.Clone(c.Value)})
 	if c.Revokes {
 		n.revoke(d)
 	}
 	return nil
-}
-
-func idOf(b []byte, what string) (ID, error) {
-	var id ID
-	if len(b) != len(id) {
-		return id, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")
-	}
-	copy(id[:], b)
-	return id, nil
 }

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"fmt"
+	"slices"
 
 	"petal/cluster/meta/metapb"
 )
@@ -46,12 +47,7 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 		return refuse(ErrInUse, brickThing(srv, &b), fmt.Sprintf("it holds %d links of %s", len(links), n.disksText(links)),
 			fmt.Sprintf("`petal brick drain %s %d --wait` moves them to others; then remove it", srv.Name, c.Brick))
 	}
-	kept := make([]Brick, 0, len(srv.Further))
-	for _, o := range srv.Further {
-		if o.Number != c.Brick {
-			kept = append(kept, o)
-		}
-	}
+	kept := slices.DeleteFunc(slices.Clone(srv.Further), func(o Brick) bool { return o.Number == c.Brick })
 	srv.Further, srv.Numbered = kept, max(srv.Numbered, c.Brick)
 	n.nodes[srv.ID] = srv
 	n.event("brick.removed", AboutBrick(srv.ID, b.Number, b.Path), "removed %s", brickThing(srv, &b))
@@ -59,18 +55,15 @@ func (n *State) removeBrick(c *metapb.RemoveBrick) error {
 }
 
 // brickForChange returns a copy of a server, and of one of its bricks.
-func (n *State) brickForChange(node string, number uint32) (*Node, Brick, error) {
-	old := n.NodeByName(node)
-	if old == nil {
-		return nil, Brick{}, refuse(ErrNotFound, fmt.Sprintf("node %q", node), "", "see `petal node list`")
+func (n *State) brickForChange(name string, number uint32) (*Node, Brick, error) {
+	srv, err := n.namedNodeForChange(name)
+	if err != nil {
+		return nil, Brick{}, err
 	}
-	srv := *old
-	for _, b := range srv.AllBricks() {
-		if b.Number == number {
-			return &srv, b, nil
-		}
+	if !srv.has(number) {
+		return nil, Brick{}, refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", number, name), "", "see `petal brick list`")
 	}
-	return nil, Brick{}, refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", number, node), "", "see `petal brick list`")
+	return srv, srv.Brick(number), nil
 }
 
 // brickThing names a brick for people.

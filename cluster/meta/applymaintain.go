@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"fmt"
 	"slices"
 
 	"petal/cluster/meta/metapb"
@@ -11,16 +10,12 @@ import (
 // maintain records that a server will be off for a while and come back with its data,
 // or ends that.
 func (n *State) maintain(c *metapb.Maintain) error {
-	old := n.NodeByName(c.Name)
-	switch {
-	case old == nil:
-		return refuse(ErrNotFound, fmt.Sprintf("node %q", c.Name), "", "see `petal node list`")
-	case old.Maintenance != c.Off:
-		return nil
+	srv, err := n.namedNodeForChange(c.Name)
+	if err != nil || srv.Maintenance != c.Off {
+		return err
 	}
-	srv := *old
 	srv.Maintenance = !c.Off
-	n.nodes[srv.ID] = &srv
+	n.nodes[srv.ID] = srv
 	if c.Off {
 		n.event(MaintenanceEnded, AboutNode(srv.ID), "maintenance of node %s ended", srv.Name)
 	} else {

@@ -158,19 +158,17 @@ func (l *Link) trim() {
 
 // drain has a server's data move to the others, or ends that.
 func (n *State) drain(c *metapb.Drain) error {
-	old := n.NodeByName(c.Name)
-	thing := fmt.Sprintf("node %q", c.Name)
+	srv, err := n.namedNodeForChange(c.Name)
 	switch {
-	case old == nil:
-		return refuse(ErrNotFound, thing, "", "see `petal node list`")
-	case old.Kind == Witness:
-		return refuse(ErrInvalid, thing, "it is a witness and holds no data", "remove it without more ado: `petal node remove`")
-	case old.Draining != c.Off:
+	case err != nil:
+		return err
+	case srv.Kind == Witness:
+		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "remove it without more ado: `petal node remove`")
+	case srv.Draining != c.Off:
 		return nil
 	}
-	srv := *old
 	srv.Draining = !c.Off
-	n.nodes[srv.ID] = &srv
+	n.nodes[srv.ID] = srv
 	if c.Off {
 		n.event("member.drain-stopped", AboutNode(srv.ID), "drain of node %s stopped: it accepts data again", srv.Name)
 	} else {

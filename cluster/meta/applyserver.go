@@ -78,7 +78,7 @@ func (n *State) join(c *metapb.Join) error {
 	if err := checkNode(c.Name, c.Site, c.Addresses, c.Portals); err != nil {
 		return err
 	}
-	thing := fmt.Sprintf("node %q", c.Name)
+	thing := namedNodeThing(c.Name)
 	if err := n.compatible(thing, 0, c.Release, c.TimesPermille); err != nil {
 		return err
 	}
@@ -191,20 +191,15 @@ func (n *State) compatible(thing string, self placement.NodeID, release, times u
 
 // leave begins to take a server out. It is gone once raft has let go of it.
 func (n *State) leave(c *metapb.Leave) error {
-	old := n.NodeByName(c.Name)
-	thing := fmt.Sprintf("node %q", c.Name)
-	if old == nil {
-		return refuse(ErrNotFound, thing, "", "see `petal node list`")
-	}
-	if old.Leaving {
-		return nil
-	}
-	if err := n.checkRemovable(old, thing); err != nil {
+	srv, err := n.namedNodeForChange(c.Name)
+	if err != nil || srv.Leaving {
 		return err
 	}
-	srv := *old
+	if err := n.checkRemovable(srv, namedNodeThing(c.Name)); err != nil {
+		return err
+	}
 	srv.Leaving = true
-	n.nodes[srv.ID] = &srv
+	n.nodes[srv.ID] = srv
 	n.event("member.leaving", AboutNode(srv.ID), "node %s is being removed", srv.Name)
 	n.vacatePlaces(srv.ID) // they are of deleted disks
 	n.forget()
@@ -293,13 +288,6 @@ func (n *State) disksOn(links []placement.LinkID) (names []string) {
 	return names
 }
 
-func linkNames(links []placement.LinkID) (names []string) {
-	for _, l := range links {
-		names = append(names, l.String())
-	}
-	return names
-}
-
 // someOf lists names, not too many.
 func someOf(names []string) string {
 	const most = 8
@@ -364,11 +352,19 @@ func (n *State) rename(srv *Node, name string) error {
 		return err
 	}
 	if other := n.NodeByName(name); other != nil {
-		return refuse(ErrExists, fmt.Sprintf("node %q", name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
+		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
 	}
 	n.event("member.renamed", AboutNode(srv.ID), "renamed node %s to %s", n.NameOf(srv.ID), name)
 	srv.Name = name
 	return nil
+}
+
+// namedNodeForChange returns a copy of the node that a command names.
+func (n *State) namedNodeForChange(name string) (*Node, error) {
+	if old := n.NodeByName(name); old != nil {
+		return new(*old), nil
+	}
+	return nil, refuse(ErrNotFound, namedNodeThing(name), "", "see `petal node list`")
 }
 
 // nodeForChange returns a copy of a server.
@@ -377,8 +373,7 @@ func (n *State) nodeForChange(id uint32) (*Node, error) {
 	if old == nil {
 		return nil, refuse(ErrNotFound, nodeThing(placement.NodeID(id)), "it is no member of the cluster", "see `petal node list`")
 	}
-	srv := *old
-	return &srv, nil
+	return new(*old), nil
 }
 
 func (n *State) createToken(c *metapb.CreateToken) error {

@@ -136,7 +136,7 @@ func (n *State) blankShards(b placement.Brick, acceptLoss bool) error {
 		}
 	}
 	if len(lost) > 0 && !acceptLoss {
-		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server), fmt.Sprintf("they are not the same bricks or older than before, and too few other nodes have all their shards of links %s: sealed data of %s would be lost", someOf(linkNames(lost)), n.disksText(lost)),
+		return refuse(ErrOld, "the bricks of node "+n.NameOf(b.Server), fmt.Sprintf("they are not the same bricks or older than before, and too few other nodes have all their shards of links %s: sealed data of %s would be lost", someOf(mapAll(lost, placement.LinkID.String)), n.disksText(lost)),
 			"put back the right disks, or accept the loss: `petal serve --accept-loss`")
 	}
 	n.loseSealed(lost)

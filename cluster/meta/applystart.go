@@ -18,19 +18,15 @@ func (n *State) start(c *metapb.Start) error {
 	if err != nil {
 		return err
 	}
-	if err := n.compatible(fmt.Sprintf("node %q", srv.Name), srv.ID, max(c.Release, 1), c.TimesPermille); err != nil {
+	if err := n.compatible(namedNodeThing(srv.Name), srv.ID, max(c.Release, 1), c.TimesPermille); err != nil {
 		return err
 	}
 	if err := n.addressesFree(srv, c.Addresses); err != nil {
 		return err
 	}
-	bricks := make([]ID, 0, len(c.Bricks))
-	for _, b := range c.Bricks {
-		id, err := idOf(b, "brick id")
-		if err != nil {
-			return err
-		}
-		bricks = append(bricks, id)
+	bricks, err := idsOf(c.Bricks, "brick id")
+	if err != nil {
+		return err
 	}
 	past, err := n.witness(srv, c, bricks)
 	if err != nil {
@@ -156,12 +152,12 @@ func (n *State) blank(srv *Node, brick uint32, past brickHistory, acceptLoss boo
 	case old > 0:
 		var take []string
 		for _, who := range slices.Sorted(maps.Keys(others)) {
-			take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", strings.Join(linkNames(others[who]), " "), n.NameOf(who)))
+			take = append(take, fmt.Sprintf("`petal link force %s --node %s --accept-loss`", strings.Join(mapAll(others[who], placement.LinkID.String), " "), n.NameOf(who)))
 		}
 		return refuse(ErrOld, thing, fmt.Sprintf("they are empty, and other nodes still have copies of %d links that lack only the last writes, or the blocks that they had not copied yet: starting with empty bricks would throw these away", old),
 			"take those copies first, on a node that runs, then start this one: "+strings.Join(take, ", "))
 	case len(only) > 0 && !acceptLoss:
-		return refuse(ErrOld, thing, fmt.Sprintf("they are not the same bricks or older than before, and no other node has all of links %s: acknowledged writes to %s would be lost", someOf(linkNames(only)), n.disksText(only)),
+		return refuse(ErrOld, thing, fmt.Sprintf("they are not the same bricks or older than before, and no other node has all of links %s: acknowledged writes to %s would be lost", someOf(mapAll(only, placement.LinkID.String)), n.disksText(only)),
 			"put back the right disks, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
 	case len(only) > 0:
 		n.recordLoss(only...)

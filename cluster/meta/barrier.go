@@ -18,13 +18,9 @@ func (n *State) revoke(d *Disk) {
 }
 
 func (n *State) bumpVVer(c *metapb.BumpVVer) error {
-	id, err := idOf(c.Disk, "disk id")
+	d, err := n.diskWithID(c.Disk)
 	if err != nil {
 		return err
-	}
-	d := n.disks.get(id)
-	if d == nil {
-		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	nd := *d
 	if nd.Resets++; c.Hard {
@@ -80,13 +76,9 @@ func answered(id placement.LinkID, ver uint64, answers []Answer) placement.Membe
 // there would be committed by a later union (M13). The leader gives no lease to
 // those in c.Over until this is decided.
 func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
-	id, err := idOf(c.Disk, "disk id")
+	d, err := n.diskWithID(c.Disk)
 	if err != nil {
 		return err
-	}
-	d := n.disks.get(id)
-	if d == nil {
-		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "")
 	}
 	if d.VVer < c.Vver {
 		return refuse(ErrInvalid, diskThing(d.Name), fmt.Sprintf("it has vver %d, not %d yet", d.VVer, c.Vver), "")
@@ -97,7 +89,7 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 			answers = append(answers, Answer{Link: linkID(a.Gmap, a.Position), Ver: a.Ver, Member: placement.Member(a.Member)})
 		}
 	}
-	for _, open := range n.Outstanding(id, answers) {
+	for _, open := range n.Outstanding(d.ID, answers) {
 		l := n.LinkInfo(open)
 		for m, srv := range l.Members() {
 			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(srv)) {

@@ -42,15 +42,11 @@ func (n *State) CheckBecome(d, to *Disk) error {
 // become has a disk go on with the data of another one, which is no more. Nobody may read the old
 // data any more, so reads have to be held.
 func (n *State) become(d *Disk, other []byte, h Hold) error {
-	id, err := idOf(other, "disk id")
+	to, err := n.diskWithID(other)
 	if err != nil {
 		return err
 	}
-	to := n.disks.get(id)
-	switch {
-	case to == nil:
-		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
-	case !h.Reads:
+	if !h.Reads {
 		return refuse(ErrInvalid, diskThing(d.Name), "its readers do not wait", "")
 	}
 	if err := n.CheckBecome(d, to); err != nil {

@@ -257,7 +257,7 @@ func (v *Node) reluctance(b Brick) int {
 	switch {
 	case !b.Failed.IsZero() || v.Absent(b.Number) || b.Draining:
 		return 2
-	case b.Full >= fullPercent, v.Maintenance && !v.Down.IsZero():
+	case b.Full >= FullPercent, v.Maintenance && !v.Down.IsZero():
 		return 1
 	}
 	return 0
@@ -277,12 +277,7 @@ func (n *State) held(gmap uint32) map[placement.Brick]int {
 
 // hasFurther reports whether any server has more than one brick.
 func (s *State) hasFurther() bool {
-	for _, v := range s.nodes {
-		if len(v.Further) > 0 {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Nodes(), func(v *Node) bool { return len(v.Further) > 0 })
 }
 
 // assignLinksToBricks spreads the links of a new placement over the bricks of its servers.
@@ -318,7 +313,7 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	return true
 }
 
-func (b *Brick) encode() *metapb.Brick {
+func (b Brick) encode() *metapb.Brick {
 	return &metapb.Brick{Number: b.Number, Id: b.ID[:], Path: b.Path, Confirmed: b.Confirmed, FailedMs: toMs(b.Failed), FullPercent: uint32(b.Full), Bytes: b.Capacity, Draining: b.Draining}
 }
 

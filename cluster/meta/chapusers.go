@@ -128,3 +128,35 @@ func (n *State) resealToken(r *metapb.Resealed) {
 		}
 	}
 }
+
+func (n *State) setCHAP(c *metapb.SetChap) error {
+	account := chapOf(c.Chap)
+	if err := checkCHAP(account); err != nil {
+		return err
+	}
+	if c.Target == "" {
+		n.discovery = account
+		n.event("target.chap", About{}, "%s", chapText("discovery", account))
+		return nil
+	}
+	t, err := n.targetForChange(c.Target)
+	if err != nil {
+		return err
+	}
+	t.CHAP = account
+	if len(t.Users) == 0 || account.Enabled() {
+		n.event("target.chap", AboutName("target", t.Name), "%s", chapText(t.Name, account))
+	} else {
+		n.event("target.chap", AboutName("target", t.Name), "removed the shared CHAP account of %s; only initiators with their own account may log in", t.Name)
+	}
+	n.setTarget(t)
+	return nil
+}
+
+// chapText says for the event log what a change of CHAP means.
+func chapText(where string, c CHAP) string {
+	if !c.Enabled() {
+		return "turned CHAP off for " + where
+	}
+	return "changed the CHAP names and secrets of " + where
+}

@@ -179,7 +179,10 @@ func (v *Situation) fence() *metapb.Fence {
 		switch {
 		case f == nil:
 			f, first = one, who
-			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.State.NameOf(who.other)) + v.others(who.node, who.other)
+			f.Reason = fmt.Sprintf("it and node %s can't reach each other", v.State.NameOf(who.other))
+			if n := v.blamed(who.node, who.other); n > 0 {
+				f.Reason += fmt.Sprintf(", and %d more complain of it", n)
+			}
 			if who.node == who.other {
 				f.Reason = "one of its bricks does not keep up with the other"
 			}
@@ -205,24 +208,15 @@ func (v *Situation) victim(l *Link, c Complaint) (victim, placement.Member) {
 	return victim{c.On, c.By}, c.About
 }
 
-// blamed counts the servers, but for one, that complain of a server.
-func (v *Situation) blamed(id, but placement.NodeID) int { return len(v.blamers(id, but)) }
-
-func (v *Situation) blamers(id, but placement.NodeID) []placement.NodeID {
+// blamed counts the nodes, other than but, that complain about a node.
+func (v *Situation) blamed(id, but placement.NodeID) int {
 	var out []placement.NodeID
 	for _, c := range v.Complaints {
 		if c.On == id && c.By != but && !slices.Contains(out, c.By) {
 			out = append(out, c.By)
 		}
 	}
-	return out
-}
-
-func (v *Situation) others(who, but placement.NodeID) string {
-	if n := v.blamed(who, but); n > 0 {
-		return fmt.Sprintf(", and %d more complain of it", n)
-	}
-	return ""
+	return len(out)
 }
 
 // heads gives links the head that the plan wants, so that all servers lead their share,

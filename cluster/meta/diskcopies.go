@@ -108,7 +108,7 @@ func (x *DiskCopy) TakenOver(now *DiskCopy) bool { return x != nil && (now == ni
 // FullHolder returns a server of a disk that takes no copies any more since it is nearly full, or nil.
 func (s *State) FullHolder(d *Disk) *Node {
 	for _, id := range s.Holders(s.families.get(d.Family).GMap) {
-		if v := s.nodes[id]; v != nil && v.Fullest() >= fullPercent {
+		if v := s.nodes[id]; v != nil && v.Fullest() >= FullPercent {
 			return v
 		}
 	}
@@ -131,7 +131,7 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if c.FromSnapshot != "" {
 		snap := n.Snapshot(from.ID, c.FromSnapshot)
 		if snap == nil {
-			return nil, refuse(ErrNotFound, snapshotThing(from.Name, c.FromSnapshot), "", "see `petal snapshot list`")
+			return nil, noSnapshot(from.Name, c.FromSnapshot)
 		}
 		size = snap.Size
 	}

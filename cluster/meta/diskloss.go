@@ -69,16 +69,6 @@ func (n *State) clearLoss(d *Disk) {
 	}
 }
 
-// hasLoss reports whether any disk is marked.
-func (n *State) hasLoss() bool {
-	for _, d := range n.disks.all() {
-		if !d.LostSince.IsZero() {
-			return true
-		}
-	}
-	return false
-}
-
 func (l *Loss) encode() (lost []byte, ms int64) {
 	if l.LostSince.IsZero() {
 		return nil, 0

@@ -91,6 +91,22 @@ func checkLabels(labels []string) error {
 // snapshotThing names a snapshot as people do.
 func snapshotThing(disk, name string) string { return fmt.Sprintf("snapshot %q", disk+"@"+name) }
 
+func noSnapshot(disk, name string) error {
+	return refuse(ErrNotFound, snapshotThing(disk, name), "", "see `petal snapshot list`")
+}
+
+// namedSnapshot returns the disk and the snapshot that a command names. The caller must not modify them.
+func (s *State) namedSnapshot(disk, name string) (*Disk, *Snapshot, error) {
+	d := s.Disk(disk)
+	if d == nil {
+		return nil, nil, NoDisk(disk)
+	}
+	if x := s.Snapshot(d.ID, name); x != nil {
+		return d, x, nil
+	}
+	return nil, nil, noSnapshot(disk, name)
+}
+
 // Snapshots returns a disk's snapshots, oldest first. It looks at no others.
 func (s *State) Snapshots(disk ID) []*Snapshot {
 	var out []*Snapshot
@@ -116,11 +132,7 @@ func (s *State) Snapshot(disk ID, name string) *Snapshot {
 
 // SnapshotsSince is DisksSince for snapshots.
 func (s *State) SnapshotsSince(old *State, f func(then, now *Snapshot)) {
-	s.snapshots.since(&old.snapshots, func(_ snapshotKey, then, now *Snapshot) {
-		if then != now {
-			f(then, now)
-		}
-	})
+	changes(&old.snapshots, &s.snapshots, f)
 }
 
 // readOnlyEpoch is set in the first node of what AsDisk returns: the disk whose snapshot it
@@ -168,7 +180,7 @@ func (n *State) hold(c *metapb.Hold) error {
 		d := n.disks.get(id)
 		switch {
 		case d == nil:
-			return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
+			return noDiskWithID(id)
 		case d.Held || slices.Contains(h.Disks[:i], id):
 			return refuse(ErrNotYet, diskThing(d.Name), "another snapshot is being made of it", "try again in a moment")
 		}
@@ -297,7 +309,7 @@ func (n *State) CheckCut(d *Disk, snapshot, backTo string) error {
 	if backTo != "" {
 		switch back := n.Snapshot(d.ID, backTo); {
 		case back == nil:
-			return refuse(ErrNotFound, snapshotThing(d.Name, backTo), "", "see `petal snapshot list`")
+			return noSnapshot(d.Name, backTo)
 		case back.Family != d.Family:
 			return refuse(ErrInvalid, snapshotThing(d.Name, backTo), "the disk has been copied to another scheme or placement since, and can't go back to it", "make a disk of it: `petal snapshot clone`")
 		}
@@ -385,13 +397,9 @@ func (n *State) takeSnapshot(d *Disk, c *metapb.CutDisk) error {
 
 // clone makes a disk of a snapshot, in the snapshot's family.
 func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
-	from := n.Disk(c.FromDisk)
-	if from == nil {
-		return nil, NoDisk(c.FromDisk)
-	}
-	snap := n.Snapshot(from.ID, c.FromSnapshot)
-	if snap == nil {
-		return nil, refuse(ErrNotFound, snapshotThing(from.Name, c.FromSnapshot), "", "see `petal snapshot list`")
+	from, snap, err := n.namedSnapshot(c.FromDisk, c.FromSnapshot)
+	if err != nil {
+		return nil, err
 	}
 	f, err := n.grow(snap.Family, snap.Epoch, from.Name, true)
 	if err != nil {
@@ -403,13 +411,9 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 }
 
 func (n *State) deleteSnapshot(c *metapb.DeleteSnapshot) error {
-	d := n.Disk(c.Disk)
-	if d == nil {
-		return NoDisk(c.Disk)
-	}
-	snap := n.Snapshot(d.ID, c.Name)
-	if snap == nil {
-		return refuse(ErrNotFound, snapshotThing(d.Name, c.Name), "", "see `petal snapshot list`")
+	d, snap, err := n.namedSnapshot(c.Disk, c.Name)
+	if err != nil {
+		return err
 	}
 	if x := n.Replication(d.ID); x != nil && n.Replicates(snap) {
 		return refuse(ErrInUse, snapshotThing(d.Name, c.Name), "the next one that is sent to "+x.To[0]+" builds on it", "wait until a later one is there, or `petal replicate delete "+d.Name+"`")
@@ -459,35 +463,13 @@ func (n *State) pruned(f *Family) *Family {
 	return f
 }
 
-// epochFreed notes that a server has freed its part of a dropped epoch node.
-func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
-	at := f.at(epoch)
-	if at < 0 || !f.Nodes[at].Dropped {
-		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")
-	}
-	f = f.clone()
-	x := &f.Nodes[at]
-	if i, had := slices.BinarySearch(x.Freed, who); !had {
-		x.Freed = slices.Insert(slices.Clone(x.Freed), i, who)
-	}
-	n.setFamily(f)
-	n.dropFreed(f)
-	return nil
-}
-
 func holdOf(p *metapb.Hold) (h Hold, err error) {
 	h.Reads = p.Reads
 	if h.Cut, err = idOf(p.Cut, "cut id"); err != nil {
 		return h, err
 	}
-	for _, b := range p.Disks {
-		id, err := idOf(b, "disk id")
-		if err != nil {
-			return h, err
-		}
-		h.Disks = append(h.Disks, id)
-	}
-	return h, nil
+	h.Disks, err = idsOf(p.Disks, "disk id")
+	return h, err
 }
 
 func (s *State) encodeSnapshots(p *metapb.State) {
@@ -500,18 +482,10 @@ func (s *State) encodeSnapshots(p *metapb.State) {
 		}
 		p.Snapshots = append(p.Snapshots, snap)
 	}
-	for _, x := range s.schedules.all() {
-		p.Schedules = append(p.Schedules, x.Command())
-	}
-	for _, x := range s.replications.all() {
-		p.Replications = append(p.Replications, x.encode())
-	}
+	p.Schedules = mapAll(s.Schedules(), (*Schedule).Command)
+	p.Replications = mapAll(s.Replications(), (*Replication).encode)
 	for _, h := range s.holds {
-		m := &metapb.Hold{Cut: h.Cut[:], Reads: h.Reads}
-		for _, id := range h.Disks {
-			m.Disks = append(m.Disks, id[:])
-		}
-		p.Holds = append(p.Holds, m)
+		p.Holds = append(p.Holds, &metapb.Hold{Cut: h.Cut[:], Reads: h.Reads, Disks: encodeIDs(h.Disks)})
 	}
 }
 

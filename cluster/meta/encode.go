@@ -19,9 +19,7 @@ func (s *State) encode() *metapb.State {
 	s.encodeScrubs(p)
 	for _, f := range s.Families() {
 		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextEpoch), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
-		for _, n := range f.Nodes {
-			fam.Nodes = append(fam.Nodes, n.encode())
-		}
+		fam.Nodes = mapAll(f.Nodes, Epoch.encode)
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
@@ -83,12 +81,8 @@ func decode(p *metapb.State) (*State, error) {
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
-		for _, n := range f.Nodes {
-			x, err := epochOf(n)
-			if err != nil {
-				return nil, err
-			}
-			fam.Nodes = append(fam.Nodes, x)
+		if fam.Nodes, err = decodeAll(f.Nodes, epochOf); err != nil {
+			return nil, err
 		}
 		s.setFamily(fam)
 	}
@@ -165,6 +159,40 @@ func (s *State) decodeTargets(p *metapb.State) error {
 	return nil
 }
 
+// idOf converts an id in a message. what names it in the error.
+func idOf(b []byte, what string) (ID, error) {
+	if len(b) != len(ID{}) {
+		return ID{}, refuse(ErrInvalid, what, fmt.Sprintf("%d bytes", len(b)), "")
+	}
+	return ID(b), nil
+}
+
+func idsOf(list [][]byte, what string) ([]ID, error) {
+	return decodeAll(list, func(b []byte) (ID, error) { return idOf(b, what) })
+}
+
+func encodeIDs(ids []ID) [][]byte { return mapAll(ids, func(id ID) []byte { return id[:] }) }
+
+// mapAll returns f of each element, or nil for an empty list.
+func mapAll[A, B any](list []A, f func(A) B) (out []B) {
+	for _, a := range list {
+		out = append(out, f(a))
+	}
+	return out
+}
+
+// decodeAll is mapAll for a conversion that can fail. It stops at the first error.
+func decodeAll[A, B any](list []A, decode func(A) (B, error)) (out []B, _ error) {
+	for _, a := range list {
+		b, err := decode(a)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, b)
+	}
+	return out, nil
+}
+
 func (c CHAP) encode() *metapb.Chap {
 	if !c.Enabled() {
 		return nil
@@ -173,8 +201,5 @@ func (c CHAP) encode() *metapb.Chap {
 }
 
 func chapOf(p *metapb.Chap) CHAP {
-	if p == nil {
-		return CHAP{}
-	}
-	return CHAP{User: p.User, Secret: p.SealedSecret, MutualUser: p.MutualUser, MutualSecret: p.SealedMutualSecret}
+	return CHAP{User: p.GetUser(), Secret: p.GetSealedSecret(), MutualUser: p.GetMutualUser(), MutualSecret: p.GetSealedMutualSecret()}
 }

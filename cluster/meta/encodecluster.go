@@ -21,12 +21,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 		srv := &metapb.Server{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.ServerKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down), Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full), Draining: v.Draining, Maintenance: v.Maintenance,
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		for _, b := range v.Bricks {
-			srv.Bricks = append(srv.Bricks, b[:])
-		}
-		for _, b := range v.Further {
-			srv.Further = append(srv.Further, b.encode())
-		}
+		srv.Bricks, srv.Further = encodeIDs(v.Bricks), mapAll(v.Further, Brick.encode)
 		p.Servers = append(p.Servers, srv)
 	}
 	for _, g := range s.GMaps() {
@@ -61,9 +56,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 	for _, a := range s.access.all() {
 		p.Access = append(p.Access, &metapb.Access{Name: a.Name, Role: a.Role, Hash: bytes.Clone(a.Hash[:]), Authority: bytes.Clone(a.Authority[:]), CreatedMs: toMs(a.Created), ExpiresMs: toMs(a.Expires)})
 	}
-	for _, d := range s.deliveries.all() {
-		p.Deliveries = append(p.Deliveries, d.encode())
-	}
+	p.Deliveries = mapAll(s.deliveries.values(), Delivery.encode)
 	for _, e := range s.events {
 		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Code: string(e.Code),
 			Server: uint32(e.Node), About: e.About.encode(), Text: e.Text, Caller: e.Caller})
@@ -99,19 +92,12 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		srv := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs), Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent), Draining: v.Draining, Maintenance: v.Maintenance,
 			Capacity: v.BrickBytes, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		for _, b := range v.Bricks {
-			id, err := idOf(b, "brick id")
-			if err != nil {
-				return err
-			}
-			srv.Bricks = append(srv.Bricks, id)
+		var err error
+		if srv.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
+			return err
 		}
-		for _, b := range v.Further {
-			further, err := brickOf(b)
-			if err != nil {
-				return err
-			}
-			srv.Further = append(srv.Further, further)
+		if srv.Further, err = decodeAll(v.Further, brickOf); err != nil {
+			return err
 		}
 		s.nodes[srv.ID] = srv
 	}
@@ -247,12 +233,5 @@ func narrow(ids []uint64) []placement.NodeID { return convert[placement.NodeID](
 
 // convert turns one kind of number into another. None is longer than a Server.
 func convert[B, A ~uint32 | ~uint64](ids []A) []B {
-	if len(ids) == 0 {
-		return nil
-	}
-	out := make([]B, len(ids))
-	for i, id := range ids {
-		out[i] = B(id)
-	}
-	return out
+	return mapAll(ids, func(id A) B { return B(id) })
 }

@@ -70,5 +70,6 @@ func refuse(k Kind, thing, why, hint string) error {
 	return &Error{Kind: k, Thing: thing, Why: why, Advice: hint}
 }
 
-func diskThing(name string) string   { return fmt.Sprintf("disk %q", name) }
-func targetThing(name string) string { return fmt.Sprintf("target %q", name) }
+func namedNodeThing(name string) string { return fmt.Sprintf("node %q", name) }
+func diskThing(name string) string      { return fmt.Sprintf("disk %q", name) }
+func targetThing(name string) string    { return fmt.Sprintf("target %q", name) }

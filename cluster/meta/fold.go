@@ -48,8 +48,8 @@ func (s *State) FoldAwaitsSpace(x Fold) bool {
 	return x.Moves() && !s.Supports(MovingMerges) && slices.ContainsFunc(s.Holders(s.Family(x.Family).GMap), fillsUp)
 }
 
-// FullPercent is the usage of a brick, in percent, at which background work stops adding data to it.
-const FullPercent = fullPercent
+// FullPercent is the usage of a brick, in percent, at which it gets no more copies and background work stops adding data to it.
+const FullPercent = 95
 
 // NearlyFull reports whether a brick has only the space left that background work leaves to hosts.
 func (s *State) NearlyFull(b placement.Brick) bool {

@@ -26,12 +26,31 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 		return n.epochFreed(old, placement.Epoch(c.Node), who)
 	}
 	f := *old
-	if at, had := slices.BinarySearch(f.Freed, who); !had {
-		f.Freed = slices.Insert(slices.Clone(f.Freed), at, who)
-	}
+	f.Freed = withNode(f.Freed, who)
 	n.setFamily(&f)
 	n.dropFreed(&f)
 	return nil
+}
+
+// epochFreed notes that a server has freed its part of a dropped epoch node.
+func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
+	at := f.at(epoch)
+	if at < 0 || !f.Nodes[at].Dropped {
+		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")
+	}
+	f = f.clone()
+	f.Nodes[at].Freed = withNode(f.Nodes[at].Freed, who)
+	n.setFamily(f)
+	n.dropFreed(f)
+	return nil
+}
+
+// withNode returns an ascending list of nodes with id added. It does not modify ids.
+func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
+	if at, had := slices.BinarySearch(ids, id); !had {
+		return slices.Insert(slices.Clone(ids), at, id)
+	}
+	return ids
 }
 
 // dropFreed forgets the dropped nodes of a family that no member has anything of, or all of

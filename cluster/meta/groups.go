@@ -29,9 +29,6 @@ func IsGroupName(name string) bool {
 // InitiatorGroups returns all groups by name.
 func (s *State) InitiatorGroups() []*InitiatorGroup { return s.groups.values() }
 
-// InitiatorGroup returns the group of that name, or nil.
-func (s *State) InitiatorGroup(name string) *InitiatorGroup { return s.groups.get(name) }
-
 // Initiators returns the initiators for which names of initiators and groups stand, sorted.
 func (s *State) Initiators(names ...string) (out []string) {
 	for _, name := range names {

@@ -3,7 +3,6 @@ package meta
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 
 	"petal/cluster/meta/metapb"
@@ -101,20 +100,16 @@ func (n *State) setGuard(c *metapb.Guard) error { return n.storeGuard(c.GetDisk(
 
 // storeGuard sets the rules of a disk that is in no target.
 func (n *State) storeGuard(disk []byte, p *metapb.Guard) error {
-	id, err := idOf(disk, "disk id")
+	d, err := n.diskWithID(disk)
 	if err != nil {
 		return err
 	}
-	d := n.disks.get(id)
-	if d == nil {
-		return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
-	}
-	if len(n.Exports(id)) > 0 {
+	if len(n.Exports(d.ID)) > 0 {
 		return refuse(ErrStale, diskThing(d.Name), "it has been exported meanwhile", "try again")
 	}
 	g, err := guardOf(p)
 	if err == nil {
-		n.guards.set(id, g)
+		n.guards.set(d.ID, g)
 	}
 	return err
 }
@@ -148,7 +143,7 @@ func (n *State) resealGuard(r *metapb.Resealed) {
 // guardOf decodes a guard, and applies the same limits as the commands that change a target.
 func guardOf(p *metapb.Guard) (*Guard, error) {
 	t := p.GetTarget()
-	if t == nil || len(t.Name) > MaxTargetName || len(t.Users) > MaxUsers || max(len(t.Subnets), len(t.Servers), len(t.PortalGroups)) > maxLimits {
+	if t == nil || len(t.Name) > MaxTargetName || len(t.Users) > MaxUsers || max(len(t.Subnets), len(t.Servers), len(t.PortalGroups)) > MaxSubnets {
 		return nil, refuse(ErrInvalid, "access rules", "they are missing or too long", "")
 	}
 	g := &Guard{Target: Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap)}, Closed: p.Closed}

@@ -17,7 +17,7 @@ func (v *Node) setHosts(list *metapb.Hosts) error {
 		return nil
 	}
 	if len(list.Names) > MaxHosts {
-		return refuse(ErrInvalid, fmt.Sprintf("node %q", v.Name), fmt.Sprintf("%d hosts", len(list.Names)), fmt.Sprintf("at most %d; a name may end with *", MaxHosts))
+		return refuse(ErrInvalid, namedNodeThing(v.Name), fmt.Sprintf("%d hosts", len(list.Names)), fmt.Sprintf("at most %d; a name may end with *", MaxHosts))
 	}
 	for _, name := range list.Names {
 		if name == "" || !printable(name, MaxTargetName) {

@@ -61,9 +61,6 @@ func (s *State) moves(now int64) (out []Move) {
 	return out
 }
 
-// fullPercent is the fill level from which on a brick gets no more copies.
-const fullPercent = 95
-
 // rooms are the bricks that may hold copies, for the planner. Capacities that differ by
 // less than a quarter count as equal: bricks that share a file system each count what
 // is free there as theirs, so the one with more data seems larger, and would get still

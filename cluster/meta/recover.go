@@ -40,9 +40,6 @@ type Recovered struct {
 	Time        time.Time
 }
 
-// Recovered returns when survivors went on without the majority, oldest first.
-func (s *State) Recovered() []Recovered { return s.recovered }
-
 // Recovery is how a cluster goes on without a majority.
 type Recovery struct {
 	Keep []placement.NodeID // other survivors: they stay members

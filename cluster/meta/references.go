@@ -278,11 +278,8 @@ func referenceOf(p *metapb.Reference) (r Reference, err error) {
 }
 
 func (x Epoch) encode() *metapb.EpochNode {
-	p := &metapb.EpochNode{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped, Freed: numbers(x.Freed), Round: x.Round}
-	for _, r := range x.References {
-		p.References = append(p.References, r.Encode())
-	}
-	return p
+	return &metapb.EpochNode{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped,
+		Freed: numbers(x.Freed), Round: x.Round, References: mapAll(x.References, Reference.Encode)}
 }
 
 func epochOf(p *metapb.EpochNode) (Epoch, error) {

@@ -108,10 +108,10 @@ func (n *State) needsRelease3() bool {
 	if n.shards.len()+n.scrubs.len() > 0 || n.scrub != (Scrub{}) {
 		return true
 	}
-	if len(n.trust.keys) > 0 || n.hasLoss() || slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || v.Maintenance }) {
+	if len(n.trust.keys) > 0 || slices.ContainsFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || v.Maintenance }) {
 		return true
 	}
-	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap }) {
+	if n.groups.len() > 0 || slices.ContainsFunc(n.Targets(), (*Target).Limited) || slices.ContainsFunc(n.Disks(), func(d *Disk) bool { return d.Limits != Limits{} || d.ByMap || !d.LostSince.IsZero() }) {
 		return true
 	}
 	for _, g := range n.gmaps {

@@ -9,14 +9,11 @@ import (
 // renameSnapshot changes the name of a snapshot. Clones and replications refer to a snapshot by its
 // identity, so they are not affected. Copies and references use the name, so they prevent it.
 func (n *State) renameSnapshot(c *metapb.RenameSnapshot) error {
-	d := n.Disk(c.Disk)
-	if d == nil {
-		return NoDisk(c.Disk)
+	d, old, err := n.namedSnapshot(c.Disk, c.Name)
+	if err != nil {
+		return err
 	}
-	old := n.Snapshot(d.ID, c.Name)
 	switch copied := n.CopyOf(d.ID); {
-	case old == nil:
-		return refuse(ErrNotFound, snapshotThing(d.Name, c.Name), "", "see `petal snapshot list`")
 	case copied != nil && copied.reads(c.Name):
 		return beingCopied(snapshotThing(d.Name, c.Name), copied)
 	case old.Internal():

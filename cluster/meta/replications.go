@@ -92,7 +92,7 @@ func (n *State) setReplication(c *metapb.Replication) error {
 	for _, id := range x.Disks {
 		d := n.disks.get(id)
 		if d == nil {
-			return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
+			return noDiskWithID(id)
 		}
 		if d.Replica && x.Every > 0 {
 			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and has no snapshots but those that it gets", "without --every these are sent on")
@@ -230,11 +230,8 @@ func RefuseTaken(name string) error {
 }
 
 func (x *Replication) encode() *metapb.Replication {
-	p := &metapb.Replication{Names: x.Names, To: x.To, SealedToken: x.Token, EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
-	for _, id := range x.Disks {
-		p.Disks = append(p.Disks, id[:])
-	}
-	return p
+	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, SealedToken: x.Token,
+		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
 }
 
 // Command returns the command that sets the replication. How far it is follows from what was
@@ -282,15 +279,13 @@ func replicationOf(p *metapb.Replication) (*Replication, error) {
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
 		return nil, err
 	}
-	for _, b := range p.Disks {
-		id, err := idOf(b, "disk id")
-		if err != nil {
-			return nil, err
-		}
-		if slices.Contains(x.Disks, id) {
+	if x.Disks, err = idsOf(p.Disks, "disk id"); err != nil {
+		return nil, err
+	}
+	for i, id := range x.Disks {
+		if slices.Contains(x.Disks[:i], id) {
 			return nil, refuse(ErrInvalid, "replication", "a disk is named twice", "")
 		}
-		x.Disks = append(x.Disks, id)
 	}
 	return x, nil
 }

@@ -80,7 +80,7 @@ func (n *State) setSchedule(c *metapb.Schedule) error {
 	for _, id := range x.Disks {
 		d := n.disks.get(id)
 		if d == nil {
-			return refuse(ErrNotFound, fmt.Sprintf("disk id %x", id), "", "see `petal disk list`")
+			return noDiskWithID(id)
 		}
 		if d.Replica {
 			return refuse(ErrInvalid, diskThing(d.Name), "it is a replica, and gets its snapshots from the other cluster", "make the schedule there, or here after `petal replicate takeover`")
@@ -121,26 +121,19 @@ func (n *State) unschedule(disk ID) {
 func scheduleOf(p *metapb.Schedule) (*Schedule, error) {
 	x := &Schedule{Name: p.Name, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second,
 		Keep: Keep{Last: int(p.Last), Hourly: int(p.Hourly), Daily: int(p.Daily), Weekly: int(p.Weekly), Monthly: int(p.Monthly)}}
-	for _, b := range p.Disks {
-		id, err := idOf(b, "disk id")
-		if err != nil {
-			return nil, err
-		}
+	ids, err := idsOf(p.Disks, "disk id")
+	for _, id := range ids {
 		if !slices.Contains(x.Disks, id) {
 			x.Disks = append(x.Disks, id)
 		}
 	}
-	return x, nil
+	return x, err
 }
 
 // Command returns the command that sets the schedule.
 func (x *Schedule) Command() *metapb.Schedule {
-	p := &metapb.Schedule{Name: x.Name, EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last), Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily),
-		Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly)}
-	for _, id := range x.Disks {
-		p.Disks = append(p.Disks, id[:])
-	}
-	return p
+	return &metapb.Schedule{Name: x.Name, Disks: encodeIDs(x.Disks), EveryS: uint64(x.Every / time.Second), Last: uint32(x.Keep.Last),
+		Hourly: uint32(x.Keep.Hourly), Daily: uint32(x.Keep.Daily), Weekly: uint32(x.Keep.Weekly), Monthly: uint32(x.Keep.Monthly)}
 }
 
 // Scheduled returns the snapshots of a disk that a schedule has made, newest first. The order is

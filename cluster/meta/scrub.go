@@ -52,7 +52,6 @@ type Finding struct {
 const (
 	FoundLost      = metapb.ScrubFindingKind_LOST
 	FoundDiffering = metapb.ScrubFindingKind_DIFFERS
-	FoundUnmended  = metapb.ScrubFindingKind_UNMENDED
 )
 
 // Scrub returns the settings of scrubbing.

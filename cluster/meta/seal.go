@@ -3,9 +3,7 @@ package meta
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/rand"
 	"errors"
-	"fmt"
 )
 
 // Cipher keeps secrets at rest: AES-256-GCM under the cluster's key, a random
@@ -19,18 +17,13 @@ func NewSealer(key [32]byte) (*Cipher, error) {
 	if err != nil {
 		return nil, err
 	}
-	aead, err := cipher.NewGCM(block)
-	if err != nil {
-		return nil, err
-	}
-	return &Cipher{aead}, nil
+	aead, err := cipher.NewGCMWithRandomNonce(block)
+	return &Cipher{aead}, err
 }
 
 // Seal encrypts secret for owner.
 func (s *Cipher) Seal(owner string, secret []byte) []byte {
-	nonce := make([]byte, s.aead.NonceSize())
-	rand.Read(nonce) // never fails (crypto/rand since Go 1.24)
-	return s.aead.Seal(nonce, nonce, secret, []byte(owner))
+	return s.aead.Seal(nil, nil, secret, []byte(owner))
 }
 
 // ErrSeal says that a sealed secret can't be opened with this key.
@@ -38,11 +31,7 @@ var ErrSeal = errors.New("a stored secret cannot be decrypted with this node's k
 
 // Open decrypts what Seal made for the same owner.
 func (s *Cipher) Open(owner string, sealed []byte) ([]byte, error) {
-	n := s.aead.NonceSize()
-	if len(sealed) < n {
-		return nil, fmt.Errorf("%w: %d bytes", ErrSeal, len(sealed))
-	}
-	out, err := s.aead.Open(nil, sealed[:n], sealed[n:], []byte(owner))
+	out, err := s.aead.Open(nil, nil, sealed, []byte(owner))
 	if err != nil {
 		return nil, ErrSeal
 	}

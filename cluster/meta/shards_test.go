@@ -301,3 +301,7 @@ func TestNeededShardsDoNotRest(t *testing.T) {
 		}
 	}
 }
+
+func (s *State) hasLoss() bool {
+	return slices.ContainsFunc(s.Disks(), func(d *Disk) bool { return !d.LostSince.IsZero() })
+}

@@ -206,10 +206,6 @@ func (s *State) Index() uint64 { return s.index }
 // Term is the raft term of the last entry applied.
 func (s *State) Term() uint64 { return s.term }
 
-// Position is how far the log is in this state: of two servers, the one whose last
-// entry has the later term, and in the same term the higher index, knows more.
-func (s *State) Position() (term, index uint64) { return s.term, s.index }
-
 // ClusterID is the cluster's identity, zero before it has one.
 func (s *State) ClusterID() ID { return s.clusterID }
 
@@ -247,14 +243,10 @@ func (s *State) FamilyGone(id placement.Family) bool {
 }
 
 // Families returns all families by id, the dropped ones too.
-func (s *State) Families() []*Family {
-	return s.families.values()
-}
+func (s *State) Families() []*Family { return s.families.values() }
 
 // Targets returns all targets by name.
-func (s *State) Targets() []*Target {
-	return s.targets.values()
-}
+func (s *State) Targets() []*Target { return s.targets.values() }
 
 // Target returns the target of that name, or nil.
 func (s *State) Target(name string) *Target { return s.targets.get(name) }
@@ -307,20 +299,12 @@ func compareExports(a, b Export) int {
 // DisksSince calls f for each disk that has changed since another state, in no
 // particular order. then is nil for a new disk, and now for a deleted one.
 func (s *State) DisksSince(old *State, f func(then, now *Disk)) {
-	s.disks.since(&old.disks, func(_ ID, then, now *Disk) {
-		if then != now {
-			f(then, now)
-		}
-	})
+	changes(&old.disks, &s.disks, f)
 }
 
 // TargetsSince is DisksSince for targets.
 func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
-	s.targets.since(&old.targets, func(_ string, then, now *Target) {
-		if then != now {
-			f(then, now)
-		}
-	})
+	changes(&old.targets, &s.targets, f)
 }
 
 // setFamily changes a family, or adds it.
@@ -345,11 +329,7 @@ func (s *State) DroppedSince(old *State, f func(*Family)) {
 
 // FamiliesSince is DisksSince for families.
 func (s *State) FamiliesSince(old *State, f func(then, now *Family)) {
-	s.families.since(&old.families, func(_ placement.Family, then, now *Family) {
-		if then != now {
-			f(then, now)
-		}
-	})
+	changes(&old.families, &s.families, f)
 }
 
 // ReservationsSince calls f for each disk whose reservations have changed since another

@@ -173,6 +173,15 @@ func (t *table[K, V, O]) since(old *table[K, V, O], f func(k K, then, now V)) {
 	t.differ(old.root, t.root, f)
 }
 
+// changes calls f, in the order of the keys, for each value that differs between two versions of a table.
+func changes[K, V comparable, O order[K]](old, t *table[K, V, O], f func(then, now V)) {
+	t.since(old, func(_ K, then, now V) {
+		if then != now {
+			f(then, now)
+		}
+	})
+}
+
 func (t *table[K, V, O]) differ(a, b *node[K, V], f func(k K, then, now V)) {
 	switch {
 	case a == b:

@@ -11,11 +11,8 @@ import (
 	"petal/placement"
 )
 
-// maxLimits bounds the subnets, the servers and the portal groups of a target, each.
-const maxLimits = 256
-
-// MaxSubnets is how many subnets a target may have.
-const MaxSubnets = maxLimits
+// MaxSubnets is how many subnets a target may have. The same limit applies to its nodes and its portal groups.
+const MaxSubnets = 256
 
 // Limited reports whether more than ACL and CHAP limit what hosts find of the target.
 func (t *Target) Limited() bool {
@@ -37,8 +34,8 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 	if err != nil {
 		return err
 	}
-	if most := max(len(c.Subnets.GetAll()), len(c.Servers.GetAll()), len(c.PortalGroups.GetAll())); most > maxLimits {
-		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most), fmt.Sprintf("name at most %d", maxLimits))
+	if most := max(len(c.Subnets.GetAll()), len(c.Servers.GetAll()), len(c.PortalGroups.GetAll())); most > MaxSubnets {
+		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most), fmt.Sprintf("name at most %d", MaxSubnets))
 	}
 	if c.Subnets != nil {
 		if t.Subnets, err = subnetsOf(c.Subnets.All); err != nil {
@@ -170,13 +167,8 @@ func (t *Target) encodeLimits(p *metapb.Target) {
 	for _, u := range t.Users {
 		p.Users = append(p.Users, &metapb.ChapUser{Who: u.Who, Chap: u.encode()})
 	}
-	for _, s := range t.Subnets {
-		p.Subnets = append(p.Subnets, s.String())
-	}
-	p.Servers = numbers(t.Nodes)
-	for _, g := range t.PortalGroups {
-		p.PortalGroups = append(p.PortalGroups, uint32(g))
-	}
+	p.Subnets, p.Servers = mapAll(t.Subnets, netip.Prefix.String), numbers(t.Nodes)
+	p.PortalGroups = mapAll(t.PortalGroups, func(g uint16) uint32 { return uint32(g) })
 }
 
 func (t *Target) decodeLimits(p *metapb.Target) (err error) {
@@ -189,4 +181,158 @@ func (t *Target) decodeLimits(p *metapb.Target) (err error) {
 	}
 	t.PortalGroups, err = portalGroupsOf(p.PortalGroups)
 	return err
+}
+
+func (n *State) createTarget(c *metapb.CreateTarget) error {
+	name := c.Name
+	if err := CheckISCSIName(name); err != nil {
+		return err
+	}
+	if n.targets.get(name) != nil {
+		return refuse(ErrExists, targetThing(name), "", "see `petal target list`")
+	}
+	n.setTarget(&Target{Name: name})
+	n.event("target.created", AboutName("target", name), "created target %s", name)
+	return nil
+}
+
+func (n *State) deleteTarget(c *metapb.DeleteTarget) error {
+	t, err := n.targetForChange(c.Name)
+	if err != nil {
+		return err
+	}
+	if len(t.LUNs) > 0 {
+		return refuse(ErrInUse, targetThing(c.Name), fmt.Sprintf("it exports %d LUNs", len(t.LUNs)), "unmap them first: `petal target unmap`")
+	}
+	n.dropTarget(t)
+	if c.Forget {
+		n.forgetLUNs(t)
+	}
+	n.event("target.deleted", AboutName("target", c.Name), "deleted target %s", c.Name)
+	return nil
+}
+
+// targetForChange returns a copy of the named target, its LUNs cloned.
+func (n *State) targetForChange(name string) (*Target, error) {
+	old := n.targets.get(name)
+	if old == nil {
+		return nil, refuse(ErrNotFound, targetThing(name), "", "see `petal target list`")
+	}
+	t := *old
+	t.LUNs = slices.Clone(old.LUNs)
+	return &t, nil
+}
+
+// targetFor makes the target of a disk, unless it is there.
+func (n *State) targetFor(c *metapb.MapLun) error {
+	if c.Guard != nil {
+		return n.createGuardedTarget(c.Target, c.Guard)
+	}
+	there := n.targets.get(c.Target) != nil
+	if there && len(c.Acl) > 0 {
+		return refuse(ErrExists, targetThing(c.Target), "only a target that is made with the disk gets an access list with it",
+			"choose another target; or leave the list out, and see `petal target acl`")
+	}
+	if there || !c.Make {
+		return nil
+	}
+	if err := n.createTarget(&metapb.CreateTarget{Name: c.Target}); err != nil || len(c.Acl) == 0 {
+		return err
+	}
+	t := *n.targets.get(c.Target)
+	t.WithDisk = true
+	n.setTarget(&t)
+	return n.setACL(&metapb.SetAcl{Target: c.Target, Acl: c.Acl, Text: true})
+}
+
+func (n *State) mapLUN(c *metapb.MapLun) error {
+	if err := n.targetFor(c); err != nil {
+		return err
+	}
+	t, err := n.targetForChange(c.Target)
+	if err != nil {
+		return err
+	}
+	d, err := n.diskForChange(c.Disk)
+	if err != nil {
+		return err
+	}
+	if d.Replica {
+		return RefuseReplica(d)
+	}
+	if err := n.checkHosts(c.Mask); err != nil {
+		return err
+	}
+	lun, err := n.chooseLUN(t, d.ID, c)
+	if err != nil {
+		return err
+	}
+	at, taken := slices.BinarySearchFunc(t.LUNs, lun, func(l LUN, want uint16) int { return int(l.Number) - int(want) })
+	if taken {
+		if t.LUNs[at].Disk == d.ID {
+			return t.checkSameMask(t.LUNs[at], c.Mask)
+		}
+		return refuse(ErrInUse, fmt.Sprintf("LUN %d of %s", lun, targetThing(t.Name)), "another disk is mapped there", "leave --lun out to take the next free one")
+	}
+	t.LUNs = slices.Insert(t.LUNs, at, LUN{Number: lun, Disk: d.ID, Mask: slices.Clone(c.Mask)})
+	n.setTarget(t)
+	n.guards.remove(d.ID)
+	n.retired.set(retiredKey{t.Name, lun}, d.ID)
+	n.event("target.mapped", AboutName("target", t.Name), "mapped disk %s as LUN %d of %s", d.Name, lun, t.Name)
+	return nil
+}
+
+func (n *State) unmapLUN(c *metapb.UnmapLun) error {
+	t, err := n.targetForChange(c.Target)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(t.LUNs, func(l LUN) bool { return uint32(l.Number) == c.Number })
+	if at < 0 {
+		return refuse(ErrNotFound, fmt.Sprintf("LUN %d of %s", c.Number, targetThing(c.Target)), "", "see `petal target list`")
+	}
+	if d := n.disks.get(t.LUNs[at].Disk); d != nil {
+		n.event("target.unmapped", AboutName("target", t.Name), "unmapped disk %s from LUN %d of %s", d.Name, c.Number, t.Name)
+	}
+	if c.InUse {
+		n.remember(remembered{Export{t.Name, t.LUNs[at].Number}, t.LUNs[at].Disk})
+	}
+	n.keepGuard(t.LUNs[at].Disk, Export{t.Name, t.LUNs[at].Number})
+	t.LUNs = slices.Delete(t.LUNs, at, at+1)
+	n.setTarget(t)
+	return nil
+}
+
+// unexport takes a disk out of all targets. With inUse, hosts may remember it.
+func (n *State) unexport(d *Disk, inUse bool) {
+	n.keepGuard(d.ID, n.Exports(d.ID)...)
+	for _, x := range n.Exports(d.ID) {
+		if inUse {
+			n.remember(remembered{x, d.ID})
+		}
+		t := *n.targets.get(x.Target)
+		t.LUNs = slices.DeleteFunc(slices.Clone(t.LUNs), func(l LUN) bool { return l.Number == x.LUN })
+		n.setTarget(&t)
+		if t.WithDisk && len(t.LUNs) == 0 {
+			n.deleteTarget(&metapb.DeleteTarget{Name: t.Name, Forget: true})
+		}
+	}
+}
+
+func (n *State) setACL(c *metapb.SetAcl) error {
+	t, err := n.targetForChange(c.Target)
+	if err != nil {
+		return err
+	}
+	if err := checkACL(c.Acl, c.Text); err != nil {
+		return err
+	}
+	t.ACL = slices.Clone(c.Acl)
+	if len(t.ACL) == 0 {
+		n.event("target.acl", AboutName("target", t.Name), "every initiator may log in to %s", t.Name)
+	} else {
+		n.event("target.acl", AboutName("target", t.Name), "changed the access list of %s (entries: %d)", t.Name, len(t.ACL))
+	}
+	n.setTarget(t)
+	return nil
 }

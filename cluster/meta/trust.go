@@ -48,13 +48,8 @@ func (t *trust) know(id placement.NodeID, public []byte) {
 		k.wrapped = nil // it can't be opened any more
 	}
 	k.public = bytes.Clone(public)
-	keys := map[placement.NodeID]nodeKey{id: k}
-	for other, k := range t.keys {
-		if other != id {
-			keys[other] = k
-		}
-	}
-	t.keys = keys
+	t.keys = cloneMap(t.keys)
+	t.keys[id] = k
 }
 
 // PublicKey returns the key by which a member is known, or nil if it has not sent one
@@ -134,9 +129,7 @@ func trustOf(p *metapb.Trust) (t trust) {
 		return t
 	}
 	t.next, t.former, t.keys = placement.NodeID(p.NextServer), p.FormerKeys, map[placement.NodeID]nodeKey{}
-	for _, id := range p.Knew {
-		t.knew = append(t.knew, placement.NodeID(id))
-	}
+	t.knew = nodes(p.Knew)
 	for _, k := range p.Keys {
 		t.keys[placement.NodeID(k.Server)] = nodeKey{k.Public, k.Wrapped}
 	}

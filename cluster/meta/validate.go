@@ -13,7 +13,6 @@ import (
 
 // Bounds of names and counts.
 const (
-	MaxDiskName       = 63
 	MaxTargetName     = 223 // RFC 7143 section 4.2.7.1
 	MaxLUN            = 255 // single-level peripheral addressing, SAM-5 section 4.7
 	MaxACL            = 1024
@@ -147,7 +146,7 @@ func checkNode(name, site string, addrs, portals []string) error {
 		return refuse(ErrInvalid, fmt.Sprintf("site %q", site), "", "use at most 63 printable characters without commas")
 	}
 	if len(addrs) > maxAddresses || len(portals) > maxAddresses {
-		return refuse(ErrInvalid, fmt.Sprintf("node %q", name), fmt.Sprintf("%d addresses and %d portals", len(addrs), len(portals)), fmt.Sprintf("at most %d of each", maxAddresses))
+		return refuse(ErrInvalid, namedNodeThing(name), fmt.Sprintf("%d addresses and %d portals", len(addrs), len(portals)), fmt.Sprintf("at most %d of each", maxAddresses))
 	}
 	for _, a := range slices.Concat(addrs, portals) {
 		if a == "" || !printable(strings.ReplaceAll(a, ",", ""), maxAddress) {
