@@ -174,7 +174,7 @@ func (n *Node) registerBricks(incarnation uint64, list []*furtherBrick) {
 		return
 	}
 	x := list[0]
-	cmd := &metapb.OpenBrick{Server: uint32(n.self), Incarnation: incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
+	cmd := &metapb.OpenBrick{Node: uint32(n.self), Incarnation: incarnation, Id: x.id.Brick[:], Path: x.Path, AcceptLoss: x.AcceptLoss}
 	if x.super != nil {
 		cmd.Witnessed, cmd.Links = uint64(x.super.Incarnation), seenLinks(x.super)
 	}
@@ -230,7 +230,7 @@ func (x *furtherBrick) open(number uint32) {
 	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(atomic.Int64)})
 	n.storage.Store(&st)
 	n.applying.Unlock()
-	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Server: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Node: uint32(n.self), Incarnation: x.incarnation, Brick: number}), func(_ *meta.State, err error) {
 		if err != nil {
 			x.fail(err)
 			return
@@ -321,7 +321,7 @@ func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
 		return // the node is just starting: serve looks again
 	}
-	n.proposeUntilDecided(meta.Command(&metapb.BrickFailed{Server: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("the cluster could not be told that a brick has failed", "brick", number, "error", err)
 		}

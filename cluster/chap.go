@@ -31,9 +31,9 @@ func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
 	if a == (Account{}) {
 		return nil
 	}
-	c := &metapb.Chap{User: a.User, SealedSecret: k.encrypt(chapOwner(target, who, false), []byte(a.Secret))}
+	c := &metapb.Chap{User: a.User, EncryptedSecret: k.encrypt(chapOwner(target, who, false), []byte(a.Secret))}
 	if a.MutualUser != "" {
-		c.MutualUser, c.SealedMutualSecret = a.MutualUser, k.encrypt(chapOwner(target, who, true), []byte(a.MutualSecret))
+		c.MutualUser, c.EncryptedMutualSecret = a.MutualUser, k.encrypt(chapOwner(target, who, true), []byte(a.MutualSecret))
 	}
 	return c
 }
@@ -71,12 +71,12 @@ func chapOwner(target, who string, mutual bool) string {
 }
 
 // reencrypt seals a secret of a target with the present key, for the name that the target will have.
-func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Resealed, error) {
-	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Sealed)
+func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypted, error) {
+	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Encrypted)
 	if err != nil {
 		return nil, err
 	}
-	return &metapb.Resealed{Was: x.Sealed, Now: k.encrypt(chapOwner(to, x.Who, x.Mutual), secret)}, nil
+	return &metapb.Reencrypted{Was: x.Encrypted, Now: k.encrypt(chapOwner(to, x.Who, x.Mutual), secret)}, nil
 }
 
 // withDiscovery returns the targets, and discovery as one without a name.

@@ -26,7 +26,7 @@ func (d *modelled) deleteSnapshots(names ...string) {
 // hasEpochNodes waits until the disk's family has so many nodes, which means that the others are merged and freed.
 func (d *modelled) hasEpochNodes(n int) {
 	d.t.Helper()
-	d.reaches("epoch nodes, summed over the servers", n*len(d.up()), func(s *memServer) int { return len(s.State().Family(d.family).Nodes) })
+	d.reaches("epoch nodes, summed over the servers", n*len(d.up()), func(s *memServer) int { return len(s.State().Family(d.family).Epochs) })
 }
 
 // TestDeletedSnapshotsDoNotCount creates and deletes more snapshots than a disk may have while one of three nodes
@@ -87,7 +87,7 @@ func missedDropIsFreed(t *testing.T) {
 	d.without(2)
 	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "one"}}, nil)
 	d.must(err)
-	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return len(s.Family(d.family).Nodes) == 2 })
+	eventually(t, d.nodes[0].Node, func(s *meta.State) bool { return len(s.Family(d.family).Epochs) == 2 })
 	isolate(false)
 	d.takes(3*size, 0)
 	d.whole(0)

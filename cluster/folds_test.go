@@ -67,7 +67,7 @@ func (d *modelled) held() (sum int) {
 // what they hold now.
 func (d *modelled) merged(nodes, extra int) {
 	d.t.Helper()
-	for began, most := time.Now(), d.held()+extra; len(d.nodes[0].State().Family(d.family).Nodes) > nodes; <-time.After(5 * time.Millisecond) {
+	for began, most := time.Now(), d.held()+extra; len(d.nodes[0].State().Family(d.family).Epochs) > nodes; <-time.After(5 * time.Millisecond) {
 		if used := d.held(); used > most || time.Since(began) > 150*time.Second {
 			d.t.Fatalf("after %v the merge is not done, and the bricks hold %d KiB more than before", time.Since(began), (used-most+extra)>>10)
 		}
@@ -282,7 +282,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.rot(0, 7)
 	d.deleteSnapshots("one")
 	troubles := func(s *memServer) int {
-		return len(slices.DeleteFunc(s.State().Troubles(meta.FoldTrouble), func(t *meta.Trouble) bool {
+		return len(slices.DeleteFunc(s.State().Troubles(meta.MergeTrouble), func(t *meta.Trouble) bool {
 			return !strings.HasPrefix(t.Text, "the merge of deleted snapshots of disk data is failing: a block cannot be read") || !strings.HasSuffix(t.Advice, "cluster")
 		}))
 	}

@@ -91,7 +91,7 @@ func spaceItems(n *Node) (items []job.Item) {
 			continue
 		}
 		cmd := meta.Command(&metapb.BrickSpace{
-			Server: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
+			Node: uint32(n.self), Incarnation: n.incarnation.Load(), Brick: b.number, Path: path, FullPercent: uint32(full), Bytes: total,
 		})
 		name := fmt.Sprintf("the report of free space on brick %s of node %s", path, self.Name)
 		items = append(items, job.Item{Subject: fmt.Sprint(b.number), Name: name, Run: func(t *job.Task) error {

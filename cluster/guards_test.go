@@ -33,7 +33,7 @@ func storedGuard(t *testing.T) {
 	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
 		for _, x := range s.Guards(d.ID)[0].Secrets() {
-			if _, err := former.Open(chapOwner(storedOwner, x.Who, x.Mutual), x.Sealed); err == nil {
+			if _, err := former.Decrypt(chapOwner(storedOwner, x.Who, x.Mutual), x.Encrypted); err == nil {
 				return false
 			}
 		}

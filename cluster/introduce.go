@@ -26,7 +26,7 @@ func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	if node == nil {
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no member of the cluster"}
 	}
-	cmd, news := &metapb.UpdateServer{Server: uint32(n.self)}, false
+	cmd, news := &metapb.UpdateNode{Node: uint32(n.self)}, false
 	if i.Name != "" && i.Name != node.Name {
 		if !s.Supports(meta.NodeRenames) {
 			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "some node runs a release that cannot rename nodes", Advice: "upgrade all nodes, then start this one again"}

@@ -257,9 +257,9 @@ type joinExtra struct {
 	Times   uint32 `json:"times"` // permille of the default intervals
 }
 
-func nodeKind(witness bool) metapb.ServerKind {
+func nodeKind(witness bool) metapb.NodeKind {
 	if witness {
-		return metapb.ServerKind_WITNESS
+		return metapb.NodeKind_WITNESS
 	}
-	return metapb.ServerKind_DATA
+	return metapb.NodeKind_DATA
 }

@@ -38,7 +38,7 @@ func newKeyring(file secretKey) (*keyring, error) {
 
 func (k *keyring) set(now *keys) error {
 	for _, key := range now.list {
-		s, err := meta.NewSealer(key)
+		s, err := meta.NewCipher(key)
 		if err != nil {
 			return err
 		}
@@ -53,12 +53,12 @@ func (k *keyring) key() secretKey { return k.now.Load().list[0] }
 
 // encrypt and Open are meta.Sealer's.
 func (k *keyring) encrypt(owner string, secret []byte) []byte {
-	return k.now.Load().ciphers[0].Seal(owner, secret)
+	return k.now.Load().ciphers[0].Encrypt(owner, secret)
 }
 
 func (k *keyring) decrypt(owner string, encrypted []byte) (secret []byte, err error) {
 	for _, s := range k.now.Load().ciphers {
-		if secret, err = s.Open(owner, encrypted); err == nil {
+		if secret, err = s.Decrypt(owner, encrypted); err == nil {
 			return secret, nil
 		}
 	}
@@ -79,11 +79,11 @@ func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 		copy(next.list[0][:], key)
 	}
 	if len(former) > 0 {
-		s, err := meta.NewSealer(next.list[0])
+		s, err := meta.NewCipher(next.list[0])
 		if err != nil {
 			return err
 		}
-		all, err := s.Open(keyOwner, former)
+		all, err := s.Decrypt(keyOwner, former)
 		if err != nil {
 			return err
 		}

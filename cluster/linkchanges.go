@@ -98,7 +98,7 @@ func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Propo
 		return meta.Command(all[0])
 	default: // Reopen
 		all := convertChanges(changes, func(p replica.Proposal) *metapb.Reopen {
-			return &metapb.Reopen{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Server: self, Incarnation: incarnation}
+			return &metapb.Reopen{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Node: self, Incarnation: incarnation}
 		})
 		all[0].More = all[1:]
 		return meta.Command(all[0])

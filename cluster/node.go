@@ -219,7 +219,7 @@ func (n *Node) bootstrap(id *identity) error {
 		}
 	}
 	cluster := n.env.newID()
-	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], ServerName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
+	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], NodeName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
 		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: meta.Release, TimesPermille: n.opt.timesPermille()})
 }
 

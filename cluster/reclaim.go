@@ -47,7 +47,7 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 			r.free(st, placement.Key{Family: f.ID}, f.Freed)
 			return
 		}
-		for _, x := range f.Nodes {
+		for _, x := range f.Epochs {
 			if x.Dropped {
 				r.free(st, placement.Key{Family: f.ID, Node: x.ID}, x.Freed)
 			}
@@ -65,7 +65,7 @@ func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.ContainsFunc(then.Nodes, func(x meta.Epoch) bool {
+	return slices.ContainsFunc(then.Epochs, func(x meta.Epoch) bool {
 		return !now.Has(x.ID) && !slices.Contains(x.Freed, r.self) && !r.freeing[placement.Key{Family: now.ID, Node: x.ID}]
 	})
 }
@@ -116,7 +116,7 @@ func (b *openBrick) drop(what placement.Key, done func(error)) {
 }
 
 func (r *reclaimer) reportFreed(what placement.Key) {
-	r.proposeUntilDecided(meta.Command(&metapb.FamilyFreed{Family: uint32(what.Family), Node: uint32(what.Node), Server: uint32(r.self)}), func(s *meta.State, err error) {
+	r.proposeUntilDecided(meta.Command(&metapb.FamilyFreed{Family: uint32(what.Family), Epoch: uint32(what.Node), Node: uint32(r.self)}), func(s *meta.State, err error) {
 		r.mu.Lock()
 		delete(r.freeing, what)
 		r.mu.Unlock()
@@ -161,8 +161,8 @@ func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *meta.Family) {
 		return
 	}
 	for _, x := range found {
-		i := slices.IndexFunc(f.Nodes, func(e meta.Epoch) bool { return e.ID == x })
-		if x < f.NextEpoch && (i < 0 || slices.Contains(f.Nodes[i].Freed, r.self)) {
+		i := slices.IndexFunc(f.Epochs, func(e meta.Epoch) bool { return e.ID == x })
+		if x < f.NextEpoch && (i < 0 || slices.Contains(f.Epochs[i].Freed, r.self)) {
 			b.DropEpoch(f.ID, x, func(error) {})
 		}
 	}

@@ -79,7 +79,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 	for _, t := range withDiscovery(s) {
 		switch closed := slices.ContainsFunc(t.Secrets(), func(x meta.Secret) bool {
-			_, err := ring.decrypt(chapOwner(t.Name, x.Who, x.Mutual), x.Sealed)
+			_, err := ring.decrypt(chapOwner(t.Name, x.Who, x.Mutual), x.Encrypted)
 			return err != nil
 		}); {
 		case t.Name == "":
@@ -127,7 +127,7 @@ func (r *Recovery) newAuthority(cluster meta.ID) error {
 	if err != nil {
 		return err
 	}
-	cipher, err := meta.NewSealer(key)
+	cipher, err := meta.NewCipher(key)
 	if err != nil {
 		return err
 	}
@@ -139,6 +139,6 @@ func (r *Recovery) newAuthority(cluster meta.ID) error {
 	if err != nil {
 		return err
 	}
-	r.keys.authority, r.change.Certificate, r.change.SealedKey = a, a.CertPEM(), cipher.Seal(caOwner, private)
+	r.keys.authority, r.change.Certificate, r.change.EncryptedKey = a, a.CertPEM(), cipher.Encrypt(caOwner, private)
 	return nil
 }

@@ -68,7 +68,7 @@ func (d *modelled) scrub(mended uint64, found ...string) (bytes uint64) {
 	s := d.nodes[0].State()
 	for _, id := range s.Links() {
 		x := s.Scrubbed(id)
-		bytes, mended = bytes+x.Bytes, mended-x.Mended
+		bytes, mended = bytes+x.Bytes, mended-x.Repaired
 		for _, f := range x.Findings {
 			got = append(got, fmt.Sprintf("%v chunk %d blocks %v", f.Kind, f.Chunk, slices.Collect(f.Mask.All())))
 		}

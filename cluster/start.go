@@ -44,7 +44,7 @@ func (n *Node) beginStart() {
 
 // start looks at the brick and asks for an incarnation.
 func (n *Node) start(s *meta.State) {
-	cmd := &metapb.Start{Server: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
+	cmd := &metapb.Start{Node: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: n.opt.timesPermille(), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
 	var id brick.Identity
 	if !n.opt.Witness {
@@ -302,7 +302,7 @@ func (n *Node) confirmStart(incarnation uint64) {
 	if n.opt.Witness {
 		return
 	}
-	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Server: uint32(n.self), Incarnation: incarnation}), func(_ *meta.State, err error) {
+	n.proposeUntilDecided(meta.Command(&metapb.Confirm{Node: uint32(n.self), Incarnation: incarnation}), func(_ *meta.State, err error) {
 		if err != nil {
 			n.opt.Log.Error("the start could not be confirmed", "error", err)
 		}

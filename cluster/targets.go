@@ -61,7 +61,7 @@ func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	case !s.Supports(meta.LUNReuse):
 		return metapb.LunRule_NEVER_AGAIN
 	case t == nil:
-		return metapb.LunRule_ANEW
+		return metapb.LunRule_RESET_IF_EMPTY
 	case len(t.LUNs) > 0 || !s.RetiredLUNs(target):
 		return metapb.LunRule_AVOID
 	}
@@ -73,7 +73,7 @@ func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	if used {
 		return metapb.LunRule_AVOID
 	}
-	return metapb.LunRule_ANEW
+	return metapb.LunRule_RESET_IF_EMPTY
 }
 
 // UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
@@ -101,7 +101,7 @@ type TargetLimits struct {
 
 // LimitTarget says from where initiators may log in to a target, and at which portals.
 func (x *Targets) LimitTarget(ctx context.Context, target string, l TargetLimits) error {
-	cmd := &metapb.LimitTarget{Target: target, Servers: numbersOf(l.Nodes), PortalGroups: numbersOf(l.PortalGroups)}
+	cmd := &metapb.LimitTarget{Target: target, Nodes: numbersOf(l.Nodes), PortalGroups: numbersOf(l.PortalGroups)}
 	if l.Subnets != nil {
 		cmd.Subnets = &metapb.LimitTarget_Texts{}
 		for _, p := range *l.Subnets {

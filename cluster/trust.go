@@ -62,13 +62,13 @@ func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), SealedKey: x.ring.encrypt(caOwner, key)}))
+	_, err = x.Propose(ctx, meta.Command(&metapb.SetCA{Certificate: a.CertPEM(), EncryptedKey: x.ring.encrypt(caOwner, key)}))
 	return a, err
 }
 
 // makeAuthority gives a lone server's cluster an authority.
 func (x *Trust) makeAuthority(ctx context.Context) error {
-	if _, err := x.Propose(ctx, meta.Command(&metapb.UpdateServer{Server: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals})); err != nil {
+	if _, err := x.Propose(ctx, meta.Command(&metapb.UpdateNode{Node: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals})); err != nil {
 		return err
 	}
 	id := &identity{Cluster: hexID(x.State().ClusterID()), Node: x.self}
@@ -166,7 +166,7 @@ func (x *Trust) maintainKeys() {
 		return
 	}
 	if key := x.publicKey(s); key != nil && x.publishing.CompareAndSwap(false, true) {
-		x.ProposeAsync(meta.Command(&metapb.UpdateServer{Server: uint32(x.self), PublicKey: key}), func(*meta.State, error) { x.publishing.Store(false) }) // again in a minute
+		x.ProposeAsync(meta.Command(&metapb.UpdateNode{Node: uint32(x.self), PublicKey: key}), func(*meta.State, error) { x.publishing.Store(false) }) // again in a minute
 	}
 	x.replaceAuthority()
 	x.reencrypt()
@@ -217,7 +217,7 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	}
 	var key secretKey
 	x.env.Rand(key[:])
-	cipher, err := meta.NewSealer(key)
+	cipher, err := meta.NewCipher(key)
 	if err != nil {
 		return nil, err
 	}
@@ -225,14 +225,14 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	for _, k := range x.ring.now.Load().list {
 		former = append(former, k[:]...)
 	}
-	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), SealedKey: cipher.Seal(caOwner, private), FormerKeys: cipher.Seal(keyOwner, former)}
+	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), EncryptedKey: cipher.Encrypt(caOwner, private), FormerKeys: cipher.Encrypt(keyOwner, former)}
 	for _, node := range s.Nodes() {
 		public := s.PublicKey(node.ID)
 		wrapped, err := pki.Wrap(public, key[:], keyOwner)
 		if err != nil {
 			return nil, err
 		}
-		cmd.Keys = append(cmd.Keys, &metapb.ServerKey{Server: uint32(node.ID), Public: public, Wrapped: wrapped})
+		cmd.Keys = append(cmd.Keys, &metapb.NodeKey{Node: uint32(node.ID), Public: public, Wrapped: wrapped})
 	}
 	return cmd, nil
 }
@@ -280,10 +280,10 @@ func (x *Trust) reencrypt() {
 	if len(keys.ciphers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
 		return
 	}
-	cmd := &metapb.Reseal{}
+	cmd := &metapb.Reencrypt{}
 	add := func(t *meta.Target, guardOf []byte) {
 		for _, secret := range t.Secrets() {
-			if _, err := keys.ciphers[0].Open(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Sealed); err == nil || len(cmd.Secrets) == reencryptBatch {
+			if _, err := keys.ciphers[0].Decrypt(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Encrypted); err == nil || len(cmd.Secrets) == reencryptBatch {
 				continue
 			}
 			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // one that no key opens is reported where it is needed
@@ -297,11 +297,11 @@ func (x *Trust) reencrypt() {
 	}
 	s.StoredGuards(func(disk meta.ID, g *meta.Guard) { add(&g.Target, disk[:]) })
 	for _, r := range s.Replications() {
-		if _, err := keys.ciphers[0].Open(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == reencryptBatch {
+		if _, err := keys.ciphers[0].Decrypt(tokenOwner, r.Token); err == nil || len(cmd.Secrets) == reencryptBatch {
 			continue
 		}
 		if token, err := x.ring.decrypt(tokenOwner, r.Token); err == nil {
-			cmd.Secrets = append(cmd.Secrets, &metapb.Resealed{Token: true, Was: r.Token, Now: x.ring.encrypt(tokenOwner, token)})
+			cmd.Secrets = append(cmd.Secrets, &metapb.Reencrypted{Token: true, Was: r.Token, Now: x.ring.encrypt(tokenOwner, token)})
 		}
 	}
 	if len(cmd.Secrets) == 0 {
@@ -319,7 +319,7 @@ func (x *Trust) reencrypt() {
 // damaged, or was lost and made anew. The node serves data all the same.
 func (x *Trust) checkKey() {
 	_, err := x.authority()
-	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrSeal) || lost.Discovery || len(lost.Targets) > 0 {
+	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrDecrypt) || lost.Discovery || len(lost.Targets) > 0 {
 		x.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(x.opt.Dir, keyFile), "hint", adviceKey)
 	}
 }

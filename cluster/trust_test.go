@@ -220,7 +220,7 @@ func tokensAreSealedAnew(t *testing.T) {
 	}
 	n.Trust.reencrypt()
 	eventually(t, n, func(s *meta.State) bool {
-		_, err := former.Open(tokenOwner, s.Replication(d.ID).Token)
+		_, err := former.Decrypt(tokenOwner, s.Replication(d.ID).Token)
 		return err != nil
 	})
 	if token, err := n.ReplicationToken(n.State().Replication(d.ID)); err != nil || token != "its token" {

@@ -36,9 +36,9 @@ func TestWaitingWorkIsReported(t *testing.T) {
 	}
 	const text = "deleted snapshots of disk data keep their space: a block cannot be read"
 	seen := health.LastEvent(node.State())
-	s := propose(node.State().BeginTrouble(meta.FoldTrouble, "1", text))
+	s := propose(node.State().BeginTrouble(meta.MergeTrouble, "1", text))
 	lists(s, text)
-	s = propose(s.EndTrouble(meta.FoldTrouble, "1", "deleted snapshots of disk data no longer wait to be merged"))
+	s = propose(s.EndTrouble(meta.MergeTrouble, "1", "deleted snapshots of disk data no longer wait to be merged"))
 	if got := health.Events(s, seen); len(got) != 2 || !got[0].Attention || !got[1].Resolved {
 		t.Errorf("the events are %+v", got)
 	}

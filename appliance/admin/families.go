@@ -87,7 +87,7 @@ type base struct {
 // baseOf computes the bases of a whole family in one pass, and caches them in t.
 func (a snapshots) baseOf(t tree, at epoch) base {
 	if _, known := t.bases[at]; !known {
-		for _, x := range t.state.Family(at.family).Nodes { // parents come first
+		for _, x := range t.state.Family(at.family).Epochs { // parents come first
 			var b base
 			if up := (epoch{at.family, x.Parent}); x.Parent != 0 {
 				b = base{cmp.Or(t.snapshots[up], t.bases[up].snapshot), t.bases[up].bytes + a.node.Stored(up.family, up.epoch)}
@@ -110,7 +110,7 @@ func treeOf(s *meta.State) tree { return treeAmong(s, s.Disks()) }
 func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 	nodes := 0 // an estimate, to size the maps
 	for _, d := range disks {
-		nodes += len(s.Family(d.Family).Nodes)
+		nodes += len(s.Family(d.Family).Epochs)
 	}
 	nodes = min(nodes, s.SnapshotCount()+len(disks)) // clones share their epochs
 	t := tree{make(map[epoch]string, nodes), map[epoch][]string{}, sync.OnceValue(s.Referenced), s, make(map[epoch]base, nodes)}
@@ -129,7 +129,7 @@ func treeAmong(s *meta.State, disks []*meta.Disk) tree {
 
 // cloneSource returns the epoch from which a disk was cloned. ok is false if the disk is not a clone.
 func cloneSource(s *meta.State, d *meta.Disk) (from epoch, ok bool) {
-	nodes := s.Family(d.Family).Nodes
+	nodes := s.Family(d.Family).Epochs
 	at := slices.IndexFunc(nodes, func(x meta.Epoch) bool { return x.ID == d.FirstEpoch })
 	if at < 0 || nodes[at].Parent == 0 {
 		return from, false

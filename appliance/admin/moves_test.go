@@ -38,7 +38,7 @@ func checkMoves(t *testing.T) {
 	// The new copy is added before the old one is removed, so the link has an extra member for a while.
 	m := s.Moves(time.Now())[0]
 	s = agree(meta.Command(&metapb.AddMember{Gmap: m.Link.GMap,
-		Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}))
+		Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}))
 	says(s, time.Now(), "n3", len(s.LinksOf(3)))
 
 	// The copies of a node that has just gone down do not move yet.

@@ -97,10 +97,10 @@ func describeScrub(s *meta.State, started, now time.Time) api.Scrub {
 			out.Oldest = &last.Began
 		}
 		out.Read += last.Bytes
-		out.Mended += last.Mended * placement.BlockSize
+		out.Mended += last.Repaired * placement.BlockSize
 		out.Lost += last.Lost * placement.BlockSize
 		out.Differing += last.Differing * placement.BlockSize
-		out.Unmended += last.Unmended * placement.BlockSize
+		out.Unmended += last.Unrepaired * placement.BlockSize
 		findings = append(findings, last.Findings...)
 	}
 	if len(findings) > 0 {
@@ -149,7 +149,7 @@ func readers(s *meta.State) func(epoch) []string {
 		disks[epoch{d.Family, d.Epoch}] = d.Name
 	}
 	for _, f := range s.Families() {
-		for _, n := range f.Nodes {
+		for _, n := range f.Epochs {
 			parent := epoch{f.ID, n.Parent}
 			children[parent] = append(children[parent], epoch{f.ID, n.ID})
 		}

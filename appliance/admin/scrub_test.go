@@ -31,10 +31,10 @@ func scrubReport(t *testing.T) {
 	s = agree(&metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:],
 		Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: "s"}}, Versions: []*metapb.GMapVersions{{Gmap: 1, Sum: s.Versions(1)}}}}},
 		&metapb.Command{Kind: &metapb.Command_Scrubbed{Scrubbed: &metapb.Scrubbed{Gmap: 1, BeganMs: now.UnixMilli(), Lost: 3,
-			Differing: 16, Unmended: 1, Findings: []*metapb.ScrubFinding{
-				{Kind: metapb.ScrubFindingKind_LOST, Family: uint32(d.Family), Node: 1, Chunk: 2, Mask: 0x8006, Servers: []uint32{1}},
-				{Kind: metapb.ScrubFindingKind_DIFFERS, Family: uint32(d.Family), Node: 2, Mask: 0xffff},
-				{Kind: metapb.ScrubFindingKind_UNMENDED, Family: uint32(d.Family), Node: 2, Chunk: 1, Mask: 1}}}}})
+			Differing: 16, Unrepaired: 1, Findings: []*metapb.ScrubFinding{
+				{Kind: metapb.ScrubFindingKind_LOST, Family: uint32(d.Family), Epoch: 1, Chunk: 2, Mask: 0x8006, Nodes: []uint32{1}},
+				{Kind: metapb.ScrubFindingKind_DIFFERS, Family: uint32(d.Family), Epoch: 2, Mask: 0xffff},
+				{Kind: metapb.ScrubFindingKind_UNREPAIRED, Family: uint32(d.Family), Epoch: 2, Chunk: 1, Mask: 1}}}}})
 	x := describeScrub(s, late, late)
 	wantWords(t, []string{fmt.Sprint(x.Findings)}, "[{differing d [] 0 128 []} {unmended d [] 128 8 []} {lost d@s [d] 264 16 [n1]} {lost d@s [d] 376 8 [n1]}]")
 	wantWords(t, scrubProblems(x), "good copy (12KiB, first in d@s at LBA 264", "differ (64KiB", "could not mend", "overdue")

@@ -27,7 +27,7 @@ func From(err error) error {
 		out.Kind = kindOf[kind]
 	case errors.Is(err, syscall.ENOSPC):
 		out.Kind, out.Advice = api.NoSpace, "delete or unmap unneeded data, or give the brick more capacity"
-	case errors.Is(err, meta.ErrSeal):
+	case errors.Is(err, meta.ErrDecrypt):
 		out.Advice = "set the secret again: with `petal target chap` for a target, or with `petal replicate set --to-token-file` for a replication"
 	case errors.Is(err, cluster.ErrBarrier):
 		out.Kind, out.Advice = api.Unavailable, "nothing has changed: try again; `petal cluster status` shows which nodes are slow or down"

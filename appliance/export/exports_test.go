@@ -75,7 +75,7 @@ func TestExports(t *testing.T) {
 		if _, err := initiator.Discover(ctx, portal, initiator.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		corrupt := &metapb.SetChap{Chap: &metapb.Chap{User: "u", SealedSecret: make([]byte, 48)}}
+		corrupt := &metapb.SetChap{Chap: &metapb.Chap{User: "u", EncryptedSecret: make([]byte, 48)}}
 		if _, err := e.node.Propose(ctx, &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: corrupt}}); err != nil {
 			t.Fatal(err)
 		}

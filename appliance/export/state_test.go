@@ -34,7 +34,7 @@ func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), ServerName: "n1", Release: meta.Release,
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release,
 		Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func stateMachine(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return meta.Command(&metapb.Start{Server: id, Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: id, Release: meta.Release})
 }
 
 func join(name string) *metapb.Command {

@@ -28,7 +28,7 @@ func drainAndReplacement(t *testing.T) {
 		t.Errorf("with a fourth node: %q", p)
 	}
 	m := s.Moves(time.Now())[0]
-	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Server: uint32(m.To.Server)}}})
+	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}}})
 	for _, d := range s.Disks() {
 		if h := NewDisks(s, true).Of(d); h.State != "healthy" || len(h.Why) > 0 {
 			t.Errorf("%s, with a copy more: %+v", d.Name, h)

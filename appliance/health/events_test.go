@@ -41,10 +41,10 @@ func eventsThatNeedSomebody(t *testing.T) {
 		return &metapb.Command{Kind: &metapb.Command_Maintain{Maintain: &metapb.Maintain{Name: "n2", Off: !on}}}
 	}
 	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: 3, Incarnation: 1, FullPercent: percent}}}
+		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: 3, Incarnation: 1, FullPercent: percent}}}
 	}
 	note := func(kind, text string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: kind, Server: 1, Text: text}}}
+		return &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: kind, Node: 1, Text: text}}}
 	}
 	after("", start(1), join("n2"), start(2), join("n3"), start(3), create("d", 1, "mirror"))
 	after("+down 2,-down 2", down(2), up(2))
@@ -52,7 +52,7 @@ func eventsThatNeedSomebody(t *testing.T) {
 	after("+down 2,-down 2", maintain(true), down(2), maintain(false), up(2))
 	after("+down 2,-down 2", down(2), maintain(true), up(2), maintain(false))
 	after("+space 3,+space 3,-space 3", full(80), full(95), full(80), full(0))
-	after("+brick 3", &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 3, Incarnation: 1, Why: "test"}}})
+	after("+brick 3", &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: 1, Why: "test"}}})
 	after("-brick 3", start(2), start(3), start(3))
 	after("+", note("loss", "anything"))
 	after("+schedule 1 a,-schedule 1 a", note("schedule", "schedule a is failing: for a reason"), note("schedule", "schedule a works again"))

@@ -42,7 +42,7 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), ServerName: "n1", Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
 	return func(cmds ...*metapb.Command) (s *meta.State) {
@@ -57,7 +57,7 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: id, Release: meta.Release}}}
+	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: id, Release: meta.Release}}}
 }
 
 func join(name string) *metapb.Command {
@@ -113,7 +113,7 @@ func healthOfAState(t *testing.T) {
 		t.Error("nobody could vote in another's place")
 	}
 	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Server: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
+		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
 	}
 	says(agree(full(80)), well, "the brick of n3 is more than 80 % full: when it is full, writes to new places of the disks that have a part there fail at all nodes (disks d)", "only n1 votes")
 	says(agree(full(0)), well, "only n1 votes")
@@ -123,7 +123,7 @@ func healthOfAState(t *testing.T) {
 		t.Errorf("since %v, risks %+v: n1 alone votes", h.Since, h.Risks)
 	}
 	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")
-	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
+	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
 	healthy(s, "unavailable", 67, "the brick of n3 has failed", "n1 100 lost")
 	s = agree(down(1, 3))
 	if v := viewVotes(s); !slices.Equal(v, []voteView{{"n1", true}}) || spareVoters(s) {

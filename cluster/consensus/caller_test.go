@@ -11,8 +11,8 @@ import (
 func threeNodes(t *testing.T) *world {
 	w := newWorld(t, 1)
 	w.bootstrap()
-	w.join(2, metapb.ServerKind_DATA)
-	w.join(3, metapb.ServerKind_DATA)
+	w.join(2, metapb.NodeKind_DATA)
+	w.join(3, metapb.NodeKind_DATA)
 	w.voters(3)
 	return w
 }
@@ -45,7 +45,7 @@ func TestEventsNameTheCaller(t *testing.T) {
 func TestCallerNeedsRelease4(t *testing.T) {
 	w := threeNodes(t)
 	g := w.host(2).group
-	g.view = edited(t, g.view, func(s *metapb.State) { s.Servers[2].Release = 3 })
+	g.view = edited(t, g.view, func(s *metapb.State) { s.Nodes[2].Release = 3 })
 	cmd := disk("a", 1)
 	cmd.Caller = "uid 0 on n2"
 	if e := lastEventOf(w.must(2, cmd)); e.Caller != "" {

@@ -11,7 +11,7 @@ import (
 )
 
 func start(node int) *metapb.Command {
-	return meta.Command(&metapb.Start{Server: uint32(node), Release: meta.Release})
+	return meta.Command(&metapb.Start{Node: uint32(node), Release: meta.Release})
 }
 
 func diskOf(name string, id byte, scheme string) *metapb.Command {

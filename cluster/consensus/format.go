@@ -33,7 +33,7 @@ func (u upgrades) logged(s *meta.State, entries []*raftpb.Entry) {
 		}
 		switch k := p.Command.GetKind().(type) {
 		case *metapb.Command_Start:
-			u.raise(placement.NodeID(k.Start.Server), k.Start.Release)
+			u.raise(placement.NodeID(k.Start.Node), k.Start.Release)
 		case *metapb.Command_Join: // of a node that has joined before and never started
 			if v := s.NodeByName(k.Join.Name); v != nil {
 				u.raise(v.ID, k.Join.Release)

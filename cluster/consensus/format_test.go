@@ -17,7 +17,7 @@ func TestMark(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := meta.ID{7}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: 2}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: 2}); err != nil {
 		t.Fatal(err)
 	}
 	if err := proposeAlone(g, disk1("a")); err != nil {
@@ -33,7 +33,7 @@ func TestMark(t *testing.T) {
 	var write func()
 	g.cfg.Background = func(f func()) { write = f }
 	upgraded, last := false, g.log.Next()
-	g.ProposeAsync(meta.Command(&metapb.Start{Server: 1, Release: 3}), func(_ *meta.State, err error) { upgraded = err == nil })
+	g.ProposeAsync(meta.Command(&metapb.Start{Node: 1, Release: 3}), func(_ *meta.State, err error) { upgraded = err == nil })
 	for g.Step() {
 	}
 	if write == nil || upgraded || g.log.Next() != last {

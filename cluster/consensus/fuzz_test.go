@@ -49,7 +49,7 @@ func FuzzReceive(f *testing.F) {
 			t.Fatal(err)
 		}
 		id := meta.ID{1}
-		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
 			t.Fatal(err)
 		}
 		for g.Step() {

@@ -35,7 +35,7 @@ func clusterWorld(t testing.TB, seed uint64, n int) *world {
 	w := newWorld(t, seed)
 	w.bootstrap()
 	for id := 2; id <= n; id++ {
-		w.join(placement.NodeID(id), metapb.ServerKind_DATA)
+		w.join(placement.NodeID(id), metapb.NodeKind_DATA)
 	}
 	w.voters(votersFor(n))
 	w.leased()
@@ -67,15 +67,15 @@ func (w *world) state() *meta.State {
 func TestVotersGrow(t *testing.T) {
 	w := newWorld(t, 3)
 	w.bootstrap()
-	w.join(2, metapb.ServerKind_DATA)
+	w.join(2, metapb.NodeKind_DATA)
 	w.run(3 * time.Second)
 	w.voters(1)
-	w.join(3, metapb.ServerKind_WITNESS)
+	w.join(3, metapb.NodeKind_WITNESS)
 	w.voters(3)
-	w.join(4, metapb.ServerKind_DATA)
+	w.join(4, metapb.NodeKind_DATA)
 	w.run(3 * time.Second)
 	w.voters(3)
-	w.join(5, metapb.ServerKind_DATA)
+	w.join(5, metapb.NodeKind_DATA)
 	w.voters(5)
 	w.leased()
 	w.must(1, leave("n5"))

@@ -203,7 +203,7 @@ func groupsForReal(t *testing.T) {
 		leased: make(chan placement.NodeID, 100), clock: bubbleClock{time.Now().Add(-time.Hour)}}
 	g := r.open(1)
 	id := meta.ID{1}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for n := placement.NodeID(2); n <= 3; n++ {

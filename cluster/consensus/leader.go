@@ -207,7 +207,7 @@ func (g *Group) receiveRelease(from placement.NodeID, m *metapb.Release) {
 // does (R6).
 func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 	g.enter(func() {
-		m := &metapb.Death{Server: uint32(node), Incarnation: incarnation}
+		m := &metapb.Death{Node: uint32(node), Incarnation: incarnation}
 		for _, v := range g.view.Nodes() { // any of them may be the next leader
 			if v.ID != g.cfg.Self && v.ID != node {
 				g.send(v.ID, &metapb.Message{Kind: &metapb.Message_Death{Death: m}})
@@ -218,7 +218,7 @@ func (g *Group) ReportDead(node placement.NodeID, incarnation uint64) {
 }
 
 func (g *Group) receiveDeath(m *metapb.Death) {
-	id := placement.NodeID(m.Server)
+	id := placement.NodeID(m.Node)
 	if node := g.view.Node(id); node == nil || m.Incarnation == 0 || node.Incarnation != m.Incarnation {
 		return
 	}

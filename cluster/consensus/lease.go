@@ -198,7 +198,7 @@ func (g *Group) reopen() {
 		return
 	}
 	l.reopening = true
-	cmd := meta.Command(&metapb.Reopen{Server: uint32(g.cfg.Self), Incarnation: l.incarnation})
+	cmd := meta.Command(&metapb.Reopen{Node: uint32(g.cfg.Self), Incarnation: l.incarnation})
 	g.propose(cmd, func(_ *meta.State, err error) {
 		g.enter(func() {
 			l.reopening = false

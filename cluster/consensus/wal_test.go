@@ -130,7 +130,7 @@ func live(disk vfs.FS, l *life, n int) error {
 	l.session = g.wal.session
 	id := meta.ID{7}
 	if g.State().ClusterID() == (meta.ID{}) {
-		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
+		if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
 			return err
 		}
 	}
@@ -404,7 +404,7 @@ func TestLargestReservation(t *testing.T) {
 	}
 	defer g.Close()
 	id := meta.ID{7}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	for g.Step() {

@@ -330,7 +330,7 @@ func (w *world) bootstrap() {
 	w.t.Helper()
 	h := w.open(1)
 	id := meta.ID{0xc1}
-	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Addresses: []string{"h1:1"}, Release: meta.Release, Site: "s1"}); err != nil {
+	if err := h.group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Addresses: []string{"h1:1"}, Release: meta.Release, Site: "s1"}); err != nil {
 		w.t.Fatal(err)
 	}
 	h.applied = h.group.State()
@@ -340,14 +340,14 @@ func (w *world) bootstrap() {
 // begin gets an incarnation for a host's process and makes it request leases.
 func (w *world) begin(id placement.NodeID) {
 	w.t.Helper()
-	s := w.must(id, meta.Command(&metapb.Start{Server: uint32(id), Release: meta.Release}))
+	s := w.must(id, meta.Command(&metapb.Start{Node: uint32(id), Release: meta.Release}))
 	h := w.hosts[id]
 	h.incarnation = s.Node(id).Incarnation
 	h.group.Serve(h.incarnation)
 }
 
 // join adds a node and waits until it has the state.
-func (w *world) join(id placement.NodeID, kind metapb.ServerKind) {
+func (w *world) join(id placement.NodeID, kind metapb.NodeKind) {
 	w.t.Helper()
 	s := w.must(1, meta.Command(&metapb.Join{Name: fmt.Sprintf("n%d", id), Kind: kind, Release: meta.Release,
 		Addresses: []string{fmt.Sprintf("h%d:1", id)}, Site: fmt.Sprintf("s%d", id%3)}))
@@ -376,8 +376,8 @@ func disk(name string, id byte) *metapb.Command { return createCmd(name, id, "")
 func TestThreeGroups(t *testing.T) {
 	w := newWorld(t, 1)
 	w.bootstrap()
-	w.join(2, metapb.ServerKind_DATA)
-	w.join(3, metapb.ServerKind_DATA)
+	w.join(2, metapb.NodeKind_DATA)
+	w.join(3, metapb.NodeKind_DATA)
 	w.voters(3)
 	for id := placement.NodeID(1); id <= 3; id++ {
 		w.must(id, disk(fmt.Sprintf("d%d", id), byte(id)))
@@ -470,7 +470,7 @@ func groupForReal(t *testing.T) {
 	if _, err := g.Propose(context.Background(), disk("a", 1)); !errors.Is(err, meta.ErrNotYet) {
 		t.Fatalf("a command before there is a cluster: %v", err)
 	}
-	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "n1", Release: meta.Release}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "n1", Release: meta.Release}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := g.Propose(context.Background(), disk("a", 1)); err != nil {

@@ -143,9 +143,9 @@ func (all *findings) add(kind metapb.ScrubFindingKind, k placement.Key, m placem
 	if m == 0 {
 		return
 	}
-	f := &metapb.ScrubFinding{Kind: kind, Family: uint32(k.Family), Node: uint32(k.Node), Chunk: uint64(k.Chunk), Mask: uint32(m)}
+	f := &metapb.ScrubFinding{Kind: kind, Family: uint32(k.Family), Epoch: uint32(k.Node), Chunk: uint64(k.Chunk), Mask: uint32(m)}
 	for _, b := range at {
-		f.Servers = append(f.Servers, uint32(b.Server))
+		f.Nodes = append(f.Nodes, uint32(b.Server))
 	}
 	*all = append(*all, f)
 }
@@ -170,7 +170,7 @@ func (x *scrub) step(f placement.Family, look func() (findings, error)) error {
 		case metapb.ScrubFindingKind_DIFFERS:
 			x.result.Differing += blocks
 		default:
-			x.result.Unmended += blocks
+			x.result.Unrepaired += blocks
 		}
 	}
 	x.result.Findings = append(x.result.Findings, found[:min(len(found), findingsMax-len(x.result.Findings))]...)
@@ -183,7 +183,7 @@ func (x *scrub) watched(f placement.Family, look func() (findings, error)) (find
 	defer watch.Stop()
 	found, err := look()
 	return slices.DeleteFunc(found, func(one *metapb.ScrubFinding) bool {
-		k := placement.Key{Family: f, Node: placement.Epoch(one.Node), Chunk: placement.Chunk(one.Chunk)}
+		k := placement.Key{Family: f, Node: placement.Epoch(one.Epoch), Chunk: placement.Chunk(one.Chunk)}
 		if one.Kind == meta.FoundLost && len(x.result.Findings) < findingsMax {
 			x.head.WatchLoss(k, placement.Mask(one.Mask))
 		}

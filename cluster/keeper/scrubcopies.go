@@ -60,7 +60,7 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		for i := range at {
 			c := &found[i][n]
 			good |= ^(c.Bad | c.Missing) | c.InDoubt
-			x.result.Mended += uint64((before[i][n].Bad &^ c.Bad).Len())
+			x.result.Repaired += uint64((before[i][n].Bad &^ c.Bad).Len())
 			for _, other := range found[:i] {
 				differ |= difference(c, &other[n])
 			}
@@ -71,7 +71,7 @@ func (x *scrub) lookAtCopies(at []placement.Brick, run []wire.Mark) (left findin
 		left.add(metapb.ScrubFindingKind_LOST, m.Key, ^good, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, m.Key, differ, at...)
 		for i := range at {
-			left.add(metapb.ScrubFindingKind_UNMENDED, m.Key, found[i][n].Bad&good, at[i])
+			left.add(metapb.ScrubFindingKind_UNREPAIRED, m.Key, found[i][n].Bad&good, at[i])
 		}
 	}
 	return left, nil

@@ -87,7 +87,7 @@ func (x *scrub) repairStripes(f placement.Family, holders []shard.Holder, run []
 	for n, s := range run {
 		for i := range (s.Want &^ failed.At()).All() {
 			c := &found[n][i]
-			x.result.Mended += uint64((c.Bad & c.Read & s.Shard[i].Have).Len())
+			x.result.Repaired += uint64((c.Bad & c.Read & s.Shard[i].Have).Len())
 			c.Bad &^= s.Shard[i].Have
 		}
 	}
@@ -117,6 +117,6 @@ func (x *scrub) judge(left *findings, g group, s *shard.Stripe, found *checkedSt
 		}
 		left.add(metapb.ScrubFindingKind_LOST, c.Key, lost, at...)
 		left.add(metapb.ScrubFindingKind_DIFFERS, c.Key, differ, x.here(), x.Shards.Places[i].At)
-		left.add(metapb.ScrubFindingKind_UNMENDED, c.Key, named&weak&^lost, at...)
+		left.add(metapb.ScrubFindingKind_UNREPAIRED, c.Key, named&weak&^lost, at...)
 	}
 }

@@ -18,12 +18,12 @@ import (
 // epochs. It leaves out epochs that are being merged.
 func (w *work) seal(f *meta.Family, cut bool) error {
 	epochs := map[placement.Epoch]bool{}
-	for _, n := range f.Nodes {
+	for _, n := range f.Epochs {
 		if cut || n.Frozen {
 			epochs[n.ID] = true
 		}
 	}
-	for _, x := range w.state.Folds(f) {
+	for _, x := range w.state.Merges(f) {
 		if !x.Stays {
 			delete(epochs, x.From)
 			delete(epochs, x.Into)

@@ -73,7 +73,7 @@ func (n *State) blankDisk(size uint64, blockSize int, scheme string, links uint3
 	if err != nil {
 		return nil, err
 	}
-	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 2, Nodes: []Epoch{{ID: 1}}}
+	fam := &Family{ID: n.newFamily(g), GMap: g.ID, NextEpoch: 2, Epochs: []Epoch{{ID: 1}}}
 	if fam.ID > placement.MaxFamily {
 		return nil, refuse(ErrInUse, "cluster", "it has made as many disks as it can number", "make a clone of a snapshot, which needs no new number")
 	}

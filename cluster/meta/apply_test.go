@@ -146,7 +146,7 @@ func clusterOf(t *testing.T, n int) *State {
 }
 
 func start(server int) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(server), Release: Release}}}
+	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(server), Release: Release}}}
 }
 
 func (s *State) with(t *testing.T, cmds ...*metapb.Command) *State {
@@ -201,7 +201,7 @@ func TestSchemes(t *testing.T) {
 		if s.GMap(gmaps["c"]) == nil {
 			t.Fatalf("the placement went after %d of 3", i-1)
 		}
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(fam), Server: uint32(i)}}})
+		s = s.with(t, &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(fam), Node: uint32(i)}}})
 	}
 	if s.GMap(gmaps["c"]) != nil || s.Family(fam) != nil || s.GMap(gmaps["a"]) == nil {
 		t.Error("the family or its placement stays, or another went")
@@ -328,10 +328,10 @@ func rejoined(l placement.LinkID, ver uint64, m placement.Member) *metapb.Comman
 // TestWitness is R14, at start.
 func TestWitness(t *testing.T) {
 	begin := func(server int, witnessed uint64, brick byte) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
+		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
 	}
 	confirm := func(server int, inc uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: uint32(server), Incarnation: inc}}}
+		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: uint32(server), Incarnation: inc}}}
 	}
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"), begin(2, 0, 9), confirm(2, 2))
 	// The state is older than the disk.
@@ -540,7 +540,7 @@ func TestChangesAreTold(t *testing.T) {
 		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}}}, "initiators that may log in to " + iqn + " now: 1"},
 		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn}}}, "every initiator may log in to " + iqn},
 		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn}}}, iqn + " asks for no CHAP any more"},
-		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", SealedSecret: []byte("sealed")}}}}, "the CHAP names and secrets of " + iqn + " are changed"},
+		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", EncryptedSecret: []byte("sealed")}}}}, "the CHAP names and secrets of " + iqn + " are changed"},
 		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", WriteBack: &yes}}}, "writes to disk d are acknowledged before they are durable now"},
 		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", ReadOnly: &yes}}}, "disk d refuses writes now"},
 		{&metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: iqn, Number: 3}}}, "disk d is no longer LUN 3 of " + iqn},

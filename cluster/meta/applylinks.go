@@ -151,8 +151,8 @@ func (n *State) recordDown(down, up []uint32) {
 	}
 }
 
-// member returns a link of that version and checks the member's number.
-func (n *State) member(gmap, position uint32, ver uint64, member uint32) (*Link, placement.Member, error) {
+// memberAt returns a link of that version and checks the member's number.
+func (n *State) memberAt(gmap, position uint32, ver uint64, member uint32) (*Link, placement.Member, error) {
 	l, err := n.linkAt(gmap, position, ver)
 	if err != nil {
 		return nil, 0, err
@@ -167,7 +167,7 @@ func (n *State) member(gmap, position uint32, ver uint64, member uint32) (*Link,
 // member is told to stop. If the fence is lifted, all members go on under a new
 // version.
 func (n *State) fence(c *metapb.Fence) error {
-	l, m, err := n.member(c.Gmap, c.Position, c.Ver, c.Member)
+	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (n *State) fence(c *metapb.Fence) error {
 // fenceMore fences members of further links, and returns of how many.
 func (n *State) fenceMore(more []*metapb.Fence) (fenced int) {
 	for _, c := range more {
-		l, m, err := n.member(c.Gmap, c.Position, c.Ver, c.Member)
+		l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 		if err == nil && l.Fenced == 0 && l.InSync.Has(m) && l.InSync&^l.Coming.With(m) != 0 {
 			l.Fenced = l.Fenced.With(m)
 			n.links.set(l.ID, l)
@@ -206,7 +206,7 @@ func (n *State) fenceMore(more []*metapb.Fence) (fenced int) {
 }
 
 func (n *State) fenceConfirm(c *metapb.FenceConfirm) error {
-	l, m, err := n.member(c.Gmap, c.Position, c.Ver, c.Member)
+	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (n *State) fenceConfirm(c *metapb.FenceConfirm) error {
 // come to miss blocks while the link was opening (R10, R11). The member serves when
 // that is agreed on.
 func (n *State) rejoined(c *metapb.Rejoined) error {
-	l, m, err := n.member(c.Gmap, c.Position, c.Ver, c.Member)
+	l, m, err := n.memberAt(c.Gmap, c.Position, c.Ver, c.Member)
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ func (n *State) filled(c *metapb.Filled) error {
 		return refuse(ErrStale, linkThing(l.ID), fmt.Sprintf("version %d has followed version %d", l.Ver, c.Ver), "")
 	}
 	who := l.Nodes[c.Member]
-	if _, err := n.process(uint32(who), c.Incarnation); err != nil {
+	if _, err := n.processForChange(uint32(who), c.Incarnation); err != nil {
 		return err
 	}
 	m := placement.Member(c.Member)
@@ -303,10 +303,10 @@ func (n *State) forceLink(c *metapb.ForceLink) error {
 		return refuse(ErrNotFound, fmt.Sprintf("member %d of %s", c.Member, linkThing(l.ID)), "", "see `petal link list`")
 	}
 	m, who := placement.Member(c.Member), strings.ToValidUTF8(c.Who[:min(len(c.Who), maxWho)], "")
-	if l.whole().Has(m) && n.awaited(l.ID) != 0 {
+	if l.whole().Has(m) && n.awaitedPlaces(l.ID) != 0 {
 		return n.forceShards(l.ID, c.AcceptLoss, who)
 	}
-	lost, err := n.forcible(l, m, c.Over)
+	lost, err := n.checkForce(l, m, c.Over)
 	if err != nil {
 		return err
 	}
@@ -335,10 +335,10 @@ func (l *Link) force(m placement.Member) {
 // maxWho bounds what an event says of who did it, in bytes.
 const maxWho = 100
 
-// forcible returns what would be lost if member m's copy became the only valid one. It
+// checkForce returns what would be lost if member m's copy became the only valid one. It
 // refuses if the same data can still be had without that. The servers in expired surely
 // hold no lease.
-func (n *State) forcible(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
+func (n *State) checkForce(l *Link, m placement.Member, expired []uint32) (lost string, err error) {
 	name := n.NameOf(l.Nodes[m])
 	alone := l.Filling.Has(m) && (l.InSync == placement.Members(0).With(m) || l.Coming.Has(m)) // and the one it copied from is gone
 	var has []string

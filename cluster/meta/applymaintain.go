@@ -26,7 +26,7 @@ func (n *State) maintain(c *metapb.Maintain) error {
 
 // abandoned reports whether a server's copies should be made anew elsewhere: it has
 // been down for long, and is not in maintenance.
-func (n *State) abandoned(v *Node, now int64) bool { return n.gone(v, now) && !v.Maintenance }
+func (n *State) abandoned(v *Node, now int64) bool { return n.downForLong(v, now) && !v.Maintenance }
 
 // copyNodes are the servers that may hold copies: those on which new disks are made,
 // and those that are off for maintenance.

@@ -47,7 +47,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if err != nil {
 		return err
 	}
-	srv, err := n.nodeForChange(c.Server)
+	srv, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 		return refuse(ErrExists, linkThing(l.ID), fmt.Sprintf("node %s is a member of it", name), "")
 	case c.Brick != nil && !srv.has(*c.Brick):
 		return refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", *c.Brick, name), "", "")
-	case c.Brick != nil && srv.reluctance(srv.Brick(*c.Brick)) > 1:
+	case c.Brick != nil && srv.unsuitability(srv.Brick(*c.Brick)) > 1:
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("brick %d of node %s has failed, or is not open", *c.Brick, name), "")
 	case !srv.takes():
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s takes no data: it is a witness, or on its way out", name), "")
@@ -72,7 +72,7 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if l.Nodes[at] = srv.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
-		l.Bricks[at] = srv.brickForNextLink(n.held(c.Gmap))
+		l.Bricks[at] = srv.brickForNextLink(n.linksPerBrick(c.Gmap))
 	}
 	m := placement.Member(at)
 	l.Slots, l.Blank, l.Coming = l.Slots.With(m), l.Blank.With(m), l.Coming.With(m)
@@ -93,7 +93,7 @@ func (n *State) dropMember(c *metapb.DropMember) error {
 	if err != nil {
 		return err
 	}
-	id := placement.NodeID(c.Server)
+	id := placement.NodeID(c.Node)
 	m, member := n.MemberOf(l.ID, id)
 	if c.Brick != nil {
 		m, member = n.MemberOn(l.ID, placement.Brick{Server: id, Number: *c.Brick})
@@ -137,13 +137,13 @@ func (n *State) vacate(l *Link, out placement.Members) {
 	n.links.set(l.ID, l)
 	for m, id := range was {
 		if out.Has(placement.Member(m)) {
-			n.tellIfEmpty(id)
+			n.reportIfEmpty(id)
 		}
 	}
 }
 
-// tellIfEmpty writes an event if what a server has just given up was its last data.
-func (n *State) tellIfEmpty(id placement.NodeID) {
+// reportIfEmpty writes an event if what a server has just given up was its last data.
+func (n *State) reportIfEmpty(id placement.NodeID) {
 	if len(n.PartsOf(id)) == 0 {
 		n.event("member.empty", AboutNode(id), "node %s holds no data any more", n.NameOf(id))
 	}

@@ -12,11 +12,11 @@ import (
 var moving = placement.LinkID{GMap: 1}
 
 func added(s *State, server uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Server: server}}}
+	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server}}}
 }
 
 func dropped(s *State, server uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Server: server}}}
+	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server}}}
 }
 
 func movingCluster(t *testing.T) *State {
@@ -232,7 +232,7 @@ func TestWhoTakesData(t *testing.T) {
 	drained.with(t, drain("n3", true), added(s, 3))
 	refused(t, atRelease(drained, 3), startOf(4, 2), ErrInvalid, "uses features of petal 0.2") // it would have new disks lie on n3
 	witness := join("w", nil)
-	witness.GetJoin().Kind = metapb.ServerKind_WITNESS
+	witness.GetJoin().Kind = metapb.NodeKind_WITNESS
 	refused(t, s.with(t, witness), added(s, 5), ErrInvalid, "w takes no data")
 	refused(t, s.with(t, witness), drain("w", false), ErrInvalid, "holds no data")
 	refused(t, s, added(s, 9), ErrNotFound)
@@ -255,7 +255,7 @@ func TestLastHolderOfADeletedDisk(t *testing.T) {
 	s = s.with(t, diskOf("b", 2, "stripe"), deleteCmd("a")) // 1.1 of 2 and 1 stays as it is
 	family := uint32(2)
 	freed := func(server uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: family, Server: server}}}
+		return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: family, Node: server}}}
 	}
 	s = s.with(t, added(s, 3), freed(1), freed(2))
 	if s.Family(placement.Family(family)) == nil {

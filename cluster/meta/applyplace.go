@@ -34,7 +34,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 		return nil, refuse(ErrInvalid, fmt.Sprintf("scheme %q", scheme), "", "use stripe, mirror or mirror3, or parity:K+M with K 2, 4 or 8 and M 1 or 2")
 	}
 	if kind.Seals() && len(nodes) < kind.Width() { // though a placement of it may be there
-		return nil, n.tooFew(kind, nodes)
+		return nil, n.tooFewNodes(kind, nodes)
 	}
 	for _, g := range slices.Backward(n.GMaps()) {
 		if g.Scheme == kind && n.fits(g, nodes, links) {
@@ -56,7 +56,7 @@ func (n *State) placementFor(scheme string, links int) (*placement.GMap, error) 
 	}
 	switch {
 	case errors.Is(err, placement.ErrTooFewServers):
-		return nil, n.tooFew(kind, nodes)
+		return nil, n.tooFewNodes(kind, nodes)
 	case err != nil:
 		return nil, refuse(ErrInvalid, "scheme "+scheme, err.Error(), "")
 	}
@@ -135,8 +135,8 @@ func (n *State) newFamily(g *placement.GMap) placement.Family {
 	return n.nextFamily - 1
 }
 
-// tooFew refuses a scheme that has more copies or shards than there are servers for them.
-func (n *State) tooFew(kind placement.Scheme, present []*Node) error {
+// tooFewNodes refuses a scheme that has more copies or shards than there are servers for them.
+func (n *State) tooFewNodes(kind placement.Scheme, present []*Node) error {
 	why := fmt.Sprintf("it needs %d nodes that hold data, there are %d", kind.Width(), len(present))
 	fewer := "choose fewer copies: --scheme stripe (one)"
 	if kind.Copies() > 2 && len(present) >= 2 {
@@ -172,10 +172,10 @@ func (n *State) scaled(d time.Duration) time.Duration {
 	return d * time.Duration(cmp.Or(n.times, 1000)) / 1000
 }
 
-// gone reports whether a server has been down for so long that its data should lie
+// downForLong reports whether a server has been down for so long that its data should lie
 // elsewhere. From release 4 on, a time that is as far in the future counts too: it comes from
 // a clock that was wrong.
-func (n *State) gone(v *Node, now int64) bool {
+func (n *State) downForLong(v *Node, now int64) bool {
 	if v.Down.UnixMilli() > now && n.Supports(ClockChecks) {
 		return n.failedForLong(v.Down, now)
 	}
@@ -185,7 +185,7 @@ func (n *State) gone(v *Node, now int64) bool {
 // homes returns the servers that data is to lie on: new disks are made there, and the
 // data of the others moves there.
 func (n *State) homes(now int64) []*Node {
-	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.gone(v, now) })
+	return slices.DeleteFunc(n.DataNodes(), func(v *Node) bool { return v.Draining || n.downForLong(v, now) })
 }
 
 // dropGMap forgets a placement that no family has any more, and its links.

@@ -8,11 +8,11 @@ import (
 	"petal/placement"
 )
 
-// refused writes into the event log that a command was refused which the cluster's
+// recordRefusal writes into the event log that a command was refused which the cluster's
 // operator should know of, even if a machine sent it: a server that may not join or
 // start, one that may not be removed, a copy that may not replace the others, a disk
 // that can't be placed.
-func (n *State) refused(cmd *metapb.Command, why error) {
+func (n *State) recordRefusal(cmd *metapb.Command, why error) {
 	var e *Error
 	if n.clusterID == (ID{}) || !errors.As(why, &e) {
 		return
@@ -35,7 +35,7 @@ func (n *State) refusalText(cmd *metapb.Command, e *Error) (EventCode, placement
 	case *metapb.Command_Join:
 		return JoinRefused, 0, fmt.Sprintf("node %q was not let in", k.Join.Name)
 	case *metapb.Command_Start:
-		id := placement.NodeID(k.Start.Server)
+		id := placement.NodeID(k.Start.Node)
 		return StartRefused, id, fmt.Sprintf("node %s may not start", n.NameOf(id))
 	case *metapb.Command_Leave:
 		return "refused.removal", 0, fmt.Sprintf("node %q was not removed", k.Leave.Name)

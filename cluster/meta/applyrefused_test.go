@@ -87,7 +87,7 @@ func TestForceOfNothing(t *testing.T) {
 	force := &metapb.Command{UnixMs: 99, Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{uint32(nodes[0])}, Who: "root"}}}
 	s.with(t, force)
 	for i, brick := range []ID{{9: 9}, {8: 8}} { // another brick than it had
-		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(nodes[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
+		s = s.with(t, &metapb.Command{UnixMs: int64(50 + i), Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(nodes[1]), Release: Release, Bricks: [][]byte{brick[:]}, HasWitness: true, AcceptLoss: i > 0}}})
 	}
 	refused(t, s, force, ErrInvalid, "n2 is void", "brick was replaced", "backup")
 }
@@ -125,7 +125,7 @@ func TestForceOfOneThatCopies(t *testing.T) {
 // be taken first. Where nobody has all, the loss has to be accepted.
 func TestEmptyBrick(t *testing.T) {
 	begin := func(id placement.NodeID, brick byte, witnessed uint64, accept bool) *metapb.Command {
-		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(id), Release: Release, Bricks: [][]byte{append(make([]byte, 15), brick)},
+		return &metapb.Command{UnixMs: 60, Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(id), Release: Release, Bricks: [][]byte{append(make([]byte, 15), brick)},
 			HasWitness: true, Witnessed: witnessed, AcceptLoss: accept}}}
 	}
 	base := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
@@ -133,7 +133,7 @@ func TestEmptyBrick(t *testing.T) {
 	owner, other := base.LinkNodes(l)[0], base.LinkNodes(l)[1]
 	base = base.with(t, begin(owner, 7, 0, false))
 	inc := base.Node(owner).Incarnation
-	base = base.with(t, &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: uint32(owner), Incarnation: inc}}})
+	base = base.with(t, &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: uint32(owner), Incarnation: inc}}})
 	alone := base
 	for _, id := range base.LinksOf(owner) {
 		m, _ := base.MemberOf(id, owner)
@@ -192,7 +192,7 @@ func TestEmptyBrick(t *testing.T) {
 func TestBrickFailed(t *testing.T) {
 	s := clusterOf(t, 2)
 	failed := func(incarnation uint64) *metapb.Command {
-		return &metapb.Command{UnixMs: 77, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 2, Incarnation: incarnation, Why: "input/output error"}}}
+		return &metapb.Command{UnixMs: 77, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 2, Incarnation: incarnation, Why: "input/output error"}}}
 	}
 	refused(t, s, failed(9), ErrStale)
 	s = s.with(t, failed(1))

@@ -48,7 +48,7 @@ func (n *State) init(c *metapb.Init) error {
 	if err != nil {
 		return err
 	}
-	if err := checkNode(c.ServerName, c.Site, c.Addresses, c.Portals); err != nil {
+	if err := checkNode(c.NodeName, c.Site, c.Addresses, c.Portals); err != nil {
 		return err
 	}
 	if len(c.Name) > MaxNodeName {
@@ -56,14 +56,14 @@ func (n *State) init(c *metapb.Init) error {
 	}
 	n.clusterID, n.name, n.times = id, c.Name, c.TimesPermille
 	n.nextFamily, n.nextNode, n.nextGMap = 2, 2, 1 // family 1 stays free for the cluster's own use
-	n.nodes[1] = &Node{ID: 1, Name: c.ServerName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
+	n.nodes[1] = &Node{ID: 1, Name: c.NodeName, Site: c.Site, Kind: kindOf(c.Kind), Addresses: slices.Clone(c.Addresses),
 		Portals: slices.Clone(c.Portals), Release: max(c.Release, 1), Joined: unixMs(n.now)}
-	n.event("member.founded", AboutNode(1), "created the cluster on node %s", c.ServerName)
+	n.event("member.founded", AboutNode(1), "created the cluster on node %s", c.NodeName)
 	return nil
 }
 
-func kindOf(k metapb.ServerKind) NodeKind {
-	if k == metapb.ServerKind_WITNESS {
+func kindOf(k metapb.NodeKind) NodeKind {
+	if k == metapb.NodeKind_WITNESS {
 		return Witness
 	}
 	return Data
@@ -79,7 +79,7 @@ func (n *State) join(c *metapb.Join) error {
 		return err
 	}
 	thing := namedNodeThing(c.Name)
-	if err := n.compatible(thing, 0, c.Release, c.TimesPermille); err != nil {
+	if err := n.checkCompatible(thing, 0, c.Release, c.TimesPermille); err != nil {
 		return err
 	}
 	old := n.NodeByName(c.Name)
@@ -96,7 +96,7 @@ func (n *State) join(c *metapb.Join) error {
 	if n.nextNode > maxNodes {
 		return refuse(ErrInUse, thing, fmt.Sprintf("the cluster has had %d nodes", maxNodes), "begin another cluster: numbers of nodes are not used again")
 	}
-	if err := n.addressesFree(old, c.Addresses); err != nil {
+	if err := n.checkAddressesFree(old, c.Addresses); err != nil {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
@@ -119,9 +119,9 @@ func (n *State) join(c *metapb.Join) error {
 	return nil
 }
 
-// addressesFree refuses addresses that another member has: messages for one
+// checkAddressesFree refuses addresses that another member has: messages for one
 // would reach the other.
-func (n *State) addressesFree(self *Node, addrs []string) error {
+func (n *State) checkAddressesFree(self *Node, addrs []string) error {
 	for _, v := range n.Nodes() {
 		if self != nil && v.ID == self.ID {
 			continue
@@ -162,9 +162,9 @@ func (n *State) useToken(c *metapb.Join, again bool) error {
 	return nil
 }
 
-// compatible refuses a server that is two releases away from another one, or
+// checkCompatible refuses a server that is two releases away from another one, or
 // runs by other times: leases are only safe if all agree on how long they last.
-func (n *State) compatible(thing string, self placement.NodeID, release, times uint32) error {
+func (n *State) checkCompatible(thing string, self placement.NodeID, release, times uint32) error {
 	for _, v := range n.Nodes() {
 		if v.ID == self || v.Leaving {
 			continue
@@ -202,7 +202,7 @@ func (n *State) leave(c *metapb.Leave) error {
 	n.nodes[srv.ID] = srv
 	n.event("member.leaving", AboutNode(srv.ID), "node %s is being removed", srv.Name)
 	n.vacatePlaces(srv.ID) // they are of deleted disks
-	n.forget()
+	n.dropRemovedNodes()
 	return nil
 }
 
@@ -297,8 +297,8 @@ func someOf(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// forget drops leaving servers that raft has let go of.
-func (n *State) forget() {
+// dropRemovedNodes drops leaving servers that raft has let go of.
+func (n *State) dropRemovedNodes() {
 	for _, v := range n.Nodes() {
 		if v.Leaving && !n.conf.Has(v.ID) {
 			delete(n.nodes, v.ID)
@@ -309,8 +309,8 @@ func (n *State) forget() {
 	}
 }
 
-func (n *State) updateNode(c *metapb.UpdateServer) error {
-	srv, err := n.nodeForChange(c.Server)
+func (n *State) updateNode(c *metapb.UpdateNode) error {
+	srv, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
@@ -326,7 +326,7 @@ func (n *State) updateNode(c *metapb.UpdateServer) error {
 	if err := checkNode(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
 		return err
 	}
-	if err := n.addressesFree(srv, c.Addresses); err != nil {
+	if err := n.checkAddressesFree(srv, c.Addresses); err != nil {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
@@ -335,7 +335,7 @@ func (n *State) updateNode(c *metapb.UpdateServer) error {
 	if err := srv.setHosts(c.Hosts); err != nil {
 		return err
 	}
-	if err := n.rename(srv, c.Name); err != nil {
+	if err := n.renameNode(srv, c.Name); err != nil {
 		return err
 	}
 	n.trust.know(srv.ID, c.PublicKey)
@@ -343,8 +343,8 @@ func (n *State) updateNode(c *metapb.UpdateServer) error {
 	return nil
 }
 
-// rename gives a server another name, unless that is empty.
-func (n *State) rename(srv *Node, name string) error {
+// renameNode gives a server another name, unless that is empty.
+func (n *State) renameNode(srv *Node, name string) error {
 	if name == "" || name == srv.Name {
 		return nil
 	}
@@ -417,9 +417,9 @@ func (n *State) setCA(c *metapb.SetCA) error {
 		return n.replaceCA(c)
 	case len(n.caCert) > 0 && !bytes.Equal(n.caCert, c.Certificate):
 		return refuse(ErrExists, "certificate authority", "the cluster has one", "")
-	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.SealedKey) > maxCertificate:
-		return refuse(ErrInvalid, "certificate authority", fmt.Sprintf("certificate of %d bytes, key of %d", len(c.Certificate), len(c.SealedKey)), "")
+	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate:
+		return refuse(ErrInvalid, "certificate authority", fmt.Sprintf("certificate of %d bytes, key of %d", len(c.Certificate), len(c.EncryptedKey)), "")
 	}
-	n.caCert, n.caKey = bytes.Clone(c.Certificate), bytes.Clone(c.SealedKey)
+	n.caCert, n.caKey = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey)
 	return nil
 }

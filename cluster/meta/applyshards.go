@@ -60,7 +60,7 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 			continue
 		}
 		srv := n.nodes[to.Server]
-		if srv == nil || !srv.takes() || !srv.has(to.Number) || srv.reluctance(srv.Brick(to.Number)) > 1 {
+		if srv == nil || !srv.takes() || !srv.has(to.Number) || srv.unsuitability(srv.Brick(to.Number)) > 1 {
 			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s takes no data", to.Number, n.NameOf(to.Server)), "")
 		}
 		getting = append(getting, srv)
@@ -107,7 +107,7 @@ func (n *State) shardsChecked(c *metapb.ShardsChecked) error {
 		case places[i].Lacks && !was.Lacks:
 			n.eventOnce("link.rebuilding", AboutNode(who), "rebuilding the shards of erasure-coded data that node %s lacks", n.NameOf(who))
 		case places[i].At != was.At && who != 0:
-			n.tellIfEmpty(who)
+			n.reportIfEmpty(who)
 		}
 	}
 	return nil
@@ -162,9 +162,9 @@ func (n *State) vacatePlaces(node placement.NodeID) (lost []placement.LinkID) {
 	return lost
 }
 
-// awaited returns the places of a link that are being rebuilt on another brick while their own is
+// awaitedPlaces returns the places of a link that are being rebuilt on another brick while their own is
 // away. If one block can't be computed, they wait for their brick, however long that takes.
-func (n *State) awaited(id placement.LinkID) (places placement.ShardSet) {
+func (n *State) awaitedPlaces(id placement.LinkID) (places placement.ShardSet) {
 	x := n.shards.get(id)
 	if x == nil || !n.rebuildable(id, func(placement.NodeID) bool { return true }) {
 		return 0
@@ -181,7 +181,7 @@ func (n *State) awaited(id placement.LinkID) (places placement.ShardSet) {
 func (n *State) forceShards(id placement.LinkID, acceptLoss bool, who string) error {
 	x := n.shards.get(id).next()
 	var names []string
-	for i := range n.awaited(id).All() {
+	for i := range n.awaitedPlaces(id).All() {
 		names = append(names, n.NameOf(x.Places[i].At.Server))
 		x.Places[i].At, x.Places[i].Lacks = placement.Brick{}, true
 	}

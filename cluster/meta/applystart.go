@@ -14,28 +14,28 @@ import (
 // restart loses what was not durable, so R10 comes before any service. What the
 // bricks know of the past is compared with the state (R14).
 func (n *State) start(c *metapb.Start) error {
-	srv, err := n.nodeForChange(c.Server)
+	srv, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
-	if err := n.compatible(namedNodeThing(srv.Name), srv.ID, max(c.Release, 1), c.TimesPermille); err != nil {
+	if err := n.checkCompatible(namedNodeThing(srv.Name), srv.ID, max(c.Release, 1), c.TimesPermille); err != nil {
 		return err
 	}
-	if err := n.addressesFree(srv, c.Addresses); err != nil {
+	if err := n.checkAddressesFree(srv, c.Addresses); err != nil {
 		return err
 	}
 	bricks, err := idsOf(c.Bricks, "brick id")
 	if err != nil {
 		return err
 	}
-	past, err := n.witness(srv, c, bricks)
+	past, err := n.compareHistory(srv, c, bricks)
 	if err != nil {
 		return err
 	}
 	srv.Release = max(c.Release, 1)
 	n.nodes[srv.ID] = srv
 	if past != asKnown {
-		if err := n.blank(srv, 0, past, c.AcceptLoss); err != nil {
+		if err := n.blankBrick(srv, 0, past, c.AcceptLoss); err != nil {
 			return err
 		}
 	}
@@ -73,10 +73,10 @@ const (
 	empty                // another one, or one that never served: nothing of what was there
 )
 
-// witness compares what bricks remember of the past with the state (R14). Bricks that
+// compareHistory compares what bricks remember of the past with the state (R14). Bricks that
 // remember less were set back or replaced, and their data is worth nothing.
-func (n *State) witness(srv *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
-	if err := n.upToDate(srv, c.Witnessed, c.Links); err != nil {
+func (n *State) compareHistory(srv *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
+	if err := n.checkNotOlderThanBrick(srv, c.Witnessed, c.Links); err != nil {
 		return 0, err
 	}
 	switch {
@@ -90,9 +90,9 @@ func (n *State) witness(srv *Node, c *metapb.Start, bricks []ID) (past brickHist
 	return asKnown, nil
 }
 
-// upToDate refuses a brick that knows more than the state (R14): a state that is older
+// checkNotOlderThanBrick refuses a brick that knows more than the state (R14): a state that is older
 // was restored from a backup, and the server must not start.
-func (n *State) upToDate(srv *Node, witnessed uint64, links []*metapb.SeenLink) error {
+func (n *State) checkNotOlderThanBrick(srv *Node, witnessed uint64, links []*metapb.SeenLink) error {
 	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(srv.ID))
 	if witnessed > srv.Incarnation {
 		return refuse(ErrOld, thing, fmt.Sprintf("it records %d starts of the node, the bricks record %d: the state is older than the data", srv.Incarnation, witnessed), adviceOlder)
@@ -106,12 +106,12 @@ func (n *State) upToDate(srv *Node, witnessed uint64, links []*metapb.SeenLink) 
 	return nil
 }
 
-// blank marks as void what lies on one brick of a server, because the brick is not what
+// blankBrick marks as void what lies on one brick of a server, because the brick is not what
 // it was. The member leaves every link of which another member has everything. If no
 // other has, the acknowledged writes that only this brick held are lost, and the
 // operator has to accept that. Even then an empty brick does not win over another
 // server's copy, however old that copy is.
-func (n *State) blank(srv *Node, brick uint32, past brickHistory, acceptLoss bool) error {
+func (n *State) blankBrick(srv *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which others have something
 	for _, id := range n.LinksOn(srv.ID, brick) {
@@ -182,7 +182,7 @@ func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all b
 // confirm records that the bricks have stored an incarnation: from now on, bricks that
 // do not remember it were set back (R14).
 func (n *State) confirm(c *metapb.Confirm) error {
-	srv, err := n.process(c.Server, c.Incarnation)
+	srv, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func (n *State) confirm(c *metapb.Confirm) error {
 // brickFailed records that a process has stopped serving its brick, so that all members
 // know the state of the disks. The controller takes care of its links.
 func (n *State) brickFailed(c *metapb.BrickFailed) error {
-	srv, err := n.process(c.Server, c.Incarnation)
+	srv, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 // brickSpace records how large and how full a server's brick is, so that operators see
 // it before writes fail, and the planner can give it its share of the data.
 func (n *State) brickSpace(c *metapb.BrickSpace) error {
-	srv, err := n.process(c.Server, c.Incarnation)
+	srv, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
@@ -258,8 +258,8 @@ func (n *State) brickSpace(c *metapb.BrickSpace) error {
 	return nil
 }
 
-// process returns a copy of a server if that process is its latest.
-func (n *State) process(server uint32, incarnation uint64) (*Node, error) {
+// processForChange returns a copy of a server if that process is its latest.
+func (n *State) processForChange(server uint32, incarnation uint64) (*Node, error) {
 	srv, err := n.nodeForChange(server)
 	if err == nil && srv.Incarnation != incarnation {
 		return nil, refuse(ErrStale, nodeThing(srv.ID), fmt.Sprintf("process %d has followed process %d", srv.Incarnation, incarnation), "")
@@ -270,7 +270,7 @@ func (n *State) process(server uint32, incarnation uint64) (*Node, error) {
 // reopen gives the links of a server new versions after its lease lapsed, which counts
 // as a restart (R5).
 func (n *State) reopen(c *metapb.Reopen) error {
-	srv, err := n.process(c.Server, c.Incarnation)
+	srv, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 //
 // The old family stays for the snapshots: docs/protocol.md, Cuts.
 
-// CheckBecome says whether a disk can go on with the data of another one.
-func (n *State) CheckBecome(d, to *Disk) error {
+// CheckSwitch says whether a disk can go on with the data of another one.
+func (n *State) CheckSwitch(d, to *Disk) error {
 	switch {
 	case to.ID == d.ID:
 		return refuse(ErrInvalid, diskThing(d.Name), "it is to become itself", "name its copy")
@@ -39,9 +39,9 @@ func (n *State) CheckBecome(d, to *Disk) error {
 	return nil
 }
 
-// become has a disk go on with the data of another one, which is no more. Nobody may read the old
+// switchDisk has a disk go on with the data of another one, which is no more. Nobody may read the old
 // data any more, so reads have to be held.
-func (n *State) become(d *Disk, other []byte, h Hold) error {
+func (n *State) switchDisk(d *Disk, other []byte, h Hold) error {
 	to, err := n.diskWithID(other)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (n *State) become(d *Disk, other []byte, h Hold) error {
 	if !h.Reads {
 		return refuse(ErrInvalid, diskThing(d.Name), "its readers do not wait", "")
 	}
-	if err := n.CheckBecome(d, to); err != nil {
+	if err := n.CheckSwitch(d, to); err != nil {
 		return err
 	}
 	n.dropSnapshots(d.asSnapshot())

@@ -97,7 +97,7 @@ func (s *State) CheckNotOlder(copied *State) error {
 	if s.index < copied.index {
 		return OlderThanBricks(fmt.Sprintf("it ends with entry %d, and a brick has seen entry %d", s.index, copied.index))
 	}
-	if s.nextFamily < copied.nextFamily || slices.ContainsFunc(s.Families(), copied.isPast) {
+	if s.nextFamily < copied.nextFamily || slices.ContainsFunc(s.Families(), copied.hasLaterChange) {
 		return OlderThanBricks("disks or snapshots were created or deleted later")
 	}
 	for id, d := range s.disks.all() {
@@ -118,8 +118,8 @@ func (s *State) CheckNotOlder(copied *State) error {
 	return nil
 }
 
-// isPast reports whether f, a family of another state, lacks a change that s has made to it.
-func (s *State) isPast(f *Family) bool {
+// hasLaterChange reports whether f, a family of another state, lacks a change that s has made to it.
+func (s *State) hasLaterChange(f *Family) bool {
 	known := s.families.get(f.ID)
 	switch {
 	case f.Dropped:
@@ -127,8 +127,8 @@ func (s *State) isPast(f *Family) bool {
 	case known == nil || known.Dropped:
 		return s.FamilyGone(f.ID)
 	}
-	return f.NextEpoch < known.NextEpoch || slices.ContainsFunc(f.Nodes, func(x Epoch) bool {
+	return f.NextEpoch < known.NextEpoch || slices.ContainsFunc(f.Epochs, func(x Epoch) bool {
 		at := known.at(x.ID)
-		return !x.Dropped && x.ID < known.NextEpoch && (at < 0 || known.Nodes[at].Dropped)
+		return !x.Dropped && x.ID < known.NextEpoch && (at < 0 || known.Epochs[at].Dropped)
 	})
 }

@@ -106,15 +106,15 @@ func (s *State) BrickOf(l placement.LinkID, id placement.NodeID) uint32 {
 	return s.LinkInfo(l).Bricks[m]
 }
 
-// asBegun reports whether a link's members are those that the ring says, on their first
+// hasInitialMembers reports whether a link's members are those that the ring says, on their first
 // bricks.
-func (s *State) asBegun(l *Link) bool {
-	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.first(l.ID))
+func (s *State) hasInitialMembers(l *Link) bool {
+	return l.Bricks == [placement.MaxSlots]uint32{} && slices.Equal(l.Nodes, s.initialMembers(l.ID))
 }
 
-// lost reports whether a member's brick has failed for so long that its data should lie
+// onFailedBrick reports whether a member's brick has failed for so long that its data should lie
 // elsewhere, while the server has others.
-func (n *State) lost(l *Link, m placement.Member, now int64) bool {
+func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
 	srv := n.nodes[l.Nodes[m]]
 	return srv != nil && len(srv.Further) > 0 && n.failedForLong(srv.Brick(l.Bricks[m]).Failed, now)
 }
@@ -129,7 +129,7 @@ func (n *State) failedForLong(failed time.Time, now int64) bool {
 // it is confirmed. One that is new gets a number, or that of the one which was at its path
 // and is lost.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
-	srv, err := n.process(c.Server, c.Incarnation)
+	srv, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	if err != nil {
 		return err
 	}
-	if err := n.upToDate(srv, c.Witnessed, c.Links); err != nil {
+	if err := n.checkNotOlderThanBrick(srv, c.Witnessed, c.Links); err != nil {
 		return err
 	}
 	thing := fmt.Sprintf("brick %s of node %s", c.Path, n.NameOf(srv.ID))
@@ -163,7 +163,7 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	b := &srv.Further[at]
 	b.ID, b.Path, b.Failed = id, c.Path, unixMs(0)
 	if past != asKnown {
-		if err := n.blank(srv, b.Number, past, c.AcceptLoss); err != nil {
+		if err := n.blankBrick(srv, b.Number, past, c.AcceptLoss); err != nil {
 			return err
 		}
 		n.reopenLinks(srv.ID, n.LinksOn(srv.ID, b.Number), true)
@@ -238,7 +238,7 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 	home := func(b Brick) placement.Brick { return placement.Brick{Server: v.ID, Number: b.Number} }
 	best := slices.MinFunc(bricks, func(a, b Brick) int {
 		x, y := held[home(a)]+1, held[home(b)]+1
-		return cmp.Or(cmp.Compare(v.reluctance(a), v.reluctance(b)), cmp.Compare(x*size(b), y*size(a)), cmp.Compare(a.Number, b.Number))
+		return cmp.Or(cmp.Compare(v.unsuitability(a), v.unsuitability(b)), cmp.Compare(x*size(b), y*size(a)), cmp.Compare(a.Number, b.Number))
 	})
 	held[home(best)]++
 	return best.Number
@@ -250,10 +250,10 @@ func (v *Node) brickForNextLink(held map[placement.Brick]int) uint32 {
 func similarCapacity(least, most uint64) bool { return least == 0 || most-most/4 <= least }
 
 // Takes reports whether new data may come to one of the server's bricks.
-func (v *Node) Takes(b *Brick) bool { return v.takes() && v.reluctance(*b) == 0 }
+func (v *Node) Takes(b *Brick) bool { return v.takes() && v.unsuitability(*b) == 0 }
 
-// reluctance says how badly a brick is suited for new data; 0 is best.
-func (v *Node) reluctance(b Brick) int {
+// unsuitability says how badly a brick is suited for new data; 0 is best.
+func (v *Node) unsuitability(b Brick) int {
 	switch {
 	case !b.Failed.IsZero() || v.Absent(b.Number) || b.Draining:
 		return 2
@@ -263,8 +263,8 @@ func (v *Node) reluctance(b Brick) int {
 	return 0
 }
 
-// held counts the links of a placement on each brick.
-func (n *State) held(gmap uint32) map[placement.Brick]int {
+// linksPerBrick counts the links of a placement on each brick.
+func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 	out := map[placement.Brick]int{}
 	for _, id := range n.LinksIn(gmap) {
 		l := n.LinkInfo(id)
@@ -291,7 +291,7 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 		for m, srv := range l.Members() {
 			l.Bricks[m] = n.nodes[srv].brickForNextLink(held)
 		}
-		if !n.asBegun(&l) {
+		if !n.hasInitialMembers(&l) {
 			n.links.set(id, &l)
 		}
 	}
@@ -302,10 +302,10 @@ func (n *State) onAllBricks(gmap uint32, nodes []*Node) bool {
 	if !n.hasFurther() {
 		return true
 	}
-	held := n.held(gmap)
+	held := n.linksPerBrick(gmap)
 	for _, v := range nodes {
 		for _, b := range v.AllBricks() {
-			if v.reluctance(b) == 0 && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
+			if v.unsuitability(b) == 0 && held[placement.Brick{Server: v.ID, Number: b.Number}] == 0 {
 				return false
 			}
 		}

@@ -9,12 +9,12 @@ import (
 
 // openBrickOf is a server's word that it is about to serve a further brick.
 func openBrickOf(s *State, server, id byte, path string, witnessed uint64, accept bool) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_OpenBrick{OpenBrick: &metapb.OpenBrick{Server: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
+	return &metapb.Command{Kind: &metapb.Command_OpenBrick{OpenBrick: &metapb.OpenBrick{Node: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
 		Id: append(make([]byte, 15), id), Path: path, Witnessed: witnessed, AcceptLoss: accept}}}
 }
 
 func confirmBrickOf(s *State, server, number uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number}}}
+	return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number}}}
 }
 
 // bricked is a cluster of two servers, the first with two bricks, and a disk with one copy
@@ -88,7 +88,7 @@ func TestAbsentBrickIsNotWaitedFor(t *testing.T) {
 	if r := cmd.GetReconfigure(); r == nil || len(r.Links) != 64 {
 		t.Fatalf("the controller wants %v", cmd)
 	}
-	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
+	failed := &metapb.Command{UnixMs: 1, Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 1, Incarnation: s.Node(1).Incarnation, Brick: 1, Why: "gone"}}}
 	s = s.with(t, failed)
 	v = situationOf(t, s, []placement.NodeID{1, 2}, nil)
 	v.Now = 0

@@ -64,9 +64,9 @@ func (n *State) checkUser(t *Target, u CHAPUser) error {
 
 // Secret is a sealed secret of a CHAP account.
 type Secret struct {
-	Who    string // whose account it is; empty: the target's own
-	Mutual bool   // it is the one by which the target authenticates itself
-	Sealed []byte
+	Who       string // whose account it is; empty: the target's own
+	Mutual    bool   // it is the one by which the target authenticates itself
+	Encrypted []byte
 }
 
 // Secrets returns the secrets of all accounts of the target.
@@ -82,12 +82,12 @@ func (t *Target) Secrets() (out []Secret) {
 	return out
 }
 
-// resealed returns a copy of the target in which the secrets are replaced that the list has, and
+// reencrypted returns a copy of the target in which the secrets are replaced that the list has, and
 // how many these are. One that has been changed since the list was made stays.
-func (t *Target) resealed(list []*metapb.Resealed) (next *Target, replaced int) {
+func (t *Target) reencrypted(list []*metapb.Reencrypted) (next *Target, replaced int) {
 	replace := func(c *CHAP) {
 		for _, secret := range []*[]byte{&c.Secret, &c.MutualSecret} {
-			if i := slices.IndexFunc(list, func(r *metapb.Resealed) bool { return len(r.Was) > 0 && bytes.Equal(r.Was, *secret) }); i >= 0 {
+			if i := slices.IndexFunc(list, func(r *metapb.Reencrypted) bool { return len(r.Was) > 0 && bytes.Equal(r.Was, *secret) }); i >= 0 {
 				*secret, replaced = list[i].Now, replaced+1
 			}
 		}
@@ -101,25 +101,25 @@ func (t *Target) resealed(list []*metapb.Resealed) (next *Target, replaced int) 
 	return next, replaced
 }
 
-func (n *State) reseal(c *metapb.Reseal) error {
+func (n *State) reencrypt(c *metapb.Reencrypt) error {
 	for i, r := range c.Secrets {
 		if r.Token {
-			n.resealToken(r)
+			n.reencryptToken(r)
 		} else if len(r.GuardOf) > 0 {
-			n.resealGuard(r)
+			n.reencryptGuard(r)
 		} else if r.Target == "" {
-			t, _ := (&Target{CHAP: n.discovery}).resealed(c.Secrets[i : i+1])
+			t, _ := (&Target{CHAP: n.discovery}).reencrypted(c.Secrets[i : i+1])
 			n.discovery = t.CHAP
 		} else if t := n.targets.get(r.Target); t != nil {
-			t, _ = t.resealed(c.Secrets[i : i+1])
+			t, _ = t.reencrypted(c.Secrets[i : i+1])
 			n.setTarget(t)
 		}
 	}
 	return nil
 }
 
-// resealToken replaces the token of a replication, unless it has been set again.
-func (n *State) resealToken(r *metapb.Resealed) {
+// reencryptToken replaces the token of a replication, unless it has been set again.
+func (n *State) reencryptToken(r *metapb.Reencrypted) {
 	for _, x := range n.Replications() {
 		if bytes.Equal(x.Token, r.Was) && len(r.Now) > 0 {
 			next := *x

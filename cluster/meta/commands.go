@@ -81,7 +81,7 @@ var commands = commandTable(
 	row(3, (*State).maskLUN),
 	row(3, (*State).setCHAPUser),
 	row(3, (*State).renameTarget),
-	row(3, (*State).reseal),
+	row(3, (*State).reencrypt),
 
 	row(4, (*State).setTrouble),
 	row(4, (*State).setGuard),
@@ -104,7 +104,7 @@ func releaseOfFields(msg proto.Message) uint32 {
 		in3 = len(c.Lost) > 0
 	case *metapb.BumpVVer:
 		in3 = c.Hard
-	case *metapb.UpdateServer:
+	case *metapb.UpdateNode:
 		in3 = c.Hosts != nil
 	}
 	switch {

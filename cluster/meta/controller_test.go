@@ -36,10 +36,10 @@ func words(c *metapb.Command) string {
 		return fmt.Sprintf("fence %d of %d.%d v%d", f.Member, f.Gmap, f.Position, f.Ver)
 	}
 	if a := c.GetAddMember(); a != nil {
-		return fmt.Sprintf("add %d to %d.%d", a.Server, a.Gmap, a.Position)
+		return fmt.Sprintf("add %d to %d.%d", a.Node, a.Gmap, a.Position)
 	}
 	if d := c.GetDropMember(); d != nil {
-		return fmt.Sprintf("drop %d from %d.%d", d.Server, d.Gmap, d.Position)
+		return fmt.Sprintf("drop %d from %d.%d", d.Node, d.Gmap, d.Position)
 	}
 	var b strings.Builder
 	r := c.GetReconfigure()

@@ -32,11 +32,11 @@ func (d Delivery) Command() *metapb.Command {
 }
 
 func (d Delivery) encode() *metapb.Delivery {
-	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Server: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
+	return &metapb.Delivery{Receiver: d.Receiver, Turn: d.Turn, Through: d.Through, Node: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}
 }
 
 func deliveryOf(p *metapb.Delivery) Delivery {
-	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Node: placement.NodeID(p.GetServer()), Sending: p.GetSending(), Failures: p.GetFailures(), Failed: short(p.GetFailed())}
+	return Delivery{Receiver: p.GetReceiver(), Turn: p.GetTurn(), Through: p.GetThrough(), Node: placement.NodeID(p.GetNode()), Sending: p.GetSending(), Failures: p.GetFailures(), Failed: truncate(p.GetFailed())}
 }
 
 func (n *State) setDelivery(c *metapb.Delivery) error {

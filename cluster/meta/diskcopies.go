@@ -143,7 +143,7 @@ func (n *State) copyDisk(c *metapb.CreateDisk) (*Disk, error) {
 		return nil, err
 	}
 	if c.Replaces {
-		if err := n.CheckBecome(from, d); err != nil {
+		if err := n.CheckSwitch(from, d); err != nil {
 			return nil, err
 		}
 	}
@@ -208,10 +208,10 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 		if c.Waits != "" && c.Waits != x.Waits {
 			n.event("disk.copy-waiting", AboutDisk(&d), "the copy to disk %s is waiting: %s", d.Name, c.Waits)
 		}
-		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), short(c.Waits)
+		x.Pass, x.At, x.Waits = max(1, c.Pass), min(c.At, d.Size), truncate(c.Waits)
 		n.disks.set(id, &d)
 		if x.Pass > old.Copy.Pass || x.Waits != "" { // while nothing is copied, nobody has to wait for it
-			n.slow(x.Of, slowedOf(c.SlowedUs))
+			n.slowWrites(x.Of, slowedOf(c.SlowedUs))
 		}
 	}
 	return nil
@@ -220,7 +220,7 @@ func (n *State) stepCopy(c *metapb.StepCopy) error {
 // endCopy forgets that a disk is being copied.
 func (n *State) endCopy(of ID) {
 	n.diskCopies.remove(of)
-	n.slow(of, 0)
+	n.slowWrites(of, 0)
 }
 
 // MaxSlowed bounds how long a write to a disk waits that is written faster than it is copied.
@@ -230,8 +230,8 @@ func slowedOf(us uint64) time.Duration {
 	return time.Duration(min(us, uint64(MaxSlowed.Microseconds()))) * time.Microsecond
 }
 
-// slow has each write to a disk wait from now on.
-func (n *State) slow(disk ID, wait time.Duration) {
+// slowWrites has each write to a disk wait from now on.
+func (n *State) slowWrites(disk ID, wait time.Duration) {
 	old := n.disks.get(disk)
 	if old.Slowed == wait {
 		return

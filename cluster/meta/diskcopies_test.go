@@ -144,7 +144,7 @@ func TestNoTakeOverInSwitch(t *testing.T) {
 func TestCopyThatLostData(t *testing.T) {
 	s := replacing(t, "stripe").clone()
 	s.recordLoss(s.LinksIn(s.Family(s.Disk("new").Family).GMap)[0])
-	if err := s.CheckBecome(s.Disk("data"), s.Disk("new")); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
+	if err := s.CheckSwitch(s.Disk("data"), s.Disk("new")); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
 		t.Errorf("the disk would give up its data for it: %v", err)
 	}
 	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", ClearLoss: true}}}, ErrNotYet, "still being copied")

@@ -254,7 +254,7 @@ func (n *State) cut(c *metapb.Cut) error {
 			return refuse(ErrNotYet, diskThing(d.Name), "its links have changed meanwhile", "")
 		}
 		if len(c.Disks[at].Become) > 0 {
-			err = n.become(d, c.Disks[at].Become, h)
+			err = n.switchDisk(d, c.Disks[at].Become, h)
 		} else {
 			err = n.cutDisk(d, c.Disks[at], id, c.Labels)
 		}
@@ -266,7 +266,7 @@ func (n *State) cut(c *metapb.Cut) error {
 		n.setHold(h)
 	}
 	if !slices.ContainsFunc(c.Labels, IsAutomatic) && !slices.ContainsFunc(c.Disks, isNext) {
-		n.tellCut(disks, c)
+		n.reportCut(disks, c)
 	}
 	return nil
 }
@@ -282,8 +282,8 @@ func IsAutomatic(label string) bool {
 
 func isNext(c *metapb.CutDisk) bool { return c.Replica == metapb.ReplicaRule_NEXT }
 
-// tellCut adds one event for a cut, however many disks it has.
-func (n *State) tellCut(disks []*Disk, c *metapb.Cut) {
+// reportCut adds one event for a cut, however many disks it has.
+func (n *State) reportCut(disks []*Disk, c *metapb.Cut) {
 	if len(disks) == 0 || n.isQuiet(disks[0].Name) { // all have been deleted meanwhile, or it is a part
 		return
 	}
@@ -356,12 +356,12 @@ func (n *State) cutDisk(d *Disk, c *metapb.CutDisk, cut ID, labels []string) err
 		n.snapshots.set(snapshotKey{d.ID, c.Snapshot}, &Snapshot{Disk: d.ID, Name: c.Snapshot, Family: d.Family, Epoch: d.Epoch, BlockSize: d.BlockSize, Size: old.Size, Loss: old.Loss,
 			Created: unixMs(cmp.Or(c.CreatedMs, n.now)), Labels: slices.Sorted(slices.Values(labels)), Cut: cut})
 	}
-	f, err := n.grow(d.Family, parent, d.Name, c.Snapshot != "")
+	f, err := n.addEpoch(d.Family, parent, d.Name, c.Snapshot != "")
 	if err != nil {
 		return err
 	}
 	at := f.at(d.Epoch)
-	f.Nodes[at].Frozen, f.Nodes[at].Unnamed = true, c.Snapshot == ""
+	f.Epochs[at].Frozen, f.Epochs[at].Unnamed = true, c.Snapshot == ""
 	d.Epoch = f.NextEpoch - 1
 	d.VVer++
 	n.disks.set(d.ID, d)
@@ -401,7 +401,7 @@ func (n *State) cloneDisk(c *metapb.CreateDisk) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := n.grow(snap.Family, snap.Epoch, from.Name, true)
+	f, err := n.addEpoch(snap.Family, snap.Epoch, from.Name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -437,7 +437,7 @@ func (n *State) dropSnapshots(snaps ...*Snapshot) {
 		f := n.families.get(snaps[0].Family).clone()
 		for ; len(snaps) > 0 && snaps[0].Family == f.ID; snaps = snaps[1:] {
 			n.snapshots.remove(snapshotKey{snaps[0].Disk, snaps[0].Name})
-			f.Nodes[f.at(snaps[0].Epoch)].Unnamed = true
+			f.Epochs[f.at(snaps[0].Epoch)].Unnamed = true
 		}
 		n.setFamily(n.pruned(f))
 	}
@@ -447,17 +447,17 @@ func (n *State) dropSnapshots(snaps ...*Snapshot) {
 // disk nor a snapshot is, and that no other node needs. If nothing is left, all of it is
 // dropped.
 func (n *State) pruned(f *Family) *Family {
-	needed := make(map[placement.Epoch]bool, len(f.Nodes))
-	for i := range slices.Backward(f.Nodes) { // children come after their parents
-		x := &f.Nodes[i]
+	needed := make(map[placement.Epoch]bool, len(f.Epochs))
+	for i := range slices.Backward(f.Epochs) { // children come after their parents
+		x := &f.Epochs[i]
 		if x.Unnamed && !x.Dropped && !needed[x.ID] {
 			x.Dropped, x.Frozen, x.References = true, true, nil
 		}
 		needed[x.Parent] = needed[x.Parent] || !x.Dropped
 	}
-	if f.Dropped = !slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return !x.Dropped }); f.Dropped {
-		for i, x := range f.Nodes { // it goes as a whole, and as the first release knows it
-			f.Nodes[i] = Epoch{ID: x.ID, Parent: x.Parent}
+	if f.Dropped = !slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return !x.Dropped }); f.Dropped {
+		for i, x := range f.Epochs { // it goes as a whole, and as the first release knows it
+			f.Epochs[i] = Epoch{ID: x.ID, Parent: x.Parent}
 		}
 	}
 	return f
@@ -474,7 +474,7 @@ func holdOf(p *metapb.Hold) (h Hold, err error) {
 
 func (s *State) encodeSnapshots(p *metapb.State) {
 	for _, x := range s.snapshots.all() {
-		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Node: uint32(x.Epoch), Size: x.Size,
+		snap := &metapb.DiskSnapshot{Disk: x.Disk[:], Name: x.Name, Epoch: uint32(x.Epoch), Size: x.Size,
 			CreatedMs: toMs(x.Created), Labels: x.Labels, Cut: x.Cut[:], First: uint32(x.First), Ending: x.Ending}
 		snap.Lost, snap.LostMs = x.Loss.encode()
 		if x.Family != s.disks.get(x.Disk).Family {
@@ -511,7 +511,7 @@ func (s *State) decodeSnapshots(p *metapb.State) error {
 		if err != nil {
 			return err
 		}
-		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Node), Size: x.Size,
+		s.snapshots.set(snapshotKey{disk, x.Name}, &Snapshot{Loss: loss, Disk: disk, Name: x.Name, Family: family, BlockSize: d.BlockSize, Epoch: placement.Epoch(x.Epoch), Size: x.Size,
 			Created: unixMs(x.CreatedMs), Labels: x.Labels, Cut: cut, First: placement.Epoch(x.First), Ending: x.Ending})
 	}
 	for _, m := range p.Schedules {

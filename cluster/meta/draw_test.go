@@ -91,7 +91,7 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 			}
 			x.Replica = metapb.ReplicaRule(max(0, d.n(-6, 3, "replica")))
 			for _, to := range s.Disks() {
-				if id.Held && s.CheckBecome(id, to) == nil && d.bool("become") {
+				if id.Held && s.CheckSwitch(id, to) == nil && d.bool("become") {
 					x.Become = to.ID[:]
 				}
 			}
@@ -107,8 +107,8 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 		}
 		if d.bool("fold") {
 			for _, f := range s.Families() {
-				for _, x := range s.Folds(f) {
-					return &metapb.Command{Kind: &metapb.Command_FoldNode{FoldNode: &metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}}}
+				for _, x := range s.Merges(f) {
+					return &metapb.Command{Kind: &metapb.Command_MergeEpoch{MergeEpoch: &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}}}
 				}
 			}
 		}
@@ -133,7 +133,7 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 	case 9:
 		return &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")}}}
 	}
-	return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Server: uint32(d.n(0, 5, "server")), Node: uint32(max(0, d.n(-3, 5, "node")))}}}
+	return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Node: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))}}}
 }
 
 func (d drawn) replicateCommand() *metapb.Command {
@@ -141,10 +141,10 @@ func (d drawn) replicateCommand() *metapb.Command {
 	case 0:
 		return &metapb.Command{Kind: &metapb.Command_RemoveReplication{RemoveReplication: &metapb.RemoveReplication{Disk: d.id()}}}
 	case 1:
-		return &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: &metapb.NoteReplicated{Disk: d.id(), SealedToken: []byte{1},
+		return &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: &metapb.NoteReplicated{Disk: d.id(), EncryptedToken: []byte{1},
 			Now: &metapb.Replicated{Sent: d.id(), SentMs: 5, Sending: d.id(), Failed: []string{"", "why"}[d.n(0, 1, "failed")]}}}}
 	}
-	c := &metapb.Replication{To: []string{"there"}, SealedToken: []byte{1}, EveryS: uint64(d.n(0, 1, "every") * 60), Keep: uint32(d.n(0, 3, "keep"))}
+	c := &metapb.Replication{To: []string{"there"}, EncryptedToken: []byte{1}, EveryS: uint64(d.n(0, 1, "every") * 60), Keep: uint32(d.n(0, 3, "keep"))}
 	for i := range d.n(1, 3, "disks") {
 		c.Disks, c.Names = append(c.Disks, d.id()), append(c.Names, fmt.Sprint("r", i))
 	}
@@ -159,10 +159,10 @@ func (d drawn) serverCommand() *metapb.Command {
 	case 14:
 		return &metapb.Command{Kind: &metapb.Command_RemoveAccess{RemoveAccess: &metapb.RemoveAccess{Name: d.disk()}}}
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: server, Bricks: [][]byte{d.id()}, Release: uint32(d.n(1, 3, "release")), AcceptLoss: d.bool("loss"),
+		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: server, Bricks: [][]byte{d.id()}, Release: uint32(d.n(1, 3, "release")), AcceptLoss: d.bool("loss"),
 			HasWitness: d.bool("witness"), Witnessed: uint64(d.n(0, 6, "witnessed"))}}}
 	case 2, 3:
-		c := &metapb.Join{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Release: Release, Kind: metapb.ServerKind(d.n(0, 1, "kind")), Site: fmt.Sprint(d.n(0, 2, "site")), Addresses: []string{fmt.Sprintf("h%d", d.n(1, 6, "addr"))}}
+		c := &metapb.Join{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Release: Release, Kind: metapb.NodeKind(d.n(0, 1, "kind")), Site: fmt.Sprint(d.n(0, 2, "site")), Addresses: []string{fmt.Sprintf("h%d", d.n(1, 6, "addr"))}}
 		if d.bool("token") {
 			c.TokenHash = d.hash()
 		}
@@ -170,20 +170,20 @@ func (d drawn) serverCommand() *metapb.Command {
 	case 4:
 		return &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: fmt.Sprintf("n%d", d.n(1, 6, "name"))}}}
 	case 5:
-		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Server: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
+		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
 	case 6:
 		return &metapb.Command{Kind: &metapb.Command_CreateToken{CreateToken: &metapb.CreateToken{Hash: d.hash(), ExpiresMs: int64(d.n(0, 6000, "expires")), Uses: uint32(d.n(0, 2, "uses"))}}}
 	case 7:
-		c := &metapb.SetCA{Certificate: d.hash(), SealedKey: d.id()}
+		c := &metapb.SetCA{Certificate: d.hash(), EncryptedKey: d.id()}
 		if d.bool("replaces") {
 			c.Replaces, c.FormerKeys = d.hash(), d.id()
 			for id := range uint32(d.n(0, 5, "members")) {
-				c.Keys = append(c.Keys, &metapb.ServerKey{Server: id + 1, Public: []byte{byte(id + 1)}, Wrapped: d.id()})
+				c.Keys = append(c.Keys, &metapb.NodeKey{Node: id + 1, Public: []byte{byte(id + 1)}, Wrapped: d.id()})
 			}
 		}
 		return &metapb.Command{Kind: &metapb.Command_SetCa{SetCa: c}}
 	case 8:
-		return &metapb.Command{Kind: &metapb.Command_UpdateServer{UpdateServer: &metapb.UpdateServer{Server: server, PublicKey: []byte{byte(server)},
+		return &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: server, PublicKey: []byte{byte(server)},
 			Name: []string{"", fmt.Sprintf("n%d", d.n(1, 6, "name"))}[d.n(0, 1, "renames")]}}}
 	case 9:
 		return &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Off: d.bool("off")}}}
@@ -192,7 +192,7 @@ func (d drawn) serverCommand() *metapb.Command {
 	case 10:
 		return &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: d.bool("off"), Now: d.bool("now"), Done: d.bool("done")}}}
 	}
-	return &metapb.Command{Kind: &metapb.Command_Reopen{Reopen: &metapb.Reopen{Server: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
+	return &metapb.Command{Kind: &metapb.Command_Reopen{Reopen: &metapb.Reopen{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
 }
 
 func (d drawn) linkCommand(s *State) *metapb.Command {
@@ -216,9 +216,9 @@ func (d drawn) linkCommand(s *State) *metapb.Command {
 	}
 	switch server := uint32(d.n(1, 5, "server")); d.n(0, 4, "move") {
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: gmap, Position: position, Ver: ver, Server: server}}}
+		return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: gmap, Position: position, Ver: ver, Node: server}}}
 	case 2, 3:
-		return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: gmap, Position: position, Ver: ver, Server: server}}}
+		return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: gmap, Position: position, Ver: ver, Node: server}}}
 	}
 	return &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.id(), Vver: uint64(d.n(0, 2, "vver")), Over: []uint32{1, 2, 3, 4, 5}[:d.n(0, 5, "over")],
 		Answers: []*metapb.BarrierAnswer{{Gmap: gmap, Position: position, Ver: ver, Member: member}}}}}

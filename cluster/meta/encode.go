@@ -18,14 +18,14 @@ func (s *State) encode() *metapb.State {
 	s.encodeShards(p)
 	s.encodeScrubs(p)
 	for _, f := range s.Families() {
-		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextNode: uint32(f.NextEpoch), Dropped: f.Dropped, Freed: numbers(f.Freed), FrozenMs: toMs(f.Frozen)}
-		fam.Nodes = mapAll(f.Nodes, Epoch.encode)
+		fam := &metapb.Family{Id: uint32(f.ID), Gmap: f.GMap, NextEpoch: uint32(f.NextEpoch), Dropped: f.Dropped, Freed: encodeNodes(f.Freed), FrozenMs: toMs(f.Frozen)}
+		fam.Epochs = mapAll(f.Epochs, Epoch.encode)
 		p.Families = append(p.Families, fam)
 	}
 	for _, d := range s.Disks() {
 		disk := &metapb.Disk{Id: d.ID[:], Name: d.Name, Size: d.Size, BlockSize: uint32(d.BlockSize), WriteBack: d.WriteBack,
-			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Node: uint32(d.Epoch), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
-			FirstNode: firstEpochOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
+			ReadOnly: d.ReadOnly, Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, CreatedUnix: d.Created.Unix(),
+			FirstEpoch: firstEpochOf(d), Replica: d.Replica, Copy: d.Copy.encode(), SlowedUs: uint64(d.Slowed.Microseconds()), Limits: d.Limits.encode(), ByMap: d.ByMap}
 		disk.Lost, disk.LostMs = d.Loss.encode()
 		p.Disks = append(p.Disks, disk)
 	}
@@ -77,11 +77,11 @@ func decode(p *metapb.State) (*State, error) {
 		return nil, err
 	}
 	for _, f := range p.Families {
-		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextNode), Dropped: f.Dropped, Freed: nodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
+		fam := &Family{ID: placement.Family(f.Id), GMap: f.Gmap, NextEpoch: placement.Epoch(f.NextEpoch), Dropped: f.Dropped, Freed: decodeNodes(f.Freed), Frozen: unixMs(f.FrozenMs)}
 		if s.gmaps[fam.GMap] == nil {
 			return nil, fmt.Errorf("meta: family %d has no placement", f.Id)
 		}
-		if fam.Nodes, err = decodeAll(f.Nodes, epochOf); err != nil {
+		if fam.Epochs, err = decodeAll(f.Epochs, epochOf); err != nil {
 			return nil, err
 		}
 		s.setFamily(fam)
@@ -100,7 +100,7 @@ func (s *State) decodeDisks(p *metapb.State) error {
 			return err
 		}
 		disk := &Disk{ID: id, Name: d.Name, Size: d.Size, BlockSize: int(d.BlockSize), WriteBack: d.WriteBack, ReadOnly: d.ReadOnly,
-			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Node), FirstEpoch: max(1, placement.Epoch(d.FirstNode)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
+			Family: placement.Family(d.Family), Epoch: placement.Epoch(d.Epoch), FirstEpoch: max(1, placement.Epoch(d.FirstEpoch)), VVer: d.Vver, Revoked: d.Revoked, Resets: d.Resets, HardResets: d.HardResets, Slowed: slowedOf(d.SlowedUs), Created: time.Unix(d.CreatedUnix, 0).UTC(), Replica: d.Replica, Limits: limitsOf(d.Limits), ByMap: d.ByMap}
 		if s.families.get(disk.Family) == nil {
 			return fmt.Errorf("meta: disk %q belongs to no family", d.Name)
 		}
@@ -197,9 +197,9 @@ func (c CHAP) encode() *metapb.Chap {
 	if !c.Enabled() {
 		return nil
 	}
-	return &metapb.Chap{User: c.User, SealedSecret: c.Secret, MutualUser: c.MutualUser, SealedMutualSecret: c.MutualSecret}
+	return &metapb.Chap{User: c.User, EncryptedSecret: c.Secret, MutualUser: c.MutualUser, EncryptedMutualSecret: c.MutualSecret}
 }
 
 func chapOf(p *metapb.Chap) CHAP {
-	return CHAP{User: p.GetUser(), Secret: p.GetSealedSecret(), MutualUser: p.GetMutualUser(), MutualSecret: p.GetSealedMutualSecret()}
+	return CHAP{User: p.GetUser(), Secret: p.GetEncryptedSecret(), MutualUser: p.GetMutualUser(), MutualSecret: p.GetEncryptedMutualSecret()}
 }

@@ -13,19 +13,19 @@ import (
 
 // encodeCluster puts servers, placements, links and what belongs to them into p.
 func (s *State) encodeCluster(p *metapb.State) {
-	p.Name, p.TimesPermille, p.NextServer, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
-	p.CaCertificate, p.SealedCaKey = s.caCert, s.caKey
+	p.Name, p.TimesPermille, p.NextNode, p.NextGmap, p.NextEvent = s.name, s.times, uint32(s.nextNode), s.nextGMap, s.nextEvent
+	p.CaCertificate, p.EncryptedCaKey = s.caCert, s.caKey
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	s.encodeRecovered(p)
 	for _, v := range s.Nodes() {
-		srv := &metapb.Server{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.ServerKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
+		srv := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down), Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full), Draining: v.Draining, Maintenance: v.Maintenance,
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		srv.Bricks, srv.Further = encodeIDs(v.Bricks), mapAll(v.Further, Brick.encode)
-		p.Servers = append(p.Servers, srv)
+		p.Nodes = append(p.Nodes, srv)
 	}
 	for _, g := range s.GMaps() {
-		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: numbers(g.Ring)}
+		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring)}
 		if g.Uniform {
 			m.Links = uint32(g.NumLinks)
 		} else {
@@ -38,16 +38,16 @@ func (s *State) encodeCluster(p *metapb.State) {
 	for id, l := range s.links.all() {
 		link := &metapb.Link{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.Head), Filling: uint32(l.Filling),
 			Fenced: uint32(l.Fenced), Confirmed: uint32(l.Confirmed), Blank: uint32(l.Blank), Coming: uint32(l.Coming), Leaving: uint32(l.Leaving), ChangedMs: toMs(l.Changed), DegradedMs: toMs(l.Degraded)}
-		if !s.asBegun(l) {
+		if !s.hasInitialMembers(l) {
 			for m, srv := range l.Nodes {
-				link.Members = append(link.Members, &metapb.LinkMember{Server: uint32(srv), Brick: l.Bricks[m]})
+				link.Members = append(link.Members, &metapb.LinkMember{Node: uint32(srv), Brick: l.Bricks[m]})
 			}
 		}
 		p.Links = append(p.Links, link)
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.sessions)) {
 		v := s.sessions[id]
-		p.Sessions = append(p.Sessions, &metapb.Session{Server: uint32(id), Session: v.ID, Floor: v.floor, Numbers: v.numbers})
+		p.Sessions = append(p.Sessions, &metapb.Session{Node: uint32(id), Session: v.ID, Floor: v.floor, Numbers: v.numbers})
 	}
 	for _, k := range slices.Sorted(maps.Keys(s.tokens)) {
 		t := s.tokens[k]
@@ -59,7 +59,7 @@ func (s *State) encodeCluster(p *metapb.State) {
 	p.Deliveries = mapAll(s.deliveries.values(), Delivery.encode)
 	for _, e := range s.events {
 		p.Events = append(p.Events, &metapb.Event{Number: e.Number, UnixMs: toMs(e.Time), Kind: e.Kind, Code: string(e.Code),
-			Server: uint32(e.Node), About: e.About.encode(), Text: e.Text, Caller: e.Caller})
+			Node: uint32(e.Node), About: e.About.encode(), Text: e.Text, Caller: e.Caller})
 	}
 }
 
@@ -84,11 +84,11 @@ func (s *State) decodeRecovered(p *metapb.State) {
 
 // decodeCluster is the inverse of encodeCluster.
 func (s *State) decodeCluster(p *metapb.State) error {
-	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextServer), p.NextGmap, p.NextEvent
-	s.caCert, s.caKey, s.conf = p.CaCertificate, p.SealedCaKey, confOf(p.Conf)
+	s.name, s.times, s.nextNode, s.nextGMap, s.nextEvent = p.Name, p.TimesPermille, placement.NodeID(p.NextNode), p.NextGmap, p.NextEvent
+	s.caCert, s.caKey, s.conf = p.CaCertificate, p.EncryptedCaKey, confOf(p.Conf)
 	s.decodeRecovered(p)
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
-	for _, v := range p.Servers {
+	for _, v := range p.Nodes {
 		srv := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs), Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent), Draining: v.Draining, Maintenance: v.Maintenance,
 			Capacity: v.BrickBytes, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
@@ -112,7 +112,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 		}
 	}
 	for _, v := range p.Sessions {
-		s.sessions[placement.NodeID(v.Server)] = Session{ID: v.Session, floor: v.Floor, numbers: v.Numbers}
+		s.sessions[placement.NodeID(v.Node)] = Session{ID: v.Session, floor: v.Floor, numbers: v.Numbers}
 	}
 	for _, t := range p.Tokens {
 		if len(t.Hash) != 32 {
@@ -134,7 +134,7 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	}
 	for _, e := range p.Events {
 		s.events = append(s.events, &Event{Number: e.Number, Time: unixMs(e.UnixMs), Kind: e.Kind, Code: EventCode(e.Code),
-			About: aboutOf(e.Server, e.About), Text: e.Text, Caller: e.Caller})
+			About: aboutOf(e.Node, e.About), Text: e.Text, Caller: e.Caller})
 	}
 	return nil
 }
@@ -158,9 +158,9 @@ func (s *State) decodeGMap(g *metapb.GMap) error {
 	}
 	var m *placement.GMap
 	if g.Links == 0 {
-		m, err = placement.Restore(g.Id, scheme, nodes(g.Ring), table)
+		m, err = placement.Restore(g.Id, scheme, decodeNodes(g.Ring), table)
 	} else {
-		m, err = placement.RestoreUniform(g.Id, scheme, nodes(g.Ring), int(g.Links))
+		m, err = placement.RestoreUniform(g.Id, scheme, decodeNodes(g.Ring), int(g.Links))
 	}
 	if err != nil {
 		return err
@@ -201,16 +201,16 @@ func (s *State) decodeLink(p *metapb.Link) error {
 // slotsOf reads the members of a link: no brick has two slots, no server three, and the last
 // is not empty.
 func slotsOf(p []*metapb.LinkMember) ([]placement.NodeID, error) {
-	if len(p) > placement.MaxSlots || p[len(p)-1].Server == 0 {
+	if len(p) > placement.MaxSlots || p[len(p)-1].Node == 0 {
 		return nil, fmt.Errorf("%d slots, or an empty one at the end", len(p))
 	}
 	out := make([]placement.NodeID, len(p))
 	for i, m := range p {
-		same := slices.DeleteFunc(slices.Clone(p[:i]), func(o *metapb.LinkMember) bool { return o.Server != m.Server })
-		if m.Server != 0 && (len(same) > 1 || len(same) > 0 && same[0].Brick == m.Brick) {
-			return nil, fmt.Errorf("node %d twice on brick %d, or on three", m.Server, m.Brick)
+		same := slices.DeleteFunc(slices.Clone(p[:i]), func(o *metapb.LinkMember) bool { return o.Node != m.Node })
+		if m.Node != 0 && (len(same) > 1 || len(same) > 0 && same[0].Brick == m.Brick) {
+			return nil, fmt.Errorf("node %d twice on brick %d, or on three", m.Node, m.Brick)
 		}
-		out[i] = placement.NodeID(m.Server)
+		out[i] = placement.NodeID(m.Node)
 	}
 	return out, nil
 }
@@ -223,9 +223,9 @@ func confOf(p *metapb.Conf) Conf {
 	return Conf{Voters: narrow(p.GetVoters()), Learners: narrow(p.GetLearners()), Outgoing: narrow(p.GetVotersOutgoing()), LearnersNext: narrow(p.GetLearnersNext()), AutoLeave: p.GetAutoLeave()}
 }
 
-func numbers(ids []placement.NodeID) []uint32 { return convert[uint32](ids) }
+func encodeNodes(ids []placement.NodeID) []uint32 { return convert[uint32](ids) }
 
-func nodes(ids []uint32) []placement.NodeID { return convert[placement.NodeID](ids) }
+func decodeNodes(ids []uint32) []placement.NodeID { return convert[placement.NodeID](ids) }
 
 func wide(ids []placement.NodeID) []uint64 { return convert[uint64](ids) }
 

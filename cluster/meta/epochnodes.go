@@ -17,40 +17,40 @@ const maxUnmerged = 8 * MaxEpochs
 // a server has a release before 4.
 func (s *State) SnapshotsLeft(f *Family) int {
 	left, all := MaxEpochs, !s.Supports(LazyEpochs)
-	for i := range f.Nodes {
-		if all || !f.Nodes[i].Unnamed {
+	for i := range f.Epochs {
+		if all || !f.Epochs[i].Unnamed {
 			left--
 		}
 	}
 	return left
 }
 
-// grow returns a copy of a family with one more node, for the disk of that name. counts says that the family
+// addEpoch returns a copy of a family with one more node, for the disk of that name. counts says that the family
 // gets one more snapshot or disk with it.
-func (n *State) grow(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
+func (n *State) addEpoch(family placement.Family, parent placement.Epoch, disk string, counts bool) (*Family, error) {
 	f := n.families.get(family).clone()
 	if (counts || !n.Supports(LazyEpochs)) && n.SnapshotsLeft(f) <= 0 {
 		return nil, refuse(ErrInUse, diskThing(disk), fmt.Sprintf("it has reached the limit of %d snapshots and clones", MaxEpochs),
 			"delete old snapshots: `petal snapshot list` shows them")
 	}
-	if len(f.Nodes) >= maxUnmerged {
+	if len(f.Epochs) >= maxUnmerged {
 		return nil, refuse(ErrInUse, diskThing(disk), "thousands of its deleted snapshots have not been merged yet",
 			"`petal cluster status` says what the merge waits for")
 	}
-	f.Nodes = append(f.Nodes, Epoch{ID: f.NextEpoch, Parent: parent})
+	f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: parent})
 	f.NextEpoch++
 	return f, nil
 }
 
 func (f *Family) clone() *Family {
 	c := *f
-	c.Nodes = slices.Clone(f.Nodes)
+	c.Epochs = slices.Clone(f.Epochs)
 	return &c
 }
 
 // at returns the index of a node in Nodes, which ascend, or -1.
 func (f *Family) at(epoch placement.Epoch) int {
-	i, found := sort.Find(len(f.Nodes), func(i int) int { return cmp.Compare(epoch, f.Nodes[i].ID) })
+	i, found := sort.Find(len(f.Epochs), func(i int) int { return cmp.Compare(epoch, f.Epochs[i].ID) })
 	if !found {
 		return -1
 	}

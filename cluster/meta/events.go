@@ -98,7 +98,7 @@ func (a About) encode() *metapb.About {
 
 // aboutOf truncates long fields. It must not refuse them, because petal 0.2 ignores them and accepts the command.
 func aboutOf(node uint32, p *metapb.About) About {
-	return About{Node: placement.NodeID(node), Type: short(p.GetType()), ID: short(p.GetId()), Name: short(p.GetName())}
+	return About{Node: placement.NodeID(node), Type: truncate(p.GetType()), ID: truncate(p.GetId()), Name: truncate(p.GetName())}
 }
 
 // Events returns the latest events, oldest first. The caller must not modify the slice.
@@ -106,14 +106,14 @@ func (s *State) Events() []*Event { return s.events }
 
 // Note returns the command that adds an event, unless an equal one was added within the last hour.
 func Note(code EventCode, about About, text string) *metapb.Command {
-	return Command(&metapb.Note{Kind: code.Kind(), Code: string(code), Server: uint32(about.Node), About: about.encode(), Text: text})
+	return Command(&metapb.Note{Kind: code.Kind(), Code: string(code), Node: uint32(about.Node), About: about.encode(), Text: text})
 }
 
 func (n *State) note(c *metapb.Note) error {
 	if len(c.Kind) > maxEventKind || c.Kind == "" || c.Text == "" {
 		return refuse(ErrInvalid, "event", "its kind or its text is missing", "")
 	}
-	n.addEventOnce(Event{Kind: c.Kind, Code: EventCode(short(c.Code)), About: aboutOf(c.Server, c.About), Text: n.eventText(c.Text)})
+	n.addEventOnce(Event{Kind: c.Kind, Code: EventCode(truncate(c.Code)), About: aboutOf(c.Node, c.About), Text: n.eventText(c.Text)})
 	for _, l := range c.Lost {
 		n.recordLoss(linkID(l.Gmap, l.Position))
 	}
@@ -186,13 +186,13 @@ func (n *State) hasRecentEvent(matches func(*Event) bool) bool {
 func (n *State) eventText(text string) string {
 	const mark = " [cut]"
 	if len(text) <= maxEventText || !n.Supports(PlainEvents) {
-		return short(text)
+		return truncate(text)
 	}
 	return strings.ToValidUTF8(text[:maxEventText-len(mark)], "") + mark
 }
 
-// short truncates a text to maxEventText bytes.
-func short(text string) string {
+// truncate truncates a text to maxEventText bytes.
+func truncate(text string) string {
 	if len(text) > maxEventText {
 		return strings.ToValidUTF8(text[:maxEventText], "")
 	}

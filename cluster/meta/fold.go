@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// Fold is an epoch node at which there is neither a disk nor a snapshot. Nobody reads it but through
+// Merge is an epoch node at which there is neither a disk nor a snapshot. Nobody reads it but through
 // its children, and it never gets new ones from outside. So a block of it that is there again on the
 // way from each disk and snapshot is covered: it takes space for nobody.
 //
@@ -23,7 +23,7 @@ import (
 // references, and more than one. Then the blocks that are covered are erased from the node, again and again.
 //
 // A node whose references end is folded into itself: what it reads through them is written to it.
-type Fold struct {
+type Merge struct {
 	Family     placement.Family
 	Into, From placement.Epoch // From is the youngest child
 	Stays      bool            // all children stay
@@ -31,16 +31,16 @@ type Fold struct {
 }
 
 // Itself reports whether the fold is to end references.
-func (x Fold) Itself() bool { return x.Into == x.From }
+func (x Merge) Itself() bool { return x.Into == x.From }
 
 // Moves reports whether the child's blocks move into the node, after which the child is dropped.
-func (x Fold) Moves() bool { return !x.Stays && !x.Itself() }
+func (x Merge) Moves() bool { return !x.Stays && !x.Itself() }
 
-// FoldTrouble is the kind of the troubles of folds. The subject is the number of the family.
-const FoldTrouble = "merge"
+// MergeTrouble is the kind of the troubles of folds. The subject is the number of the family.
+const MergeTrouble = "merge"
 
-// FoldAwaitsSpace reports whether a fold must not run at present, because it would take space that hosts need.
-func (s *State) FoldAwaitsSpace(x Fold) bool {
+// MergeAwaitsSpace reports whether a fold must not run at present, because it would take space that hosts need.
+func (s *State) MergeAwaitsSpace(x Merge) bool {
 	if x.Itself() {
 		return s.FullHolder(x.AsDisk()) != nil
 	}
@@ -72,30 +72,30 @@ func (s *State) AwaitsCopies(gmap uint32) bool {
 	})
 }
 
-// Folds returns what is to be done in a family: the first fold whose child goes, or else all of nodes into
+// Merges returns what is to be done in a family: the first fold whose child goes, or else all of nodes into
 // themselves and all whose children stay.
-func (s *State) Folds(f *Family) (stay []Fold) {
+func (s *State) Merges(f *Family) (stay []Merge) {
 	if f == nil || f.Dropped {
 		return nil
 	}
-	for i, x := range f.Nodes {
+	for i, x := range f.Epochs {
 		if x.Frozen && slices.ContainsFunc(x.References, isEnding) {
-			stay = append(stay, Fold{Family: f.ID, Into: x.ID, From: x.ID, Round: x.Round})
+			stay = append(stay, Merge{Family: f.ID, Into: x.ID, From: x.ID, Round: x.Round})
 		}
 		if !x.Unnamed || x.Dropped {
 			continue
 		}
 		n, youngest := 0, Epoch{}
-		for _, c := range f.Nodes[i:] {
+		for _, c := range f.Epochs[i:] {
 			if c.Parent == x.ID && !c.Dropped {
 				n, youngest = n+1, c
 			}
 		}
 		switch {
 		case n == 1 && youngest.Frozen && len(youngest.References) == 0 && !s.isFirst(f.ID, youngest.ID):
-			return []Fold{{Family: f.ID, Into: x.ID, From: youngest.ID}}
+			return []Merge{{Family: f.ID, Into: x.ID, From: youngest.ID}}
 		case n > 0:
-			stay = append(stay, Fold{Family: f.ID, Into: x.ID, From: youngest.ID, Stays: true})
+			stay = append(stay, Merge{Family: f.ID, Into: x.ID, From: youngest.ID, Stays: true})
 		}
 	}
 	return stay
@@ -104,7 +104,7 @@ func (s *State) Folds(f *Family) (stay []Fold) {
 // Over returns the nodes through which a fold's node is read, youngest first: those at which there is
 // a disk or a snapshot, and those in between.
 func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
-	for _, x := range f.Nodes { // parents come first
+	for _, x := range f.Epochs { // parents come first
 		if !x.Dropped && (x.Parent == epoch || slices.ContainsFunc(all, func(o Epoch) bool { return o.ID == x.Parent && o.Unnamed })) {
 			all = append(all, x)
 		}
@@ -114,7 +114,7 @@ func (f *Family) Over(epoch placement.Epoch) (all []Epoch) {
 }
 
 // SoleReader returns the disk through which alone a fold's node is read, or nil.
-func (s *State) SoleReader(x Fold) *Disk {
+func (s *State) SoleReader(x Merge) *Disk {
 	over := s.Family(x.Family).Over(x.Into)
 	if slices.ContainsFunc(over[1:], func(n Epoch) bool { return !n.Unnamed }) {
 		return nil
@@ -134,7 +134,7 @@ func (s *State) isFirst(f placement.Family, epoch placement.Epoch) bool {
 
 // These are set in the first node of what AsDisk of a fold returns, by which its operations name it.
 const (
-	foldedEpoch  placement.Epoch = 1 << 30
+	mergedEpoch  placement.Epoch = 1 << 30
 	coveredEpoch placement.Epoch = 1 << 29 // if the children stay
 	ownEpoch     placement.Epoch = 1 << 28 // if it is folded into itself
 )
@@ -144,8 +144,8 @@ const (
 // node before. While the children stay it is another disk than later, when the last of them is written
 // into the node: what was covered until then must not be erased any more. A fold of a node into itself
 // has a version for each round, so that it never writes what it has read before a child was folded in.
-func (x Fold) AsDisk() *Disk {
-	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From, FirstEpoch: x.From | foldedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
+func (x Merge) AsDisk() *Disk {
+	d := &Disk{Size: 1 << 62, BlockSize: placement.BlockSize, Family: x.Family, Epoch: x.From, FirstEpoch: x.From | mergedEpoch, VVer: uint64(math.MaxUint32 - x.Into)}
 	copy(d.ID[:], "fold")
 	if x.Stays {
 		d.FirstEpoch = x.From | coveredEpoch
@@ -163,14 +163,14 @@ func (x Fold) AsDisk() *Disk {
 }
 
 // mergeEpoch ends a fold: every member in sync has in the node what the child has.
-func (n *State) mergeEpoch(c *metapb.FoldNode) error {
+func (n *State) mergeEpoch(c *metapb.MergeEpoch) error {
 	f := n.families.get(placement.Family(c.Family))
-	x := Fold{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
-	if !slices.Contains(n.Folds(f), x) {
+	x := Merge{placement.Family(c.Family), placement.Epoch(c.Into), placement.Epoch(c.From), false, c.Round}
+	if !slices.Contains(n.Merges(f), x) {
 		return refuse(ErrStale, "fold", "the nodes are not as they were", "")
 	}
 	f = f.clone()
-	into, from := &f.Nodes[f.at(x.Into)], &f.Nodes[f.at(x.From)]
+	into, from := &f.Epochs[f.at(x.Into)], &f.Epochs[f.at(x.From)]
 	if x.Itself() {
 		into.References = append(References(nil), slices.DeleteFunc(slices.Clone(into.References), isEnding)...)
 		n.setFamily(f)
@@ -179,9 +179,9 @@ func (n *State) mergeEpoch(c *metapb.FoldNode) error {
 	if len(into.References) > 0 {
 		into.Round++
 	}
-	for i := range f.Nodes {
-		if f.Nodes[i].Parent == x.From {
-			f.Nodes[i].Parent = x.Into
+	for i := range f.Epochs {
+		if f.Epochs[i].Parent == x.From {
+			f.Epochs[i].Parent = x.Into
 		}
 	}
 	for _, snap := range n.snapshots.all() {

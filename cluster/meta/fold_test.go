@@ -15,22 +15,22 @@ func TestFolds(t *testing.T) {
 		parents []placement.Epoch // of nodes 1, 2, ...
 		at      []string
 		first   placement.Epoch // of a clone
-		want    []Fold
+		want    []Merge
 	}{
 		{"a disk without snapshots", []placement.Epoch{0}, []string{live}, 0, nil},
 		{"a snapshot", []placement.Epoch{0, 1}, []string{named, live}, 0, nil},
-		{"the only one is deleted", []placement.Epoch{0, 1}, []string{unnamed, live}, 0, []Fold{{1, 1, 2, true, 0}}},
-		{"the older one is deleted", []placement.Epoch{0, 1, 2}, []string{unnamed, named, live}, 0, []Fold{{1, 1, 2, false, 0}}},
-		{"both are deleted", []placement.Epoch{0, 1, 2}, []string{unnamed, unnamed, live}, 0, []Fold{{1, 1, 2, false, 0}}},
-		{"a clone is built upon it", []placement.Epoch{0, 1, 1}, []string{unnamed, live, live}, 3, []Fold{{1, 1, 3, true, 0}}},
-		{"a clone was built upon it", []placement.Epoch{0, 1, 1}, []string{unnamed, live, dropped}, 0, []Fold{{1, 1, 2, true, 0}}},
-		{"a clone with a snapshot", []placement.Epoch{0, 1, 2}, []string{unnamed, named, live}, 2, []Fold{{1, 1, 2, true, 0}}},
-		{"a clone without its snapshot", []placement.Epoch{0, 1, 2}, []string{unnamed, unnamed, live}, 2, []Fold{{1, 1, 2, true, 0}, {1, 2, 3, true, 0}}},
+		{"the only one is deleted", []placement.Epoch{0, 1}, []string{unnamed, live}, 0, []Merge{{1, 1, 2, true, 0}}},
+		{"the older one is deleted", []placement.Epoch{0, 1, 2}, []string{unnamed, named, live}, 0, []Merge{{1, 1, 2, false, 0}}},
+		{"both are deleted", []placement.Epoch{0, 1, 2}, []string{unnamed, unnamed, live}, 0, []Merge{{1, 1, 2, false, 0}}},
+		{"a clone is built upon it", []placement.Epoch{0, 1, 1}, []string{unnamed, live, live}, 3, []Merge{{1, 1, 3, true, 0}}},
+		{"a clone was built upon it", []placement.Epoch{0, 1, 1}, []string{unnamed, live, dropped}, 0, []Merge{{1, 1, 2, true, 0}}},
+		{"a clone with a snapshot", []placement.Epoch{0, 1, 2}, []string{unnamed, named, live}, 2, []Merge{{1, 1, 2, true, 0}}},
+		{"a clone without its snapshot", []placement.Epoch{0, 1, 2}, []string{unnamed, unnamed, live}, 2, []Merge{{1, 1, 2, true, 0}, {1, 2, 3, true, 0}}},
 	} {
 		s, f := &State{}, &Family{ID: 1}
 		for i, parent := range x.parents {
 			n := Epoch{ID: placement.Epoch(i + 1), Parent: parent, Frozen: x.at[i] != live, Unnamed: x.at[i] == unnamed, Dropped: x.at[i] == dropped}
-			if f.Nodes = append(f.Nodes, n); x.at[i] == live {
+			if f.Epochs = append(f.Epochs, n); x.at[i] == live {
 				d := &Disk{ID: ID{byte(i)}, Name: x.at[i] + string(rune('a'+i)), Family: 1, Epoch: n.ID, FirstEpoch: 1}
 				if x.first != 0 && n.ID >= x.first {
 					d.FirstEpoch = x.first
@@ -39,7 +39,7 @@ func TestFolds(t *testing.T) {
 				s.diskNames.set(d.Name, d.ID)
 			}
 		}
-		if got := s.Folds(f); !slices.Equal(got, x.want) {
+		if got := s.Merges(f); !slices.Equal(got, x.want) {
 			t.Errorf("%s: %+v, want %+v", x.what, got, x.want)
 		}
 	}

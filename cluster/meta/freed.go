@@ -11,19 +11,19 @@ import (
 // familyFreed notes that a server has freed its part of a dropped family.
 func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 	old := n.families.get(placement.Family(c.Family))
-	if old == nil || !old.Dropped && c.Node == 0 {
+	if old == nil || !old.Dropped && c.Epoch == 0 {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
 	}
 	holders := n.Holders(old.GMap)
-	who := placement.NodeID(c.Server)
+	who := placement.NodeID(c.Node)
 	if who == 0 && len(holders) == 1 {
 		who = holders[0]
 	}
 	if !slices.Contains(holders, who) {
 		return refuse(ErrInvalid, nodeThing(who), fmt.Sprintf("it has no part of family %d", c.Family), "")
 	}
-	if c.Node != 0 {
-		return n.epochFreed(old, placement.Epoch(c.Node), who)
+	if c.Epoch != 0 {
+		return n.epochFreed(old, placement.Epoch(c.Epoch), who)
 	}
 	f := *old
 	f.Freed = withNode(f.Freed, who)
@@ -35,11 +35,11 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 // epochFreed notes that a server has freed its part of a dropped epoch node.
 func (n *State) epochFreed(f *Family, epoch placement.Epoch, who placement.NodeID) error {
 	at := f.at(epoch)
-	if at < 0 || !f.Nodes[at].Dropped {
+	if at < 0 || !f.Epochs[at].Dropped {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped node %d of family %d", epoch, f.ID), "", "")
 	}
 	f = f.clone()
-	f.Nodes[at].Freed = withNode(f.Nodes[at].Freed, who)
+	f.Epochs[at].Freed = withNode(f.Epochs[at].Freed, who)
 	n.setFamily(f)
 	n.dropFreed(f)
 	return nil
@@ -60,8 +60,8 @@ func withNode(ids []placement.NodeID, id placement.NodeID) []placement.NodeID {
 func (n *State) dropFreed(f *Family) {
 	if !f.Dropped {
 		c := f.clone()
-		c.Nodes = slices.DeleteFunc(c.Nodes, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) })
-		if len(c.Nodes) < len(f.Nodes) {
+		c.Epochs = slices.DeleteFunc(c.Epochs, func(x Epoch) bool { return x.Dropped && n.allFreed(f.GMap, x.Freed, n.Supports(LazyEpochs)) })
+		if len(c.Epochs) < len(f.Epochs) {
 			n.setFamily(c)
 		}
 		return

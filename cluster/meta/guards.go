@@ -131,11 +131,11 @@ func (n *State) createGuardedTarget(name string, p *metapb.Guard) error {
 	return nil
 }
 
-// resealGuard replaces a secret of a stored guard, unless it has been set again.
-func (n *State) resealGuard(r *metapb.Resealed) {
+// reencryptGuard replaces a secret of a stored guard, unless it has been set again.
+func (n *State) reencryptGuard(r *metapb.Reencrypted) {
 	id, err := idOf(r.GuardOf, "disk id")
 	if old := n.guards.get(id); err == nil && old != nil {
-		t, _ := old.resealed([]*metapb.Resealed{r})
+		t, _ := old.reencrypted([]*metapb.Reencrypted{r})
 		n.guards.set(id, &Guard{*t, old.Closed})
 	}
 }
@@ -143,7 +143,7 @@ func (n *State) resealGuard(r *metapb.Resealed) {
 // guardOf decodes a guard, and applies the same limits as the commands that change a target.
 func guardOf(p *metapb.Guard) (*Guard, error) {
 	t := p.GetTarget()
-	if t == nil || len(t.Name) > MaxTargetName || len(t.Users) > MaxUsers || max(len(t.Subnets), len(t.Servers), len(t.PortalGroups)) > MaxSubnets {
+	if t == nil || len(t.Name) > MaxTargetName || len(t.Users) > MaxUsers || max(len(t.Subnets), len(t.Nodes), len(t.PortalGroups)) > MaxSubnets {
 		return nil, refuse(ErrInvalid, "access rules", "they are missing or too long", "")
 	}
 	g := &Guard{Target: Target{Name: t.Name, ACL: t.Acl, CHAP: chapOf(t.Chap)}, Closed: p.Closed}

@@ -53,7 +53,7 @@ func TestTimesFromTheFuture(t *testing.T) {
 		if got := s.with(t, note(now)).nextEvent > s.nextEvent; got != want {
 			t.Errorf("release %d: the event is written again: %t", release, got)
 		}
-		if got := s.gone(&Node{Down: future}, now.UnixMilli()); got != want {
+		if got := s.downForLong(&Node{Down: future}, now.UnixMilli()); got != want {
 			t.Errorf("release %d: the node is given up: %t", release, got)
 		}
 	}

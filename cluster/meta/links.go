@@ -122,16 +122,16 @@ func (s *State) LinkInfo(id placement.LinkID) Link {
 	if l := s.links.get(id); l != nil {
 		return *l
 	}
-	l := Link{ID: id, Nodes: s.first(id)}
+	l := Link{ID: id, Nodes: s.initialMembers(id)}
 	if all := placement.MembersOf(len(l.Nodes)); all != 0 {
 		l.Config = placement.Config{Ver: 1, InSync: all, Slots: all}
 	}
 	return l
 }
 
-// first returns the members with which a link began, as the ring determines them, or
+// initialMembers returns the members with which a link began, as the ring determines them, or
 // nil if there is no such link.
-func (s *State) first(id placement.LinkID) []placement.NodeID {
+func (s *State) initialMembers(id placement.LinkID) []placement.NodeID {
 	if g := s.gmaps[id.GMap]; g != nil {
 		return g.Members(id.Position)
 	}
@@ -144,7 +144,7 @@ func (s *State) LinkNodes(id placement.LinkID) []placement.NodeID {
 	if l := s.links.get(id); l != nil {
 		return l.Nodes
 	}
-	return s.first(id)
+	return s.initialMembers(id)
 }
 
 // Links returns the ids of all links, by gmap and position.

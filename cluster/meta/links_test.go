@@ -57,7 +57,7 @@ func TestMembersOfALink(t *testing.T) {
 		p := s.encode()
 		p.Links[0].Members = nil
 		for _, id := range bad {
-			p.Links[0].Members = append(p.Links[0].Members, &metapb.LinkMember{Server: id})
+			p.Links[0].Members = append(p.Links[0].Members, &metapb.LinkMember{Node: id})
 		}
 		p.Links[0].InSync, p.Links[0].Head = 1, 0
 		if _, err := decode(p); err == nil {

@@ -62,7 +62,7 @@ func (s *State) ApplyEntry(term, index uint64, data []byte) (n *State, p *metapb
 	n, err = apply(s, p.Command)
 	if err != nil {
 		n = s.clone()
-		n.refused(p.Command, err)
+		n.recordRefusal(p.Command, err)
 	}
 	if n.nodes[placement.NodeID(p.Origin)] != nil { // one that has left needs no memory
 		n.sessions[placement.NodeID(p.Origin)] = seen
@@ -106,7 +106,7 @@ func (n *State) setConf(c Conf) {
 			n.event("voter.removed", AboutNode(v.ID), "node %s is no longer a voter", n.NameOf(v.ID))
 		}
 	}
-	n.forget()
+	n.dropRemovedNodes()
 }
 
 // snapshotFormat is the value of Snapshot.format in all released versions.

@@ -35,7 +35,7 @@ func (s *State) Mistaken(disk ID, at Export) bool {
 // had its number before, so such numbers are avoided, as far as the rule says.
 func (n *State) chooseLUN(t *Target, disk ID, c *metapb.MapLun) (uint16, error) {
 	never := c.LunRule == metapb.LunRule_NEVER_AGAIN
-	if c.LunRule == metapb.LunRule_ANEW && len(t.LUNs) == 0 {
+	if c.LunRule == metapb.LunRule_RESET_IF_EMPTY && len(t.LUNs) == 0 {
 		n.forgetLUNs(t)
 	}
 	if !c.Auto {

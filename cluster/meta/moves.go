@@ -69,7 +69,7 @@ func (s *State) rooms(now int64) (rooms []placement.Room) {
 	for _, v := range s.copyNodes(now) {
 		for _, b := range v.AllBricks() {
 			if v.Incarnation > 0 && !b.Draining && !s.failedForLong(b.Failed, now) {
-				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number}, Site: v.Site, Weight: b.Capacity, Full: v.reluctance(b) > 0})
+				rooms = append(rooms, placement.Room{Brick: placement.Brick{Server: v.ID, Number: b.Number}, Site: v.Site, Weight: b.Capacity, Full: v.unsuitability(b) > 0})
 			}
 		}
 	}
@@ -111,7 +111,7 @@ func (s *State) plan(rooms []placement.Room) []want {
 		}
 		// A ring has few links, and each server leads one: the planner would let two be led
 		// by one server.
-		if first := s.first(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkNodes(w.link)) {
+		if first := s.initialMembers(w.link); !s.gmaps[w.link.GMap].Uniform && slices.Equal(first, s.LinkNodes(w.link)) {
 			w.head = s.LinkBricks(w.link)[0]
 		}
 	}
@@ -137,8 +137,8 @@ func (c *Controller) wants(s *State, unixMs int64) []want {
 
 // cachedPlan is the controller's last plan, and what it was computed from.
 type cachedPlan struct {
-	links  *node[placement.LinkID, *Link]
-	shards *node[placement.LinkID, *Shards]
+	links  *treeNode[placement.LinkID, *Link]
+	shards *treeNode[placement.LinkID, *Shards]
 	gmaps  [2]uint32 // the next one's number, and how many there are
 	even   bool
 	rooms  []placement.Room
@@ -180,7 +180,7 @@ func (v *Situation) move() *metapb.Command {
 	if !s.Supports(DataMoves) || slices.ContainsFunc(s.DataNodes(), unknown) {
 		return nil
 	}
-	coming, calm := v.copiesUnderWay()
+	coming, calm := v.copiesInProgress()
 	there := true
 	var adds, cancels []add
 	var drops []*metapb.DropMember
@@ -190,7 +190,7 @@ func (v *Situation) move() *metapb.Command {
 		adds, cancels = append(adds, begin...), append(cancels, cancel...)
 		there = there && placed && l.Coming == 0 && l.Slots.Len() == len(w.bricks) && !slices.ContainsFunc(w.bricks, func(b placement.Brick) bool { return !l.liesOn(b) })
 		if b := v.removable(&l, w.bricks); b.Server != 0 {
-			drops = append(drops, &metapb.DropMember{Gmap: l.ID.GMap, Position: l.ID.Position, Ver: l.Ver, Server: uint32(b.Server), Brick: &b.Number})
+			drops = append(drops, &metapb.DropMember{Gmap: l.ID.GMap, Position: l.ID.Position, Ver: l.Ver, Node: uint32(b.Server), Brick: &b.Number})
 			continue
 		}
 		if a, ok := v.nextMember(&l, w.bricks); ok {
@@ -227,7 +227,7 @@ func (s *State) addCommand(adds []add) *metapb.Command {
 	}
 	var all []*metapb.AddMember
 	for _, a := range adds {
-		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Server: uint32(a.to.Server), Brick: &a.to.Number})
+		all = append(all, &metapb.AddMember{Gmap: a.link.GMap, Position: a.link.Position, Ver: s.Link(a.link).Ver, Node: uint32(a.to.Server), Brick: &a.to.Number})
 	}
 	all[0].More = all[1:]
 	return Command(all[0])
@@ -271,10 +271,10 @@ func (v *Situation) size(link placement.LinkID, sizes map[placement.NodeID]uint6
 	return bytes
 }
 
-// copiesUnderWay returns the links that servers are getting, and whether data may move
+// copiesInProgress returns the links that servers are getting, and whether data may move
 // for balance alone: no copies or shards are missing, and no server has just joined, unless
 // the operator asked for it.
-func (v *Situation) copiesUnderWay() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
+func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.LinkID, calm bool) {
 	coming, calm = map[placement.NodeID][]placement.LinkID{}, v.State.Rebalances() || v.State.rebalancing
 	for _, l := range v.State.links.all() {
 		for m, id := range l.Members() {
@@ -284,7 +284,7 @@ func (v *Situation) copiesUnderWay() (coming map[placement.NodeID][]placement.Li
 		}
 		calm = calm && l.Degraded.IsZero()
 	}
-	calm = v.shardsUnderWay(coming) && calm
+	calm = v.shardMovesInProgress(coming) && calm
 	young := func(srv *Node) bool {
 		age := v.UnixMs - toMs(srv.Joined) // negative: the calendar was put right since
 		return age >= 0 && age < v.State.scaled(settleTime).Milliseconds()
@@ -314,7 +314,7 @@ func (v *Situation) removable(l *Link, wanted []placement.Brick) placement.Brick
 	full := l.Slots.Len() > v.State.copies(l.ID) && slices.ContainsFunc(wanted, func(b placement.Brick) bool { return !l.liesOn(b) })
 	for m, id := range l.Members() {
 		at, rest := placement.Brick{Server: id, Number: l.Bricks[m]}, l.whole().Without(m)
-		if !l.InSync.Has(m) && rest != 0 && v.State.lost(l, m, v.UnixMs) {
+		if !l.InSync.Has(m) && rest != 0 && v.State.onFailedBrick(l, m, v.UnixMs) {
 			return at // its server may get another copy on another brick
 		}
 		if slices.Contains(wanted, at) {
@@ -364,7 +364,7 @@ func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 func (s *State) needs(l *Link, now int64) (why need) {
 	staying := 0
 	for m, id := range l.Members() {
-		if srv := s.nodes[id]; srv != nil && !s.abandoned(srv, now) && !s.lost(l, m, now) {
+		if srv := s.nodes[id]; srv != nil && !s.abandoned(srv, now) && !s.onFailedBrick(l, m, now) {
 			staying++
 		}
 	}

@@ -409,7 +409,7 @@ func TestCapacities(t *testing.T) {
 	for capacity, moves := range map[uint64]bool{100: false, 130: false, 300: true} {
 		s := clusterOf(t, 4).with(t, c)
 		for id := range uint32(4) {
-			size := &metapb.BrickSpace{Server: id + 1, Incarnation: 1, Bytes: 100}
+			size := &metapb.BrickSpace{Node: id + 1, Incarnation: 1, Bytes: 100}
 			if id == 3 {
 				size.Bytes = capacity
 			}

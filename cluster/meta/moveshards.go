@@ -116,9 +116,9 @@ func (v *Situation) nextPlaces(l *Link, wanted []placement.Brick) (adds, cancels
 	return adds, cancels, there
 }
 
-// shardsUnderWay adds to coming the links of which servers are getting shards. It reports whether
+// shardMovesInProgress adds to coming the links of which servers are getting shards. It reports whether
 // all places are whole and in service, apart from links that are beyond repair.
-func (v *Situation) shardsUnderWay(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
+func (v *Situation) shardMovesInProgress(coming map[placement.NodeID][]placement.LinkID) (whole bool) {
 	s, whole := v.State, true
 	for id, x := range s.shards.all() {
 		for _, p := range x.Places {

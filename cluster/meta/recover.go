@@ -31,7 +31,7 @@ const (
 	leapFamily      = 1 << 16
 	leapEpoch       = 1 << 16
 	leapGMap        = 1 << 16
-	leapServer      = 16 // there are few
+	leapNode        = 16 // there are few
 )
 
 // Recovered says where a survivor went on without the majority.
@@ -57,9 +57,9 @@ type Recovery struct {
 	Doubtful []placement.LinkID
 	// NewID makes ids for the disks and snapshots of a Salvage.
 	NewID func() ID
-	// Certificate and SealedKey, if set, are a certificate authority that replaces one whose key is
+	// Certificate and EncryptedKey, if set, are a certificate authority that replaces one whose key is
 	// lost. All tokens end with the old authority.
-	Certificate, SealedKey []byte
+	Certificate, EncryptedKey []byte
 }
 
 // Majority reports whether these servers could agree without any other. Then there is
@@ -87,7 +87,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	n.recovered = append(slices.Clone(s.recovered), end)
 	n.index, n.term = max(end.Index, r.Index)+leapIndex, end.Term+leapTerm
 	n.nextGMap += leapGMap
-	n.nextNode = min(n.nextNode+leapServer, max(n.nextNode, maxNodes))
+	n.nextNode = min(n.nextNode+leapNode, max(n.nextNode, maxNodes))
 	n.conf = Conf{Voters: []placement.NodeID{self}}
 	stays := func(id placement.NodeID) bool { return id == self || slices.Contains(r.Keep, id) }
 	lost := n.loseNodes(stays)
@@ -97,7 +97,7 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	}
 	n.leapFamilies()
 	if r.Certificate != nil {
-		n.caCert, n.caKey, n.trust = r.Certificate, r.SealedKey, trust{}
+		n.caCert, n.caKey, n.trust = r.Certificate, r.EncryptedKey, trust{}
 		n.tokens, n.access = map[string]Token{}, table[string, Access, byText]{}
 		n.event("access.authority-replaced", About{},
 			"the cluster has a new certificate authority, because the key of the old one is lost; create all tokens again")

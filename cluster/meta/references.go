@@ -97,14 +97,14 @@ func (r *Reference) joins(next *Reference) bool {
 func isEnding(r Reference) bool { return r.Ending }
 
 // Epoch returns a node of the family, which must be there.
-func (f *Family) Epoch(id placement.Epoch) Epoch { return f.Nodes[f.at(id)] }
+func (f *Family) Epoch(id placement.Epoch) Epoch { return f.Epochs[f.at(id)] }
 
 // Referenced returns how many bytes of disks and snapshots refer to each source. Sources to which nothing
 // refers are left out.
 func (s *State) Referenced() map[Source]uint64 {
 	out := map[Source]uint64{}
 	for _, f := range s.families.all() {
-		for _, x := range f.Nodes {
+		for _, x := range f.Epochs {
 			for _, r := range x.References {
 				out[r.Source] += uint64(r.End-r.At) * placement.ChunkSize
 			}
@@ -147,7 +147,7 @@ func (s *State) MayRefer(d *Disk, to placement.Family) bool {
 		return false
 	}
 	references, others := 0, 0
-	for _, x := range s.Family(d.Family).Nodes {
+	for _, x := range s.Family(d.Family).Epochs {
 		if references += len(x.References); len(x.References) > 0 && x.ID != d.Epoch {
 			others++
 		}
@@ -184,10 +184,10 @@ func (n *State) addReference(c *metapb.AddReference) error {
 	if uint64(r.End) > d.Size/placement.ChunkSize || r.Off > source.Size || bytes > source.Size-r.Off || r.Off%uint64(source.BlockSize) != 0 {
 		return refuse(ErrInvalid, diskThing(d.Name), "a reference leaves it or its source", "")
 	}
-	x := &f.Nodes[f.at(d.Epoch)]
+	x := &f.Epochs[f.at(d.Epoch)]
 	r.Depth, r.Ending = n.depthAt(source, r.Off, bytes)+1, false
 	switch {
-	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Node || len(x.References.Within(r.At, r.End)) > 0:
+	case d.Held || d.ReadOnly || d.Revoked > c.Vver || uint32(d.Family) != c.Family || uint32(d.Epoch) != c.Epoch || len(x.References.Within(r.At, r.End)) > 0:
 		return refuse(ErrStale, diskThing(d.Name), "it is not as the copy has found it", "")
 	case x.Parent == 0 || r.Depth > maxDepth || !n.MayRefer(&d, source.Family): // the first node does not keep what was zeroed
 		return refuse(ErrInUse, diskThing(d.Name), "it takes no such reference", "")
@@ -210,7 +210,7 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 	}
 	for _, old := range n.Families() {
 		f := old
-		for i, node := range old.Nodes {
+		for i, node := range old.Epochs {
 			if !slices.ContainsFunc(node.References, func(r Reference) bool { return r.Source == source }) {
 				continue
 			}
@@ -221,7 +221,7 @@ func (n *State) endReferences(x *Snapshot) (referenced bool) {
 			}
 			node.Round++
 			f = f.clone()
-			f.Nodes[i] = node
+			f.Epochs[i] = node
 		}
 		if f != old {
 			n.setFamily(f)
@@ -277,13 +277,13 @@ func referenceOf(p *metapb.Reference) (r Reference, err error) {
 	return r, err
 }
 
-func (x Epoch) encode() *metapb.EpochNode {
-	return &metapb.EpochNode{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped,
-		Freed: numbers(x.Freed), Round: x.Round, References: mapAll(x.References, Reference.Encode)}
+func (x Epoch) encode() *metapb.Epoch {
+	return &metapb.Epoch{Id: uint32(x.ID), Parent: uint32(x.Parent), Frozen: x.Frozen, Unnamed: x.Unnamed, Dropped: x.Dropped,
+		Freed: encodeNodes(x.Freed), Round: x.Round, References: mapAll(x.References, Reference.Encode)}
 }
 
-func epochOf(p *metapb.EpochNode) (Epoch, error) {
-	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: nodes(p.Freed), Round: p.Round}
+func epochOf(p *metapb.Epoch) (Epoch, error) {
+	x := Epoch{ID: placement.Epoch(p.Id), Parent: placement.Epoch(p.Parent), Frozen: p.Frozen, Unnamed: p.Unnamed, Dropped: p.Dropped, Freed: decodeNodes(p.Freed), Round: p.Round}
 	for _, m := range p.References {
 		r, err := referenceOf(m)
 		if err != nil {

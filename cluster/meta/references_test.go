@@ -36,7 +36,7 @@ func (s *State) withCut(t *testing.T, snapshot string, labels ...string) *State 
 func refer(s *State, at placement.Chunk, source string, off uint64) *metapb.Command {
 	d := s.Disk("data")
 	r := Reference{At: at, End: at + 1, Source: Source{d.ID, source}, Off: off}
-	return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Node: uint32(d.Epoch), Vver: d.VVer, Reference: r.Encode()}}}
+	return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Reference: r.Encode()}}}
 }
 
 func deleteSnapshotCmd(name string) *metapb.Command {
@@ -70,7 +70,7 @@ func TestBoundsOfReferences(t *testing.T) {
 	refused(t, s, refer(s, 9, source, 0), ErrInUse)
 
 	s = referring(t)
-	x := &s.Family(s.Disk("data").Family).Nodes[1]
+	x := &s.Family(s.Disk("data").Family).Epochs[1]
 	for i := range placement.Chunk(maxReferences - 1) {
 		x.References = append(x.References, Reference{At: i + 2, End: i + 3})
 	}
@@ -82,29 +82,29 @@ func TestBoundsOfReferences(t *testing.T) {
 func TestReferencesEnd(t *testing.T) {
 	s := referring(t).withCut(t, "t", SourceLabel)
 	family := s.Disk("data").Family
-	next := func(n *State, want ...Fold) {
+	next := func(n *State, want ...Merge) {
 		t.Helper()
 		b, err := n.Marshal()
 		if err == nil {
 			s, err = Unmarshal(b)
 		}
-		if err != nil || !reflect.DeepEqual(s.Family(family).Nodes, n.Family(family).Nodes) || !s.Disk("data").ByMap ||
+		if err != nil || !reflect.DeepEqual(s.Family(family).Epochs, n.Family(family).Epochs) || !s.Disk("data").ByMap ||
 			!slices.EqualFunc(s.Sources(s.Disk("data").ID), n.Sources(n.Disk("data").ID), func(a, b *Snapshot) bool { return a.Ending == b.Ending }) {
 			t.Fatalf("the stored state differs from %+v: %v", n.Family(family), err)
 		}
-		if got := s.Folds(s.Family(family)); !slices.Equal(got, want) {
+		if got := s.Merges(s.Family(family)); !slices.Equal(got, want) {
 			t.Fatalf("folds %+v, want %+v", got, want)
 		}
 	}
 	end := func(into, from, round uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_FoldNode{FoldNode: &metapb.FoldNode{Family: uint32(family), Into: into, From: from, Round: round}}}
+		return &metapb.Command{Kind: &metapb.Command_MergeEpoch{MergeEpoch: &metapb.MergeEpoch{Family: uint32(family), Into: into, From: from, Round: round}}}
 	}
 	next(s.with(t, refer(s, 1, "s", 4096), refer(s, 2, "t", 0), deleteSnapshotCmd("s")))
-	next(s.withCut(t, "a").withCut(t, "b"), Fold{family, 3, 3, false, 1})
-	next(s.with(t, deleteSnapshotCmd("t")), Fold{family, 3, 3, false, 2})
+	next(s.withCut(t, "a").withCut(t, "b"), Merge{family, 3, 3, false, 1})
+	next(s.with(t, deleteSnapshotCmd("t")), Merge{family, 3, 3, false, 2})
 	refused(t, s, end(3, 3, 1), ErrStale)
-	next(s.with(t, deleteSnapshotCmd("a")), Fold{family, 3, 4, false, 0})
-	next(s.with(t, end(3, 4, 0)), Fold{family, 3, 3, false, 3})
+	next(s.with(t, deleteSnapshotCmd("a")), Merge{family, 3, 4, false, 0})
+	next(s.with(t, end(3, 4, 0)), Merge{family, 3, 3, false, 3})
 	if s = s.with(t, end(3, 3, 3)); len(s.NeedlessSources(time.Time{})) != 2 {
 		t.Errorf("these bytes still refer to the sources: %v", s.Referenced())
 	}

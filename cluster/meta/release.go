@@ -125,7 +125,7 @@ func (n *State) needsRelease3() bool {
 		}
 	}
 	for _, l := range n.links.all() {
-		if !n.asBegun(l) {
+		if !n.hasInitialMembers(l) {
 			return true
 		}
 	}

@@ -151,16 +151,16 @@ func writeReleased(t *testing.T, name string) {
 func (d drawn) rareCommand() *metapb.Command {
 	server := uint32(d.n(1, 4, "server"))
 	names := []string{"iqn.2026-11.petal.test:one", "iqn.2026-11.petal.test:two"}
-	chap := &metapb.Chap{User: "host", SealedSecret: d.hash()}
+	chap := &metapb.Chap{User: "host", EncryptedSecret: d.hash()}
 	switch d.n(0, 7, "kind") {
 	case 0, 1:
 		return &metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: d.target(), Acl: names[:d.n(0, 2, "names")]}}}
 	case 2, 3:
 		return &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: []string{"", d.target()}[d.n(0, 1, "of")], Chap: chap}}}
 	case 4:
-		return &metapb.Command{Kind: &metapb.Command_UpdateServer{UpdateServer: &metapb.UpdateServer{Server: server, Addresses: []string{"h9"}, Portals: []string{"p9"}}}}
+		return &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: server, Addresses: []string{"h9"}, Portals: []string{"p9"}}}}
 	case 5:
-		return &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Server: server, Incarnation: uint64(d.n(0, 4, "incarnation")), Why: "x"}}}
+		return &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation")), Why: "x"}}}
 	case 6:
 		return &metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d.id()}}}
 	}

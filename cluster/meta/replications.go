@@ -37,9 +37,9 @@ type Replicated struct {
 
 // Bounds of replications.
 const (
-	MaxReplications = 256
-	maxReplicateTo  = 16
-	maxSealedToken  = 1024
+	MaxReplications   = 256
+	maxReplicateTo    = 16
+	maxEncryptedToken = 1024
 )
 
 // ReplicationSchedule is the name under which the snapshots are made that a replication asks for.
@@ -126,7 +126,7 @@ func (x *Replication) check() error {
 		return refuse(ErrInvalid, thing, fmt.Sprintf("%d disks with %d names there", len(x.Disks), len(x.Names)), fmt.Sprintf("name 1 to %d disks, each once, and as many names", MaxCutDisks))
 	case len(x.To) == 0 || len(x.To) > maxReplicateTo || slices.ContainsFunc(x.To, func(to string) bool { return to == "" || !printable(to, maxLabel) }):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("to %d nodes", len(x.To)), fmt.Sprintf("name the addresses of 1 to %d nodes of the other cluster", maxReplicateTo))
-	case len(x.Token) == 0 || len(x.Token) > maxSealedToken:
+	case len(x.Token) == 0 || len(x.Token) > maxEncryptedToken:
 		return refuse(ErrInvalid, thing, "no access token of the other cluster", "`petal access create` makes one there")
 	case x.Every != 0 && (x.Every < MinEvery || x.Every > maxEvery):
 		return refuse(ErrInvalid, thing, fmt.Sprintf("every %v", x.Every), "use a time from 1 minute to 366 days")
@@ -168,7 +168,7 @@ func (n *State) noteReplicated(c *metapb.NoteReplicated) error {
 	if old == nil {
 		return refuse(ErrNotFound, "replication", "", "")
 	}
-	if !bytes.Equal(c.SealedToken, old.Token) { // what the other cluster has may not be what this one has
+	if !bytes.Equal(c.EncryptedToken, old.Token) { // what the other cluster has may not be what this one has
 		return refuse(ErrStale, "replication", "it has been set again", "")
 	}
 	x := *old
@@ -230,7 +230,7 @@ func RefuseTaken(name string) error {
 }
 
 func (x *Replication) encode() *metapb.Replication {
-	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, SealedToken: x.Token,
+	return &metapb.Replication{Disks: encodeIDs(x.Disks), Names: x.Names, To: x.To, EncryptedToken: x.Token,
 		EveryS: uint64(x.Every / time.Second), Keep: uint32(x.Keep), Scheme: x.Scheme, Now: x.Replicated.encode()}
 }
 
@@ -245,7 +245,7 @@ func (x *Replication) Command() *metapb.Replication {
 // Note returns the command that says how far the replication is. It is refused if somebody has set
 // the replication again, perhaps to another cluster.
 func (x *Replication) Note(now Replicated) *metapb.NoteReplicated {
-	return &metapb.NoteReplicated{Disk: bytes.Clone(x.Disks[0][:]), Now: now.encode(), SealedToken: x.Token}
+	return &metapb.NoteReplicated{Disk: bytes.Clone(x.Disks[0][:]), Now: now.encode(), EncryptedToken: x.Token}
 }
 
 func (r Replicated) encode() *metapb.Replicated {
@@ -263,7 +263,7 @@ func (r Replicated) encode() *metapb.Replicated {
 }
 
 func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
-	r = Replicated{SentAt: unixMs(p.GetSentMs()), Failed: short(p.GetFailed()), Advice: short(p.GetAdvice()), Since: unixMs(p.GetFailedMs()), Failures: int(p.GetFailures())}
+	r = Replicated{SentAt: unixMs(p.GetSentMs()), Failed: truncate(p.GetFailed()), Advice: truncate(p.GetAdvice()), Since: unixMs(p.GetFailedMs()), Failures: int(p.GetFailures())}
 	if b := p.GetSent(); len(b) > 0 {
 		r.Sent, err = idOf(b, "cut id")
 	}
@@ -274,7 +274,7 @@ func replicatedOf(p *metapb.Replicated) (r Replicated, err error) {
 }
 
 func replicationOf(p *metapb.Replication) (*Replication, error) {
-	x := &Replication{Names: p.Names, To: p.To, Token: p.SealedToken, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second, Keep: int(p.Keep), Scheme: p.Scheme}
+	x := &Replication{Names: p.Names, To: p.To, Token: p.EncryptedToken, Every: time.Duration(min(p.EveryS, uint64(2*maxEvery/time.Second))) * time.Second, Keep: int(p.Keep), Scheme: p.Scheme}
 	var err error
 	if x.Replicated, err = replicatedOf(p.Now); err != nil {
 		return nil, err

@@ -86,7 +86,7 @@ func TestReplicationKeeps(t *testing.T) {
 	s = s.with(t, set(a, b)) // the same again keeps how far it is
 	refused(t, s, drop("two"), ErrInUse)
 	elsewhere := set(a, b)
-	elsewhere.GetSetReplication().To, elsewhere.GetSetReplication().SealedToken = []string{"elsewhere"}, []byte("another")
+	elsewhere.GetSetReplication().To, elsewhere.GetSetReplication().EncryptedToken = []string{"elsewhere"}, []byte("another")
 	s = s.with(t, elsewhere)
 	refused(t, s, &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: note}}, ErrStale) // of the cluster before
 	if x := s.Replication(a); x.Sent != (ID{}) {

@@ -71,7 +71,7 @@ func TestFilledOfAFormerLife(t *testing.T) {
 // if the agreed state does not know yet that the first one bears witness.
 func TestBrickReplacedBeforeItWasConfirmed(t *testing.T) {
 	begin := func(brick byte) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: 2, Release: Release, HasWitness: true, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
+		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: 2, Release: Release, HasWitness: true, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
 	}
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"), begin(1))
 	for brick, blank := range []bool{1: false, 2: true} {

@@ -127,14 +127,14 @@ func (n *State) adopt(family placement.Family, epochs []placement.Epoch, r *Reco
 		parent, d.Name, d.Size, d.BlockSize = from.Epoch, origin.Name[:min(len(origin.Name), 50)]+"-found", from.Size, origin.BlockSize
 	}
 	for _, id := range epochs {
-		f.Nodes = append(f.Nodes, Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
+		f.Epochs = append(f.Epochs, Epoch{ID: id, Parent: parent, Frozen: id != epochs[len(epochs)-1]})
 		parent, d.Epoch, d.Size = id, id, max(d.Size, endOfChunk(r.Holdings[placement.Key{Family: family, Node: id}]))
 	}
 	if from != nil && origin.Family == family && origin.Epoch == from.Epoch { // its writes must not show through in the new disk
 		at, moved := f.at(origin.Epoch), *origin
-		f.Nodes[at].Frozen, f.Nodes[at].Unnamed = true, true
+		f.Epochs[at].Frozen, f.Epochs[at].Unnamed = true, true
 		f.NextEpoch += leapEpoch
-		f.Nodes = append(f.Nodes, Epoch{ID: f.NextEpoch, Parent: origin.Epoch})
+		f.Epochs = append(f.Epochs, Epoch{ID: f.NextEpoch, Parent: origin.Epoch})
 		moved.Epoch, moved.VVer = f.NextEpoch, moved.VVer+1
 		f.NextEpoch++
 		n.disks.set(moved.ID, &moved)

@@ -35,9 +35,9 @@ type LinkScrub struct {
 	Ended time.Time // zero: there was none
 	Bytes uint64    // that were read
 	// These count blocks. Findings names the first of those that were not mended.
-	Mended, Lost, Differing, Unmended uint64
-	Partial                           bool // a copy or a place was away
-	Findings                          []Finding
+	Repaired, Lost, Differing, Unrepaired uint64
+	Partial                               bool // a copy or a place was away
+	Findings                              []Finding
 }
 
 // Finding is damage to some blocks of a chunk that a scrub did not mend.
@@ -152,8 +152,8 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 			n.eventOnce(code, About{}, text+": see `petal scrub status`")
 		}
 	}
-	report(x.Mended, ScrubRepaired, "a scrub has repaired damaged blocks")
-	report(x.Unmended, ScrubRepairFailed, "a scrub has found damaged blocks that it could not repair; other copies of them are good")
+	report(x.Repaired, ScrubRepaired, "a scrub has repaired damaged blocks")
+	report(x.Unrepaired, ScrubRepairFailed, "a scrub has found damaged blocks that it could not repair; other copies of them are good")
 	report(x.Differing, ScrubFoundDiffering, "a scrub has found copies that differ")
 	report(x.Lost, ScrubFoundLoss, "a scrub has found blocks of which no good copy is left")
 	return nil
@@ -161,10 +161,10 @@ func (n *State) scrubbed(c *metapb.Scrubbed) error {
 
 func linkScrubOf(c *metapb.Scrubbed, endedMs int64) *LinkScrub {
 	x := &LinkScrub{Asked: c.Asked, Began: unixMs(c.BeganMs), Ended: unixMs(endedMs), Bytes: c.Bytes,
-		Mended: c.Mended, Lost: c.Lost, Differing: c.Differing, Unmended: c.Unmended, Partial: c.Partial}
+		Repaired: c.Repaired, Lost: c.Lost, Differing: c.Differing, Unrepaired: c.Unrepaired, Partial: c.Partial}
 	for _, f := range c.Findings[:min(len(c.Findings), MaxFindings)] {
-		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Epoch(f.Node), Chunk: placement.Chunk(f.Chunk)}
-		on := slices.Compact(slices.Sorted(slices.Values(nodes(f.Servers))))
+		key := placement.Key{Family: placement.Family(f.Family), Node: placement.Epoch(f.Epoch), Chunk: placement.Chunk(f.Chunk)}
+		on := slices.Compact(slices.Sorted(slices.Values(decodeNodes(f.Nodes))))
 		x.Findings = append(x.Findings, Finding{Kind: f.Kind, Key: key, Mask: placement.Mask(f.Mask), Nodes: on})
 	}
 	return x
@@ -177,9 +177,9 @@ func (s *State) encodeScrubs(p *metapb.State) {
 	}
 	for id, x := range s.scrubs.all() {
 		c := &metapb.Scrubbed{Gmap: id.GMap, Position: id.Position, Asked: x.Asked, BeganMs: toMs(x.Began), EndedMs: toMs(x.Ended), Bytes: x.Bytes,
-			Mended: x.Mended, Lost: x.Lost, Differing: x.Differing, Unmended: x.Unmended, Partial: x.Partial}
+			Repaired: x.Repaired, Lost: x.Lost, Differing: x.Differing, Unrepaired: x.Unrepaired, Partial: x.Partial}
 		for _, f := range x.Findings {
-			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Node: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Servers: numbers(f.Nodes)})
+			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: f.Kind, Family: uint32(f.Family), Epoch: uint32(f.Node), Chunk: uint64(f.Chunk), Mask: uint32(f.Mask), Nodes: encodeNodes(f.Nodes)})
 		}
 		p.Scrubbed = append(p.Scrubbed, c)
 	}
@@ -192,7 +192,7 @@ func (s *State) decodeScrubs(p *metapb.State) error {
 	}
 	for _, c := range p.Scrubbed {
 		id := linkID(c.Gmap, c.Position)
-		if s.first(id) == nil {
+		if s.initialMembers(id) == nil {
 			return fmt.Errorf("meta: %s was scrubbed and does not exist", linkThing(id))
 		}
 		s.scrubs.set(id, linkScrubOf(c, c.EndedMs))

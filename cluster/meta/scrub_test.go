@@ -61,9 +61,9 @@ func TestScrubResults(t *testing.T) {
 	s := sharded(t, 2, "mirror", 8).with(t, setScrub(&metapb.SetScrub{Now: true, Window: &metapb.ScrubWindow{FromS: 1, UntilS: 2}}))
 	events := len(s.Events())
 	for p := range uint32(8) {
-		c := &metapb.Scrubbed{Gmap: 1, Position: p, Asked: 1, BeganMs: 5, Bytes: 9, Mended: 1, Lost: 2, Differing: 3, Unmended: 4, Partial: true}
+		c := &metapb.Scrubbed{Gmap: 1, Position: p, Asked: 1, BeganMs: 5, Bytes: 9, Repaired: 1, Lost: 2, Differing: 3, Unrepaired: 4, Partial: true}
 		for range MaxFindings + 1 {
-			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: 1, Family: 2, Node: 3, Chunk: 4, Mask: 5, Servers: []uint32{1}})
+			c.Findings = append(c.Findings, &metapb.ScrubFinding{Kind: 1, Family: 2, Epoch: 3, Chunk: 4, Mask: 5, Nodes: []uint32{1}})
 		}
 		s = s.with(t, scrubbed(c))
 	}

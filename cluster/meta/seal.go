@@ -11,8 +11,8 @@ import (
 // secret can't be moved to another account.
 type Cipher struct{ aead cipher.AEAD }
 
-// NewSealer makes a Sealer from a 32-byte key.
-func NewSealer(key [32]byte) (*Cipher, error) {
+// NewCipher makes a Sealer from a 32-byte key.
+func NewCipher(key [32]byte) (*Cipher, error) {
 	block, err := aes.NewCipher(key[:])
 	if err != nil {
 		return nil, err
@@ -21,19 +21,19 @@ func NewSealer(key [32]byte) (*Cipher, error) {
 	return &Cipher{aead}, err
 }
 
-// Seal encrypts secret for owner.
-func (s *Cipher) Seal(owner string, secret []byte) []byte {
+// Encrypt encrypts secret for owner.
+func (s *Cipher) Encrypt(owner string, secret []byte) []byte {
 	return s.aead.Seal(nil, nil, secret, []byte(owner))
 }
 
-// ErrSeal says that a sealed secret can't be opened with this key.
-var ErrSeal = errors.New("a stored secret cannot be decrypted with this node's key")
+// ErrDecrypt says that a sealed secret can't be opened with this key.
+var ErrDecrypt = errors.New("a stored secret cannot be decrypted with this node's key")
 
-// Open decrypts what Seal made for the same owner.
-func (s *Cipher) Open(owner string, sealed []byte) ([]byte, error) {
+// Decrypt decrypts what Seal made for the same owner.
+func (s *Cipher) Decrypt(owner string, sealed []byte) ([]byte, error) {
 	out, err := s.aead.Open(nil, nil, sealed, []byte(owner))
 	if err != nil {
-		return nil, ErrSeal
+		return nil, ErrDecrypt
 	}
 	return out, nil
 }

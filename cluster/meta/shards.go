@@ -130,7 +130,7 @@ func (s *State) decodeShards(p *metapb.State) error {
 		for _, place := range in.Places {
 			x.Places = append(x.Places, ShardPlace{At: decodeBrick(place.At), To: decodeBrick(place.To), Lacks: place.Lacks})
 		}
-		if g := s.gmaps[id.GMap]; s.first(id) == nil || !g.Scheme.Seals() || len(x.Places) != g.Scheme.Width() || x.Ver == 0 || !x.distinct() {
+		if g := s.gmaps[id.GMap]; s.initialMembers(id) == nil || !g.Scheme.Seals() || len(x.Places) != g.Scheme.Width() || x.Ver == 0 || !x.distinct() {
 			return fmt.Errorf("meta: %s can't have the shard places %v", linkThing(id), x)
 		}
 		s.shards.set(id, x)
@@ -144,12 +144,12 @@ func (s *State) decodeShards(p *metapb.State) error {
 }
 
 func encodeBrick(b placement.Brick) *metapb.LinkMember {
-	return &metapb.LinkMember{Server: uint32(b.Server), Brick: b.Number}
+	return &metapb.LinkMember{Node: uint32(b.Server), Brick: b.Number}
 }
 
 func decodeBrick(p *metapb.LinkMember) placement.Brick {
-	if p.GetServer() == 0 {
+	if p.GetNode() == 0 {
 		return placement.Brick{}
 	}
-	return placement.Brick{Server: placement.NodeID(p.Server), Number: p.Brick}
+	return placement.Brick{Server: placement.NodeID(p.Node), Number: p.Brick}
 }

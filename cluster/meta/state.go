@@ -92,7 +92,7 @@ type Family struct {
 	ID        placement.Family
 	GMap      uint32
 	NextEpoch placement.Epoch
-	Nodes     []Epoch
+	Epochs    []Epoch
 	Dropped   bool               // no disk uses it; its space is being freed
 	Freed     []placement.NodeID // of a dropped one: who has nothing of it left, ascending
 	Frozen    time.Time          // when somebody last asked that all of it be sealed; it only rises
@@ -114,12 +114,12 @@ type Epoch struct {
 func (f *Family) Lineage(epoch placement.Epoch) []placement.Epoch {
 	var out []placement.Epoch
 	for epoch != 0 {
-		i := slices.IndexFunc(f.Nodes, func(n Epoch) bool { return n.ID == epoch })
-		if i < 0 || len(out) > len(f.Nodes) {
+		i := slices.IndexFunc(f.Epochs, func(n Epoch) bool { return n.ID == epoch })
+		if i < 0 || len(out) > len(f.Epochs) {
 			break
 		}
 		out = append(out, epoch)
-		epoch = f.Nodes[i].Parent
+		epoch = f.Epochs[i].Parent
 	}
 	return out
 }
@@ -262,16 +262,16 @@ func (s *State) setTarget(t *Target) {
 		had = old.LUNs
 	}
 	s.targets.set(t.Name, t)
-	s.export(t.Name, had, t.LUNs)
+	s.updateExports(t.Name, had, t.LUNs)
 }
 
 func (s *State) dropTarget(t *Target) {
 	s.targets.remove(t.Name)
-	s.export(t.Name, t.LUNs, nil)
+	s.updateExports(t.Name, t.LUNs, nil)
 }
 
-// export brings exports up to a change of a target's LUNs.
-func (s *State) export(target string, then, now []LUN) {
+// updateExports brings exports up to a change of a target's LUNs.
+func (s *State) updateExports(target string, then, now []LUN) {
 	for _, l := range then {
 		if slices.ContainsFunc(now, l.same) {
 			continue
@@ -310,7 +310,7 @@ func (s *State) TargetsSince(old *State, f func(then, now *Target)) {
 // setFamily changes a family, or adds it.
 func (n *State) setFamily(f *Family) {
 	n.families.set(f.ID, f)
-	if f.Dropped || slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return x.Dropped }) {
+	if f.Dropped || slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return x.Dropped }) {
 		n.dropped.set(f.ID, f)
 	} else {
 		n.dropped.remove(f.ID)

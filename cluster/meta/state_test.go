@@ -48,12 +48,12 @@ func checkState(t *rapid.T, s *State, pairs map[retiredKey]ID) {
 	}
 	checkSnapshots(t, s)
 	dropped := slices.DeleteFunc(s.Families(), func(f *Family) bool {
-		for _, x := range f.Nodes {
+		for _, x := range f.Epochs {
 			if x.Dropped && s.allFreed(f.GMap, x.Freed, false) {
 				t.Fatalf("node %d of family %d is freed everywhere, and still there", x.ID, f.ID)
 			}
 		}
-		return !f.Dropped && !slices.ContainsFunc(f.Nodes, func(x Epoch) bool { return x.Dropped })
+		return !f.Dropped && !slices.ContainsFunc(f.Epochs, func(x Epoch) bool { return x.Dropped })
 	})
 	s.DroppedSince(&State{}, func(f *Family) {
 		if len(dropped) == 0 || dropped[0] != f {
@@ -122,10 +122,10 @@ func checkSnapshots(t *rapid.T, s *State) {
 	for _, d := range s.Disks() {
 		name(d.Family, d.Epoch, d.Name)
 		f := s.Family(d.Family)
-		if x := f.Nodes[f.at(d.Epoch)]; x.Frozen || x.Unnamed {
+		if x := f.Epochs[f.at(d.Epoch)]; x.Frozen || x.Unnamed {
 			t.Fatalf("disk %q is at %+v", d.Name, x)
 		}
-		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Nodes[f.at(line[len(line)-1])].Parent != 0 {
+		if line := f.Lineage(d.Epoch); !slices.Contains(line, d.FirstEpoch) || f.Epochs[f.at(line[len(line)-1])].Parent != 0 {
 			t.Fatalf("disk %q, first at node %d, reads nodes %v", d.Name, d.FirstEpoch, line)
 		}
 		held := slices.ContainsFunc(s.Holds(), func(h Hold) bool { return slices.Contains(h.Disks, d.ID) })
@@ -135,7 +135,7 @@ func checkSnapshots(t *rapid.T, s *State) {
 		for _, snap := range s.Snapshots(d.ID) {
 			name(snap.Family, snap.Epoch, d.Name+"@"+snap.Name)
 			f := s.Family(snap.Family)
-			if x := f.Nodes[f.at(snap.Epoch)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
+			if x := f.Epochs[f.at(snap.Epoch)]; !x.Frozen || x.Unnamed || s.Snapshot(d.ID, snap.Name) != snap {
 				t.Fatalf("snapshot %s@%s is at %+v", d.Name, snap.Name, x)
 			}
 		}
@@ -146,7 +146,7 @@ func checkSnapshots(t *rapid.T, s *State) {
 		}
 	}
 	for _, f := range s.Families() {
-		for _, x := range f.Nodes {
+		for _, x := range f.Epochs {
 			if !f.Dropped && needed[place{f.ID, x.ID}] == x.Dropped || !f.Dropped && s.SnapshotsLeft(f) < 0 {
 				t.Fatalf("node %+v of family %d is needed: %v", x, f.ID, !x.Dropped)
 			}
@@ -185,9 +185,9 @@ func TestLUNRules(t *testing.T) {
 	}{
 		{nil, metapb.LunRule_AVOID, auto, 0},
 		{[]*metapb.Command{deleteCmd("d1")}, metapb.LunRule_AVOID, auto, 1}, // somebody is logged in
-		{[]*metapb.Command{deleteCmd("d2")}, metapb.LunRule_ANEW, auto, 0},
-		{nil, metapb.LunRule_ANEW, auto, 1}, // it is not empty any more
-		{[]*metapb.Command{deleteCmd("d3")}, metapb.LunRule_ANEW, auto, 2},
+		{[]*metapb.Command{deleteCmd("d2")}, metapb.LunRule_RESET_IF_EMPTY, auto, 0},
+		{nil, metapb.LunRule_RESET_IF_EMPTY, auto, 1}, // it is not empty any more
+		{[]*metapb.Command{deleteCmd("d3")}, metapb.LunRule_RESET_IF_EMPTY, auto, 2},
 		{nil, metapb.LunRule_AVOID, 0, 0},
 		{[]*metapb.Command{deleteCmd("d4"), deleteCmd("d5"), deleteCmd("d6"),
 			{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: iqn, Forget: true}}}}, metapb.LunRule_AVOID, auto, 0},
@@ -201,7 +201,7 @@ func TestLUNRules(t *testing.T) {
 		s = s.with(t, create(metapb.LunRule_AVOID, auto))
 		s = s.with(t, deleteCmd(fmt.Sprint("d", id)))
 	}
-	if _, err := apply(s, create(metapb.LunRule_ANEW, 0)); !errors.Is(err, ErrInUse) || len(s.Exports(s.Disk(fmt.Sprint("d", stays)).ID)) != 1 {
+	if _, err := apply(s, create(metapb.LunRule_RESET_IF_EMPTY, 0)); !errors.Is(err, ErrInUse) || len(s.Exports(s.Disk(fmt.Sprint("d", stays)).ID)) != 1 {
 		t.Errorf("a number that a disk has is given to another: %v", err)
 	}
 }
@@ -218,7 +218,7 @@ func TestLUNsTakenAwayInUse(t *testing.T) {
 		id++
 		c := createCmd("d", byte(id), target)
 		k := c.GetCreateDisk()
-		k.Id[0], k.LunRule = byte(id>>8), metapb.LunRule_ANEW
+		k.Id[0], k.LunRule = byte(id>>8), metapb.LunRule_RESET_IF_EMPTY
 		if lun >= 0 {
 			k.AutoLun, k.Lun = false, uint32(lun)
 		}
@@ -243,7 +243,7 @@ func TestLUNsTakenAwayInUse(t *testing.T) {
 
 	// The same for a LUN that is unmapped; the disk itself may come back there.
 	unmapped := create(build(t, initCmd()), iqn, -1).with(t, &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: iqn, InUse: true}}})
-	back := &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Auto: true, LunRule: metapb.LunRule_ANEW}}}
+	back := &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Auto: true, LunRule: metapb.LunRule_RESET_IF_EMPTY}}}
 	at(unmapped.with(t, back), 0, false)
 	at(create(take(unmapped, false), iqn, -1), 1, false)
 
@@ -278,14 +278,14 @@ func TestLUNPairIsNeverReused(t *testing.T) {
 }
 
 func TestLineage(t *testing.T) {
-	f := &Family{Nodes: []Epoch{{ID: 1}, {ID: 2, Parent: 1}, {ID: 3, Parent: 1}, {ID: 4, Parent: 2}}}
+	f := &Family{Epochs: []Epoch{{ID: 1}, {ID: 2, Parent: 1}, {ID: 3, Parent: 1}, {ID: 4, Parent: 2}}}
 	if got := fmt.Sprint(f.Lineage(4)); got != "[4 2 1]" {
 		t.Errorf("lineage of 4: %s", got)
 	}
 	if got := fmt.Sprint(f.Lineage(3)); got != "[3 1]" {
 		t.Errorf("lineage of 3: %s", got)
 	}
-	loop := &Family{Nodes: []Epoch{{ID: 1, Parent: 2}, {ID: 2, Parent: 1}}}
+	loop := &Family{Epochs: []Epoch{{ID: 1, Parent: 2}, {ID: 2, Parent: 1}}}
 	if got := len(loop.Lineage(1)); got > 3 {
 		t.Errorf("a loop gives a lineage of %d", got)
 	}
@@ -319,28 +319,28 @@ func TestSizes(t *testing.T) {
 }
 
 func TestSeal(t *testing.T) {
-	s, err := NewSealer([32]byte{1})
+	s, err := NewCipher([32]byte{1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	sealed := s.Seal("a", []byte("secret"))
-	if got, err := s.Open("a", sealed); err != nil || string(got) != "secret" {
+	sealed := s.Encrypt("a", []byte("secret"))
+	if got, err := s.Decrypt("a", sealed); err != nil || string(got) != "secret" {
 		t.Fatalf("open: %q, %v", got, err)
 	}
-	if _, err := s.Open("b", sealed); !errors.Is(err, ErrSeal) {
+	if _, err := s.Decrypt("b", sealed); !errors.Is(err, ErrDecrypt) {
 		t.Errorf("another owner's secret opens: %v", err)
 	}
 	sealed[len(sealed)-1] ^= 1
-	if _, err := s.Open("a", sealed); !errors.Is(err, ErrSeal) {
+	if _, err := s.Decrypt("a", sealed); !errors.Is(err, ErrDecrypt) {
 		t.Errorf("a changed secret opens: %v", err)
 	}
-	if _, err := s.Open("a", nil); !errors.Is(err, ErrSeal) {
+	if _, err := s.Decrypt("a", nil); !errors.Is(err, ErrDecrypt) {
 		t.Errorf("nothing opens: %v", err)
 	}
 }
 
 func initCmd() *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Init{Init: &metapb.Init{ClusterId: append(make([]byte, 15), 1), ServerName: "n1"}}}
+	return &metapb.Command{Kind: &metapb.Command_Init{Init: &metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1"}}}
 }
 
 func createCmd(name string, id byte, target string) *metapb.Command {

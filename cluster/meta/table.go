@@ -13,19 +13,19 @@ import (
 // shape follows from its keys, whatever the order in which they came. Two versions are
 // compared by looking only at what they do not share.
 type table[K comparable, V any, O order[K]] struct {
-	root *node[K, V]
+	root *treeNode[K, V]
 	size int
 }
 
 // order compares keys; it has no state.
 type order[K any] interface{ compare(a, b K) int }
 
-// node is never changed once it is in a table.
-type node[K comparable, V any] struct {
+// treeNode is never changed once it is in a table.
+type treeNode[K comparable, V any] struct {
 	key         K
 	value       V
 	rank        uint64 // no child has a greater one
-	left, right *node[K, V]
+	left, right *treeNode[K, V]
 }
 
 var rankSeed = maphash.MakeSeed()
@@ -58,10 +58,10 @@ func (t *table[K, V, O]) set(k K, v V) {
 	if _, had := t.find(k); !had {
 		t.size++
 	}
-	t.root = t.insert(t.root, &node[K, V]{key: k, value: v, rank: maphash.Comparable(rankSeed, k)})
+	t.root = t.insert(t.root, &treeNode[K, V]{key: k, value: v, rank: maphash.Comparable(rankSeed, k)})
 }
 
-func (t *table[K, V, O]) insert(n, add *node[K, V]) *node[K, V] {
+func (t *table[K, V, O]) insert(n, add *treeNode[K, V]) *treeNode[K, V] {
 	if n == nil {
 		return add
 	}
@@ -91,11 +91,11 @@ func (t *table[K, V, O]) remove(k K) {
 	}
 	t.size--
 	left, _, right := t.split(t.root, k)
-	t.root = merge(left, right)
+	t.root = joinTrees(left, right)
 }
 
 // split returns what is before k, k's own node if there is one, and what is behind it.
-func (t *table[K, V, O]) split(n *node[K, V], k K) (left, at, right *node[K, V]) {
+func (t *table[K, V, O]) split(n *treeNode[K, V], k K) (left, at, right *treeNode[K, V]) {
 	if n == nil {
 		return nil, nil, nil
 	}
@@ -113,8 +113,8 @@ func (t *table[K, V, O]) split(n *node[K, V], k K) (left, at, right *node[K, V])
 	return &m, at, right
 }
 
-// merge makes one tree of two, of which the first is before the second.
-func merge[K comparable, V any](a, b *node[K, V]) *node[K, V] {
+// joinTrees makes one tree of two, of which the first is before the second.
+func joinTrees[K comparable, V any](a, b *treeNode[K, V]) *treeNode[K, V] {
 	switch {
 	case a == nil:
 		return b
@@ -122,11 +122,11 @@ func merge[K comparable, V any](a, b *node[K, V]) *node[K, V] {
 		return a
 	case a.rank >= b.rank:
 		m := *a
-		m.right = merge(a.right, b)
+		m.right = joinTrees(a.right, b)
 		return &m
 	}
 	m := *b
-	m.left = merge(a, b.left)
+	m.left = joinTrees(a, b.left)
 	return &m
 }
 
@@ -135,7 +135,7 @@ func (t *table[K, V, O]) all() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { t.root.walk(yield) }
 }
 
-func (n *node[K, V]) walk(yield func(K, V) bool) bool {
+func (n *treeNode[K, V]) walk(yield func(K, V) bool) bool {
 	return n == nil || n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield)
 }
 
@@ -143,8 +143,8 @@ func (n *node[K, V]) walk(yield func(K, V) bool) bool {
 func (t *table[K, V, O]) from(k K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		var o O
-		var walk func(n *node[K, V]) bool
-		walk = func(n *node[K, V]) bool {
+		var walk func(n *treeNode[K, V]) bool
+		walk = func(n *treeNode[K, V]) bool {
 			if n == nil {
 				return true
 			}
@@ -182,7 +182,7 @@ func changes[K, V comparable, O order[K]](old, t *table[K, V, O], f func(then, n
 	})
 }
 
-func (t *table[K, V, O]) differ(a, b *node[K, V], f func(k K, then, now V)) {
+func (t *table[K, V, O]) differ(a, b *treeNode[K, V], f func(k K, then, now V)) {
 	switch {
 	case a == b:
 	case b == nil || a != nil && a.rank >= b.rank:

@@ -34,7 +34,7 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 	if err != nil {
 		return err
 	}
-	if most := max(len(c.Subnets.GetAll()), len(c.Servers.GetAll()), len(c.PortalGroups.GetAll())); most > MaxSubnets {
+	if most := max(len(c.Subnets.GetAll()), len(c.Nodes.GetAll()), len(c.PortalGroups.GetAll())); most > MaxSubnets {
 		return refuse(ErrInvalid, targetThing(t.Name), fmt.Sprintf("a list of %d subnets, nodes or portal groups", most), fmt.Sprintf("name at most %d", MaxSubnets))
 	}
 	if c.Subnets != nil {
@@ -43,8 +43,8 @@ func (n *State) limitTarget(c *metapb.LimitTarget) error {
 		}
 		n.event("target.subnets", AboutName("target", t.Name), "changed the subnets that may log in to %s (subnets: %s)", t.Name, countOrAll(t.Subnets))
 	}
-	if c.Servers != nil {
-		t.Nodes = nodes(c.Servers.All)
+	if c.Nodes != nil {
+		t.Nodes = decodeNodes(c.Nodes.All)
 		n.event("target.nodes", AboutName("target", t.Name), "changed the nodes that offer %s (nodes: %s)", t.Name, countOrAll(t.Nodes))
 	}
 	if c.PortalGroups != nil {
@@ -130,7 +130,7 @@ func (n *State) renameTarget(c *metapb.RenameTarget) error {
 				"choose another name; or log those hosts out, and use --force")
 		}
 	}
-	t, replaced := old.resealed(c.Secrets)
+	t, replaced := old.reencrypted(c.Secrets)
 	if replaced != len(old.Secrets()) {
 		return refuse(ErrStale, targetThing(c.Name), "its CHAP accounts", "try again")
 	}
@@ -167,7 +167,7 @@ func (t *Target) encodeLimits(p *metapb.Target) {
 	for _, u := range t.Users {
 		p.Users = append(p.Users, &metapb.ChapUser{Who: u.Who, Chap: u.encode()})
 	}
-	p.Subnets, p.Servers = mapAll(t.Subnets, netip.Prefix.String), numbers(t.Nodes)
+	p.Subnets, p.Nodes = mapAll(t.Subnets, netip.Prefix.String), encodeNodes(t.Nodes)
 	p.PortalGroups = mapAll(t.PortalGroups, func(g uint16) uint32 { return uint32(g) })
 }
 
@@ -175,7 +175,7 @@ func (t *Target) decodeLimits(p *metapb.Target) (err error) {
 	for _, u := range p.Users {
 		t.Users = append(t.Users, CHAPUser{u.Who, chapOf(u.Chap)})
 	}
-	t.Nodes = nodes(p.Servers)
+	t.Nodes = decodeNodes(p.Nodes)
 	if t.Subnets, err = subnetsOf(p.Subnets); err != nil {
 		return err
 	}
@@ -223,8 +223,8 @@ func (n *State) targetForChange(name string) (*Target, error) {
 	return &t, nil
 }
 
-// targetFor makes the target of a disk, unless it is there.
-func (n *State) targetFor(c *metapb.MapLun) error {
+// ensureTarget makes the target of a disk, unless it is there.
+func (n *State) ensureTarget(c *metapb.MapLun) error {
 	if c.Guard != nil {
 		return n.createGuardedTarget(c.Target, c.Guard)
 	}
@@ -246,7 +246,7 @@ func (n *State) targetFor(c *metapb.MapLun) error {
 }
 
 func (n *State) mapLUN(c *metapb.MapLun) error {
-	if err := n.targetFor(c); err != nil {
+	if err := n.ensureTarget(c); err != nil {
 		return err
 	}
 	t, err := n.targetForChange(c.Target)

@@ -18,12 +18,12 @@ func groupCmd(c *metapb.ChangeGroup) *metapb.Command {
 func userCmd(target, who, secret string) *metapb.Command {
 	u := &metapb.ChapUser{Who: who}
 	if secret != "" {
-		u.Chap = &metapb.Chap{User: "u", SealedSecret: []byte(secret)}
+		u.Chap = &metapb.Chap{User: "u", EncryptedSecret: []byte(secret)}
 	}
 	return &metapb.Command{Kind: &metapb.Command_SetChapUser{SetChapUser: &metapb.SetChapUser{Target: target, User: u}}}
 }
 
-func renameCmd(from, to string, secrets ...*metapb.Resealed) *metapb.Command {
+func renameCmd(from, to string, secrets ...*metapb.Reencrypted) *metapb.Command {
 	return &metapb.Command{Kind: &metapb.Command_RenameTarget{RenameTarget: &metapb.RenameTarget{Name: from, To: to, Secrets: secrets}}}
 }
 
@@ -36,14 +36,14 @@ func (d drawn) hostCommand() *metapb.Command {
 	case 1:
 		return userCmd(d.target(), who, []string{"", "x", "y"}[d.n(0, 2, "secret")])
 	case 2:
-		return renameCmd(d.target(), d.target(), &metapb.Resealed{Was: []byte("x"), Now: []byte("y")})
+		return renameCmd(d.target(), d.target(), &metapb.Reencrypted{Was: []byte("x"), Now: []byte("y")})
 	case 3:
-		return &metapb.Command{Kind: &metapb.Command_Reseal{Reseal: &metapb.Reseal{Secrets: []*metapb.Resealed{{Target: d.target(), Was: []byte("y"), Now: []byte("x")}}}}}
+		return &metapb.Command{Kind: &metapb.Command_Reencrypt{Reencrypt: &metapb.Reencrypt{Secrets: []*metapb.Reencrypted{{Target: d.target(), Was: []byte("y"), Now: []byte("x")}}}}}
 	case 4:
 		return &metapb.Command{Kind: &metapb.Command_MaskLun{MaskLun: &metapb.MaskLun{Target: d.target(), Disk: d.id(), Mask: []string{who}}}}
 	}
 	return &metapb.Command{Kind: &metapb.Command_LimitTarget{LimitTarget: &metapb.LimitTarget{Target: d.target(), Subnets: &metapb.LimitTarget_Texts{All: []string{"192.0.2.0/24"}},
-		Servers: &metapb.LimitTarget_Numbers{All: []uint32{1}}, PortalGroups: &metapb.LimitTarget_Numbers{All: []uint32{uint32(d.n(0, 2, "group"))}}}}}
+		Nodes: &metapb.LimitTarget_Numbers{All: []uint32{1}}, PortalGroups: &metapb.LimitTarget_Numbers{All: []uint32{uint32(d.n(0, 2, "group"))}}}}}
 }
 
 // TestApplyHosts checks that these commands leave old states alone, that snapshots keep what they
@@ -71,8 +71,8 @@ func TestApplyHosts(t *testing.T) {
 func TestRenameTarget(t *testing.T) {
 	unmap := &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: oldName, InUse: true}}}
 	s := clusterOf(t, 1).with(t, createCmd("gone", 1, oldName), createCmd("d", 2, oldName), unmap, userCmd(oldName, someHost, "new"))
-	refused(t, s, renameCmd(oldName, newName, &metapb.Resealed{Was: []byte("old"), Now: []byte("x")}), ErrStale, "CHAP")
-	rename := renameCmd(oldName, newName, &metapb.Resealed{Was: []byte("new"), Now: []byte("x")})
+	refused(t, s, renameCmd(oldName, newName, &metapb.Reencrypted{Was: []byte("old"), Now: []byte("x")}), ErrStale, "CHAP")
+	rename := renameCmd(oldName, newName, &metapb.Reencrypted{Was: []byte("new"), Now: []byte("x")})
 	idle := s.with(t, rename)
 	rename.GetRenameTarget().InUse = true
 	used := s.with(t, rename)

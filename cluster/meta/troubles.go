@@ -52,7 +52,7 @@ func (s *State) Troubles(kind string) []*Trouble {
 // has that text, or if some node is too old for the command.
 func (s *State) RecordTrouble(t Trouble) *metapb.Command {
 	old := s.Trouble(t.Kind, t.Subject)
-	t.Text, t.Advice = short(t.Text), short(t.Advice)
+	t.Text, t.Advice = truncate(t.Text), truncate(t.Advice)
 	if !s.Supports(Troubles) || old != nil && old.Text == t.Text && old.Advice == t.Advice {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (s *State) EndTrouble(kind, subject, text string) *metapb.Command {
 	if s.Trouble(kind, subject) == nil {
 		return nil
 	}
-	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: short(text), Over: true})
+	return Command(&metapb.Trouble{Kind: kind, Subject: subject, Text: truncate(text), Over: true})
 }
 
 // setTrouble can be repeated: only the first report and the first end of a trouble are events.
@@ -97,13 +97,13 @@ func (n *State) setTrouble(c *metapb.Trouble) error {
 }
 
 func (t *Trouble) encode() *metapb.Trouble {
-	return &metapb.Trouble{Kind: t.Kind, Subject: t.Subject, Server: uint32(t.About.Node), About: t.About.encode(),
+	return &metapb.Trouble{Kind: t.Kind, Subject: t.Subject, Node: uint32(t.About.Node), About: t.About.encode(),
 		Text: t.Text, Advice: t.Advice, SinceMs: toMs(t.Since)}
 }
 
 func troubleOf(p *metapb.Trouble, sinceMs int64) *Trouble {
-	t := &Trouble{Kind: p.Kind, Subject: p.Subject, About: aboutOf(p.Server, p.About),
-		Text: short(p.Text), Advice: short(p.Advice), Since: unixMs(sinceMs)}
+	t := &Trouble{Kind: p.Kind, Subject: p.Subject, About: aboutOf(p.Node, p.About),
+		Text: truncate(p.Text), Advice: truncate(p.Advice), Since: unixMs(sinceMs)}
 	if t.About == (About{}) {
 		t.About = AboutName("job", t.Subject)
 	}

@@ -88,12 +88,12 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	switch {
 	case !bytes.Equal(n.caCert, c.Replaces):
 		return refuse(ErrStale, thing, "it has been replaced meanwhile", "")
-	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.SealedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
-		return refuse(ErrInvalid, thing, fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.SealedKey), len(c.FormerKeys)), "")
+	case len(c.Certificate) == 0 || len(c.Certificate) > maxCertificate || len(c.EncryptedKey) > maxCertificate || len(c.FormerKeys) > maxFormerKeys:
+		return refuse(ErrInvalid, thing, fmt.Sprintf("certificate of %d bytes, keys of %d and %d", len(c.Certificate), len(c.EncryptedKey), len(c.FormerKeys)), "")
 	}
 	keys := map[placement.NodeID]nodeKey{}
 	for _, k := range c.Keys {
-		keys[placement.NodeID(k.Server)] = nodeKey{bytes.Clone(k.Public), bytes.Clone(k.Wrapped)}
+		keys[placement.NodeID(k.Node)] = nodeKey{bytes.Clone(k.Public), bytes.Clone(k.Wrapped)}
 	}
 	t := trust{keys: keys, next: n.nextNode, former: bytes.Clone(c.FormerKeys)}
 	for _, v := range n.Nodes() {
@@ -106,7 +106,7 @@ func (n *State) replaceCA(c *metapb.SetCA) error {
 	if len(keys) != len(t.knew) {
 		return refuse(ErrStale, thing, "a node that is no member would get the new key", "")
 	}
-	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.SealedKey), t
+	n.caCert, n.caKey, n.trust = bytes.Clone(c.Certificate), bytes.Clone(c.EncryptedKey), t
 	n.event("member.keys-replaced", About{}, "the cluster has a new authority and a new encryption key, so removed nodes cannot connect; "+
 		"they still know the present CHAP secrets, so change those")
 	return nil
@@ -117,9 +117,9 @@ func (t *trust) encode() *metapb.Trust {
 	if len(t.keys) == 0 && t.next == 0 {
 		return nil
 	}
-	p := &metapb.Trust{Knew: numbers(t.knew), NextServer: uint32(t.next), FormerKeys: t.former}
+	p := &metapb.Trust{Knew: encodeNodes(t.knew), NextNode: uint32(t.next), FormerKeys: t.former}
 	for _, id := range slices.Sorted(maps.Keys(t.keys)) {
-		p.Keys = append(p.Keys, &metapb.ServerKey{Server: uint32(id), Public: t.keys[id].public, Wrapped: t.keys[id].wrapped})
+		p.Keys = append(p.Keys, &metapb.NodeKey{Node: uint32(id), Public: t.keys[id].public, Wrapped: t.keys[id].wrapped})
 	}
 	return p
 }
@@ -128,10 +128,10 @@ func trustOf(p *metapb.Trust) (t trust) {
 	if p == nil {
 		return t
 	}
-	t.next, t.former, t.keys = placement.NodeID(p.NextServer), p.FormerKeys, map[placement.NodeID]nodeKey{}
-	t.knew = nodes(p.Knew)
+	t.next, t.former, t.keys = placement.NodeID(p.NextNode), p.FormerKeys, map[placement.NodeID]nodeKey{}
+	t.knew = decodeNodes(p.Knew)
 	for _, k := range p.Keys {
-		t.keys[placement.NodeID(k.Server)] = nodeKey{k.Public, k.Wrapped}
+		t.keys[placement.NodeID(k.Node)] = nodeKey{k.Public, k.Wrapped}
 	}
 	return t
 }

@@ -36,14 +36,14 @@ func TestReplaceCA(t *testing.T) {
 		return c
 	}
 	set := func(c *metapb.SetCA) *metapb.Command { return &metapb.Command{Kind: &metapb.Command_SetCa{SetCa: c}} }
-	key := func(id uint32, public string) *metapb.ServerKey {
-		return &metapb.ServerKey{Server: id, Public: []byte(public), Wrapped: []byte("w")}
+	key := func(id uint32, public string) *metapb.NodeKey {
+		return &metapb.NodeKey{Node: id, Public: []byte(public), Wrapped: []byte("w")}
 	}
-	for _, c := range []*metapb.Command{first, joining("n2"), joining("n3"), set(&metapb.SetCA{Certificate: []byte("A"), SealedKey: []byte("a")})} {
+	for _, c := range []*metapb.Command{first, joining("n2"), joining("n3"), set(&metapb.SetCA{Certificate: []byte("A"), EncryptedKey: []byte("a")})} {
 		must(c)
 	}
 	s.conf = Conf{Voters: []placement.NodeID{1}}
-	must(&metapb.Command{Kind: &metapb.Command_UpdateServer{UpdateServer: &metapb.UpdateServer{Server: 1, PublicKey: []byte("key of n1")}}})
+	must(&metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: 1, PublicKey: []byte("key of n1")}}})
 	if s.AuthorityDue() {
 		t.Fatal("due before anybody has gone")
 	}
@@ -51,14 +51,14 @@ func TestReplaceCA(t *testing.T) {
 	if !s.AuthorityDue() || s.PublicKey(2) != nil {
 		t.Fatal("not due though server 2 has gone, or it is still known")
 	}
-	next := func(keys ...*metapb.ServerKey) *metapb.Command {
-		return set(&metapb.SetCA{Replaces: []byte("A"), Certificate: []byte("B"), SealedKey: []byte("b"), Keys: keys, FormerKeys: []byte("f")})
+	next := func(keys ...*metapb.NodeKey) *metapb.Command {
+		return set(&metapb.SetCA{Replaces: []byte("A"), Certificate: []byte("B"), EncryptedKey: []byte("b"), Keys: keys, FormerKeys: []byte("f")})
 	}
 	for name, c := range map[string]*metapb.Command{
 		"without a member":            next(key(1, "key of n1")),
 		"for another key of a member": next(key(1, "key of n1"), key(3, "another")),
 		"for one who is no member":    next(key(1, "key of n1"), key(3, "key of n3"), key(2, "key of n2")),
-		"in the place of another one": set(&metapb.SetCA{Replaces: []byte("Z"), Certificate: []byte("B"), SealedKey: []byte("b")}),
+		"in the place of another one": set(&metapb.SetCA{Replaces: []byte("Z"), Certificate: []byte("B"), EncryptedKey: []byte("b")}),
 	} {
 		if err := do(c); !errors.Is(err, ErrStale) {
 			t.Errorf("%s: %v", name, err)

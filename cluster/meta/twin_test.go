@@ -13,11 +13,11 @@ import (
 
 // addedOn and droppedFrom are the steps by which a link moves from one brick to another.
 func addedOn(s *State, l placement.LinkID, server, brick uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Server: server, Brick: proto.Uint32(brick)}}}
+	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)}}}
 }
 
 func droppedFrom(s *State, l placement.LinkID, server, brick uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Server: server, Brick: proto.Uint32(brick)}}}
+	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)}}}
 }
 
 func filledNow(s *State, l placement.LinkID, m placement.Member) *metapb.Command {

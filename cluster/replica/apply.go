@@ -85,10 +85,10 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	st.DisksSince(before, func(_, now *meta.Disk) { disk(nil, now) })
 	st.SnapshotsSince(before, func(_, now *meta.Snapshot) { disk(nil, now.AsDisk()) })
 	st.FamiliesSince(before, func(then, now *meta.Family) {
-		for _, x := range before.Folds(then) {
+		for _, x := range before.Merges(then) {
 			disk(x.AsDisk(), nil)
 		}
-		for _, x := range st.Folds(now) {
+		for _, x := range st.Merges(now) {
 			if d := disk(nil, x.AsDisk()); d != nil {
 				d.into, d.merges, d.yields = x.Into, x.Moves(), x.Itself()
 				if x.Stays {

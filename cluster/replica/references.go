@@ -26,7 +26,7 @@ type layer struct {
 
 // layersOf returns the references along a lineage, youngest first.
 func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
-	for _, x := range slices.Backward(f.Nodes) {
+	for _, x := range slices.Backward(f.Epochs) {
 		if len(x.References) == 0 {
 			continue
 		}

@@ -69,7 +69,7 @@ func (w *world) agree() *meta.State {
 	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(1 << 30), Dir: "meta", Self: 1, Clock: &clock{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	w.must(err)
 	defer g.Close()
-	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, ServerName: "n1", Release: meta.Release}))
+	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: meta.Release}))
 	propose := func(c *metapb.Command) {
 		for g.ProposeAsync(c, func(_ *meta.State, err error) { w.must(err) }); g.Step(); {
 		}
@@ -78,7 +78,7 @@ func (w *world) agree() *meta.State {
 		if i > 0 {
 			propose(&metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: meta.Release}}})
 		}
-		propose(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Server: uint32(i + 1), Release: meta.Release}}})
+		propose(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(i + 1), Release: meta.Release}}})
 	}
 	propose(&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 1 << 30, BlockSize: 512, Scheme: "parity:2+1", Links: 8}}})
 	return g.State()

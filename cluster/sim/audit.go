@@ -185,7 +185,7 @@ func (s *Sim) audit() {
 	if s.scheme.Seals() || s.upkeep.mends() {
 		s.auditShards(st, bricks)
 	}
-	for _, node := range st.Family(disk.Family).Nodes {
+	for _, node := range st.Family(disk.Family).Epochs {
 		for c := range placement.Chunk(diskChunks) {
 			if s.compare(st, g, bricks, placement.Key{Family: disk.Family, Node: node.ID, Chunk: c}); s.failed() {
 				return
@@ -199,7 +199,7 @@ func (s *Sim) compareNodes(bricks []opened, f *meta.Family) {
 	for _, b := range bricks {
 		found, err := b.Epochs(f.ID, nil)
 		for _, n := range found {
-			if !slices.ContainsFunc(f.Nodes, func(x meta.Epoch) bool { return x.ID == n }) {
+			if !slices.ContainsFunc(f.Epochs, func(x meta.Epoch) bool { return x.ID == n }) {
 				s.failf("%v has something of node %d, which is dropped", b, n)
 			}
 		}

@@ -72,7 +72,7 @@ func (s *Sim) bootCore(m *machine) (process, error) {
 	group.Watch(b.watch)
 	if m.id == 1 && m.boots == 1 {
 		id := s.clusterID
-		if err := group.Bootstrap(&metapb.Init{ClusterId: id[:], ServerName: "m1", Release: meta.Release, Addresses: []string{"m1"}}); err != nil {
+		if err := group.Bootstrap(&metapb.Init{ClusterId: id[:], NodeName: "m1", Release: meta.Release, Addresses: []string{"m1"}}); err != nil {
 			return nil, err
 		}
 	}
@@ -180,7 +180,7 @@ func (b *coreNode) begin() {
 	b.starting = true
 	super := b.brick.Super()
 	start := &metapb.Start{
-		Server: uint32(b.m.id), Bricks: [][]byte{super.Brick[:]}, Release: meta.Release, Witnessed: uint64(super.Incarnation), HasWitness: true,
+		Node: uint32(b.m.id), Bricks: [][]byte{super.Brick[:]}, Release: meta.Release, Witnessed: uint64(super.Incarnation), HasWitness: true,
 	}
 	for _, l := range sortedLinks(super.Links) {
 		start.Links = append(start.Links, &metapb.SeenLink{Gmap: l.GMap, Position: l.Position, Ver: super.Links[l].Ver})
@@ -220,7 +220,7 @@ func (b *coreNode) serve(st *meta.State) {
 
 func (b *coreNode) confirm() {
 	b.group.Serve(b.incarnation)
-	b.command(meta.Command(&metapb.Confirm{Server: uint32(b.m.id), Incarnation: b.incarnation}))
+	b.command(meta.Command(&metapb.Confirm{Node: uint32(b.m.id), Incarnation: b.incarnation}))
 }
 
 func (b *coreNode) command(cmd *metapb.Command) {
@@ -243,7 +243,7 @@ func (b *coreNode) forwardProposal(p replica.Proposal) {
 		b.command(meta.Command(&metapb.FenceConfirm{Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver, Member: uint32(p.Member)}))
 	case replica.Reopen:
 		b.command(meta.Command(&metapb.Reopen{
-			Server: uint32(b.m.id), Incarnation: b.incarnation, Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver,
+			Node: uint32(b.m.id), Incarnation: b.incarnation, Gmap: p.Link.GMap, Position: p.Link.Position, Ver: p.Ver,
 		}))
 	case replica.Complain:
 		b.group.Complain(p.Link, p.Ver, p.By, p.Member)

@@ -110,8 +110,8 @@ func (u *upkeep) look(st *meta.State) {
 			continue
 		}
 		u.scrubs[id] = x.Ended
-		s.report.Counts.Mended += int(x.Mended)
-		if x.Lost+x.Differing > 0 || x.Mended+x.Unmended > 0 && s.faults.victim == 0 {
+		s.report.Counts.Mended += int(x.Repaired)
+		if x.Lost+x.Differing > 0 || x.Repaired+x.Unrepaired > 0 && s.faults.victim == 0 {
 			s.failf("a scrub of link %v has found %+v", id, x)
 		}
 	}

@@ -133,10 +133,10 @@ func (s *Sim) deleteSnapshots() {
 	}
 	// What is left is the first node and the one to which the disk writes.
 	if !s.until(endWithin, func() bool {
-		return len(family().Nodes) <= 2 && !slices.ContainsFunc(family().Nodes, func(n meta.Epoch) bool { return n.Dropped }) &&
+		return len(family().Epochs) <= 2 && !slices.ContainsFunc(family().Epochs, func(n meta.Epoch) bool { return n.Dropped }) &&
 			!slices.ContainsFunc(s.state().Families(), func(f *meta.Family) bool { return f.Dropped })
 	}) {
-		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Nodes)
+		s.failf("the nodes of deleted snapshots are not folded and freed: %+v", family().Epochs)
 		return
 	}
 	if s.cfg.Faults&(Snapshots|Schedules) != 0 {

@@ -36,14 +36,14 @@ func (m *Manager) mergeItems() (items []job.Item) {
 		names[d.Family] = d.Name
 	}
 	for _, f := range s.Families() {
-		for _, x := range s.Folds(f) {
+		for _, x := range s.Merges(f) {
 			if names[f.ID] == "" {
 				names[f.ID] = formerDisk(s, f.ID)
 			}
 			items = append(items, job.Item{
 				Subject: fmt.Sprint(uint32(f.ID)), Name: "the merge of deleted snapshots of disk " + names[f.ID], Key: x, Lane: MergeJob,
 				Space: func() error {
-					if s := m.c.State(); isDue(s, x) && s.FoldAwaitsSpace(x) {
+					if s := m.c.State(); isDue(s, x) && s.MergeAwaitsSpace(x) {
 						return explainMerge(x, syscall.ENOSPC)
 					}
 					return nil
@@ -65,10 +65,10 @@ func formerDisk(s *meta.State, f placement.Family) string {
 	return "(deleted)"
 }
 
-func isDue(s *meta.State, x meta.Fold) bool { return slices.Contains(s.Folds(s.Family(x.Family)), x) }
+func isDue(s *meta.State, x meta.Merge) bool { return slices.Contains(s.Merges(s.Family(x.Family)), x) }
 
 // explainMerge puts the result of a merge into words for the administrator.
-func explainMerge(x meta.Fold, err error) error {
+func explainMerge(x meta.Merge, err error) error {
 	switch {
 	case errors.Is(err, volume.ErrClosed): // the merge is no longer due
 		return job.ErrInterrupted
@@ -84,7 +84,7 @@ func explainMerge(x meta.Fold, err error) error {
 
 // mergePosition says how far the last merge has come, so that it need not start over after a failure.
 type mergePosition struct {
-	meta.Fold
+	meta.Merge
 	at placement.Chunk // the chunks before it are done
 
 	// skipped is the error because of which some blocks before at could not move out of the child. The other blocks
@@ -102,7 +102,7 @@ type merge struct {
 }
 
 // merge makes one attempt at a merge.
-func (m *Manager) merge(t *job.Task, fold meta.Fold) error {
+func (m *Manager) merge(t *job.Task, fold meta.Merge) error {
 	s := m.c.State()
 	if !isDue(s, fold) {
 		return job.ErrInterrupted
@@ -111,8 +111,8 @@ func (m *Manager) merge(t *job.Task, fold meta.Fold) error {
 	if err != nil {
 		return err
 	}
-	if m.merged.Fold != fold {
-		m.merged = mergePosition{Fold: fold}
+	if m.merged.Merge != fold {
+		m.merged = mergePosition{Merge: fold}
 	}
 	gmap := s.Family(fold.Family).GMap
 	x := &merge{&m.merged, blockCopier{m: m, from: v, to: v, gmap: gmap}, t, s.GMap(gmap).Scheme.Seals()}
@@ -130,7 +130,7 @@ func (m *Manager) merge(t *job.Task, fold meta.Fold) error {
 	if err, x.skipped = x.skipped, nil; err != nil {
 		return err
 	}
-	end := &metapb.FoldNode{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}
+	end := &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From), Round: x.Round}
 	if _, err := m.propose(t, meta.Command(end)); err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (x *merge) eraseCovered(s *meta.State) error {
 
 // soleReader returns the only disk that reads the epoch, if blocks may move into it, and otherwise nil.
 func (x *merge) soleReader(s *meta.State) *volume.Volume {
-	d := s.SoleReader(x.Fold)
+	d := s.SoleReader(x.Merge)
 	if d == nil || d.ReadOnly || d.Replica || x.sealed && s.FullHolder(x.AsDisk()) != nil { // sealed blocks would become copies
 		return nil
 	}
@@ -181,7 +181,7 @@ func (x *merge) changedSince(epoch placement.Epoch) lister {
 // endingReferences lists the chunks of the references that are ending.
 func (x *merge) endingReferences(from placement.Chunk) (page, error) {
 	s, p := x.m.c.State(), page{next: from}
-	if !isDue(s, x.Fold) {
+	if !isDue(s, x.Merge) {
 		return p, job.ErrInterrupted
 	}
 	for _, r := range s.Family(x.Family).Epoch(x.Into).References.From(from) {

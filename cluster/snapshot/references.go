@@ -176,7 +176,7 @@ func (x *referral) ifBlank(otherwise func()) {
 }
 
 func (x *referral) propose() {
-	add := &metapb.AddReference{Disk: x.disk[:], Family: uint32(x.family), Node: uint32(x.epoch.ID), Vver: x.vver, Reference: x.reference.Encode()}
+	add := &metapb.AddReference{Disk: x.disk[:], Family: uint32(x.family), Epoch: uint32(x.epoch.ID), Vver: x.vver, Reference: x.reference.Encode()}
 	x.m.c.Propose(meta.Command(add), func(s *meta.State, err error) {
 		switch {
 		case err == nil:

@@ -31,7 +31,7 @@ import (
 // The names of the jobs.
 const (
 	ScheduleJob = meta.ScheduleTrouble // the subject of an item is meta.State.ScheduleSubject
-	MergeJob    = meta.FoldTrouble     // the number of the family
+	MergeJob    = meta.MergeTrouble    // the number of the family
 	CopyJob     = "copy"               // the ID of the new disk, in hexadecimal
 	CleanupJob  = "cleanup"            // the ID of the snapshot's disk, in hexadecimal
 )

@@ -30,7 +30,7 @@ func (m *Manager) BeginSwitch(disk, to, name string, done func(*Switch, error)) 
 	case other == nil:
 		err = meta.NoDisk(to)
 	default:
-		err = s.CheckBecome(d, other)
+		err = s.CheckSwitch(d, other)
 	}
 	if err != nil {
 		done(nil, err)

@@ -81,7 +81,7 @@ func (c *Coordinator) Snapshot(s *meta.State, x *meta.Snapshot) (*Volume, error)
 
 // Fold returns the volume by which a fold is done: it reads the child and writes into the node. It
 // lives as long as the fold is to be done. s is the state that the fold was found in.
-func (c *Coordinator) Fold(s *meta.State, x meta.Fold) (*Volume, error) {
+func (c *Coordinator) Fold(s *meta.State, x meta.Merge) (*Volume, error) {
 	vs := &c.volumes
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -140,8 +140,8 @@ func (c *Coordinator) Apply(s *meta.State) {
 	s.DisksSince(old, change)
 	s.SnapshotsSince(old, func(then, now *meta.Snapshot) { change(then.AsDisk(), now.AsDisk()) })
 	s.FamiliesSince(old, func(then, now *meta.Family) {
-		is := s.Folds(now)
-		for _, was := range old.Folds(then) {
+		is := s.Merges(now)
+		for _, was := range old.Merges(then) {
 			if !slices.Contains(is, was) {
 				change(was.AsDisk(), nil)
 			}

@@ -25,58 +25,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type ServerKind int32
+type NodeKind int32
 
 const (
-	ServerKind_DATA    ServerKind = 0
-	ServerKind_WITNESS ServerKind = 1 // takes part in agreement and holds no data
+	NodeKind_DATA    NodeKind = 0
+	NodeKind_WITNESS NodeKind = 1 // takes part in agreement and holds no data
 )
 
-// Enum value maps for ServerKind.
+// Enum value maps for NodeKind.
 var (
-	ServerKind_name = map[int32]string{
+	NodeKind_name = map[int32]string{
 		0: "DATA",
 		1: "WITNESS",
 	}
-	ServerKind_value = map[string]int32{
+	NodeKind_value = map[string]int32{
 		"DATA":    0,
 		"WITNESS": 1,
 	}
 )
 
-func (x ServerKind) Enum() *ServerKind {
-	p := new(ServerKind)
+func (x NodeKind) Enum() *NodeKind {
+	p := new(NodeKind)
 	*p = x
 	return p
 }
 
-func (x ServerKind) String() string {
+func (x NodeKind) String() string {
 	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
 }
 
-func (ServerKind) Descriptor() protoreflect.EnumDescriptor {
+func (NodeKind) Descriptor() protoreflect.EnumDescriptor {
 	return file_cluster_meta_metapb_meta_proto_enumTypes[0].Descriptor()
 }
 
-func (ServerKind) Type() protoreflect.EnumType {
+func (NodeKind) Type() protoreflect.EnumType {
 	return &file_cluster_meta_metapb_meta_proto_enumTypes[0]
 }
 
-func (x ServerKind) Number() protoreflect.EnumNumber {
+func (x NodeKind) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// Deprecated: Use ServerKind.Descriptor instead.
-func (ServerKind) EnumDescriptor() ([]byte, []int) {
+// Deprecated: Use NodeKind.Descriptor instead.
+func (NodeKind) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{0}
 }
 
 type ScrubFindingKind int32
 
 const (
-	ScrubFindingKind_LOST     ScrubFindingKind = 0 // there is no good copy, or there are too few shards
-	ScrubFindingKind_DIFFERS  ScrubFindingKind = 1 // the copies are each sound and not equal; nothing was changed
-	ScrubFindingKind_UNMENDED ScrubFindingKind = 2 // it is bad on these servers and good elsewhere, and could not be mended
+	ScrubFindingKind_LOST       ScrubFindingKind = 0 // there is no good copy, or there are too few shards
+	ScrubFindingKind_DIFFERS    ScrubFindingKind = 1 // the copies are each sound and not equal; nothing was changed
+	ScrubFindingKind_UNREPAIRED ScrubFindingKind = 2 // it is bad on these servers and good elsewhere, and could not be mended
 )
 
 // Enum value maps for ScrubFindingKind.
@@ -84,12 +84,12 @@ var (
 	ScrubFindingKind_name = map[int32]string{
 		0: "LOST",
 		1: "DIFFERS",
-		2: "UNMENDED",
+		2: "UNREPAIRED",
 	}
 	ScrubFindingKind_value = map[string]int32{
-		"LOST":     0,
-		"DIFFERS":  1,
-		"UNMENDED": 2,
+		"LOST":       0,
+		"DIFFERS":    1,
+		"UNREPAIRED": 2,
 	}
 )
 
@@ -177,9 +177,9 @@ func (ReplicaRule) EnumDescriptor() ([]byte, []int) {
 type LunRule int32
 
 const (
-	LunRule_NEVER_AGAIN LunRule = 0 // it is not given again
-	LunRule_AVOID       LunRule = 1 // only if it is asked for, or no other is free
-	LunRule_ANEW        LunRule = 2 // as AVOID; and if the target is empty, only what was taken away in use is remembered
+	LunRule_NEVER_AGAIN    LunRule = 0 // it is not given again
+	LunRule_AVOID          LunRule = 1 // only if it is asked for, or no other is free
+	LunRule_RESET_IF_EMPTY LunRule = 2 // as AVOID; and if the target is empty, only what was taken away in use is remembered
 )
 
 // Enum value maps for LunRule.
@@ -187,12 +187,12 @@ var (
 	LunRule_name = map[int32]string{
 		0: "NEVER_AGAIN",
 		1: "AVOID",
-		2: "ANEW",
+		2: "RESET_IF_EMPTY",
 	}
 	LunRule_value = map[string]int32{
-		"NEVER_AGAIN": 0,
-		"AVOID":       1,
-		"ANEW":        2,
+		"NEVER_AGAIN":    0,
+		"AVOID":          1,
+		"RESET_IF_EMPTY": 2,
 	}
 )
 
@@ -630,8 +630,8 @@ type State struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId       []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 bytes
 	NextFamily      uint32                 `protobuf:"varint,2,opt,name=next_family,json=nextFamily,proto3" json:"next_family,omitempty"`
-	NextServer      uint32                 `protobuf:"varint,3,opt,name=next_server,json=nextServer,proto3" json:"next_server,omitempty"`
-	Servers         []*Server              `protobuf:"bytes,4,rep,name=servers,proto3" json:"servers,omitempty"`
+	NextNode        uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`
+	Nodes           []*Node                `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Gmaps           []*GMap                `protobuf:"bytes,5,rep,name=gmaps,proto3" json:"gmaps,omitempty"`
 	Families        []*Family              `protobuf:"bytes,6,rep,name=families,proto3" json:"families,omitempty"`
 	Disks           []*Disk                `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
@@ -646,7 +646,7 @@ type State struct {
 	Events          []*Event               `protobuf:"bytes,16,rep,name=events,proto3" json:"events,omitempty"` // oldest first
 	NextEvent       uint64                 `protobuf:"varint,17,opt,name=next_event,json=nextEvent,proto3" json:"next_event,omitempty"`
 	CaCertificate   []byte                 `protobuf:"bytes,18,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"`
-	SealedCaKey     []byte                 `protobuf:"bytes,19,opt,name=sealed_ca_key,json=sealedCaKey,proto3" json:"sealed_ca_key,omitempty"`
+	EncryptedCaKey  []byte                 `protobuf:"bytes,19,opt,name=encrypted_ca_key,json=encryptedCaKey,proto3" json:"encrypted_ca_key,omitempty"`
 	NextGmap        uint32                 `protobuf:"varint,20,opt,name=next_gmap,json=nextGmap,proto3" json:"next_gmap,omitempty"`
 	Name            string                 `protobuf:"bytes,21,opt,name=name,proto3" json:"name,omitempty"`                                         // of the cluster
 	TimesPermille   uint32                 `protobuf:"varint,22,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"` // intervals against the default ones
@@ -716,16 +716,16 @@ func (x *State) GetNextFamily() uint32 {
 	return 0
 }
 
-func (x *State) GetNextServer() uint32 {
+func (x *State) GetNextNode() uint32 {
 	if x != nil {
-		return x.NextServer
+		return x.NextNode
 	}
 	return 0
 }
 
-func (x *State) GetServers() []*Server {
+func (x *State) GetNodes() []*Node {
 	if x != nil {
-		return x.Servers
+		return x.Nodes
 	}
 	return nil
 }
@@ -828,9 +828,9 @@ func (x *State) GetCaCertificate() []byte {
 	return nil
 }
 
-func (x *State) GetSealedCaKey() []byte {
+func (x *State) GetEncryptedCaKey() []byte {
 	if x != nil {
-		return x.SealedCaKey
+		return x.EncryptedCaKey
 	}
 	return nil
 }
@@ -989,7 +989,7 @@ type Delivery struct {
 	Receiver      string                 `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
 	Turn          uint64                 `protobuf:"varint,2,opt,name=turn,proto3" json:"turn,omitempty"`       // from 1
 	Through       uint64                 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"` // the number of an event
-	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"`   // that sends, or has sent or tried last; 0: the turn had no message
+	Node          uint32                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`       // that sends, or has sent or tried last; 0: the turn had no message
 	Sending       bool                   `protobuf:"varint,5,opt,name=sending,proto3" json:"sending,omitempty"`
 	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"` // attempts since the last success
 	Failed        string                 `protobuf:"bytes,7,opt,name=failed,proto3" json:"failed,omitempty"`      // why the last of them failed
@@ -1048,9 +1048,9 @@ func (x *Delivery) GetThrough() uint64 {
 	return 0
 }
 
-func (x *Delivery) GetServer() uint32 {
+func (x *Delivery) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -1084,7 +1084,7 @@ type Trouble struct {
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // only in the state
 	Over          bool                   `protobuf:"varint,5,opt,name=over,proto3" json:"over,omitempty"`                      // only in a command; text is then that of the event
-	Server        uint32                 `protobuf:"varint,6,opt,name=server,proto3" json:"server,omitempty"`                  // the node that is affected; 0: none
+	Node          uint32                 `protobuf:"varint,6,opt,name=node,proto3" json:"node,omitempty"`                      // the node that is affected; 0: none
 	About         *About                 `protobuf:"bytes,7,opt,name=about,proto3" json:"about,omitempty"`
 	Advice        string                 `protobuf:"bytes,8,opt,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1156,9 +1156,9 @@ func (x *Trouble) GetOver() bool {
 	return false
 }
 
-func (x *Trouble) GetServer() uint32 {
+func (x *Trouble) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -1417,10 +1417,10 @@ func (x *Former) GetName() string {
 // cluster's secrets.
 type Trust struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          []*ServerKey           `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	Knew          []uint32               `protobuf:"varint,2,rep,packed,name=knew,proto3" json:"knew,omitempty"`                        // members when the present key was made
-	NextServer    uint32                 `protobuf:"varint,3,opt,name=next_server,json=nextServer,proto3" json:"next_server,omitempty"` // at that time; who has joined since knows it, too
-	FormerKeys    []byte                 `protobuf:"bytes,4,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"`  // those before it, sealed with it
+	Keys          []*NodeKey             `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	Knew          []uint32               `protobuf:"varint,2,rep,packed,name=knew,proto3" json:"knew,omitempty"`                       // members when the present key was made
+	NextNode      uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`      // at that time; who has joined since knows it, too
+	FormerKeys    []byte                 `protobuf:"bytes,4,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"` // those before it, sealed with it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1455,7 +1455,7 @@ func (*Trust) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{13}
 }
 
-func (x *Trust) GetKeys() []*ServerKey {
+func (x *Trust) GetKeys() []*NodeKey {
 	if x != nil {
 		return x.Keys
 	}
@@ -1469,9 +1469,9 @@ func (x *Trust) GetKnew() []uint32 {
 	return nil
 }
 
-func (x *Trust) GetNextServer() uint32 {
+func (x *Trust) GetNextNode() uint32 {
 	if x != nil {
-		return x.NextServer
+		return x.NextNode
 	}
 	return 0
 }
@@ -1483,29 +1483,29 @@ func (x *Trust) GetFormerKeys() []byte {
 	return nil
 }
 
-type ServerKey struct {
+type NodeKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Public        []byte                 `protobuf:"bytes,2,opt,name=public,proto3" json:"public,omitempty"`   // of its certificates
 	Wrapped       []byte                 `protobuf:"bytes,3,opt,name=wrapped,proto3" json:"wrapped,omitempty"` // the cluster's key, for this server alone; empty: it got it when it joined
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ServerKey) Reset() {
-	*x = ServerKey{}
+func (x *NodeKey) Reset() {
+	*x = NodeKey{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ServerKey) String() string {
+func (x *NodeKey) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ServerKey) ProtoMessage() {}
+func (*NodeKey) ProtoMessage() {}
 
-func (x *ServerKey) ProtoReflect() protoreflect.Message {
+func (x *NodeKey) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1517,26 +1517,26 @@ func (x *ServerKey) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ServerKey.ProtoReflect.Descriptor instead.
-func (*ServerKey) Descriptor() ([]byte, []int) {
+// Deprecated: Use NodeKey.ProtoReflect.Descriptor instead.
+func (*NodeKey) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *ServerKey) GetServer() uint32 {
+func (x *NodeKey) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
 
-func (x *ServerKey) GetPublic() []byte {
+func (x *NodeKey) GetPublic() []byte {
 	if x != nil {
 		return x.Public
 	}
 	return nil
 }
 
-func (x *ServerKey) GetWrapped() []byte {
+func (x *NodeKey) GetWrapped() []byte {
 	if x != nil {
 		return x.Wrapped
 	}
@@ -1623,7 +1623,7 @@ func (x *Conf) GetAutoLeave() bool {
 // Session says which numbers of a server's present session were applied.
 type Session struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	Floor         uint64                 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`            // all below it
 	Numbers       []uint64               `protobuf:"varint,4,rep,packed,name=numbers,proto3" json:"numbers,omitempty"` // of the others, ascending
@@ -1661,9 +1661,9 @@ func (*Session) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{16}
 }
 
-func (x *Session) GetServer() uint32 {
+func (x *Session) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -1689,14 +1689,14 @@ func (x *Session) GetNumbers() []uint64 {
 	return nil
 }
 
-type Server struct {
+type Node struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Bricks        [][]byte               `protobuf:"bytes,4,rep,name=bricks,proto3" json:"bricks,omitempty"` // uuids
 	Site          string                 `protobuf:"bytes,5,opt,name=site,proto3" json:"site,omitempty"`
-	Kind          ServerKind             `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.ServerKind" json:"kind,omitempty"`
+	Kind          NodeKind               `protobuf:"varint,6,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
 	Addresses     []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`  // of the peer protocol
 	Portals       []string               `protobuf:"bytes,8,rep,name=portals,proto3" json:"portals,omitempty"`      // of iSCSI
 	Confirmed     uint64                 `protobuf:"varint,9,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // incarnation that its bricks bear witness of
@@ -1718,20 +1718,20 @@ type Server struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Server) Reset() {
-	*x = Server{}
+func (x *Node) Reset() {
+	*x = Node{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Server) String() string {
+func (x *Node) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Server) ProtoMessage() {}
+func (*Node) ProtoMessage() {}
 
-func (x *Server) ProtoReflect() protoreflect.Message {
+func (x *Node) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1743,166 +1743,166 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Server.ProtoReflect.Descriptor instead.
-func (*Server) Descriptor() ([]byte, []int) {
+// Deprecated: Use Node.ProtoReflect.Descriptor instead.
+func (*Node) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *Server) GetId() uint32 {
+func (x *Node) GetId() uint32 {
 	if x != nil {
 		return x.Id
 	}
 	return 0
 }
 
-func (x *Server) GetName() string {
+func (x *Node) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *Server) GetIncarnation() uint64 {
+func (x *Node) GetIncarnation() uint64 {
 	if x != nil {
 		return x.Incarnation
 	}
 	return 0
 }
 
-func (x *Server) GetBricks() [][]byte {
+func (x *Node) GetBricks() [][]byte {
 	if x != nil {
 		return x.Bricks
 	}
 	return nil
 }
 
-func (x *Server) GetSite() string {
+func (x *Node) GetSite() string {
 	if x != nil {
 		return x.Site
 	}
 	return ""
 }
 
-func (x *Server) GetKind() ServerKind {
+func (x *Node) GetKind() NodeKind {
 	if x != nil {
 		return x.Kind
 	}
-	return ServerKind_DATA
+	return NodeKind_DATA
 }
 
-func (x *Server) GetAddresses() []string {
+func (x *Node) GetAddresses() []string {
 	if x != nil {
 		return x.Addresses
 	}
 	return nil
 }
 
-func (x *Server) GetPortals() []string {
+func (x *Node) GetPortals() []string {
 	if x != nil {
 		return x.Portals
 	}
 	return nil
 }
 
-func (x *Server) GetConfirmed() uint64 {
+func (x *Node) GetConfirmed() uint64 {
 	if x != nil {
 		return x.Confirmed
 	}
 	return 0
 }
 
-func (x *Server) GetRelease() uint32 {
+func (x *Node) GetRelease() uint32 {
 	if x != nil {
 		return x.Release
 	}
 	return 0
 }
 
-func (x *Server) GetDownSinceMs() int64 {
+func (x *Node) GetDownSinceMs() int64 {
 	if x != nil {
 		return x.DownSinceMs
 	}
 	return 0
 }
 
-func (x *Server) GetLeaving() bool {
+func (x *Node) GetLeaving() bool {
 	if x != nil {
 		return x.Leaving
 	}
 	return false
 }
 
-func (x *Server) GetJoinedMs() int64 {
+func (x *Node) GetJoinedMs() int64 {
 	if x != nil {
 		return x.JoinedMs
 	}
 	return 0
 }
 
-func (x *Server) GetFailedMs() int64 {
+func (x *Node) GetFailedMs() int64 {
 	if x != nil {
 		return x.FailedMs
 	}
 	return 0
 }
 
-func (x *Server) GetFullPercent() uint32 {
+func (x *Node) GetFullPercent() uint32 {
 	if x != nil {
 		return x.FullPercent
 	}
 	return 0
 }
 
-func (x *Server) GetDraining() bool {
+func (x *Node) GetDraining() bool {
 	if x != nil {
 		return x.Draining
 	}
 	return false
 }
 
-func (x *Server) GetBrickBytes() uint64 {
+func (x *Node) GetBrickBytes() uint64 {
 	if x != nil {
 		return x.BrickBytes
 	}
 	return 0
 }
 
-func (x *Server) GetFurther() []*Brick {
+func (x *Node) GetFurther() []*Brick {
 	if x != nil {
 		return x.Further
 	}
 	return nil
 }
 
-func (x *Server) GetBrickPath() string {
+func (x *Node) GetBrickPath() string {
 	if x != nil {
 		return x.BrickPath
 	}
 	return ""
 }
 
-func (x *Server) GetMaintenance() bool {
+func (x *Node) GetMaintenance() bool {
 	if x != nil {
 		return x.Maintenance
 	}
 	return false
 }
 
-func (x *Server) GetFirstDraining() bool {
+func (x *Node) GetFirstDraining() bool {
 	if x != nil {
 		return x.FirstDraining
 	}
 	return false
 }
 
-func (x *Server) GetNumbered() uint32 {
+func (x *Node) GetNumbered() uint32 {
 	if x != nil {
 		return x.Numbered
 	}
 	return 0
 }
 
-func (x *Server) GetHosts() []string {
+func (x *Node) GetHosts() []string {
 	if x != nil {
 		return x.Hosts
 	}
@@ -2162,8 +2162,8 @@ func (x *Link) GetLeaving() uint32 {
 // LinkMember is what a slot of a link holds.
 type LinkMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"` // 0: nothing
-	Brick         uint32                 `protobuf:"varint,2,opt,name=brick,proto3" json:"brick,omitempty"`   // of the server: its number
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`   // 0: nothing
+	Brick         uint32                 `protobuf:"varint,2,opt,name=brick,proto3" json:"brick,omitempty"` // of the server: its number
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2198,9 +2198,9 @@ func (*LinkMember) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *LinkMember) GetServer() uint32 {
+func (x *LinkMember) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -2632,7 +2632,7 @@ type Event struct {
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	UnixMs        int64                  `protobuf:"varint,2,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
-	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"` // 0: none in particular
+	Node          uint32                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"` // 0: none in particular
 	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	Caller        string                 `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"` // of the command that caused it
 	Code          string                 `protobuf:"bytes,7,opt,name=code,proto3" json:"code,omitempty"`     // since petal 0.3
@@ -2692,9 +2692,9 @@ func (x *Event) GetKind() string {
 	return ""
 }
 
-func (x *Event) GetServer() uint32 {
+func (x *Event) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -2877,8 +2877,8 @@ type Family struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Gmap          uint32                 `protobuf:"varint,2,opt,name=gmap,proto3" json:"gmap,omitempty"`
-	NextNode      uint32                 `protobuf:"varint,3,opt,name=next_node,json=nextNode,proto3" json:"next_node,omitempty"`
-	Nodes         []*EpochNode           `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	NextEpoch     uint32                 `protobuf:"varint,3,opt,name=next_epoch,json=nextEpoch,proto3" json:"next_epoch,omitempty"`
+	Epochs        []*Epoch               `protobuf:"bytes,4,rep,name=epochs,proto3" json:"epochs,omitempty"`
 	Dropped       bool                   `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // no disk uses it; its space is being freed
 	Freed         []uint32               `protobuf:"varint,6,rep,packed,name=freed,proto3" json:"freed,omitempty"`                  // servers that have freed theirs
 	FrozenMs      int64                  `protobuf:"varint,150,opt,name=frozen_ms,json=frozenMs,proto3" json:"frozen_ms,omitempty"` // of the last Freeze
@@ -2930,16 +2930,16 @@ func (x *Family) GetGmap() uint32 {
 	return 0
 }
 
-func (x *Family) GetNextNode() uint32 {
+func (x *Family) GetNextEpoch() uint32 {
 	if x != nil {
-		return x.NextNode
+		return x.NextEpoch
 	}
 	return 0
 }
 
-func (x *Family) GetNodes() []*EpochNode {
+func (x *Family) GetEpochs() []*Epoch {
 	if x != nil {
-		return x.Nodes
+		return x.Epochs
 	}
 	return nil
 }
@@ -2965,7 +2965,7 @@ func (x *Family) GetFrozenMs() int64 {
 	return 0
 }
 
-type EpochNode struct {
+type Epoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Parent        uint32                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -2979,20 +2979,20 @@ type EpochNode struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *EpochNode) Reset() {
-	*x = EpochNode{}
+func (x *Epoch) Reset() {
+	*x = Epoch{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *EpochNode) String() string {
+func (x *Epoch) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*EpochNode) ProtoMessage() {}
+func (*Epoch) ProtoMessage() {}
 
-func (x *EpochNode) ProtoReflect() protoreflect.Message {
+func (x *Epoch) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3004,61 +3004,61 @@ func (x *EpochNode) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use EpochNode.ProtoReflect.Descriptor instead.
-func (*EpochNode) Descriptor() ([]byte, []int) {
+// Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
+func (*Epoch) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
-func (x *EpochNode) GetId() uint32 {
+func (x *Epoch) GetId() uint32 {
 	if x != nil {
 		return x.Id
 	}
 	return 0
 }
 
-func (x *EpochNode) GetParent() uint32 {
+func (x *Epoch) GetParent() uint32 {
 	if x != nil {
 		return x.Parent
 	}
 	return 0
 }
 
-func (x *EpochNode) GetFrozen() bool {
+func (x *Epoch) GetFrozen() bool {
 	if x != nil {
 		return x.Frozen
 	}
 	return false
 }
 
-func (x *EpochNode) GetUnnamed() bool {
+func (x *Epoch) GetUnnamed() bool {
 	if x != nil {
 		return x.Unnamed
 	}
 	return false
 }
 
-func (x *EpochNode) GetDropped() bool {
+func (x *Epoch) GetDropped() bool {
 	if x != nil {
 		return x.Dropped
 	}
 	return false
 }
 
-func (x *EpochNode) GetFreed() []uint32 {
+func (x *Epoch) GetFreed() []uint32 {
 	if x != nil {
 		return x.Freed
 	}
 	return nil
 }
 
-func (x *EpochNode) GetReferences() []*Reference {
+func (x *Epoch) GetReferences() []*Reference {
 	if x != nil {
 		return x.References
 	}
 	return nil
 }
 
-func (x *EpochNode) GetRound() uint32 {
+func (x *Epoch) GetRound() uint32 {
 	if x != nil {
 		return x.Round
 	}
@@ -3163,7 +3163,7 @@ type AddReference struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	Family        uint32                 `protobuf:"varint,2,opt,name=family,proto3" json:"family,omitempty"` // where the disk was found to have nothing in the range
-	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Vver          uint64                 `protobuf:"varint,4,opt,name=vver,proto3" json:"vver,omitempty"` // under which the host had the right to write
 	Reference     *Reference             `protobuf:"bytes,5,opt,name=reference,proto3" json:"reference,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3214,9 +3214,9 @@ func (x *AddReference) GetFamily() uint32 {
 	return 0
 }
 
-func (x *AddReference) GetNode() uint32 {
+func (x *AddReference) GetEpoch() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Epoch
 	}
 	return 0
 }
@@ -3240,7 +3240,7 @@ type DiskSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Size          uint64                 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
 	CreatedMs     int64                  `protobuf:"varint,5,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	Labels        []string               `protobuf:"bytes,6,rep,name=labels,proto3" json:"labels,omitempty"`  // "key=value", sorted
@@ -3298,9 +3298,9 @@ func (x *DiskSnapshot) GetName() string {
 	return ""
 }
 
-func (x *DiskSnapshot) GetNode() uint32 {
+func (x *DiskSnapshot) GetEpoch() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Epoch
 	}
 	return 0
 }
@@ -3473,17 +3473,17 @@ func (x *Schedule) GetLast() uint32 {
 
 // Replication has another cluster kept up to date with some disks.
 type Replication struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disks         [][]byte               `protobuf:"bytes,1,rep,name=disks,proto3" json:"disks,omitempty"`                                // each is sent as it was at the same moment
-	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`                                // what they are called there
-	To            []string               `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`                                      // addresses of nodes there
-	SealedToken   []byte                 `protobuf:"bytes,4,opt,name=sealed_token,json=sealedToken,proto3" json:"sealed_token,omitempty"` // for it; the additional data is "replicate"
-	EveryS        uint64                 `protobuf:"varint,5,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`               // snapshots are made for it so often; 0: it takes those that there are
-	Keep          uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                 // snapshots of each disk there
-	Now           *Replicated            `protobuf:"bytes,7,opt,name=now,proto3" json:"now,omitempty"`
-	Scheme        string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"` // of replicas that are still to be made; empty: the default there
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Disks          [][]byte               `protobuf:"bytes,1,rep,name=disks,proto3" json:"disks,omitempty"`                                         // each is sent as it was at the same moment
+	Names          []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`                                         // what they are called there
+	To             []string               `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`                                               // addresses of nodes there
+	EncryptedToken []byte                 `protobuf:"bytes,4,opt,name=encrypted_token,json=encryptedToken,proto3" json:"encrypted_token,omitempty"` // for it; the additional data is "replicate"
+	EveryS         uint64                 `protobuf:"varint,5,opt,name=every_s,json=everyS,proto3" json:"every_s,omitempty"`                        // snapshots are made for it so often; 0: it takes those that there are
+	Keep           uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                          // snapshots of each disk there
+	Now            *Replicated            `protobuf:"bytes,7,opt,name=now,proto3" json:"now,omitempty"`
+	Scheme         string                 `protobuf:"bytes,8,opt,name=scheme,proto3" json:"scheme,omitempty"` // of replicas that are still to be made; empty: the default there
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Replication) Reset() {
@@ -3537,9 +3537,9 @@ func (x *Replication) GetTo() []string {
 	return nil
 }
 
-func (x *Replication) GetSealedToken() []byte {
+func (x *Replication) GetEncryptedToken() []byte {
 	if x != nil {
-		return x.SealedToken
+		return x.EncryptedToken
 	}
 	return nil
 }
@@ -3735,12 +3735,12 @@ type Disk struct {
 	WriteBack     bool                   `protobuf:"varint,5,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Family        uint32                 `protobuf:"varint,7,opt,name=family,proto3" json:"family,omitempty"`
-	Node          uint32                 `protobuf:"varint,8,opt,name=node,proto3" json:"node,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Vver          uint64                 `protobuf:"varint,9,opt,name=vver,proto3" json:"vver,omitempty"`
 	CreatedUnix   int64                  `protobuf:"varint,10,opt,name=created_unix,json=createdUnix,proto3" json:"created_unix,omitempty"`
 	Revoked       uint64                 `protobuf:"varint,11,opt,name=revoked,proto3" json:"revoked,omitempty"`                          // vver at which rights were last taken away
 	Resets        uint64                 `protobuf:"varint,12,opt,name=resets,proto3" json:"resets,omitempty"`                            // of the logical unit
-	FirstNode     uint32                 `protobuf:"varint,120,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"`    // by which operations name the disk; 0: 1
+	FirstEpoch    uint32                 `protobuf:"varint,120,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"` // by which operations name the disk; 0: 1
 	Lost          []byte                 `protobuf:"bytes,130,opt,name=lost,proto3" json:"lost,omitempty"`                                // links that have lost acknowledged writes for good: bit p % 8 of byte p / 8 is position p
 	LostMs        int64                  `protobuf:"varint,131,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`             // unix: since when; 0: none has
 	Replica       bool                   `protobuf:"varint,140,opt,name=replica,proto3" json:"replica,omitempty"`                         // of a disk of another cluster, whose snapshots it gets: nothing else changes it
@@ -3832,9 +3832,9 @@ func (x *Disk) GetFamily() uint32 {
 	return 0
 }
 
-func (x *Disk) GetNode() uint32 {
+func (x *Disk) GetEpoch() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Epoch
 	}
 	return 0
 }
@@ -3867,9 +3867,9 @@ func (x *Disk) GetResets() uint64 {
 	return 0
 }
 
-func (x *Disk) GetFirstNode() uint32 {
+func (x *Disk) GetFirstEpoch() uint32 {
 	if x != nil {
-		return x.FirstNode
+		return x.FirstEpoch
 	}
 	return 0
 }
@@ -4155,13 +4155,13 @@ func (x *Lun) GetMask() []string {
 // Chap holds one account. Secrets are sealed with AES-256-GCM under the
 // cluster's key; the additional data names the owner and the direction.
 type Chap struct {
-	state              protoimpl.MessageState `protogen:"open.v1"`
-	User               string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	SealedSecret       []byte                 `protobuf:"bytes,2,opt,name=sealed_secret,json=sealedSecret,proto3" json:"sealed_secret,omitempty"`
-	MutualUser         string                 `protobuf:"bytes,3,opt,name=mutual_user,json=mutualUser,proto3" json:"mutual_user,omitempty"`
-	SealedMutualSecret []byte                 `protobuf:"bytes,4,opt,name=sealed_mutual_secret,json=sealedMutualSecret,proto3" json:"sealed_mutual_secret,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	User                  string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	EncryptedSecret       []byte                 `protobuf:"bytes,2,opt,name=encrypted_secret,json=encryptedSecret,proto3" json:"encrypted_secret,omitempty"`
+	MutualUser            string                 `protobuf:"bytes,3,opt,name=mutual_user,json=mutualUser,proto3" json:"mutual_user,omitempty"`
+	EncryptedMutualSecret []byte                 `protobuf:"bytes,4,opt,name=encrypted_mutual_secret,json=encryptedMutualSecret,proto3" json:"encrypted_mutual_secret,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Chap) Reset() {
@@ -4201,9 +4201,9 @@ func (x *Chap) GetUser() string {
 	return ""
 }
 
-func (x *Chap) GetSealedSecret() []byte {
+func (x *Chap) GetEncryptedSecret() []byte {
 	if x != nil {
-		return x.SealedSecret
+		return x.EncryptedSecret
 	}
 	return nil
 }
@@ -4215,9 +4215,9 @@ func (x *Chap) GetMutualUser() string {
 	return ""
 }
 
-func (x *Chap) GetSealedMutualSecret() []byte {
+func (x *Chap) GetEncryptedMutualSecret() []byte {
 	if x != nil {
-		return x.SealedMutualSecret
+		return x.EncryptedMutualSecret
 	}
 	return nil
 }
@@ -4231,7 +4231,7 @@ type Target struct {
 	WithDisk      bool                   `protobuf:"varint,5,opt,name=with_disk,json=withDisk,proto3" json:"with_disk,omitempty"`                      // it was made with a disk and its access list, and goes with its last disk
 	Users         []*ChapUser            `protobuf:"bytes,115,rep,name=users,proto3" json:"users,omitempty"`                                           // by whom they are for
 	Subnets       []string               `protobuf:"bytes,116,rep,name=subnets,proto3" json:"subnets,omitempty"`                                       // from which initiators may log in; empty: all
-	Servers       []uint32               `protobuf:"varint,117,rep,packed,name=servers,proto3" json:"servers,omitempty"`                               // that offer it; empty: all
+	Nodes         []uint32               `protobuf:"varint,117,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`                                   // that offer it; empty: all
 	PortalGroups  []uint32               `protobuf:"varint,118,rep,packed,name=portal_groups,json=portalGroups,proto3" json:"portal_groups,omitempty"` // of these, that offer it; empty: all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4316,9 +4316,9 @@ func (x *Target) GetSubnets() []string {
 	return nil
 }
 
-func (x *Target) GetServers() []uint32 {
+func (x *Target) GetNodes() []uint32 {
 	if x != nil {
-		return x.Servers
+		return x.Nodes
 	}
 	return nil
 }
@@ -4509,7 +4509,7 @@ type LimitTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Subnets       *LimitTarget_Texts     `protobuf:"bytes,2,opt,name=subnets,proto3" json:"subnets,omitempty"`
-	Servers       *LimitTarget_Numbers   `protobuf:"bytes,3,opt,name=servers,proto3" json:"servers,omitempty"`
+	Nodes         *LimitTarget_Numbers   `protobuf:"bytes,3,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	PortalGroups  *LimitTarget_Numbers   `protobuf:"bytes,4,opt,name=portal_groups,json=portalGroups,proto3" json:"portal_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4559,9 +4559,9 @@ func (x *LimitTarget) GetSubnets() *LimitTarget_Texts {
 	return nil
 }
 
-func (x *LimitTarget) GetServers() *LimitTarget_Numbers {
+func (x *LimitTarget) GetNodes() *LimitTarget_Numbers {
 	if x != nil {
-		return x.Servers
+		return x.Nodes
 	}
 	return nil
 }
@@ -4707,7 +4707,7 @@ type RenameTarget struct {
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	InUse         bool                   `protobuf:"varint,3,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // hosts may be logged in to it, and remember its LUNs
 	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`              // even if hosts may remember other disks under the new name
-	Secrets       []*Resealed            `protobuf:"bytes,5,rep,name=secrets,proto3" json:"secrets,omitempty"`           // all that it has, sealed for the new name
+	Secrets       []*Reencrypted         `protobuf:"bytes,5,rep,name=secrets,proto3" json:"secrets,omitempty"`           // all that it has, sealed for the new name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4770,35 +4770,35 @@ func (x *RenameTarget) GetForce() bool {
 	return false
 }
 
-func (x *RenameTarget) GetSecrets() []*Resealed {
+func (x *RenameTarget) GetSecrets() []*Reencrypted {
 	if x != nil {
 		return x.Secrets
 	}
 	return nil
 }
 
-// Reseal replaces sealed secrets that are still as they were.
-type Reseal struct {
+// Reencrypt replaces sealed secrets that are still as they were.
+type Reencrypt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Secrets       []*Resealed            `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	Secrets       []*Reencrypted         `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Reseal) Reset() {
-	*x = Reseal{}
+func (x *Reencrypt) Reset() {
+	*x = Reencrypt{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Reseal) String() string {
+func (x *Reencrypt) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Reseal) ProtoMessage() {}
+func (*Reencrypt) ProtoMessage() {}
 
-func (x *Reseal) ProtoReflect() protoreflect.Message {
+func (x *Reencrypt) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -4810,19 +4810,19 @@ func (x *Reseal) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
-func (*Reseal) Descriptor() ([]byte, []int) {
+// Deprecated: Use Reencrypt.ProtoReflect.Descriptor instead.
+func (*Reencrypt) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
-func (x *Reseal) GetSecrets() []*Resealed {
+func (x *Reencrypt) GetSecrets() []*Reencrypted {
 	if x != nil {
 		return x.Secrets
 	}
 	return nil
 }
 
-type Resealed struct {
+type Reencrypted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"` // empty: discovery
 	Was           []byte                 `protobuf:"bytes,2,opt,name=was,proto3" json:"was,omitempty"`
@@ -4833,20 +4833,20 @@ type Resealed struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Resealed) Reset() {
-	*x = Resealed{}
+func (x *Reencrypted) Reset() {
+	*x = Reencrypted{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Resealed) String() string {
+func (x *Reencrypted) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Resealed) ProtoMessage() {}
+func (*Reencrypted) ProtoMessage() {}
 
-func (x *Resealed) ProtoReflect() protoreflect.Message {
+func (x *Reencrypted) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -4858,40 +4858,40 @@ func (x *Resealed) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Resealed.ProtoReflect.Descriptor instead.
-func (*Resealed) Descriptor() ([]byte, []int) {
+// Deprecated: Use Reencrypted.ProtoReflect.Descriptor instead.
+func (*Reencrypted) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
-func (x *Resealed) GetTarget() string {
+func (x *Reencrypted) GetTarget() string {
 	if x != nil {
 		return x.Target
 	}
 	return ""
 }
 
-func (x *Resealed) GetWas() []byte {
+func (x *Reencrypted) GetWas() []byte {
 	if x != nil {
 		return x.Was
 	}
 	return nil
 }
 
-func (x *Resealed) GetNow() []byte {
+func (x *Reencrypted) GetNow() []byte {
 	if x != nil {
 		return x.Now
 	}
 	return nil
 }
 
-func (x *Resealed) GetToken() bool {
+func (x *Reencrypted) GetToken() bool {
 	if x != nil {
 		return x.Token
 	}
 	return false
 }
 
-func (x *Resealed) GetGuardOf() []byte {
+func (x *Reencrypted) GetGuardOf() []byte {
 	if x != nil {
 		return x.GuardOf
 	}
@@ -5052,7 +5052,7 @@ type Command struct {
 	//	*Command_CreateToken
 	//	*Command_DeleteToken
 	//	*Command_SetCa
-	//	*Command_UpdateServer
+	//	*Command_UpdateNode
 	//	*Command_Note
 	//	*Command_BrickFailed
 	//	*Command_BrickSpace
@@ -5070,7 +5070,7 @@ type Command struct {
 	//	*Command_ReleaseHold
 	//	*Command_Cut
 	//	*Command_DeleteSnapshot
-	//	*Command_FoldNode
+	//	*Command_MergeEpoch
 	//	*Command_AddReference
 	//	*Command_SetSchedule
 	//	*Command_RemoveSchedule
@@ -5088,7 +5088,7 @@ type Command struct {
 	//	*Command_MaskLun
 	//	*Command_SetChapUser
 	//	*Command_RenameTarget
-	//	*Command_Reseal
+	//	*Command_Reencrypt
 	//	*Command_SetDelivery
 	//	*Command_SetTrouble
 	//	*Command_SetGuard
@@ -5391,10 +5391,10 @@ func (x *Command) GetSetCa() *SetCA {
 	return nil
 }
 
-func (x *Command) GetUpdateServer() *UpdateServer {
+func (x *Command) GetUpdateNode() *UpdateNode {
 	if x != nil {
-		if x, ok := x.Kind.(*Command_UpdateServer); ok {
-			return x.UpdateServer
+		if x, ok := x.Kind.(*Command_UpdateNode); ok {
+			return x.UpdateNode
 		}
 	}
 	return nil
@@ -5553,10 +5553,10 @@ func (x *Command) GetDeleteSnapshot() *DeleteSnapshot {
 	return nil
 }
 
-func (x *Command) GetFoldNode() *FoldNode {
+func (x *Command) GetMergeEpoch() *MergeEpoch {
 	if x != nil {
-		if x, ok := x.Kind.(*Command_FoldNode); ok {
-			return x.FoldNode
+		if x, ok := x.Kind.(*Command_MergeEpoch); ok {
+			return x.MergeEpoch
 		}
 	}
 	return nil
@@ -5715,10 +5715,10 @@ func (x *Command) GetRenameTarget() *RenameTarget {
 	return nil
 }
 
-func (x *Command) GetReseal() *Reseal {
+func (x *Command) GetReencrypt() *Reencrypt {
 	if x != nil {
-		if x, ok := x.Kind.(*Command_Reseal); ok {
-			return x.Reseal
+		if x, ok := x.Kind.(*Command_Reencrypt); ok {
+			return x.Reencrypt
 		}
 	}
 	return nil
@@ -5890,8 +5890,8 @@ type Command_SetCa struct {
 	SetCa *SetCA `protobuf:"bytes,28,opt,name=set_ca,json=setCa,proto3,oneof"`
 }
 
-type Command_UpdateServer struct {
-	UpdateServer *UpdateServer `protobuf:"bytes,29,opt,name=update_server,json=updateServer,proto3,oneof"`
+type Command_UpdateNode struct {
+	UpdateNode *UpdateNode `protobuf:"bytes,29,opt,name=update_node,json=updateNode,proto3,oneof"`
 }
 
 type Command_Note struct {
@@ -5962,8 +5962,8 @@ type Command_DeleteSnapshot struct {
 	DeleteSnapshot *DeleteSnapshot `protobuf:"bytes,123,opt,name=delete_snapshot,json=deleteSnapshot,proto3,oneof"`
 }
 
-type Command_FoldNode struct {
-	FoldNode *FoldNode `protobuf:"bytes,124,opt,name=fold_node,json=foldNode,proto3,oneof"`
+type Command_MergeEpoch struct {
+	MergeEpoch *MergeEpoch `protobuf:"bytes,124,opt,name=merge_epoch,json=mergeEpoch,proto3,oneof"`
 }
 
 type Command_AddReference struct {
@@ -6034,8 +6034,8 @@ type Command_RenameTarget struct {
 	RenameTarget *RenameTarget `protobuf:"bytes,234,opt,name=rename_target,json=renameTarget,proto3,oneof"`
 }
 
-type Command_Reseal struct {
-	Reseal *Reseal `protobuf:"bytes,235,opt,name=reseal,proto3,oneof"`
+type Command_Reencrypt struct {
+	Reencrypt *Reencrypt `protobuf:"bytes,235,opt,name=reencrypt,proto3,oneof"`
 }
 
 type Command_SetDelivery struct {
@@ -6110,7 +6110,7 @@ func (*Command_DeleteToken) isCommand_Kind() {}
 
 func (*Command_SetCa) isCommand_Kind() {}
 
-func (*Command_UpdateServer) isCommand_Kind() {}
+func (*Command_UpdateNode) isCommand_Kind() {}
 
 func (*Command_Note) isCommand_Kind() {}
 
@@ -6146,7 +6146,7 @@ func (*Command_Cut) isCommand_Kind() {}
 
 func (*Command_DeleteSnapshot) isCommand_Kind() {}
 
-func (*Command_FoldNode) isCommand_Kind() {}
+func (*Command_MergeEpoch) isCommand_Kind() {}
 
 func (*Command_AddReference) isCommand_Kind() {}
 
@@ -6182,7 +6182,7 @@ func (*Command_SetChapUser) isCommand_Kind() {}
 
 func (*Command_RenameTarget) isCommand_Kind() {}
 
-func (*Command_Reseal) isCommand_Kind() {}
+func (*Command_Reencrypt) isCommand_Kind() {}
 
 func (*Command_SetDelivery) isCommand_Kind() {}
 
@@ -6195,14 +6195,14 @@ func (*Command_RenameSnapshot) isCommand_Kind() {}
 type Init struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	ServerName    string                 `protobuf:"bytes,2,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"`
+	NodeName      string                 `protobuf:"bytes,2,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"` // of the cluster
 	Site          string                 `protobuf:"bytes,4,opt,name=site,proto3" json:"site,omitempty"`
 	Addresses     []string               `protobuf:"bytes,5,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	Portals       []string               `protobuf:"bytes,6,rep,name=portals,proto3" json:"portals,omitempty"`
 	Release       uint32                 `protobuf:"varint,7,opt,name=release,proto3" json:"release,omitempty"`
 	TimesPermille uint32                 `protobuf:"varint,8,opt,name=times_permille,json=timesPermille,proto3" json:"times_permille,omitempty"`
-	Kind          ServerKind             `protobuf:"varint,9,opt,name=kind,proto3,enum=petal.meta.ServerKind" json:"kind,omitempty"`
+	Kind          NodeKind               `protobuf:"varint,9,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6244,9 +6244,9 @@ func (x *Init) GetClusterId() []byte {
 	return nil
 }
 
-func (x *Init) GetServerName() string {
+func (x *Init) GetNodeName() string {
 	if x != nil {
-		return x.ServerName
+		return x.NodeName
 	}
 	return ""
 }
@@ -6293,17 +6293,17 @@ func (x *Init) GetTimesPermille() uint32 {
 	return 0
 }
 
-func (x *Init) GetKind() ServerKind {
+func (x *Init) GetKind() NodeKind {
 	if x != nil {
 		return x.Kind
 	}
-	return ServerKind_DATA
+	return NodeKind_DATA
 }
 
 // Start gives a server process its incarnation.
 type Start struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Bricks        [][]byte               `protobuf:"bytes,2,rep,name=bricks,proto3" json:"bricks,omitempty"`
 	Witnessed     uint64                 `protobuf:"varint,3,opt,name=witnessed,proto3" json:"witnessed,omitempty"` // highest incarnation that its bricks know of
 	Links         []*SeenLink            `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`          // highest version of each link that its bricks know of
@@ -6347,9 +6347,9 @@ func (*Start) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
-func (x *Start) GetServer() uint32 {
+func (x *Start) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -6483,7 +6483,7 @@ type Join struct {
 	TokenHash     []byte                 `protobuf:"bytes,1,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"` // of the secret that the newcomer showed; empty: an administrator says so
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Site          string                 `protobuf:"bytes,3,opt,name=site,proto3" json:"site,omitempty"`
-	Kind          ServerKind             `protobuf:"varint,4,opt,name=kind,proto3,enum=petal.meta.ServerKind" json:"kind,omitempty"`
+	Kind          NodeKind               `protobuf:"varint,4,opt,name=kind,proto3,enum=petal.meta.NodeKind" json:"kind,omitempty"`
 	Addresses     []string               `protobuf:"bytes,5,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	Portals       []string               `protobuf:"bytes,6,rep,name=portals,proto3" json:"portals,omitempty"`
 	Release       uint32                 `protobuf:"varint,7,opt,name=release,proto3" json:"release,omitempty"`
@@ -6544,11 +6544,11 @@ func (x *Join) GetSite() string {
 	return ""
 }
 
-func (x *Join) GetKind() ServerKind {
+func (x *Join) GetKind() NodeKind {
 	if x != nil {
 		return x.Kind
 	}
-	return ServerKind_DATA
+	return NodeKind_DATA
 }
 
 func (x *Join) GetAddresses() []string {
@@ -6634,7 +6634,7 @@ func (x *Leave) GetName() string {
 // Confirm says that a server's bricks bear witness of its incarnation.
 type Confirm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"` // its number; 0: the first
 	unknownFields protoimpl.UnknownFields
@@ -6671,9 +6671,9 @@ func (*Confirm) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
-func (x *Confirm) GetServer() uint32 {
+func (x *Confirm) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -6696,7 +6696,7 @@ func (x *Confirm) GetBrick() uint32 {
 // state does not know gets a number.
 type OpenBrick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Id            []byte                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Path          string                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
@@ -6737,9 +6737,9 @@ func (*OpenBrick) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
-func (x *OpenBrick) GetServer() uint32 {
+func (x *OpenBrick) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -6904,7 +6904,7 @@ func (x *RemoveBrick) GetBrick() uint32 {
 // with a ver only one link, if it still has that version.
 type Reopen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Gmap          uint32                 `protobuf:"varint,3,opt,name=gmap,proto3" json:"gmap,omitempty"`
 	Position      uint32                 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
@@ -6944,9 +6944,9 @@ func (*Reopen) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
-func (x *Reopen) GetServer() uint32 {
+func (x *Reopen) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -7472,7 +7472,7 @@ type AddMember struct {
 	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
 	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"` // it has now, else the command is refused
-	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
 	Brick         *uint32                `protobuf:"varint,5,opt,name=brick,proto3,oneof" json:"brick,omitempty"` // on which the link is to lie, by number; absent: the one that has fewest
 	More          []*AddMember           `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7530,9 +7530,9 @@ func (x *AddMember) GetVer() uint64 {
 	return 0
 }
 
-func (x *AddMember) GetServer() uint32 {
+func (x *AddMember) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -7558,7 +7558,7 @@ type DropMember struct {
 	Gmap          uint32                 `protobuf:"varint,1,opt,name=gmap,proto3" json:"gmap,omitempty"`
 	Position      uint32                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
 	Ver           uint64                 `protobuf:"varint,3,opt,name=ver,proto3" json:"ver,omitempty"`
-	Server        uint32                 `protobuf:"varint,4,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
 	Brick         *uint32                `protobuf:"varint,5,opt,name=brick,proto3,oneof" json:"brick,omitempty"` // on which the copy lies that goes; absent: the server's only one
 	More          []*DropMember          `protobuf:"bytes,70,rep,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7616,9 +7616,9 @@ func (x *DropMember) GetVer() uint64 {
 	return 0
 }
 
-func (x *DropMember) GetServer() uint32 {
+func (x *DropMember) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -7929,10 +7929,10 @@ type Scrubbed struct {
 	Asked         uint64                 `protobuf:"varint,3,opt,name=asked,proto3" json:"asked,omitempty"` // of Scrub, when it began
 	BeganMs       int64                  `protobuf:"varint,4,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Mended        uint64                 `protobuf:"varint,6,opt,name=mended,proto3" json:"mended,omitempty"` // blocks, like the next three
+	Repaired      uint64                 `protobuf:"varint,6,opt,name=repaired,proto3" json:"repaired,omitempty"` // blocks, like the next three
 	Lost          uint64                 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`
 	Differing     uint64                 `protobuf:"varint,8,opt,name=differing,proto3" json:"differing,omitempty"`
-	Unmended      uint64                 `protobuf:"varint,9,opt,name=unmended,proto3" json:"unmended,omitempty"`
+	Unrepaired    uint64                 `protobuf:"varint,9,opt,name=unrepaired,proto3" json:"unrepaired,omitempty"`
 	Partial       bool                   `protobuf:"varint,10,opt,name=partial,proto3" json:"partial,omitempty"`                // a copy or a place was away
 	Findings      []*ScrubFinding        `protobuf:"bytes,11,rep,name=findings,proto3" json:"findings,omitempty"`               // the first 16
 	EndedMs       int64                  `protobuf:"varint,12,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"` // only in the state: the time of the command
@@ -8005,9 +8005,9 @@ func (x *Scrubbed) GetBytes() uint64 {
 	return 0
 }
 
-func (x *Scrubbed) GetMended() uint64 {
+func (x *Scrubbed) GetRepaired() uint64 {
 	if x != nil {
-		return x.Mended
+		return x.Repaired
 	}
 	return 0
 }
@@ -8026,9 +8026,9 @@ func (x *Scrubbed) GetDiffering() uint64 {
 	return 0
 }
 
-func (x *Scrubbed) GetUnmended() uint64 {
+func (x *Scrubbed) GetUnrepaired() uint64 {
 	if x != nil {
-		return x.Unmended
+		return x.Unrepaired
 	}
 	return 0
 }
@@ -8058,10 +8058,10 @@ type ScrubFinding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ScrubFindingKind       `protobuf:"varint,1,opt,name=kind,proto3,enum=petal.meta.ScrubFindingKind" json:"kind,omitempty"`
 	Family        uint32                 `protobuf:"varint,2,opt,name=family,proto3" json:"family,omitempty"`
-	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Chunk         uint64                 `protobuf:"varint,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Mask          uint32                 `protobuf:"varint,5,opt,name=mask,proto3" json:"mask,omitempty"`
-	Servers       []uint32               `protobuf:"varint,6,rep,packed,name=servers,proto3" json:"servers,omitempty"`
+	Nodes         []uint32               `protobuf:"varint,6,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8110,9 +8110,9 @@ func (x *ScrubFinding) GetFamily() uint32 {
 	return 0
 }
 
-func (x *ScrubFinding) GetNode() uint32 {
+func (x *ScrubFinding) GetEpoch() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Epoch
 	}
 	return 0
 }
@@ -8131,9 +8131,9 @@ func (x *ScrubFinding) GetMask() uint32 {
 	return 0
 }
 
-func (x *ScrubFinding) GetServers() []uint32 {
+func (x *ScrubFinding) GetNodes() []uint32 {
 	if x != nil {
-		return x.Servers
+		return x.Nodes
 	}
 	return nil
 }
@@ -8732,9 +8732,9 @@ func (x *RemoveAccess) GetName() string {
 type SetCA struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
-	SealedKey     []byte                 `protobuf:"bytes,2,opt,name=sealed_key,json=sealedKey,proto3" json:"sealed_key,omitempty"`
+	EncryptedKey  []byte                 `protobuf:"bytes,2,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
 	Replaces      []byte                 `protobuf:"bytes,3,opt,name=replaces,proto3" json:"replaces,omitempty"` // the certificate of the authority that this one follows; empty: it is the first
-	Keys          []*ServerKey           `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`         // of all members
+	Keys          []*NodeKey             `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`         // of all members
 	FormerKeys    []byte                 `protobuf:"bytes,5,opt,name=former_keys,json=formerKeys,proto3" json:"former_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8777,9 +8777,9 @@ func (x *SetCA) GetCertificate() []byte {
 	return nil
 }
 
-func (x *SetCA) GetSealedKey() []byte {
+func (x *SetCA) GetEncryptedKey() []byte {
 	if x != nil {
-		return x.SealedKey
+		return x.EncryptedKey
 	}
 	return nil
 }
@@ -8791,7 +8791,7 @@ func (x *SetCA) GetReplaces() []byte {
 	return nil
 }
 
-func (x *SetCA) GetKeys() []*ServerKey {
+func (x *SetCA) GetKeys() []*NodeKey {
 	if x != nil {
 		return x.Keys
 	}
@@ -8805,9 +8805,9 @@ func (x *SetCA) GetFormerKeys() []byte {
 	return nil
 }
 
-type UpdateServer struct {
+type UpdateNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Addresses     []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"` // empty: as before
 	Portals       []string               `protobuf:"bytes,3,rep,name=portals,proto3" json:"portals,omitempty"`
 	Site          *string                `protobuf:"bytes,4,opt,name=site,proto3,oneof" json:"site,omitempty"`
@@ -8818,20 +8818,20 @@ type UpdateServer struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *UpdateServer) Reset() {
-	*x = UpdateServer{}
+func (x *UpdateNode) Reset() {
+	*x = UpdateNode{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *UpdateServer) String() string {
+func (x *UpdateNode) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*UpdateServer) ProtoMessage() {}
+func (*UpdateNode) ProtoMessage() {}
 
-func (x *UpdateServer) ProtoReflect() protoreflect.Message {
+func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -8843,54 +8843,54 @@ func (x *UpdateServer) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use UpdateServer.ProtoReflect.Descriptor instead.
-func (*UpdateServer) Descriptor() ([]byte, []int) {
+// Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
+func (*UpdateNode) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
-func (x *UpdateServer) GetServer() uint32 {
+func (x *UpdateNode) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
 
-func (x *UpdateServer) GetAddresses() []string {
+func (x *UpdateNode) GetAddresses() []string {
 	if x != nil {
 		return x.Addresses
 	}
 	return nil
 }
 
-func (x *UpdateServer) GetPortals() []string {
+func (x *UpdateNode) GetPortals() []string {
 	if x != nil {
 		return x.Portals
 	}
 	return nil
 }
 
-func (x *UpdateServer) GetSite() string {
+func (x *UpdateNode) GetSite() string {
 	if x != nil && x.Site != nil {
 		return *x.Site
 	}
 	return ""
 }
 
-func (x *UpdateServer) GetName() string {
+func (x *UpdateNode) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *UpdateServer) GetPublicKey() []byte {
+func (x *UpdateNode) GetPublicKey() []byte {
 	if x != nil {
 		return x.PublicKey
 	}
 	return nil
 }
 
-func (x *UpdateServer) GetHosts() *Hosts {
+func (x *UpdateNode) GetHosts() *Hosts {
 	if x != nil {
 		return x.Hosts
 	}
@@ -8945,7 +8945,7 @@ func (x *Hosts) GetNames() []string {
 // BrickFailed says that a server process serves its brick no more.
 type BrickFailed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
 	Brick         uint32                 `protobuf:"varint,90,opt,name=brick,proto3" json:"brick,omitempty"` // its number; 0: the first
@@ -8983,9 +8983,9 @@ func (*BrickFailed) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
-func (x *BrickFailed) GetServer() uint32 {
+func (x *BrickFailed) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -9014,7 +9014,7 @@ func (x *BrickFailed) GetBrick() uint32 {
 // BrickSpace says that a server's brick has got beyond a threshold, or below it again.
 type BrickSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	FullPercent   uint32                 `protobuf:"varint,3,opt,name=full_percent,json=fullPercent,proto3" json:"full_percent,omitempty"` // the threshold; 0: it is below all
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`                                // that it can hold
@@ -9054,9 +9054,9 @@ func (*BrickSpace) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
-func (x *BrickSpace) GetServer() uint32 {
+func (x *BrickSpace) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -9100,7 +9100,7 @@ func (x *BrickSpace) GetPath() string {
 type Note struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Server        uint32                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
 	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	Lost          []*SeenLink            `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"` // links that have lost acknowledged writes for good
 	Code          string                 `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"` // petal 0.2 ignores this field and the next
@@ -9146,9 +9146,9 @@ func (x *Note) GetKind() string {
 	return ""
 }
 
-func (x *Note) GetServer() uint32 {
+func (x *Note) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -9860,12 +9860,12 @@ func (x *RemoveReplication) GetDisk() []byte {
 
 // NoteReplicated says how far a replication is.
 type NoteReplicated struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disk          []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // its first one
-	Now           *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
-	SealedToken   []byte                 `protobuf:"bytes,3,opt,name=sealed_token,json=sealedToken,proto3" json:"sealed_token,omitempty"` // it has still: each time that it is set it gets another
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Disk           []byte                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"` // its first one
+	Now            *Replicated            `protobuf:"bytes,2,opt,name=now,proto3" json:"now,omitempty"`
+	EncryptedToken []byte                 `protobuf:"bytes,3,opt,name=encrypted_token,json=encryptedToken,proto3" json:"encrypted_token,omitempty"` // it has still: each time that it is set it gets another
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NoteReplicated) Reset() {
@@ -9912,16 +9912,16 @@ func (x *NoteReplicated) GetNow() *Replicated {
 	return nil
 }
 
-func (x *NoteReplicated) GetSealedToken() []byte {
+func (x *NoteReplicated) GetEncryptedToken() []byte {
 	if x != nil {
-		return x.SealedToken
+		return x.EncryptedToken
 	}
 	return nil
 }
 
-// FoldNode says that everything of an epoch node was written into its parent, which nothing
+// MergeEpoch says that everything of an epoch node was written into its parent, which nothing
 // else needs.
-type FoldNode struct {
+type MergeEpoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
 	Into          uint32                 `protobuf:"varint,2,opt,name=into,proto3" json:"into,omitempty"`
@@ -9931,20 +9931,20 @@ type FoldNode struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *FoldNode) Reset() {
-	*x = FoldNode{}
+func (x *MergeEpoch) Reset() {
+	*x = MergeEpoch{}
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *FoldNode) String() string {
+func (x *MergeEpoch) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*FoldNode) ProtoMessage() {}
+func (*MergeEpoch) ProtoMessage() {}
 
-func (x *FoldNode) ProtoReflect() protoreflect.Message {
+func (x *MergeEpoch) ProtoReflect() protoreflect.Message {
 	mi := &file_cluster_meta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -9956,33 +9956,33 @@ func (x *FoldNode) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use FoldNode.ProtoReflect.Descriptor instead.
-func (*FoldNode) Descriptor() ([]byte, []int) {
+// Deprecated: Use MergeEpoch.ProtoReflect.Descriptor instead.
+func (*MergeEpoch) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
-func (x *FoldNode) GetFamily() uint32 {
+func (x *MergeEpoch) GetFamily() uint32 {
 	if x != nil {
 		return x.Family
 	}
 	return 0
 }
 
-func (x *FoldNode) GetInto() uint32 {
+func (x *MergeEpoch) GetInto() uint32 {
 	if x != nil {
 		return x.Into
 	}
 	return 0
 }
 
-func (x *FoldNode) GetFrom() uint32 {
+func (x *MergeEpoch) GetFrom() uint32 {
 	if x != nil {
 		return x.From
 	}
 	return 0
 }
 
-func (x *FoldNode) GetRound() uint32 {
+func (x *MergeEpoch) GetRound() uint32 {
 	if x != nil {
 		return x.Round
 	}
@@ -10220,8 +10220,8 @@ func (x *DeleteDisk) GetSnapshots() bool {
 type FamilyFreed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
-	Server        uint32                 `protobuf:"varint,2,opt,name=server,proto3" json:"server,omitempty"` // 0: the only one
-	Node          uint32                 `protobuf:"varint,120,opt,name=node,proto3" json:"node,omitempty"`   // only this epoch node; 0: the whole family
+	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`     // 0: the only one
+	Epoch         uint32                 `protobuf:"varint,120,opt,name=epoch,proto3" json:"epoch,omitempty"` // only this epoch node; 0: the whole family
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10263,16 +10263,16 @@ func (x *FamilyFreed) GetFamily() uint32 {
 	return 0
 }
 
-func (x *FamilyFreed) GetServer() uint32 {
+func (x *FamilyFreed) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
 
-func (x *FamilyFreed) GetNode() uint32 {
+func (x *FamilyFreed) GetEpoch() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Epoch
 	}
 	return 0
 }
@@ -11564,7 +11564,7 @@ func (x *Release) GetIncarnation() uint64 {
 // Death reports that a server's process has ended.
 type Death struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Server        uint32                 `protobuf:"varint,1,opt,name=server,proto3" json:"server,omitempty"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -11600,9 +11600,9 @@ func (*Death) Descriptor() ([]byte, []int) {
 	return file_cluster_meta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
-func (x *Death) GetServer() uint32 {
+func (x *Death) GetNode() uint32 {
 	if x != nil {
-		return x.Server
+		return x.Node
 	}
 	return 0
 }
@@ -11736,15 +11736,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12'\n" +
-	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xe0\r\n" +
+	"\x05state\x18\x04 \x01(\v2\x11.petal.meta.StateR\x05state\"\xdc\r\n" +
 	"\x05State\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
 	"\vnext_family\x18\x02 \x01(\rR\n" +
-	"nextFamily\x12\x1f\n" +
-	"\vnext_server\x18\x03 \x01(\rR\n" +
-	"nextServer\x12,\n" +
-	"\aservers\x18\x04 \x03(\v2\x12.petal.meta.ServerR\aservers\x12&\n" +
+	"nextFamily\x12\x1b\n" +
+	"\tnext_node\x18\x03 \x01(\rR\bnextNode\x12&\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x10.petal.meta.NodeR\x05nodes\x12&\n" +
 	"\x05gmaps\x18\x05 \x03(\v2\x10.petal.meta.GMapR\x05gmaps\x12.\n" +
 	"\bfamilies\x18\x06 \x03(\v2\x12.petal.meta.FamilyR\bfamilies\x12&\n" +
 	"\x05disks\x18\a \x03(\v2\x10.petal.meta.DiskR\x05disks\x12,\n" +
@@ -11760,8 +11759,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06events\x18\x10 \x03(\v2\x11.petal.meta.EventR\x06events\x12\x1d\n" +
 	"\n" +
 	"next_event\x18\x11 \x01(\x04R\tnextEvent\x12%\n" +
-	"\x0eca_certificate\x18\x12 \x01(\fR\rcaCertificate\x12\"\n" +
-	"\rsealed_ca_key\x18\x13 \x01(\fR\vsealedCaKey\x12\x1b\n" +
+	"\x0eca_certificate\x18\x12 \x01(\fR\rcaCertificate\x12(\n" +
+	"\x10encrypted_ca_key\x18\x13 \x01(\fR\x0eencryptedCaKey\x12\x1b\n" +
 	"\tnext_gmap\x18\x14 \x01(\rR\bnextGmap\x12\x12\n" +
 	"\x04name\x18\x15 \x01(\tR\x04name\x12%\n" +
 	"\x0etimes_permille\x18\x16 \x01(\rR\rtimesPermille\x12'\n" +
@@ -11786,22 +11785,22 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"deliveries\x18\xaa\x01 \x03(\v2\x14.petal.meta.DeliveryR\n" +
 	"deliveries\x120\n" +
 	"\btroubles\x18\x84\x02 \x03(\v2\x13.petal.meta.TroubleR\btroubles\x12*\n" +
-	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\"\xba\x01\n" +
+	"\x06guards\x18\x85\x02 \x03(\v2\x11.petal.meta.GuardR\x06guards\"\xb6\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\athrough\x18\x03 \x01(\x04R\athrough\x12\x16\n" +
-	"\x06server\x18\x04 \x01(\rR\x06server\x12\x18\n" +
+	"\athrough\x18\x03 \x01(\x04R\athrough\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\rR\x04node\x12\x18\n" +
 	"\asending\x18\x05 \x01(\bR\asending\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06failed\x18\a \x01(\tR\x06failed\"\xd3\x01\n" +
+	"\x06failed\x18\a \x01(\tR\x06failed\"\xcf\x01\n" +
 	"\aTrouble\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x12\n" +
-	"\x04over\x18\x05 \x01(\bR\x04over\x12\x16\n" +
-	"\x06server\x18\x06 \x01(\rR\x06server\x12'\n" +
+	"\x04over\x18\x05 \x01(\bR\x04over\x12\x12\n" +
+	"\x04node\x18\x06 \x01(\rR\x04node\x12'\n" +
 	"\x05about\x18\a \x01(\v2\x11.petal.meta.AboutR\x05about\x12\x16\n" +
 	"\x06advice\x18\b \x01(\tR\x06advice\"_\n" +
 	"\x05Guard\x12\x12\n" +
@@ -11818,16 +11817,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\",\n" +
 	"\x06Former\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x88\x01\n" +
-	"\x05Trust\x12)\n" +
-	"\x04keys\x18\x01 \x03(\v2\x15.petal.meta.ServerKeyR\x04keys\x12\x12\n" +
-	"\x04knew\x18\x02 \x03(\rR\x04knew\x12\x1f\n" +
-	"\vnext_server\x18\x03 \x01(\rR\n" +
-	"nextServer\x12\x1f\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x82\x01\n" +
+	"\x05Trust\x12'\n" +
+	"\x04keys\x18\x01 \x03(\v2\x13.petal.meta.NodeKeyR\x04keys\x12\x12\n" +
+	"\x04knew\x18\x02 \x03(\rR\x04knew\x12\x1b\n" +
+	"\tnext_node\x18\x03 \x01(\rR\bnextNode\x12\x1f\n" +
 	"\vformer_keys\x18\x04 \x01(\fR\n" +
-	"formerKeys\"U\n" +
-	"\tServerKey\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12\x16\n" +
+	"formerKeys\"O\n" +
+	"\aNodeKey\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06public\x18\x02 \x01(\fR\x06public\x12\x18\n" +
 	"\awrapped\x18\x03 \x01(\fR\awrapped\"\xa7\x01\n" +
 	"\x04Conf\x12\x16\n" +
@@ -11836,19 +11834,19 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0fvoters_outgoing\x18\x03 \x03(\x04R\x0evotersOutgoing\x12#\n" +
 	"\rlearners_next\x18\x04 \x03(\x04R\flearnersNext\x12\x1d\n" +
 	"\n" +
-	"auto_leave\x18\x05 \x01(\bR\tautoLeave\"k\n" +
-	"\aSession\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12\x18\n" +
+	"auto_leave\x18\x05 \x01(\bR\tautoLeave\"g\n" +
+	"\aSession\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x18\n" +
-	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb5\x05\n" +
-	"\x06Server\x12\x0e\n" +
+	"\anumbers\x18\x04 \x03(\x04R\anumbers\"\xb1\x05\n" +
+	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12\x16\n" +
 	"\x06bricks\x18\x04 \x03(\fR\x06bricks\x12\x12\n" +
-	"\x04site\x18\x05 \x01(\tR\x04site\x12*\n" +
-	"\x04kind\x18\x06 \x01(\x0e2\x16.petal.meta.ServerKindR\x04kind\x12\x1c\n" +
+	"\x04site\x18\x05 \x01(\tR\x04site\x12(\n" +
+	"\x04kind\x18\x06 \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\x12\x1c\n" +
 	"\taddresses\x18\a \x03(\tR\taddresses\x12\x18\n" +
 	"\aportals\x18\b \x03(\tR\aportals\x12\x1c\n" +
 	"\tconfirmed\x18\t \x01(\x04R\tconfirmed\x12\x18\n" +
@@ -11895,10 +11893,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05blank\x18\v \x01(\rR\x05blank\x120\n" +
 	"\amembers\x18\f \x03(\v2\x16.petal.meta.LinkMemberR\amembers\x12\x16\n" +
 	"\x06coming\x18\r \x01(\rR\x06coming\x12\x18\n" +
-	"\aleaving\x18\x0e \x01(\rR\aleaving\":\n" +
+	"\aleaving\x18\x0e \x01(\rR\aleaving\"6\n" +
 	"\n" +
-	"LinkMember\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12\x14\n" +
+	"LinkMember\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05brick\x18\x02 \x01(\rR\x05brick\"z\n" +
 	"\x06Shards\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
@@ -11934,12 +11932,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\xcd\x01\n" +
+	"expires_ms\x18\x06 \x01(\x03R\texpiresMs\"\xc9\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
 	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x16\n" +
-	"\x06server\x18\x04 \x01(\rR\x06server\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\rR\x04node\x12\x12\n" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x16\n" +
 	"\x06caller\x18\x06 \x01(\tR\x06caller\x12\x12\n" +
 	"\x04code\x18\a \x01(\tR\x04code\x12'\n" +
@@ -11957,13 +11955,14 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05links\x18\x06 \x01(\rR\x05links\"\xc4\x01\n" +
 	"\x06Family\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1b\n" +
-	"\tnext_node\x18\x03 \x01(\rR\bnextNode\x12+\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x15.petal.meta.EpochNodeR\x05nodes\x12\x18\n" +
+	"\x04gmap\x18\x02 \x01(\rR\x04gmap\x12\x1d\n" +
+	"\n" +
+	"next_epoch\x18\x03 \x01(\rR\tnextEpoch\x12)\n" +
+	"\x06epochs\x18\x04 \x03(\v2\x11.petal.meta.EpochR\x06epochs\x12\x18\n" +
 	"\adropped\x18\x05 \x01(\bR\adropped\x12\x14\n" +
 	"\x05freed\x18\x06 \x03(\rR\x05freed\x12\x1c\n" +
-	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\xe2\x01\n" +
-	"\tEpochNode\x12\x0e\n" +
+	"\tfrozen_ms\x18\x96\x01 \x01(\x03R\bfrozenMs\"\xde\x01\n" +
+	"\x05Epoch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x16\n" +
 	"\x06frozen\x18\x03 \x01(\bR\x06frozen\x12\x18\n" +
@@ -11981,17 +11980,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\x12\x10\n" +
 	"\x03off\x18\x05 \x01(\x04R\x03off\x12\x14\n" +
 	"\x05depth\x18\x06 \x01(\rR\x05depth\x12\x16\n" +
-	"\x06ending\x18\a \x01(\bR\x06ending\"\x97\x01\n" +
+	"\x06ending\x18\a \x01(\bR\x06ending\"\x99\x01\n" +
 	"\fAddReference\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x16\n" +
-	"\x06family\x18\x02 \x01(\rR\x06family\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
+	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\x04 \x01(\x04R\x04vver\x123\n" +
-	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\x9a\x02\n" +
+	"\treference\x18\x05 \x01(\v2\x15.petal.meta.ReferenceR\treference\"\x9c\x02\n" +
 	"\fDiskSnapshot\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x04R\x04size\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\x05 \x01(\x03R\tcreatedMs\x12\x16\n" +
@@ -12011,12 +12010,12 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05daily\x18\x05 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x06 \x01(\rR\x06weekly\x12\x18\n" +
 	"\amonthly\x18\a \x01(\rR\amonthly\x12\x12\n" +
-	"\x04last\x18\b \x01(\rR\x04last\"\xdb\x01\n" +
+	"\x04last\x18\b \x01(\rR\x04last\"\xe1\x01\n" +
 	"\vReplication\x12\x14\n" +
 	"\x05disks\x18\x01 \x03(\fR\x05disks\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x0e\n" +
-	"\x02to\x18\x03 \x03(\tR\x02to\x12!\n" +
-	"\fsealed_token\x18\x04 \x01(\fR\vsealedToken\x12\x17\n" +
+	"\x02to\x18\x03 \x03(\tR\x02to\x12'\n" +
+	"\x0fencrypted_token\x18\x04 \x01(\fR\x0eencryptedToken\x12\x17\n" +
 	"\aevery_s\x18\x05 \x01(\x04R\x06everyS\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12(\n" +
 	"\x03now\x18\a \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12\x16\n" +
@@ -12033,7 +12032,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04Hold\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\fR\x03cut\x12\x14\n" +
 	"\x05disks\x18\x02 \x03(\fR\x05disks\x12\x14\n" +
-	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xc7\x04\n" +
+	"\x05reads\x18\x03 \x01(\bR\x05reads\"\xcb\x04\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12043,15 +12042,15 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"write_back\x18\x05 \x01(\bR\twriteBack\x12\x1b\n" +
 	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06family\x18\a \x01(\rR\x06family\x12\x12\n" +
-	"\x04node\x18\b \x01(\rR\x04node\x12\x12\n" +
+	"\x06family\x18\a \x01(\rR\x06family\x12\x14\n" +
+	"\x05epoch\x18\b \x01(\rR\x05epoch\x12\x12\n" +
 	"\x04vver\x18\t \x01(\x04R\x04vver\x12!\n" +
 	"\fcreated_unix\x18\n" +
 	" \x01(\x03R\vcreatedUnix\x12\x18\n" +
 	"\arevoked\x18\v \x01(\x04R\arevoked\x12\x16\n" +
-	"\x06resets\x18\f \x01(\x04R\x06resets\x12\x1d\n" +
-	"\n" +
-	"first_node\x18x \x01(\rR\tfirstNode\x12\x13\n" +
+	"\x06resets\x18\f \x01(\x04R\x06resets\x12\x1f\n" +
+	"\vfirst_epoch\x18x \x01(\rR\n" +
+	"firstEpoch\x12\x13\n" +
 	"\x04lost\x18\x82\x01 \x01(\fR\x04lost\x12\x18\n" +
 	"\alost_ms\x18\x83\x01 \x01(\x03R\x06lostMs\x12\x19\n" +
 	"\areplica\x18\x8c\x01 \x01(\bR\areplica\x12)\n" +
@@ -12081,13 +12080,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03Lun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\fR\x04disk\x12\x12\n" +
-	"\x04mask\x18s \x03(\tR\x04mask\"\x92\x01\n" +
+	"\x04mask\x18s \x03(\tR\x04mask\"\x9e\x01\n" +
 	"\x04Chap\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12#\n" +
-	"\rsealed_secret\x18\x02 \x01(\fR\fsealedSecret\x12\x1f\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12)\n" +
+	"\x10encrypted_secret\x18\x02 \x01(\fR\x0fencryptedSecret\x12\x1f\n" +
 	"\vmutual_user\x18\x03 \x01(\tR\n" +
-	"mutualUser\x120\n" +
-	"\x14sealed_mutual_secret\x18\x04 \x01(\fR\x12sealedMutualSecret\"\x9b\x02\n" +
+	"mutualUser\x126\n" +
+	"\x17encrypted_mutual_secret\x18\x04 \x01(\fR\x15encryptedMutualSecret\"\x97\x02\n" +
 	"\x06Target\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\x04luns\x18\x02 \x03(\v2\x0f.petal.meta.LunR\x04luns\x12\x10\n" +
@@ -12095,8 +12094,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04chap\x18\x04 \x01(\v2\x10.petal.meta.ChapR\x04chap\x12\x1b\n" +
 	"\twith_disk\x18\x05 \x01(\bR\bwithDisk\x12*\n" +
 	"\x05users\x18s \x03(\v2\x14.petal.meta.ChapUserR\x05users\x12\x18\n" +
-	"\asubnets\x18t \x03(\tR\asubnets\x12\x18\n" +
-	"\aservers\x18u \x03(\rR\aservers\x12#\n" +
+	"\asubnets\x18t \x03(\tR\asubnets\x12\x14\n" +
+	"\x05nodes\x18u \x03(\rR\x05nodes\x12#\n" +
 	"\rportal_groups\x18v \x03(\rR\fportalGroups\"D\n" +
 	"\x0eInitiatorGroup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
@@ -12110,11 +12109,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03add\x18\x02 \x03(\tR\x03add\x12\x16\n" +
 	"\x06remove\x18\x03 \x03(\tR\x06remove\x12\x16\n" +
-	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x97\x02\n" +
+	"\x06delete\x18\x04 \x01(\bR\x06delete\"\x93\x02\n" +
 	"\vLimitTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x127\n" +
-	"\asubnets\x18\x02 \x01(\v2\x1d.petal.meta.LimitTarget.TextsR\asubnets\x129\n" +
-	"\aservers\x18\x03 \x01(\v2\x1f.petal.meta.LimitTarget.NumbersR\aservers\x12D\n" +
+	"\asubnets\x18\x02 \x01(\v2\x1d.petal.meta.LimitTarget.TextsR\asubnets\x125\n" +
+	"\x05nodes\x18\x03 \x01(\v2\x1f.petal.meta.LimitTarget.NumbersR\x05nodes\x12D\n" +
 	"\rportal_groups\x18\x04 \x01(\v2\x1f.petal.meta.LimitTarget.NumbersR\fportalGroups\x1a\x19\n" +
 	"\x05Texts\x12\x10\n" +
 	"\x03all\x18\x01 \x03(\tR\x03all\x1a\x1b\n" +
@@ -12128,16 +12127,16 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vSetChapUser\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12(\n" +
 	"\x04user\x18\x02 \x01(\v2\x14.petal.meta.ChapUserR\x04user\x12\x14\n" +
-	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x8f\x01\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x92\x01\n" +
 	"\fRenameTarget\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x15\n" +
 	"\x06in_use\x18\x03 \x01(\bR\x05inUse\x12\x14\n" +
-	"\x05force\x18\x04 \x01(\bR\x05force\x12.\n" +
-	"\asecrets\x18\x05 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"8\n" +
-	"\x06Reseal\x12.\n" +
-	"\asecrets\x18\x01 \x03(\v2\x14.petal.meta.ResealedR\asecrets\"y\n" +
-	"\bResealed\x12\x16\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\x121\n" +
+	"\asecrets\x18\x05 \x03(\v2\x17.petal.meta.ReencryptedR\asecrets\">\n" +
+	"\tReencrypt\x121\n" +
+	"\asecrets\x18\x01 \x03(\v2\x17.petal.meta.ReencryptedR\asecrets\"|\n" +
+	"\vReencrypted\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x10\n" +
 	"\x03was\x18\x02 \x01(\fR\x03was\x12\x10\n" +
 	"\x03now\x18\x03 \x01(\fR\x03now\x12\x15\n" +
@@ -12150,7 +12149,7 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\aRetired\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\rR\x06number\x12\x12\n" +
-	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x96\x1f\n" +
+	"\x04disk\x18\x03 \x01(\fR\x04disk\"\x9f\x1f\n" +
 	"\aCommand\x12&\n" +
 	"\x04init\x18\x01 \x01(\v2\x10.petal.meta.InitH\x00R\x04init\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.petal.meta.StartH\x00R\x05start\x129\n" +
@@ -12184,8 +12183,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x10complete_barrier\x18\x19 \x01(\v2\x1b.petal.meta.CompleteBarrierH\x00R\x0fcompleteBarrier\x12<\n" +
 	"\fcreate_token\x18\x1a \x01(\v2\x17.petal.meta.CreateTokenH\x00R\vcreateToken\x12<\n" +
 	"\fdelete_token\x18\x1b \x01(\v2\x17.petal.meta.DeleteTokenH\x00R\vdeleteToken\x12*\n" +
-	"\x06set_ca\x18\x1c \x01(\v2\x11.petal.meta.SetCAH\x00R\x05setCa\x12?\n" +
-	"\rupdate_server\x18\x1d \x01(\v2\x18.petal.meta.UpdateServerH\x00R\fupdateServer\x12&\n" +
+	"\x06set_ca\x18\x1c \x01(\v2\x11.petal.meta.SetCAH\x00R\x05setCa\x129\n" +
+	"\vupdate_node\x18\x1d \x01(\v2\x16.petal.meta.UpdateNodeH\x00R\n" +
+	"updateNode\x12&\n" +
 	"\x04note\x18\x1e \x01(\v2\x10.petal.meta.NoteH\x00R\x04note\x12<\n" +
 	"\fbrick_failed\x18\x1f \x01(\v2\x17.petal.meta.BrickFailedH\x00R\vbrickFailed\x129\n" +
 	"\vbrick_space\x18( \x01(\v2\x16.petal.meta.BrickSpaceH\x00R\n" +
@@ -12207,8 +12207,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x04hold\x18x \x01(\v2\x10.petal.meta.HoldH\x00R\x04hold\x12<\n" +
 	"\frelease_hold\x18y \x01(\v2\x17.petal.meta.ReleaseHoldH\x00R\vreleaseHold\x12#\n" +
 	"\x03cut\x18z \x01(\v2\x0f.petal.meta.CutH\x00R\x03cut\x12E\n" +
-	"\x0fdelete_snapshot\x18{ \x01(\v2\x1a.petal.meta.DeleteSnapshotH\x00R\x0edeleteSnapshot\x123\n" +
-	"\tfold_node\x18| \x01(\v2\x14.petal.meta.FoldNodeH\x00R\bfoldNode\x12?\n" +
+	"\x0fdelete_snapshot\x18{ \x01(\v2\x1a.petal.meta.DeleteSnapshotH\x00R\x0edeleteSnapshot\x129\n" +
+	"\vmerge_epoch\x18| \x01(\v2\x16.petal.meta.MergeEpochH\x00R\n" +
+	"mergeEpoch\x12?\n" +
 	"\radd_reference\x18} \x01(\v2\x18.petal.meta.AddReferenceH\x00R\faddReference\x12:\n" +
 	"\fset_schedule\x18\x82\x01 \x01(\v2\x14.petal.meta.ScheduleH\x00R\vsetSchedule\x12F\n" +
 	"\x0fremove_schedule\x18\x83\x01 \x01(\v2\x1a.petal.meta.RemoveScheduleH\x00R\x0eremoveSchedule\x12C\n" +
@@ -12226,8 +12227,8 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\flimit_target\x18\xe7\x01 \x01(\v2\x17.petal.meta.LimitTargetH\x00R\vlimitTarget\x121\n" +
 	"\bmask_lun\x18\xe8\x01 \x01(\v2\x13.petal.meta.MaskLunH\x00R\amaskLun\x12>\n" +
 	"\rset_chap_user\x18\xe9\x01 \x01(\v2\x17.petal.meta.SetChapUserH\x00R\vsetChapUser\x12@\n" +
-	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x12-\n" +
-	"\x06reseal\x18\xeb\x01 \x01(\v2\x12.petal.meta.ResealH\x00R\x06reseal\x12:\n" +
+	"\rrename_target\x18\xea\x01 \x01(\v2\x18.petal.meta.RenameTargetH\x00R\frenameTarget\x126\n" +
+	"\treencrypt\x18\xeb\x01 \x01(\v2\x15.petal.meta.ReencryptH\x00R\treencrypt\x12:\n" +
 	"\fset_delivery\x18\xf0\x01 \x01(\v2\x14.petal.meta.DeliveryH\x00R\vsetDelivery\x127\n" +
 	"\vset_trouble\x18\x84\x02 \x01(\v2\x13.petal.meta.TroubleH\x00R\n" +
 	"setTrouble\x121\n" +
@@ -12235,21 +12236,20 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0frename_snapshot\x18\x86\x02 \x01(\v2\x1a.petal.meta.RenameSnapshotH\x00R\x0erenameSnapshot\x12\x17\n" +
 	"\aunix_ms\x18d \x01(\x03R\x06unixMs\x12\x16\n" +
 	"\x06caller\x18e \x01(\tR\x06callerB\x06\n" +
-	"\x04kind\"\x93\x02\n" +
+	"\x04kind\"\x8d\x02\n" +
 	"\x04Init\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
-	"\vserver_name\x18\x02 \x01(\tR\n" +
-	"serverName\x12\x12\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1b\n" +
+	"\tnode_name\x18\x02 \x01(\tR\bnodeName\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
 	"\x04site\x18\x04 \x01(\tR\x04site\x12\x1c\n" +
 	"\taddresses\x18\x05 \x03(\tR\taddresses\x12\x18\n" +
 	"\aportals\x18\x06 \x03(\tR\aportals\x12\x18\n" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
-	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12*\n" +
-	"\x04kind\x18\t \x01(\x0e2\x16.petal.meta.ServerKindR\x04kind\"\xbc\x02\n" +
-	"\x05Start\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12\x16\n" +
+	"\x0etimes_permille\x18\b \x01(\rR\rtimesPermille\x12(\n" +
+	"\x04kind\x18\t \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\"\xb8\x02\n" +
+	"\x05Start\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06bricks\x18\x02 \x03(\fR\x06bricks\x12\x1c\n" +
 	"\twitnessed\x18\x03 \x01(\x04R\twitnessed\x12*\n" +
 	"\x05links\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x05links\x12\x18\n" +
@@ -12265,13 +12265,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\bSeenLink\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
-	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\x91\x02\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\"\x8f\x02\n" +
 	"\x04Join\x12\x1d\n" +
 	"\n" +
 	"token_hash\x18\x01 \x01(\fR\ttokenHash\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04site\x18\x03 \x01(\tR\x04site\x12*\n" +
-	"\x04kind\x18\x04 \x01(\x0e2\x16.petal.meta.ServerKindR\x04kind\x12\x1c\n" +
+	"\x04site\x18\x03 \x01(\tR\x04site\x12(\n" +
+	"\x04kind\x18\x04 \x01(\x0e2\x14.petal.meta.NodeKindR\x04kind\x12\x1c\n" +
 	"\taddresses\x18\x05 \x03(\tR\taddresses\x12\x18\n" +
 	"\aportals\x18\x06 \x03(\tR\aportals\x12\x18\n" +
 	"\arelease\x18\a \x01(\rR\arelease\x12%\n" +
@@ -12279,13 +12279,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"public_key\x18\t \x01(\fR\tpublicKey\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"Y\n" +
-	"\aConfirm\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"U\n" +
+	"\aConfirm\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
-	"\x05brick\x18Z \x01(\rR\x05brick\"\xd4\x01\n" +
-	"\tOpenBrick\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
+	"\x05brick\x18Z \x01(\rR\x05brick\"\xd0\x01\n" +
+	"\tOpenBrick\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\fR\x02id\x12\x12\n" +
 	"\x04path\x18\x04 \x01(\tR\x04path\x12\x1c\n" +
@@ -12300,9 +12300,9 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03off\x18\x03 \x01(\bR\x03off\"7\n" +
 	"\vRemoveBrick\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05brick\x18\x02 \x01(\rR\x05brick\"\xac\x01\n" +
-	"\x06Reopen\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
+	"\x05brick\x18\x02 \x01(\rR\x05brick\"\xa8\x01\n" +
+	"\x06Reopen\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04gmap\x18\x03 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\rR\bposition\x12\x10\n" +
@@ -12346,21 +12346,21 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x06member\x18\x03 \x01(\rR\x06member\x12 \n" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03ver\x18\x05 \x01(\x04R\x03ver\x12&\n" +
-	"\x04more\x18F \x03(\v2\x12.petal.meta.FilledR\x04more\"\xb5\x01\n" +
+	"\x04more\x18F \x03(\v2\x12.petal.meta.FilledR\x04more\"\xb1\x01\n" +
 	"\tAddMember\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
-	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x16\n" +
-	"\x06server\x18\x04 \x01(\rR\x06server\x12\x19\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\rR\x04node\x12\x19\n" +
 	"\x05brick\x18\x05 \x01(\rH\x00R\x05brick\x88\x01\x01\x12)\n" +
 	"\x04more\x18F \x03(\v2\x15.petal.meta.AddMemberR\x04moreB\b\n" +
-	"\x06_brick\"\xb7\x01\n" +
+	"\x06_brick\"\xb3\x01\n" +
 	"\n" +
 	"DropMember\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x10\n" +
-	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x16\n" +
-	"\x06server\x18\x04 \x01(\rR\x06server\x12\x19\n" +
+	"\x03ver\x18\x03 \x01(\x04R\x03ver\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\rR\x04node\x12\x19\n" +
 	"\x05brick\x18\x05 \x01(\rH\x00R\x05brick\x88\x01\x01\x12*\n" +
 	"\x04more\x18F \x03(\v2\x16.petal.meta.DropMemberR\x04moreB\b\n" +
 	"\x06_brick\"\xa2\x01\n" +
@@ -12388,28 +12388,30 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x03now\x18\x04 \x01(\bR\x03nowB\n" +
 	"\n" +
 	"\b_every_sB\a\n" +
-	"\x05_rate\"\xd2\x02\n" +
+	"\x05_rate\"\xda\x02\n" +
 	"\bScrubbed\x12\x12\n" +
 	"\x04gmap\x18\x01 \x01(\rR\x04gmap\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x14\n" +
 	"\x05asked\x18\x03 \x01(\x04R\x05asked\x12\x19\n" +
 	"\bbegan_ms\x18\x04 \x01(\x03R\abeganMs\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06mended\x18\x06 \x01(\x04R\x06mended\x12\x12\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x1a\n" +
+	"\brepaired\x18\x06 \x01(\x04R\brepaired\x12\x12\n" +
 	"\x04lost\x18\a \x01(\x04R\x04lost\x12\x1c\n" +
-	"\tdiffering\x18\b \x01(\x04R\tdiffering\x12\x1a\n" +
-	"\bunmended\x18\t \x01(\x04R\bunmended\x12\x18\n" +
+	"\tdiffering\x18\b \x01(\x04R\tdiffering\x12\x1e\n" +
+	"\n" +
+	"unrepaired\x18\t \x01(\x04R\n" +
+	"unrepaired\x12\x18\n" +
 	"\apartial\x18\n" +
 	" \x01(\bR\apartial\x124\n" +
 	"\bfindings\x18\v \x03(\v2\x18.petal.meta.ScrubFindingR\bfindings\x12\x19\n" +
-	"\bended_ms\x18\f \x01(\x03R\aendedMs\"\xb0\x01\n" +
+	"\bended_ms\x18\f \x01(\x03R\aendedMs\"\xae\x01\n" +
 	"\fScrubFinding\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.petal.meta.ScrubFindingKindR\x04kind\x12\x16\n" +
-	"\x06family\x18\x02 \x01(\rR\x06family\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\rR\x04node\x12\x14\n" +
+	"\x06family\x18\x02 \x01(\rR\x06family\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05chunk\x18\x04 \x01(\x04R\x05chunk\x12\x12\n" +
-	"\x04mask\x18\x05 \x01(\rR\x04mask\x12\x18\n" +
-	"\aservers\x18\x06 \x03(\rR\aservers\"-\n" +
+	"\x04mask\x18\x05 \x01(\rR\x04mask\x12\x14\n" +
+	"\x05nodes\x18\x06 \x03(\rR\x05nodes\"-\n" +
 	"\x05Drain\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"0\n" +
@@ -12449,17 +12451,17 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\vDeleteToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"\"\n" +
 	"\fRemoveAccess\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xb0\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xb4\x01\n" +
 	"\x05SetCA\x12 \n" +
-	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x1d\n" +
-	"\n" +
-	"sealed_key\x18\x02 \x01(\fR\tsealedKey\x12\x1a\n" +
-	"\breplaces\x18\x03 \x01(\fR\breplaces\x12)\n" +
-	"\x04keys\x18\x04 \x03(\v2\x15.petal.meta.ServerKeyR\x04keys\x12\x1f\n" +
+	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12#\n" +
+	"\rencrypted_key\x18\x02 \x01(\fR\fencryptedKey\x12\x1a\n" +
+	"\breplaces\x18\x03 \x01(\fR\breplaces\x12'\n" +
+	"\x04keys\x18\x04 \x03(\v2\x13.petal.meta.NodeKeyR\x04keys\x12\x1f\n" +
 	"\vformer_keys\x18\x05 \x01(\fR\n" +
-	"formerKeys\"\xdc\x01\n" +
-	"\fUpdateServer\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12\x1c\n" +
+	"formerKeys\"\xd6\x01\n" +
+	"\n" +
+	"UpdateNode\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12\x18\n" +
 	"\aportals\x18\x03 \x03(\tR\aportals\x12\x17\n" +
 	"\x04site\x18\x04 \x01(\tH\x00R\x04site\x88\x01\x01\x12\x12\n" +
@@ -12469,23 +12471,23 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05hosts\x18n \x01(\v2\x11.petal.meta.HostsR\x05hostsB\a\n" +
 	"\x05_site\"\x1d\n" +
 	"\x05Hosts\x12\x14\n" +
-	"\x05names\x18\x01 \x03(\tR\x05names\"o\n" +
-	"\vBrickFailed\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"k\n" +
+	"\vBrickFailed\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x10\n" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x14\n" +
-	"\x05brick\x18Z \x01(\rR\x05brick\"\xa9\x01\n" +
+	"\x05brick\x18Z \x01(\rR\x05brick\"\xa5\x01\n" +
 	"\n" +
-	"BrickSpace\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
+	"BrickSpace\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12!\n" +
 	"\ffull_percent\x18\x03 \x01(\rR\vfullPercent\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
 	"\x05brick\x18Z \x01(\rR\x05brick\x12\x12\n" +
-	"\x04path\x18[ \x01(\tR\x04path\"\xad\x01\n" +
+	"\x04path\x18[ \x01(\tR\x04path\"\xa9\x01\n" +
 	"\x04Note\x12\x12\n" +
-	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
-	"\x06server\x18\x02 \x01(\rR\x06server\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12(\n" +
 	"\x04lost\x18\x04 \x03(\v2\x14.petal.meta.SeenLinkR\x04lost\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12'\n" +
@@ -12551,12 +12553,13 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x0eRemoveSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"'\n" +
 	"\x11RemoveReplication\x12\x12\n" +
-	"\x04disk\x18\x01 \x01(\fR\x04disk\"q\n" +
+	"\x04disk\x18\x01 \x01(\fR\x04disk\"w\n" +
 	"\x0eNoteReplicated\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\fR\x04disk\x12(\n" +
-	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12!\n" +
-	"\fsealed_token\x18\x03 \x01(\fR\vsealedToken\"`\n" +
-	"\bFoldNode\x12\x16\n" +
+	"\x03now\x18\x02 \x01(\v2\x16.petal.meta.ReplicatedR\x03now\x12'\n" +
+	"\x0fencrypted_token\x18\x03 \x01(\fR\x0eencryptedToken\"b\n" +
+	"\n" +
+	"MergeEpoch\x12\x16\n" +
 	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
 	"\x04into\x18\x02 \x01(\rR\x04into\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\rR\x04from\x12\x14\n" +
@@ -12589,11 +12592,11 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1c\n" +
-	"\tsnapshots\x18x \x01(\bR\tsnapshots\"Q\n" +
+	"\tsnapshots\x18x \x01(\bR\tsnapshots\"O\n" +
 	"\vFamilyFreed\x12\x16\n" +
-	"\x06family\x18\x01 \x01(\rR\x06family\x12\x16\n" +
-	"\x06server\x18\x02 \x01(\rR\x06server\x12\x12\n" +
-	"\x04node\x18x \x01(\rR\x04node\"\"\n" +
+	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
+	"\x05epoch\x18x \x01(\rR\x05epoch\"\"\n" +
 	"\fCreateTarget\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\":\n" +
 	"\fDeleteTarget\x12\x12\n" +
@@ -12683,28 +12686,28 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"\x05about\x18\x05 \x01(\rR\x05about\x12\x12\n" +
 	"\x04slow\x18\x06 \x01(\bR\x04slow\"+\n" +
 	"\aRelease\x12 \n" +
-	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\"A\n" +
-	"\x05Death\x12\x16\n" +
-	"\x06server\x18\x01 \x01(\rR\x06server\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation*#\n" +
-	"\n" +
-	"ServerKind\x12\b\n" +
+	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\"=\n" +
+	"\x05Death\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation*!\n" +
+	"\bNodeKind\x12\b\n" +
 	"\x04DATA\x10\x00\x12\v\n" +
-	"\aWITNESS\x10\x01*7\n" +
+	"\aWITNESS\x10\x01*9\n" +
 	"\x10ScrubFindingKind\x12\b\n" +
 	"\x04LOST\x10\x00\x12\v\n" +
-	"\aDIFFERS\x10\x01\x12\f\n" +
-	"\bUNMENDED\x10\x02*A\n" +
+	"\aDIFFERS\x10\x01\x12\x0e\n" +
+	"\n" +
+	"UNREPAIRED\x10\x02*A\n" +
 	"\vReplicaRule\x12\x0e\n" +
 	"\n" +
 	"NO_REPLICA\x10\x00\x12\b\n" +
 	"\x04NEXT\x10\x01\x12\r\n" +
 	"\tTAKE_OVER\x10\x02\x12\t\n" +
-	"\x05YIELD\x10\x03*/\n" +
+	"\x05YIELD\x10\x03*9\n" +
 	"\aLunRule\x12\x0f\n" +
 	"\vNEVER_AGAIN\x10\x00\x12\t\n" +
-	"\x05AVOID\x10\x01\x12\b\n" +
-	"\x04ANEW\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
+	"\x05AVOID\x10\x01\x12\x12\n" +
+	"\x0eRESET_IF_EMPTY\x10\x02B\x1bZ\x19petal/cluster/meta/metapbb\x06proto3"
 
 var (
 	file_cluster_meta_metapb_meta_proto_rawDescOnce sync.Once
@@ -12721,7 +12724,7 @@ func file_cluster_meta_metapb_meta_proto_rawDescGZIP() []byte {
 var file_cluster_meta_metapb_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_cluster_meta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_cluster_meta_metapb_meta_proto_goTypes = []any{
-	(ServerKind)(0),             // 0: petal.meta.ServerKind
+	(NodeKind)(0),               // 0: petal.meta.NodeKind
 	(ScrubFindingKind)(0),       // 1: petal.meta.ScrubFindingKind
 	(ReplicaRule)(0),            // 2: petal.meta.ReplicaRule
 	(LunRule)(0),                // 3: petal.meta.LunRule
@@ -12739,10 +12742,10 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*Recovered)(nil),           // 15: petal.meta.Recovered
 	(*Former)(nil),              // 16: petal.meta.Former
 	(*Trust)(nil),               // 17: petal.meta.Trust
-	(*ServerKey)(nil),           // 18: petal.meta.ServerKey
+	(*NodeKey)(nil),             // 18: petal.meta.NodeKey
 	(*Conf)(nil),                // 19: petal.meta.Conf
 	(*Session)(nil),             // 20: petal.meta.Session
-	(*Server)(nil),              // 21: petal.meta.Server
+	(*Node)(nil),                // 21: petal.meta.Node
 	(*Brick)(nil),               // 22: petal.meta.Brick
 	(*Link)(nil),                // 23: petal.meta.Link
 	(*LinkMember)(nil),          // 24: petal.meta.LinkMember
@@ -12756,7 +12759,7 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*About)(nil),               // 32: petal.meta.About
 	(*GMap)(nil),                // 33: petal.meta.GMap
 	(*Family)(nil),              // 34: petal.meta.Family
-	(*EpochNode)(nil),           // 35: petal.meta.EpochNode
+	(*Epoch)(nil),               // 35: petal.meta.Epoch
 	(*Reference)(nil),           // 36: petal.meta.Reference
 	(*AddReference)(nil),        // 37: petal.meta.AddReference
 	(*DiskSnapshot)(nil),        // 38: petal.meta.DiskSnapshot
@@ -12777,8 +12780,8 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*MaskLun)(nil),             // 53: petal.meta.MaskLun
 	(*SetChapUser)(nil),         // 54: petal.meta.SetChapUser
 	(*RenameTarget)(nil),        // 55: petal.meta.RenameTarget
-	(*Reseal)(nil),              // 56: petal.meta.Reseal
-	(*Resealed)(nil),            // 57: petal.meta.Resealed
+	(*Reencrypt)(nil),           // 56: petal.meta.Reencrypt
+	(*Reencrypted)(nil),         // 57: petal.meta.Reencrypted
 	(*Reservation)(nil),         // 58: petal.meta.Reservation
 	(*Retired)(nil),             // 59: petal.meta.Retired
 	(*Command)(nil),             // 60: petal.meta.Command
@@ -12817,7 +12820,7 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*DeleteToken)(nil),         // 93: petal.meta.DeleteToken
 	(*RemoveAccess)(nil),        // 94: petal.meta.RemoveAccess
 	(*SetCA)(nil),               // 95: petal.meta.SetCA
-	(*UpdateServer)(nil),        // 96: petal.meta.UpdateServer
+	(*UpdateNode)(nil),          // 96: petal.meta.UpdateNode
 	(*Hosts)(nil),               // 97: petal.meta.Hosts
 	(*BrickFailed)(nil),         // 98: petal.meta.BrickFailed
 	(*BrickSpace)(nil),          // 99: petal.meta.BrickSpace
@@ -12831,7 +12834,7 @@ var file_cluster_meta_metapb_meta_proto_goTypes = []any{
 	(*RemoveSchedule)(nil),      // 107: petal.meta.RemoveSchedule
 	(*RemoveReplication)(nil),   // 108: petal.meta.RemoveReplication
 	(*NoteReplicated)(nil),      // 109: petal.meta.NoteReplicated
-	(*FoldNode)(nil),            // 110: petal.meta.FoldNode
+	(*MergeEpoch)(nil),          // 110: petal.meta.MergeEpoch
 	(*DeleteSnapshot)(nil),      // 111: petal.meta.DeleteSnapshot
 	(*UpdateDisk)(nil),          // 112: petal.meta.UpdateDisk
 	(*DeleteDisk)(nil),          // 113: petal.meta.DeleteDisk
@@ -12863,7 +12866,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	7,   // 2: petal.meta.Record.snapshot:type_name -> petal.meta.Mark
 	60,  // 3: petal.meta.Proposal.command:type_name -> petal.meta.Command
 	10,  // 4: petal.meta.Snapshot.state:type_name -> petal.meta.State
-	21,  // 5: petal.meta.State.servers:type_name -> petal.meta.Server
+	21,  // 5: petal.meta.State.nodes:type_name -> petal.meta.Node
 	33,  // 6: petal.meta.State.gmaps:type_name -> petal.meta.GMap
 	34,  // 7: petal.meta.State.families:type_name -> petal.meta.Family
 	43,  // 8: petal.meta.State.disks:type_name -> petal.meta.Disk
@@ -12894,17 +12897,17 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	13,  // 33: petal.meta.State.guards:type_name -> petal.meta.Guard
 	32,  // 34: petal.meta.Trouble.about:type_name -> petal.meta.About
 	48,  // 35: petal.meta.Guard.target:type_name -> petal.meta.Target
-	18,  // 36: petal.meta.Trust.keys:type_name -> petal.meta.ServerKey
-	0,   // 37: petal.meta.Server.kind:type_name -> petal.meta.ServerKind
-	22,  // 38: petal.meta.Server.further:type_name -> petal.meta.Brick
+	18,  // 36: petal.meta.Trust.keys:type_name -> petal.meta.NodeKey
+	0,   // 37: petal.meta.Node.kind:type_name -> petal.meta.NodeKind
+	22,  // 38: petal.meta.Node.further:type_name -> petal.meta.Brick
 	24,  // 39: petal.meta.Link.members:type_name -> petal.meta.LinkMember
 	26,  // 40: petal.meta.Shards.places:type_name -> petal.meta.ShardPlace
 	24,  // 41: petal.meta.ShardPlace.at:type_name -> petal.meta.LinkMember
 	24,  // 42: petal.meta.ShardPlace.to:type_name -> petal.meta.LinkMember
 	28,  // 43: petal.meta.Scrub.window:type_name -> petal.meta.ScrubWindow
 	32,  // 44: petal.meta.Event.about:type_name -> petal.meta.About
-	35,  // 45: petal.meta.Family.nodes:type_name -> petal.meta.EpochNode
-	36,  // 46: petal.meta.EpochNode.references:type_name -> petal.meta.Reference
+	35,  // 45: petal.meta.Family.epochs:type_name -> petal.meta.Epoch
+	36,  // 46: petal.meta.Epoch.references:type_name -> petal.meta.Reference
 	36,  // 47: petal.meta.AddReference.reference:type_name -> petal.meta.Reference
 	41,  // 48: petal.meta.Replication.now:type_name -> petal.meta.Replicated
 	45,  // 49: petal.meta.Disk.copy:type_name -> petal.meta.DiskCopy
@@ -12914,11 +12917,11 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	50,  // 53: petal.meta.Target.users:type_name -> petal.meta.ChapUser
 	47,  // 54: petal.meta.ChapUser.chap:type_name -> petal.meta.Chap
 	133, // 55: petal.meta.LimitTarget.subnets:type_name -> petal.meta.LimitTarget.Texts
-	134, // 56: petal.meta.LimitTarget.servers:type_name -> petal.meta.LimitTarget.Numbers
+	134, // 56: petal.meta.LimitTarget.nodes:type_name -> petal.meta.LimitTarget.Numbers
 	134, // 57: petal.meta.LimitTarget.portal_groups:type_name -> petal.meta.LimitTarget.Numbers
 	50,  // 58: petal.meta.SetChapUser.user:type_name -> petal.meta.ChapUser
-	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Resealed
-	57,  // 60: petal.meta.Reseal.secrets:type_name -> petal.meta.Resealed
+	57,  // 59: petal.meta.RenameTarget.secrets:type_name -> petal.meta.Reencrypted
+	57,  // 60: petal.meta.Reencrypt.secrets:type_name -> petal.meta.Reencrypted
 	61,  // 61: petal.meta.Command.init:type_name -> petal.meta.Init
 	62,  // 62: petal.meta.Command.start:type_name -> petal.meta.Start
 	101, // 63: petal.meta.Command.create_disk:type_name -> petal.meta.CreateDisk
@@ -12947,7 +12950,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	92,  // 86: petal.meta.Command.create_token:type_name -> petal.meta.CreateToken
 	93,  // 87: petal.meta.Command.delete_token:type_name -> petal.meta.DeleteToken
 	95,  // 88: petal.meta.Command.set_ca:type_name -> petal.meta.SetCA
-	96,  // 89: petal.meta.Command.update_server:type_name -> petal.meta.UpdateServer
+	96,  // 89: petal.meta.Command.update_node:type_name -> petal.meta.UpdateNode
 	100, // 90: petal.meta.Command.note:type_name -> petal.meta.Note
 	98,  // 91: petal.meta.Command.brick_failed:type_name -> petal.meta.BrickFailed
 	99,  // 92: petal.meta.Command.brick_space:type_name -> petal.meta.BrickSpace
@@ -12965,7 +12968,7 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	103, // 104: petal.meta.Command.release_hold:type_name -> petal.meta.ReleaseHold
 	104, // 105: petal.meta.Command.cut:type_name -> petal.meta.Cut
 	111, // 106: petal.meta.Command.delete_snapshot:type_name -> petal.meta.DeleteSnapshot
-	110, // 107: petal.meta.Command.fold_node:type_name -> petal.meta.FoldNode
+	110, // 107: petal.meta.Command.merge_epoch:type_name -> petal.meta.MergeEpoch
 	37,  // 108: petal.meta.Command.add_reference:type_name -> petal.meta.AddReference
 	39,  // 109: petal.meta.Command.set_schedule:type_name -> petal.meta.Schedule
 	107, // 110: petal.meta.Command.remove_schedule:type_name -> petal.meta.RemoveSchedule
@@ -12983,14 +12986,14 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	53,  // 122: petal.meta.Command.mask_lun:type_name -> petal.meta.MaskLun
 	54,  // 123: petal.meta.Command.set_chap_user:type_name -> petal.meta.SetChapUser
 	55,  // 124: petal.meta.Command.rename_target:type_name -> petal.meta.RenameTarget
-	56,  // 125: petal.meta.Command.reseal:type_name -> petal.meta.Reseal
+	56,  // 125: petal.meta.Command.reencrypt:type_name -> petal.meta.Reencrypt
 	11,  // 126: petal.meta.Command.set_delivery:type_name -> petal.meta.Delivery
 	12,  // 127: petal.meta.Command.set_trouble:type_name -> petal.meta.Trouble
 	13,  // 128: petal.meta.Command.set_guard:type_name -> petal.meta.Guard
 	14,  // 129: petal.meta.Command.rename_snapshot:type_name -> petal.meta.RenameSnapshot
-	0,   // 130: petal.meta.Init.kind:type_name -> petal.meta.ServerKind
+	0,   // 130: petal.meta.Init.kind:type_name -> petal.meta.NodeKind
 	63,  // 131: petal.meta.Start.links:type_name -> petal.meta.SeenLink
-	0,   // 132: petal.meta.Join.kind:type_name -> petal.meta.ServerKind
+	0,   // 132: petal.meta.Join.kind:type_name -> petal.meta.NodeKind
 	63,  // 133: petal.meta.OpenBrick.links:type_name -> petal.meta.SeenLink
 	70,  // 134: petal.meta.Reopen.more:type_name -> petal.meta.Reopen
 	72,  // 135: petal.meta.Reconfigure.links:type_name -> petal.meta.LinkChange
@@ -13006,8 +13009,8 @@ var file_cluster_meta_metapb_meta_proto_depIdxs = []int32{
 	84,  // 145: petal.meta.Scrubbed.findings:type_name -> petal.meta.ScrubFinding
 	1,   // 146: petal.meta.ScrubFinding.kind:type_name -> petal.meta.ScrubFindingKind
 	91,  // 147: petal.meta.CompleteBarrier.answers:type_name -> petal.meta.BarrierAnswer
-	18,  // 148: petal.meta.SetCA.keys:type_name -> petal.meta.ServerKey
-	97,  // 149: petal.meta.UpdateServer.hosts:type_name -> petal.meta.Hosts
+	18,  // 148: petal.meta.SetCA.keys:type_name -> petal.meta.NodeKey
+	97,  // 149: petal.meta.UpdateNode.hosts:type_name -> petal.meta.Hosts
 	63,  // 150: petal.meta.Note.lost:type_name -> petal.meta.SeenLink
 	32,  // 151: petal.meta.Note.about:type_name -> petal.meta.About
 	3,   // 152: petal.meta.CreateDisk.lun_rule:type_name -> petal.meta.LunRule
@@ -13072,7 +13075,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_CreateToken)(nil),
 		(*Command_DeleteToken)(nil),
 		(*Command_SetCa)(nil),
-		(*Command_UpdateServer)(nil),
+		(*Command_UpdateNode)(nil),
 		(*Command_Note)(nil),
 		(*Command_BrickFailed)(nil),
 		(*Command_BrickSpace)(nil),
@@ -13090,7 +13093,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_ReleaseHold)(nil),
 		(*Command_Cut)(nil),
 		(*Command_DeleteSnapshot)(nil),
-		(*Command_FoldNode)(nil),
+		(*Command_MergeEpoch)(nil),
 		(*Command_AddReference)(nil),
 		(*Command_SetSchedule)(nil),
 		(*Command_RemoveSchedule)(nil),
@@ -13108,7 +13111,7 @@ func file_cluster_meta_metapb_meta_proto_init() {
 		(*Command_MaskLun)(nil),
 		(*Command_SetChapUser)(nil),
 		(*Command_RenameTarget)(nil),
-		(*Command_Reseal)(nil),
+		(*Command_Reencrypt)(nil),
 		(*Command_SetDelivery)(nil),
 		(*Command_SetTrouble)(nil),
 		(*Command_SetGuard)(nil),
