@@ -2,7 +2,7 @@
 // reservations of a petal cluster. It is a deterministic state machine that does no I/O. Package consensus decides
 // the order of its commands, and stores and replicates the result. A link is a replication group (see package link).
 //
-//	state.go        State and the types of disks and targets; members.go and links.go hold those of nodes and links
+//	state.go        State and the types of disks and targets; nodes.go and links.go hold those of nodes and links
 //	commands.go     the table of commands, with the release and the apply function of each
 //	release.go      releases, their versions and their features
 //	log.go          the state machine as package consensus sees it; encode.go converts a State to protobuf
