@@ -36,14 +36,14 @@ func TestAccessTokens(t *testing.T) {
 			t.Errorf("%s: accepted", what)
 		}
 	}
-	s = s.with(t, create("ci", 3, 2000, 0), &metapb.Command{Kind: &metapb.Command_RemoveAccess{RemoveAccess: &metapb.RemoveAccess{Name: "anna@example.org"}}})
+	s = s.with(t, create("ci", 3, 2000, 0), Command(&metapb.RemoveAccess{Name: "anna@example.org"}))
 	if all := s.Access(); len(all) != 1 || all[0].Hash != [32]byte(hash(3)) {
 		t.Errorf("%+v", all)
 	}
 	old := s.clone()
-	srv := *old.nodes[2]
-	srv.Release = 2
-	old.nodes[2] = &srv
+	node := *old.nodes[2]
+	node.Release = 2
+	old.nodes[2] = &node
 	if _, err := apply(old, create("bob", 4, 3000, 0)); err == nil {
 		t.Error("a server of release 2 would have to know it")
 	}

@@ -91,9 +91,9 @@ func checkLinks(t *rapid.T, old, s *State) {
 	for _, id := range s.Links() {
 		l := s.LinkInfo(id)
 		var all placement.Members
-		for m, srv := range l.Members() {
+		for m, node := range l.Members() {
 			at := s.LinkBricks(id)
-			if all = all.With(m); slices.Contains(at[:m], at[m]) || l.On(srv).Len() > 2 {
+			if all = all.With(m); slices.Contains(at[:m], at[m]) || l.On(node).Len() > 2 {
 				t.Fatalf("%v: a brick has two slots, or a server three: %v", id, at)
 			}
 		}
@@ -138,7 +138,7 @@ func clusterOf(t *testing.T, n int) *State {
 	first.GetInit().Release = Release
 	cmds := []*metapb.Command{first, start(1)}
 	for i := 2; i <= n; i++ {
-		cmds = append(cmds, &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: fmt.Sprintf("n%d", i), Release: Release}}}, start(i))
+		cmds = append(cmds, Command(&metapb.Join{Name: fmt.Sprintf("n%d", i), Release: Release}), start(i))
 	}
 	s := build(t, cmds...)
 	s.conf = Conf{Voters: []placement.NodeID{1}}
@@ -146,7 +146,7 @@ func clusterOf(t *testing.T, n int) *State {
 }
 
 func start(server int) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(server), Release: Release}}}
+	return Command(&metapb.Start{Node: uint32(server), Release: Release})
 }
 
 func (s *State) with(t *testing.T, cmds ...*metapb.Command) *State {
@@ -201,7 +201,7 @@ func TestSchemes(t *testing.T) {
 		if s.GMap(gmaps["c"]) == nil {
 			t.Fatalf("the placement went after %d of 3", i-1)
 		}
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(fam), Node: uint32(i)}}})
+		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(fam), Node: uint32(i)}))
 	}
 	if s.GMap(gmaps["c"]) != nil || s.Family(fam) != nil || s.GMap(gmaps["a"]) == nil {
 		t.Error("the family or its placement stays, or another went")
@@ -247,9 +247,9 @@ func TestReleases(t *testing.T) {
 		s.nodes[placement.NodeID(server)].Release = release
 	}
 	// One member can't do the newer commands: nobody may.
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "x", Text: "y"}}}, ErrInvalid, "n2", "upgrade")
+	refused(t, s, Command(&metapb.Note{Kind: "x", Text: "y"}), ErrInvalid, "n2", "upgrade")
 	s.nodes[2].Release = 2
-	s.with(t, &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: "x", Text: "y"}}})
+	s.with(t, Command(&metapb.Note{Kind: "x", Text: "y"}))
 	times := join("slow", nil)
 	times.GetJoin().TimesPermille = 2000
 	s = clusterOf(t, 2)
@@ -258,7 +258,7 @@ func TestReleases(t *testing.T) {
 }
 
 func leave(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: name}}}
+	return Command(&metapb.Leave{Name: name})
 }
 
 func TestLeave(t *testing.T) {
@@ -322,16 +322,16 @@ func TestReconfigureCompares(t *testing.T) {
 }
 
 func rejoined(l placement.LinkID, ver uint64, m placement.Member) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: uint32(m)}}}
+	return Command(&metapb.Rejoined{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: uint32(m)})
 }
 
 // TestWitness is R14, at start.
 func TestWitness(t *testing.T) {
 	begin := func(server int, witnessed uint64, brick byte) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
+		return Command(&metapb.Start{Node: uint32(server), Release: Release, HasWitness: true, Witnessed: witnessed, Bricks: [][]byte{append(make([]byte, 15), brick)}})
 	}
 	confirm := func(server int, inc uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: uint32(server), Incarnation: inc}}}
+		return Command(&metapb.Confirm{Node: uint32(server), Incarnation: inc})
 	}
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"), begin(2, 0, 9), confirm(2, 2))
 	// The state is older than the disk.
@@ -398,7 +398,7 @@ func TestForceLinkOfThree(t *testing.T) {
 	l := placement.LinkID{GMap: 1, Position: 0}
 	s = s.with(t, reconfigure(s, l, 1, 0))
 	owner := uint32(s.LinkNodes(l)[0])
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{owner}, Who: "root"}}})
+	s = s.with(t, Command(&metapb.ForceLink{Gmap: 1, Position: 0, Member: 1, AcceptLoss: true, Over: []uint32{owner}, Who: "root"}))
 	if i := s.LinkInfo(l); i.InSync != 2 || i.Blank != 5 {
 		t.Errorf("%+v", i)
 	}
@@ -416,7 +416,7 @@ func TestFillingInSync(t *testing.T) {
 		t.Fatalf("%+v", i)
 	}
 	filled := func(ver uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: s.Node(who).Incarnation, Ver: ver}}}
+		return Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: s.Node(who).Incarnation, Ver: ver})
 	}
 	again := s.with(t, reconfigure(s, l, 1, 0))
 	again = again.with(t, rejoined(l, again.Link(l).Ver, 1))
@@ -463,7 +463,7 @@ func TestForceLink(t *testing.T) {
 		t.Errorf("%+v", last)
 	}
 	// Whoever comes back gets everything anew.
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 0}}})
+	s = s.with(t, Command(&metapb.Rejoined{Gmap: 1, Position: 0, Ver: s.Link(l).Ver, Member: 0}))
 	if i := s.LinkInfo(l); i.Blank != 0 || i.InSync != 3 || i.Filling != 1 {
 		t.Errorf("%+v", i)
 	}
@@ -473,7 +473,7 @@ func TestForceLink(t *testing.T) {
 func TestBarrierCompletion(t *testing.T) {
 	s := clusterOf(t, 2).with(t, diskOf("a", 1, "mirror"))
 	d := s.Disk("a")
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d.ID[:]}}})
+	s = s.with(t, Command(&metapb.BumpVVer{Disk: d.ID[:]}))
 	if n := s.Disk("a"); n.VVer != d.VVer+1 || n.Revoked != n.VVer || n.Resets != 1 {
 		t.Fatalf("%+v", n)
 	}
@@ -493,7 +493,7 @@ func TestBarrierCompletion(t *testing.T) {
 		for _, a := range answers {
 			c.Answers = append(c.Answers, &metapb.BarrierAnswer{Gmap: a.Link.GMap, Position: a.Link.Position, Ver: a.Ver, Member: uint32(a.Member)})
 		}
-		return &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: c}}
+		return Command(c)
 	}
 	// M13: one without lease has to be excluded while the other lives.
 	refused(t, s, complete(all[:3], 2), ErrNotYet, "link "+links[1].String())
@@ -531,21 +531,21 @@ func TestChangesAreTold(t *testing.T) {
 		cmd  *metapb.Command
 		want string
 	}{
-		{&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Name: "d", Id: make([]byte, 16), Size: 1 << 20, BlockSize: 512}}}, "disk d of 1MiB is made"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Size: &size}}}, "disk d of 1MiB has 2MiB now"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Rename: "e"}}}, "disk d is called e from now on"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "e", Rename: "d"}}}, "disk e is called d from now on"},
-		{&metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: iqn}}}, "target " + iqn + " is made"},
-		{&metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Number: 3}}}, "disk d is LUN 3 of " + iqn},
-		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}}}, "initiators that may log in to " + iqn + " now: 1"},
-		{&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: iqn}}}, "every initiator may log in to " + iqn},
-		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn}}}, iqn + " asks for no CHAP any more"},
-		{&metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", EncryptedSecret: []byte("sealed")}}}}, "the CHAP names and secrets of " + iqn + " are changed"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", WriteBack: &yes}}}, "writes to disk d are acknowledged before they are durable now"},
-		{&metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", ReadOnly: &yes}}}, "disk d refuses writes now"},
-		{&metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: iqn, Number: 3}}}, "disk d is no longer LUN 3 of " + iqn},
-		{&metapb.Command{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: iqn}}}, "target " + iqn + " is deleted"},
-		{&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d"}}}, "disk d of 2MiB is deleted"},
+		{Command(&metapb.CreateDisk{Name: "d", Id: make([]byte, 16), Size: 1 << 20, BlockSize: 512}), "created disk d (1 MiB)"},
+		{Command(&metapb.UpdateDisk{Name: "d", Size: &size}), "resized disk d from 1 MiB to 2 MiB"},
+		{Command(&metapb.UpdateDisk{Name: "d", Rename: "e"}), "renamed disk d to e"},
+		{Command(&metapb.UpdateDisk{Name: "e", Rename: "d"}), "renamed disk e to d"},
+		{Command(&metapb.CreateTarget{Name: iqn}), "created target " + iqn},
+		{Command(&metapb.MapLun{Target: iqn, Disk: "d", Number: 3}), "mapped disk d as LUN 3 of " + iqn},
+		{Command(&metapb.SetAcl{Target: iqn, Acl: []string{"iqn.2026-11.host:a"}}), "changed the access list of " + iqn + " (entries: 1)"},
+		{Command(&metapb.SetAcl{Target: iqn}), "every initiator may log in to " + iqn},
+		{Command(&metapb.SetChap{Target: iqn}), "turned CHAP off for " + iqn},
+		{Command(&metapb.SetChap{Target: iqn, Chap: &metapb.Chap{User: "u", EncryptedSecret: []byte("sealed")}}), "changed the CHAP names and secrets of " + iqn},
+		{Command(&metapb.UpdateDisk{Name: "d", WriteBack: &yes}), "disk d acknowledges writes before they are durable"},
+		{Command(&metapb.UpdateDisk{Name: "d", ReadOnly: &yes}), "made disk d read-only"},
+		{Command(&metapb.UnmapLun{Target: iqn, Number: 3}), "unmapped disk d from LUN 3 of " + iqn},
+		{Command(&metapb.DeleteTarget{Name: iqn}), "deleted target " + iqn},
+		{Command(&metapb.DeleteDisk{Name: "d"}), "deleted disk d (2 MiB)"},
 	} {
 		before := s.nextEvent
 		s = s.with(t, c.cmd)
@@ -587,7 +587,7 @@ func TestResizeFromAnotherSize(t *testing.T) {
 	s := clusterOf(t, 1).with(t, diskOf("a", 4, "stripe"))
 	was := s.Disk("a").Size
 	size := func(to, from uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "a", Size: &to, AllowShrink: true, IfSize: &from}}}
+		return Command(&metapb.UpdateDisk{Name: "a", Size: &to, AllowShrink: true, IfSize: &from})
 	}
 	s = s.with(t, size(was/2, was))
 	refused(t, s, size(was*2, was), ErrStale, "look at it again")

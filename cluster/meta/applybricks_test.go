@@ -11,10 +11,10 @@ import (
 // given again. What is said of the first one is kept, too.
 func TestBrickIsDrainedAndRemoved(t *testing.T) {
 	drain := func(node string, brick uint32, off bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_DrainBrick{DrainBrick: &metapb.DrainBrick{Node: node, Brick: brick, Off: off}}}
+		return Command(&metapb.DrainBrick{Node: node, Brick: brick, Off: off})
 	}
 	remove := func(brick uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_RemoveBrick{RemoveBrick: &metapb.RemoveBrick{Node: "n1", Brick: brick}}}
+		return Command(&metapb.RemoveBrick{Node: "n1", Brick: brick})
 	}
 	s := bricked(t)
 	refused(t, s, remove(1), ErrInUse, "96 links of disks mirror, stripe")

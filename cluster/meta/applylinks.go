@@ -136,17 +136,17 @@ func (n *State) reconfigure(c *metapb.Reconfigure) error {
 // recordDown stores which servers went down and which came up.
 func (n *State) recordDown(down, up []uint32) {
 	for _, id := range down {
-		if srv, err := n.nodeForChange(id); err == nil && srv.Down.IsZero() {
-			srv.Down = unixMs(max(n.now, 1))
-			n.nodes[srv.ID] = srv
-			n.event(NodeDown, AboutNode(srv.ID), "node %s does not answer", n.NameOf(srv.ID))
+		if node, err := n.nodeForChange(id); err == nil && node.Down.IsZero() {
+			node.Down = unixMs(max(n.now, 1))
+			n.nodes[node.ID] = node
+			n.event(NodeDown, AboutNode(node.ID), "node %s does not answer", n.NameOf(node.ID))
 		}
 	}
 	for _, id := range up {
-		if srv, err := n.nodeForChange(id); err == nil && !srv.Down.IsZero() {
-			srv.Down = unixMs(0)
-			n.nodes[srv.ID] = srv
-			n.event(NodeUp, AboutNode(srv.ID), "node %s answers again", n.NameOf(srv.ID))
+		if node, err := n.nodeForChange(id); err == nil && !node.Down.IsZero() {
+			node.Down = unixMs(0)
+			n.nodes[node.ID] = node
+			n.event(NodeUp, AboutNode(node.ID), "node %s answers again", n.NameOf(node.ID))
 		}
 	}
 }

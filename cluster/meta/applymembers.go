@@ -32,8 +32,8 @@ func (n *State) needed(l *Link, some, others placement.Members) (needed placemen
 	if l.copies(others) >= n.copies(l.ID) {
 		return 0
 	}
-	for m, srv := range l.Members() {
-		if some.Has(m) && l.On(srv).Without(m)&others == 0 {
+	for m, node := range l.Members() {
+		if some.Has(m) && l.On(node).Without(m)&others == 0 {
 			needed = needed.With(m)
 		}
 	}
@@ -47,20 +47,20 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	if err != nil {
 		return err
 	}
-	srv, err := n.nodeForChange(c.Node)
+	node, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
-	name, on := n.NameOf(srv.ID), l.On(srv.ID)
-	_, had := n.MemberOn(l.ID, placement.Brick{Server: srv.ID, Number: c.GetBrick()})
+	name, on := n.NameOf(node.ID), l.On(node.ID)
+	_, had := n.MemberOn(l.ID, placement.Brick{Server: node.ID, Number: c.GetBrick()})
 	switch {
 	case on != 0 && (c.Brick == nil || had || on.Len() > 1):
 		return refuse(ErrExists, linkThing(l.ID), fmt.Sprintf("node %s is a member of it", name), "")
-	case c.Brick != nil && !srv.has(*c.Brick):
+	case c.Brick != nil && !node.has(*c.Brick):
 		return refuse(ErrNotFound, fmt.Sprintf("brick %d of node %s", *c.Brick, name), "", "")
-	case c.Brick != nil && srv.unsuitability(srv.Brick(*c.Brick)) > 1:
+	case c.Brick != nil && node.unsuitability(node.Brick(*c.Brick)) > 1:
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("brick %d of node %s has failed, or is not open", *c.Brick, name), "")
-	case !srv.takes():
+	case !node.takes():
 		return refuse(ErrInvalid, linkThing(l.ID), fmt.Sprintf("node %s takes no data: it is a witness, or on its way out", name), "")
 	case l.Slots.Len() > n.copies(l.ID):
 		return refuse(ErrInUse, linkThing(l.ID), "a member is coming already, or one is still to go", "")
@@ -69,19 +69,19 @@ func (n *State) addMember(c *metapb.AddMember) error {
 	}
 	l.Nodes = append(slices.Clone(l.Nodes), 0)
 	at := slices.Index(l.Nodes, 0)
-	if l.Nodes[at] = srv.ID; c.Brick != nil {
+	if l.Nodes[at] = node.ID; c.Brick != nil {
 		l.Bricks[at] = *c.Brick
 	} else {
-		l.Bricks[at] = srv.brickForNextLink(n.linksPerBrick(c.Gmap))
+		l.Bricks[at] = node.brickForNextLink(n.linksPerBrick(c.Gmap))
 	}
 	m := placement.Member(at)
 	l.Slots, l.Blank, l.Coming = l.Slots.With(m), l.Blank.With(m), l.Coming.With(m)
 	l.trim()
 	n.newVersion(l)
 	if on != 0 {
-		n.eventOnce("link.brick-move", AboutNode(srv.ID), "data is moving between the bricks of node %s", name)
+		n.eventOnce("link.brick-move", AboutNode(node.ID), "data is moving between the bricks of node %s", name)
 	} else {
-		n.eventOnce("link.new-copies", AboutNode(srv.ID), "node %s is receiving copies of data from other nodes", name)
+		n.eventOnce("link.new-copies", AboutNode(node.ID), "node %s is receiving copies of data from other nodes", name)
 	}
 	return nil
 }
@@ -158,21 +158,21 @@ func (l *Link) trim() {
 
 // drain has a server's data move to the others, or ends that.
 func (n *State) drain(c *metapb.Drain) error {
-	srv, err := n.namedNodeForChange(c.Name)
+	node, err := n.namedNodeForChange(c.Name)
 	switch {
 	case err != nil:
 		return err
-	case srv.Kind == Witness:
+	case node.Kind == Witness:
 		return refuse(ErrInvalid, namedNodeThing(c.Name), "it is a witness and holds no data", "remove it without more ado: `petal node remove`")
-	case srv.Draining != c.Off:
+	case node.Draining != c.Off:
 		return nil
 	}
-	srv.Draining = !c.Off
-	n.nodes[srv.ID] = srv
+	node.Draining = !c.Off
+	n.nodes[node.ID] = node
 	if c.Off {
-		n.event("member.drain-stopped", AboutNode(srv.ID), "drain of node %s stopped: it accepts data again", srv.Name)
+		n.event("member.drain-stopped", AboutNode(node.ID), "drain of node %s stopped: it accepts data again", node.Name)
 	} else {
-		n.event("member.drain-started", AboutNode(srv.ID), "drain of node %s started: its data is moving to other nodes", srv.Name)
+		n.event("member.drain-started", AboutNode(node.ID), "drain of node %s started: its data is moving to other nodes", node.Name)
 	}
 	return nil
 }

@@ -12,11 +12,11 @@ import (
 var moving = placement.LinkID{GMap: 1}
 
 func added(s *State, server uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server}}}
+	return Command(&metapb.AddMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server})
 }
 
 func dropped(s *State, server uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server}}}
+	return Command(&metapb.DropMember{Gmap: moving.GMap, Position: moving.Position, Ver: s.Link(moving).Ver, Node: server})
 }
 
 func movingCluster(t *testing.T) *State {
@@ -56,7 +56,7 @@ func TestMove(t *testing.T) {
 	is("it gets what is written", []placement.NodeID{1, 2, 3}, 0b111, 0, 0)
 	refused(t, s, dropped(s, 1), ErrInUse, "needs the copy of node n1")
 	filled := func(ver uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver}}}
+		return Command(&metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver})
 	}
 	refused(t, s, filled(0), ErrStale)
 	refused(t, s, filled(ver-1), ErrStale)
@@ -90,7 +90,7 @@ func TestDeathDuringAMove(t *testing.T) {
 		if ch == nil {
 			return "nothing"
 		}
-		return words(&metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Links: []*metapb.LinkChange{ch}}}})
+		return words(Command(&metapb.Reconfigure{Links: []*metapb.LinkChange{ch}}))
 	}
 	if got := change(s, ids{3}, ids{1, 2}); got != "nothing" {
 		t.Errorf("only the newcomer lives: %s", got)
@@ -99,16 +99,16 @@ func TestDeathDuringAMove(t *testing.T) {
 		t.Errorf("one of the two that have everything lives: %s", got)
 	}
 	fence := func(m uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Fence{Fence: &metapb.Fence{Gmap: 1, Ver: s.Link(moving).Ver, Member: m}}}
+		return Command(&metapb.Fence{Gmap: 1, Ver: s.Link(moving).Ver, Member: m})
 	}
-	stopped := s.with(t, fence(1), &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: 1, Ver: s.Link(moving).Ver, Member: 1}}})
+	stopped := s.with(t, fence(1), Command(&metapb.FenceConfirm{Gmap: 1, Ver: s.Link(moving).Ver, Member: 1}))
 	if got := change(stopped, ids{2, 3}, ids{1}); got != "1.0 v3 in 110 head 1" {
 		t.Errorf("the last that has everything was to leave: %s", got)
 	}
 	refused(t, stopped, fence(0), ErrInvalid, "only member in sync")
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: s.Link(moving).Ver}}})
+	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: s.Link(moving).Ver}))
 	s = s.with(t, dropped(s, 1))
-	asked, confirmed := s, s.with(t, &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: 1, Ver: s.Link(moving).Ver}}})
+	asked, confirmed := s, s.with(t, Command(&metapb.FenceConfirm{Gmap: 1, Ver: s.Link(moving).Ver}))
 	for _, c := range []struct {
 		name       string
 		s          *State
@@ -130,7 +130,7 @@ func TestDeathDuringAMove(t *testing.T) {
 			continue
 		}
 		r := &metapb.Reconfigure{Links: []*metapb.LinkChange{situationOf(t, c.s, c.live, c.over).exclude(moving)}}
-		l := c.s.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}).LinkInfo(moving)
+		l := c.s.with(t, Command(r)).LinkInfo(moving)
 		if !slices.Equal(l.Nodes, c.servers) || l.Fenced|l.Leaving != 0 {
 			t.Errorf("%s: then it is %+v", c.name, l)
 		}
@@ -144,8 +144,8 @@ func TestLeavingIsOver(t *testing.T) {
 	s = s.with(t, added(s, 3))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
 	ver := s.Link(moving).Ver
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver}}})
-	s = s.with(t, dropped(s, 1), &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: 1, Ver: ver}}})
+	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Member: 2, Incarnation: 1, Ver: ver}))
+	s = s.with(t, dropped(s, 1), Command(&metapb.FenceConfirm{Gmap: 1, Ver: ver}))
 	out := reconfigure(s, moving, 0b110, 1)
 	s.with(t, out)
 	s = s.with(t, rejoined(moving, ver, 1))
@@ -188,7 +188,7 @@ func TestNewcomerGoesFirst(t *testing.T) {
 func TestReplacedBrickIsNoSurvivor(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, reconfigure(s, moving, 0b01, 0))
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Member: 1, AcceptLoss: true, Over: []uint32{1}}}})
+	s = s.with(t, Command(&metapb.ForceLink{Gmap: 1, Member: 1, AcceptLoss: true, Over: []uint32{1}}))
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 0))
 	refused(t, s, reconfigure(s, moving, 0b01, 0), ErrInvalid, "never had everything")
 }
@@ -199,7 +199,7 @@ func TestForcedNewcomer(t *testing.T) {
 	s := movingCluster(t)
 	s = s.with(t, added(s, 3))
 	force := func(over ...uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, Member: 2, AcceptLoss: true, Over: over}}}
+		return Command(&metapb.ForceLink{Gmap: 1, Member: 2, AcceptLoss: true, Over: over})
 	}
 	refused(t, s, force(1, 2), ErrInvalid, "the copy of node n3 is void")
 	s = s.with(t, rejoined(moving, s.Link(moving).Ver, 2))
@@ -218,7 +218,7 @@ func TestForcedNewcomer(t *testing.T) {
 func TestWhoTakesData(t *testing.T) {
 	s := movingCluster(t)
 	drain := func(name string, off bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: name, Off: off}}}
+		return Command(&metapb.Drain{Name: name, Off: off})
 	}
 	refused(t, s, drain("n9", false), ErrNotFound)
 	drained := s.with(t, drain("n3", false))
@@ -255,7 +255,7 @@ func TestLastHolderOfADeletedDisk(t *testing.T) {
 	s = s.with(t, diskOf("b", 2, "stripe"), deleteCmd("a")) // 1.1 of 2 and 1 stays as it is
 	family := uint32(2)
 	freed := func(server uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: family, Node: server}}}
+		return Command(&metapb.FamilyFreed{Family: family, Node: server})
 	}
 	s = s.with(t, added(s, 3), freed(1), freed(2))
 	if s.Family(placement.Family(family)) == nil {
@@ -269,7 +269,7 @@ func TestLastHolderOfADeletedDisk(t *testing.T) {
 
 func TestRebalanceSwitch(t *testing.T) {
 	s := movingCluster(t)
-	off := s.with(t, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}})
+	off := s.with(t, Command(&metapb.Rebalance{Off: true}))
 	back, err := decode(off.encode())
 	if err != nil || !s.Rebalances() || off.Rebalances() || back.Rebalances() {
 		t.Errorf("%v, then %v, then %v: %v", s.Rebalances(), off.Rebalances(), back.Rebalances(), err)
@@ -292,9 +292,9 @@ func TestOneWordOfManyLinks(t *testing.T) {
 		return &metapb.Rejoined{Gmap: 1, Position: position, Ver: s.Link(id).Ver - old, Member: uint32(m)}
 	}
 	first := word(0, 1)
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: first}}, ErrStale)
+	refused(t, s, Command(first), ErrStale)
 	first.More = []*metapb.Rejoined{word(1, 0), word(2, 1), word(3, 0)}
-	n := s.with(t, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: first}})
+	n := s.with(t, Command(first))
 	for p, in := range []int{1, 2, 1, 2} {
 		if got := n.Link(placement.LinkID{GMap: 1, Position: uint32(p)}).InSync.Len(); got != in {
 			t.Errorf("link %d has %d in sync, want %d", p, got, in)

@@ -105,17 +105,17 @@ func (n *State) join(c *metapb.Join) error {
 	if err := n.useToken(c, old != nil); err != nil {
 		return err
 	}
-	srv := Node{ID: n.nextNode, Joined: unixMs(n.now)}
+	node := Node{ID: n.nextNode, Joined: unixMs(n.now)}
 	if old != nil {
-		srv = *old
+		node = *old
 	} else {
 		n.nextNode++
 	}
-	srv.Name, srv.Site, srv.Kind, srv.Release = c.Name, c.Site, kindOf(c.Kind), c.Release
-	srv.Addresses, srv.Portals = slices.Clone(c.Addresses), slices.Clone(c.Portals)
-	n.nodes[srv.ID] = &srv
-	n.trust.know(srv.ID, c.PublicKey)
-	n.event("member.joined", AboutNode(srv.ID), "%s node %s joined as number %d", srv.Kind, srv.Name, srv.ID)
+	node.Name, node.Site, node.Kind, node.Release = c.Name, c.Site, kindOf(c.Kind), c.Release
+	node.Addresses, node.Portals = slices.Clone(c.Addresses), slices.Clone(c.Portals)
+	n.nodes[node.ID] = &node
+	n.trust.know(node.ID, c.PublicKey)
+	n.event("member.joined", AboutNode(node.ID), "%s node %s joined as number %d", node.Kind, node.Name, node.ID)
 	return nil
 }
 
@@ -191,17 +191,17 @@ func (n *State) checkCompatible(thing string, self placement.NodeID, release, ti
 
 // leave begins to take a server out. It is gone once raft has let go of it.
 func (n *State) leave(c *metapb.Leave) error {
-	srv, err := n.namedNodeForChange(c.Name)
-	if err != nil || srv.Leaving {
+	node, err := n.namedNodeForChange(c.Name)
+	if err != nil || node.Leaving {
 		return err
 	}
-	if err := n.checkRemovable(srv, namedNodeThing(c.Name)); err != nil {
+	if err := n.checkRemovable(node, namedNodeThing(c.Name)); err != nil {
 		return err
 	}
-	srv.Leaving = true
-	n.nodes[srv.ID] = srv
-	n.event("member.leaving", AboutNode(srv.ID), "node %s is being removed", srv.Name)
-	n.vacatePlaces(srv.ID) // they are of deleted disks
+	node.Leaving = true
+	n.nodes[node.ID] = node
+	n.event("member.leaving", AboutNode(node.ID), "node %s is being removed", node.Name)
+	n.vacatePlaces(node.ID) // they are of deleted disks
 	n.dropRemovedNodes()
 	return nil
 }
@@ -310,52 +310,52 @@ func (n *State) dropRemovedNodes() {
 }
 
 func (n *State) updateNode(c *metapb.UpdateNode) error {
-	srv, err := n.nodeForChange(c.Node)
+	node, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
 	if len(c.Addresses) > 0 {
-		srv.Addresses = slices.Clone(c.Addresses)
+		node.Addresses = slices.Clone(c.Addresses)
 	}
 	if len(c.Portals) > 0 {
-		srv.Portals = slices.Clone(c.Portals)
+		node.Portals = slices.Clone(c.Portals)
 	}
 	if c.Site != nil {
-		srv.Site = *c.Site
+		node.Site = *c.Site
 	}
-	if err := checkNode(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
+	if err := checkNode(node.Name, node.Site, node.Addresses, node.Portals); err != nil {
 		return err
 	}
-	if err := n.checkAddressesFree(srv, c.Addresses); err != nil {
+	if err := n.checkAddressesFree(node, c.Addresses); err != nil {
 		return err
 	}
 	if len(c.PublicKey) > maxPublicKey {
-		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("a public key of %d bytes", len(c.PublicKey)), "")
 	}
-	if err := srv.setHosts(c.Hosts); err != nil {
+	if err := node.setHosts(c.Hosts); err != nil {
 		return err
 	}
-	if err := n.renameNode(srv, c.Name); err != nil {
+	if err := n.renameNode(node, c.Name); err != nil {
 		return err
 	}
-	n.trust.know(srv.ID, c.PublicKey)
-	n.nodes[srv.ID] = srv
+	n.trust.know(node.ID, c.PublicKey)
+	n.nodes[node.ID] = node
 	return nil
 }
 
 // renameNode gives a server another name, unless that is empty.
-func (n *State) renameNode(srv *Node, name string) error {
-	if name == "" || name == srv.Name {
+func (n *State) renameNode(node *Node, name string) error {
+	if name == "" || name == node.Name {
 		return nil
 	}
-	if err := checkNode(name, srv.Site, nil, nil); err != nil {
+	if err := checkNode(name, node.Site, nil, nil); err != nil {
 		return err
 	}
 	if other := n.NodeByName(name); other != nil {
 		return refuse(ErrExists, namedNodeThing(name), fmt.Sprintf("it is node %d of this cluster", other.ID), "give each node a name of its own")
 	}
-	n.event("member.renamed", AboutNode(srv.ID), "renamed node %s to %s", n.NameOf(srv.ID), name)
-	srv.Name = name
+	n.event("member.renamed", AboutNode(node.ID), "renamed node %s to %s", n.NameOf(node.ID), name)
+	node.Name = name
 	return nil
 }
 

@@ -19,7 +19,7 @@ func TestRename(t *testing.T) {
 		s = next
 	}
 	rename := func(name string) (*State, error) {
-		return apply(s, &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: 2, Name: name}}})
+		return apply(s, Command(&metapb.UpdateNode{Node: 2, Name: name}))
 	}
 	if _, err := rename(s.Node(1).Name); !errors.Is(err, ErrExists) {
 		t.Errorf("a name that another server has: %v", err)

@@ -35,8 +35,8 @@ func TestUniformPlacement(t *testing.T) {
 			}
 		}
 	}
-	off := &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}}
-	drain := &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n2"}}}
+	off := Command(&metapb.Rebalance{Off: true})
+	drain := Command(&metapb.Drain{Name: "n2"})
 	for what, cmd := range map[string]*metapb.Command{"nothing moves to n4": off, "n2 is drained": drain} {
 		c := s.with(t, cmd, of("c", 4))
 		if g := gmap(c, "c"); g == gmap(c, "a") || slices.Contains(g.Ring, 2) != (cmd == off) || !slices.Contains(g.Ring, 4) {
@@ -61,7 +61,7 @@ func TestEnoughLinks(t *testing.T) {
 		c.GetCreateDisk().Links = s.NewLinks()
 		return c
 	}
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}})
+	s = s.with(t, Command(&metapb.Rebalance{Off: true}))
 	for i := 4; i < 24; i++ {
 		s = s.with(t, join(fmt.Sprint("n", i), nil), start(i))
 		s = s.with(t, of("mirror"))
@@ -82,7 +82,7 @@ func TestEnoughLinks(t *testing.T) {
 			s.with(t, of("stripe"))
 			return
 		}
-		s = next.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Up: []uint32{i + 1}}}})
+		s = next.with(t, Command(&metapb.Reconfigure{Up: []uint32{i + 1}}))
 	}
 	t.Errorf("there are %d links, and no end", len(s.Links()))
 }

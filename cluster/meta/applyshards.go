@@ -23,8 +23,8 @@ func (n *State) placeShards(g *placement.GMap) {
 	held := map[placement.Brick]int{}
 	for _, id := range n.LinksIn(g.ID) {
 		x := &Shards{Ver: 1}
-		for _, srv := range g.ShardServers(id.Position) {
-			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: srv, Number: n.nodes[srv].brickForNextLink(held)}})
+		for _, node := range g.ShardServers(id.Position) {
+			x.Places = append(x.Places, ShardPlace{At: placement.Brick{Server: node, Number: n.nodes[node].brickForNextLink(held)}})
 		}
 		n.shards.set(id, x)
 	}
@@ -59,18 +59,18 @@ func (n *State) moveShards(c *metapb.MoveShards) error {
 		if x.Places[i].To = to; to == p.To || to.Server == 0 {
 			continue
 		}
-		srv := n.nodes[to.Server]
-		if srv == nil || !srv.takes() || !srv.has(to.Number) || srv.unsuitability(srv.Brick(to.Number)) > 1 {
+		node := n.nodes[to.Server]
+		if node == nil || !node.takes() || !node.has(to.Number) || node.unsuitability(node.Brick(to.Number)) > 1 {
 			return refuse(ErrInvalid, linkThing(id), fmt.Sprintf("brick %d of node %s takes no data", to.Number, n.NameOf(to.Server)), "")
 		}
-		getting = append(getting, srv)
+		getting = append(getting, node)
 	}
 	if !x.distinct() {
 		return refuse(ErrExists, linkThing(id), "a node would have two of its shard places", "")
 	}
 	n.shards.set(id, x)
-	for _, srv := range getting {
-		n.eventOnce("link.new-shards", AboutNode(srv.ID), "node %s is receiving shards of erasure-coded data", srv.Name)
+	for _, node := range getting {
+		n.eventOnce("link.new-shards", AboutNode(node.ID), "node %s is receiving shards of erasure-coded data", node.Name)
 	}
 	return nil
 }

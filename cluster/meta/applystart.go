@@ -14,53 +14,53 @@ import (
 // restart loses what was not durable, so R10 comes before any service. What the
 // bricks know of the past is compared with the state (R14).
 func (n *State) start(c *metapb.Start) error {
-	srv, err := n.nodeForChange(c.Node)
+	node, err := n.nodeForChange(c.Node)
 	if err != nil {
 		return err
 	}
-	if err := n.checkCompatible(namedNodeThing(srv.Name), srv.ID, max(c.Release, 1), c.TimesPermille); err != nil {
+	if err := n.checkCompatible(namedNodeThing(node.Name), node.ID, max(c.Release, 1), c.TimesPermille); err != nil {
 		return err
 	}
-	if err := n.checkAddressesFree(srv, c.Addresses); err != nil {
+	if err := n.checkAddressesFree(node, c.Addresses); err != nil {
 		return err
 	}
 	bricks, err := idsOf(c.Bricks, "brick id")
 	if err != nil {
 		return err
 	}
-	past, err := n.compareHistory(srv, c, bricks)
+	past, err := n.compareHistory(node, c, bricks)
 	if err != nil {
 		return err
 	}
-	srv.Release = max(c.Release, 1)
-	n.nodes[srv.ID] = srv
+	node.Release = max(c.Release, 1)
+	n.nodes[node.ID] = node
 	if past != asKnown {
-		if err := n.blankBrick(srv, 0, past, c.AcceptLoss); err != nil {
+		if err := n.blankBrick(node, 0, past, c.AcceptLoss); err != nil {
 			return err
 		}
 	}
-	srv.Incarnation++
-	srv.Failed, srv.FirstDraining = unixMs(0), srv.FirstDraining && past != empty
-	srv.Further = slices.Clone(srv.Further)
-	for i := range srv.Further {
-		srv.Further[i].Failed = unixMs(0)
+	node.Incarnation++
+	node.Failed, node.FirstDraining = unixMs(0), node.FirstDraining && past != empty
+	node.Further = slices.Clone(node.Further)
+	for i := range node.Further {
+		node.Further[i].Failed = unixMs(0)
 	}
-	srv.Bricks = bricks
+	node.Bricks = bricks
 	if len(c.Addresses) > 0 {
-		srv.Addresses = slices.Clone(c.Addresses)
+		node.Addresses = slices.Clone(c.Addresses)
 	}
 	if len(c.Portals) > 0 {
-		srv.Portals = slices.Clone(c.Portals)
+		node.Portals = slices.Clone(c.Portals)
 	}
-	if err := checkNode(srv.Name, srv.Site, srv.Addresses, srv.Portals); err != nil {
+	if err := checkNode(node.Name, node.Site, node.Addresses, node.Portals); err != nil {
 		return err
 	}
 	if n.times == 0 {
 		n.times = c.TimesPermille
 	}
-	n.reopenLinks(srv.ID, n.LinksOf(srv.ID), true)
-	n.recheckShards(n.PlacesOf(srv.ID))
-	n.event(NodeStarted, AboutNode(srv.ID), "node %s starts (process %d)", n.NameOf(srv.ID), srv.Incarnation)
+	n.reopenLinks(node.ID, n.LinksOf(node.ID), true)
+	n.recheckShards(n.PlacesOf(node.ID))
+	n.event(NodeStarted, AboutNode(node.ID), "node %s starts (process %d)", n.NameOf(node.ID), node.Incarnation)
 	return nil
 }
 
@@ -75,16 +75,16 @@ const (
 
 // compareHistory compares what bricks remember of the past with the state (R14). Bricks that
 // remember less were set back or replaced, and their data is worth nothing.
-func (n *State) compareHistory(srv *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
-	if err := n.checkNotOlderThanBrick(srv, c.Witnessed, c.Links); err != nil {
+func (n *State) compareHistory(node *Node, c *metapb.Start, bricks []ID) (past brickHistory, err error) {
+	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
 		return 0, err
 	}
 	switch {
-	case !c.HasWitness || srv.Kind == Witness:
+	case !c.HasWitness || node.Kind == Witness:
 		return asKnown, nil
-	case len(srv.Bricks) > 0 && !slices.Equal(srv.Bricks, bricks), c.Witnessed == 0 && srv.Confirmed > 0:
+	case len(node.Bricks) > 0 && !slices.Equal(node.Bricks, bricks), c.Witnessed == 0 && node.Confirmed > 0:
 		return empty, nil
-	case c.Witnessed < srv.Confirmed:
+	case c.Witnessed < node.Confirmed:
 		return setBack, nil
 	}
 	return asKnown, nil
@@ -92,10 +92,10 @@ func (n *State) compareHistory(srv *Node, c *metapb.Start, bricks []ID) (past br
 
 // checkNotOlderThanBrick refuses a brick that knows more than the state (R14): a state that is older
 // was restored from a backup, and the server must not start.
-func (n *State) checkNotOlderThanBrick(srv *Node, witnessed uint64, links []*metapb.SeenLink) error {
-	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(srv.ID))
-	if witnessed > srv.Incarnation {
-		return refuse(ErrOld, thing, fmt.Sprintf("it records %d starts of the node, the bricks record %d: the state is older than the data", srv.Incarnation, witnessed), adviceOlder)
+func (n *State) checkNotOlderThanBrick(node *Node, witnessed uint64, links []*metapb.SeenLink) error {
+	thing := fmt.Sprintf("the cluster state that node %s starts with", n.NameOf(node.ID))
+	if witnessed > node.Incarnation {
+		return refuse(ErrOld, thing, fmt.Sprintf("it records %d starts of the node, the bricks record %d: the state is older than the data", node.Incarnation, witnessed), adviceOlder)
 	}
 	for _, seen := range links {
 		l := n.LinkInfo(linkID(seen.Gmap, seen.Position))
@@ -111,13 +111,13 @@ func (n *State) checkNotOlderThanBrick(srv *Node, witnessed uint64, links []*met
 // other has, the acknowledged writes that only this brick held are lost, and the
 // operator has to accept that. Even then an empty brick does not win over another
 // server's copy, however old that copy is.
-func (n *State) blankBrick(srv *Node, brick uint32, past brickHistory, acceptLoss bool) error {
+func (n *State) blankBrick(node *Node, brick uint32, past brickHistory, acceptLoss bool) error {
 	var only []placement.LinkID
 	old, others := 0, map[placement.NodeID][]placement.LinkID{} // links of which others have something
-	for _, id := range n.LinksOn(srv.ID, brick) {
-		m, _ := n.MemberOn(id, placement.Brick{Server: srv.ID, Number: brick})
+	for _, id := range n.LinksOn(node.ID, brick) {
+		m, _ := n.MemberOn(id, placement.Brick{Server: node.ID, Number: brick})
 		l, self := n.LinkInfo(id), placement.Members(0).With(m)
-		was, twin := l.InSync, l.On(srv.ID)&^self&^l.Blank // on another of its bricks, from where the link moves or to where
+		was, twin := l.InSync, l.On(node.ID)&^self&^l.Blank // on another of its bricks, from where the link moves or to where
 		if last := was&^l.Filling&^self == 0 && !l.Blank.Has(m); last {
 			only = append(only, id)
 			if have := l.Slots &^ self &^ twin &^ l.Blank; past == empty && was == self && have != 0 {
@@ -147,7 +147,7 @@ func (n *State) blankBrick(srv *Node, brick uint32, past brickHistory, acceptLos
 			n.links.set(id, &l)
 		}
 	}
-	thing := fmt.Sprintf("the bricks of node %s", n.NameOf(srv.ID))
+	thing := fmt.Sprintf("the bricks of node %s", n.NameOf(node.ID))
 	switch {
 	case old > 0:
 		var take []string
@@ -161,11 +161,11 @@ func (n *State) blankBrick(srv *Node, brick uint32, past brickHistory, acceptLos
 			"put back the right disks, or accept the loss: `petal serve --accept-loss`, or `petal link force` on another copy (`petal link list`)")
 	case len(only) > 0:
 		n.recordLoss(only...)
-		n.event("loss.bricks", AboutNode(srv.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or set back; "+
-			"the loss was accepted, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(srv.ID))
+		n.event("loss.bricks", AboutNode(node.ID), "writes to %s are lost: their only current copy was on a brick of node %s that was replaced or set back; "+
+			"the loss was accepted, and older copies on other nodes are discarded too", n.disksText(only), n.NameOf(node.ID))
 	}
-	n.event("link.discarded", AboutNode(srv.ID), "a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(srv.ID))
-	return n.blankShards(placement.Brick{Server: srv.ID, Number: brick}, acceptLoss)
+	n.event("link.discarded", AboutNode(node.ID), "a brick of node %s was replaced or set back: its data will be copied again from other nodes", n.NameOf(node.ID))
+	return n.blankShards(placement.Brick{Server: node.ID, Number: brick}, acceptLoss)
 }
 
 // reopenLinks gives links of a server new versions: those in which it is in
@@ -182,28 +182,28 @@ func (n *State) reopenLinks(id placement.NodeID, links []placement.LinkID, all b
 // confirm records that the bricks have stored an incarnation: from now on, bricks that
 // do not remember it were set back (R14).
 func (n *State) confirm(c *metapb.Confirm) error {
-	srv, err := n.processForChange(c.Node, c.Incarnation)
+	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
 	if c.Brick != 0 {
-		return n.confirmBrick(srv, c.Brick)
+		return n.confirmBrick(node, c.Brick)
 	}
-	srv.Confirmed = c.Incarnation
-	n.nodes[srv.ID] = srv
+	node.Confirmed = c.Incarnation
+	n.nodes[node.ID] = node
 	return nil
 }
 
 // brickFailed records that a process has stopped serving its brick, so that all members
 // know the state of the disks. The controller takes care of its links.
 func (n *State) brickFailed(c *metapb.BrickFailed) error {
-	srv, err := n.processForChange(c.Node, c.Incarnation)
+	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
-	failed, which := &srv.Failed, "the brick"
+	failed, which := &node.Failed, "the brick"
 	if c.Brick != 0 {
-		b, err := srv.further(c.Brick)
+		b, err := node.further(c.Brick)
 		if err != nil {
 			return err
 		}
@@ -213,72 +213,72 @@ func (n *State) brickFailed(c *metapb.BrickFailed) error {
 		return nil
 	}
 	*failed = unixMs(max(n.now, 1))
-	n.nodes[srv.ID] = srv
-	n.event(BrickFailed, AboutBrick(srv.ID, c.Brick, srv.Brick(c.Brick).Path),
-		"%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(srv.ID), c.Why)
+	n.nodes[node.ID] = node
+	n.event(BrickFailed, AboutBrick(node.ID, c.Brick, node.Brick(c.Brick).Path),
+		"%s of node %s has failed and is out of service until the node is restarted: %s", which, n.NameOf(node.ID), c.Why)
 	return nil
 }
 
 // brickSpace records how large and how full a server's brick is, so that operators see
 // it before writes fail, and the planner can give it its share of the data.
 func (n *State) brickSpace(c *metapb.BrickSpace) error {
-	srv, err := n.processForChange(c.Node, c.Incarnation)
+	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
 	if len(c.Path) > maxPath {
-		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("the path of its brick has %d bytes", len(c.Path)), "")
 	}
 	if c.FullPercent > 100 {
-		return refuse(ErrInvalid, nodeThing(srv.ID), fmt.Sprintf("its brick is beyond %d %%", c.FullPercent), "")
+		return refuse(ErrInvalid, nodeThing(node.ID), fmt.Sprintf("its brick is beyond %d %%", c.FullPercent), "")
 	}
-	full, capacity, which := &srv.Full, &srv.Capacity, "the brick"
+	full, capacity, which := &node.Full, &node.Capacity, "the brick"
 	if c.Brick != 0 {
-		b, err := srv.further(c.Brick)
+		b, err := node.further(c.Brick)
 		if err != nil {
 			return err
 		}
 		full, capacity, which = &b.Full, &b.Capacity, "brick "+b.Path
 	}
 	if c.Path != "" && c.Brick == 0 {
-		srv.BrickPath = c.Path
+		node.BrickPath = c.Path
 	}
 	was := *full
 	*full, *capacity = int(c.FullPercent), c.Bytes
-	n.nodes[srv.ID] = srv
-	about := AboutBrick(srv.ID, c.Brick, srv.Brick(c.Brick).Path)
+	n.nodes[node.ID] = node
+	about := AboutBrick(node.ID, c.Brick, node.Brick(c.Brick).Path)
 	switch {
 	case *full > was:
-		n.event(SpaceLow, about, "%s of node %s is more than %d%% full", which, n.NameOf(srv.ID), *full)
+		n.event(SpaceLow, about, "%s of node %s is more than %d%% full", which, n.NameOf(node.ID), *full)
 	case *full == 0 && was > 0:
-		n.event(SpaceRecovered, about, "%s of node %s has room again", which, n.NameOf(srv.ID))
+		n.event(SpaceRecovered, about, "%s of node %s has room again", which, n.NameOf(node.ID))
 	case *full < was:
-		n.event("space.eased", about, "%s of node %s is less than %d%% full again", which, n.NameOf(srv.ID), was)
+		n.event("space.eased", about, "%s of node %s is less than %d%% full again", which, n.NameOf(node.ID), was)
 	}
 	return nil
 }
 
 // processForChange returns a copy of a server if that process is its latest.
 func (n *State) processForChange(server uint32, incarnation uint64) (*Node, error) {
-	srv, err := n.nodeForChange(server)
-	if err == nil && srv.Incarnation != incarnation {
-		return nil, refuse(ErrStale, nodeThing(srv.ID), fmt.Sprintf("process %d has followed process %d", srv.Incarnation, incarnation), "")
+	node, err := n.nodeForChange(server)
+	if err == nil && node.Incarnation != incarnation {
+		return nil, refuse(ErrStale, nodeThing(node.ID), fmt.Sprintf("process %d has followed process %d", node.Incarnation, incarnation), "")
 	}
-	return srv, err
+	return node, err
 }
 
 // reopen gives the links of a server new versions after its lease lapsed, which counts
 // as a restart (R5).
 func (n *State) reopen(c *metapb.Reopen) error {
-	srv, err := n.processForChange(c.Node, c.Incarnation)
+	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
 	if c.Ver != 0 {
-		return n.reopenLink(srv.ID, c)
+		return n.reopenLink(node.ID, c)
 	}
-	n.reopenLinks(srv.ID, n.LinksOf(srv.ID), false)
-	n.event("lease.regained", AboutNode(srv.ID), "node %s serves disks again after it lost contact with the cluster", n.NameOf(srv.ID))
+	n.reopenLinks(node.ID, n.LinksOf(node.ID), false)
+	n.event("lease.regained", AboutNode(node.ID), "node %s serves disks again after it lost contact with the cluster", n.NameOf(node.ID))
 	return nil
 }
 

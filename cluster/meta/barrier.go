@@ -91,9 +91,9 @@ func (n *State) completeBarrier(c *metapb.CompleteBarrier) error {
 	}
 	for _, open := range n.Outstanding(d.ID, answers) {
 		l := n.LinkInfo(open)
-		for m, srv := range l.Members() {
-			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(srv)) {
-				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf("%s: not all members in sync have answered under version %d, and node %s may hold a lease", linkThing(open), l.Ver, n.NameOf(srv)), "")
+		for m, node := range l.Members() {
+			if l.InSync.Has(m) && !slices.Contains(c.Over, uint32(node)) {
+				return refuse(ErrNotYet, "barrier of "+diskThing(d.Name), fmt.Sprintf("%s: not all members in sync have answered under version %d, and node %s may hold a lease", linkThing(open), l.Ver, n.NameOf(node)), "")
 			}
 		}
 		n.newVersion(&l)

@@ -22,7 +22,7 @@ func BenchmarkApply(b *testing.B) {
 		}
 	}
 	id := s.Disk("d77").ID
-	c := &metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: id[:]}}}
+	c := Command(&metapb.BumpVVer{Disk: id[:]})
 	b.ReportAllocs()
 	for b.Loop() {
 		n, err := apply(s, c)

@@ -115,8 +115,8 @@ func (s *State) hasInitialMembers(l *Link) bool {
 // onFailedBrick reports whether a member's brick has failed for so long that its data should lie
 // elsewhere, while the server has others.
 func (n *State) onFailedBrick(l *Link, m placement.Member, now int64) bool {
-	srv := n.nodes[l.Nodes[m]]
-	return srv != nil && len(srv.Further) > 0 && n.failedForLong(srv.Brick(l.Bricks[m]).Failed, now)
+	node := n.nodes[l.Nodes[m]]
+	return node != nil && len(node.Further) > 0 && n.failedForLong(node.Brick(l.Bricks[m]).Failed, now)
 }
 
 // failedForLong reports whether something failed so long ago that the cluster should
@@ -129,7 +129,7 @@ func (n *State) failedForLong(failed time.Time, now int64) bool {
 // it is confirmed. One that is new gets a number, or that of the one which was at its path
 // and is lost.
 func (n *State) openBrick(c *metapb.OpenBrick) error {
-	srv, err := n.processForChange(c.Node, c.Incarnation)
+	node, err := n.processForChange(c.Node, c.Incarnation)
 	if err != nil {
 		return err
 	}
@@ -137,53 +137,53 @@ func (n *State) openBrick(c *metapb.OpenBrick) error {
 	if err != nil {
 		return err
 	}
-	if err := n.checkNotOlderThanBrick(srv, c.Witnessed, c.Links); err != nil {
+	if err := n.checkNotOlderThanBrick(node, c.Witnessed, c.Links); err != nil {
 		return err
 	}
-	thing := fmt.Sprintf("brick %s of node %s", c.Path, n.NameOf(srv.ID))
+	thing := fmt.Sprintf("brick %s of node %s", c.Path, n.NameOf(node.ID))
 	switch {
-	case srv.Kind == Witness:
+	case node.Kind == Witness:
 		return refuse(ErrInvalid, thing, "a witness holds no data", "")
 	case len(c.Path) > maxPath:
 		return refuse(ErrInvalid, "brick", fmt.Sprintf("its path has %d bytes", len(c.Path)), "")
-	case slices.Contains(srv.Bricks, id):
+	case slices.Contains(node.Bricks, id):
 		return refuse(ErrInUse, thing, "it is the node's first brick", "give each brick a directory of its own")
 	}
-	srv.Further = slices.Clone(srv.Further)
-	at := slices.IndexFunc(srv.Further, func(b Brick) bool { return b.ID == id })
+	node.Further = slices.Clone(node.Further)
+	at := slices.IndexFunc(node.Further, func(b Brick) bool { return b.ID == id })
 	past := asKnown
 	switch {
 	case at < 0:
-		if at, past, err = n.numberBrick(srv, c, thing); err != nil {
+		if at, past, err = n.numberBrick(node, c, thing); err != nil {
 			return err
 		}
-	case c.Witnessed < srv.Further[at].Confirmed:
+	case c.Witnessed < node.Further[at].Confirmed:
 		past = setBack
 	}
-	b := &srv.Further[at]
+	b := &node.Further[at]
 	b.ID, b.Path, b.Failed = id, c.Path, unixMs(0)
 	if past != asKnown {
-		if err := n.blankBrick(srv, b.Number, past, c.AcceptLoss); err != nil {
+		if err := n.blankBrick(node, b.Number, past, c.AcceptLoss); err != nil {
 			return err
 		}
-		n.reopenLinks(srv.ID, n.LinksOn(srv.ID, b.Number), true)
+		n.reopenLinks(node.ID, n.LinksOn(node.ID, b.Number), true)
 	}
-	n.recheckShards(n.PlacesOn(srv.ID, b.Number))
-	n.nodes[srv.ID] = srv
+	n.recheckShards(n.PlacesOn(node.ID, b.Number))
+	n.nodes[node.ID] = node
 	return nil
 }
 
 // numberBrick finds the place among a server's bricks for a brick that is not known
 // yet.
-func (n *State) numberBrick(srv *Node, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
-	last := srv.Numbered
-	for i, b := range srv.Further {
+func (n *State) numberBrick(node *Node, c *metapb.OpenBrick, thing string) (at int, past brickHistory, err error) {
+	last := node.Numbered
+	for i, b := range node.Further {
 		last = max(last, b.Number)
-		if b.Path != c.Path || b.Confirmed == srv.Incarnation {
+		if b.Path != c.Path || b.Confirmed == node.Incarnation {
 			continue
 		}
-		srv.Further[i].Confirmed, srv.Further[i].Draining = 0, false
-		switch lie := len(n.PartsOn(srv.ID, b.Number)) > 0; {
+		node.Further[i].Confirmed, node.Further[i].Draining = 0, false
+		switch lie := len(n.PartsOn(node.ID, b.Number)) > 0; {
 		case !lie:
 			return i, asKnown, nil
 		case !c.AcceptLoss:
@@ -195,25 +195,25 @@ func (n *State) numberBrick(srv *Node, c *metapb.OpenBrick, thing string) (at in
 	if last >= maxBrickNumber {
 		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has had %d bricks", last), "start a second node for more disks")
 	}
-	if len(srv.Further) >= maxBricks {
-		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has %d more", len(srv.Further)), "start a second node for more disks")
+	if len(node.Further) >= maxBricks {
+		return 0, 0, refuse(ErrInvalid, thing, fmt.Sprintf("the node has %d more", len(node.Further)), "start a second node for more disks")
 	}
-	srv.Further = append(srv.Further, Brick{Number: last + 1})
-	n.event("brick.added", AboutNode(srv.ID), "added brick %s to node %s", c.Path, n.NameOf(srv.ID))
-	return len(srv.Further) - 1, asKnown, nil
+	node.Further = append(node.Further, Brick{Number: last + 1})
+	n.event("brick.added", AboutNode(node.ID), "added brick %s to node %s", c.Path, n.NameOf(node.ID))
+	return len(node.Further) - 1, asKnown, nil
 }
 
 // confirmBrick has a server serve a further brick. Its links get new versions, since until
 // now they might go on without it.
-func (n *State) confirmBrick(srv *Node, number uint32) error {
-	b, err := srv.further(number)
+func (n *State) confirmBrick(node *Node, number uint32) error {
+	b, err := node.further(number)
 	if err != nil {
 		return err
 	}
-	b.Confirmed = srv.Incarnation
-	n.nodes[srv.ID] = srv
-	n.reopenLinks(srv.ID, n.LinksOn(srv.ID, number), false)
-	n.recheckShards(n.PlacesOn(srv.ID, number))
+	b.Confirmed = node.Incarnation
+	n.nodes[node.ID] = node
+	n.reopenLinks(node.ID, n.LinksOn(node.ID, number), false)
+	n.recheckShards(n.PlacesOn(node.ID, number))
 	return nil
 }
 
@@ -268,8 +268,8 @@ func (n *State) linksPerBrick(gmap uint32) map[placement.Brick]int {
 	out := map[placement.Brick]int{}
 	for _, id := range n.LinksIn(gmap) {
 		l := n.LinkInfo(id)
-		for m, srv := range l.Members() {
-			out[placement.Brick{Server: srv, Number: l.Bricks[m]}]++
+		for m, node := range l.Members() {
+			out[placement.Brick{Server: node, Number: l.Bricks[m]}]++
 		}
 	}
 	return out
@@ -288,8 +288,8 @@ func (n *State) assignLinksToBricks(gmap uint32) {
 	held := map[placement.Brick]int{}
 	for _, id := range n.LinksIn(gmap) {
 		l := n.LinkInfo(id)
-		for m, srv := range l.Members() {
-			l.Bricks[m] = n.nodes[srv].brickForNextLink(held)
+		for m, node := range l.Members() {
+			l.Bricks[m] = n.nodes[node].brickForNextLink(held)
 		}
 		if !n.hasInitialMembers(&l) {
 			n.links.set(id, &l)
@@ -325,6 +325,6 @@ func brickOf(p *metapb.Brick) (Brick, error) {
 // absent reports whether a member serves nothing of a link, because its server's present
 // process has not opened the brick on which it lies.
 func (v *Situation) absent(l *Link, m placement.Member) bool {
-	srv := v.State.nodes[l.Nodes[m]]
-	return srv != nil && v.Live(srv.ID) && srv.Absent(l.Bricks[m])
+	node := v.State.nodes[l.Nodes[m]]
+	return node != nil && v.Live(node.ID) && node.Absent(l.Bricks[m])
 }

@@ -9,12 +9,12 @@ import (
 
 // openBrickOf is a server's word that it is about to serve a further brick.
 func openBrickOf(s *State, server, id byte, path string, witnessed uint64, accept bool) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_OpenBrick{OpenBrick: &metapb.OpenBrick{Node: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
-		Id: append(make([]byte, 15), id), Path: path, Witnessed: witnessed, AcceptLoss: accept}}}
+	return Command(&metapb.OpenBrick{Node: uint32(server), Incarnation: s.Node(placement.NodeID(server)).Incarnation,
+		Id: append(make([]byte, 15), id), Path: path, Witnessed: witnessed, AcceptLoss: accept})
 }
 
 func confirmBrickOf(s *State, server, number uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number}}}
+	return Command(&metapb.Confirm{Node: server, Incarnation: s.Node(placement.NodeID(server)).Incarnation, Brick: number})
 }
 
 // bricked is a cluster of two servers, the first with two bricks, and a disk with one copy

@@ -80,12 +80,12 @@ func (v *Situation) reconfigure() *metapb.Reconfigure {
 			r.Links = append(r.Links, ch)
 		}
 	}
-	for _, srv := range v.State.Nodes() {
+	for _, node := range v.State.Nodes() {
 		switch {
-		case srv.Down.IsZero() && v.Missed(srv.ID):
-			r.Down = append(r.Down, uint32(srv.ID))
-		case !srv.Down.IsZero() && v.Live(srv.ID):
-			r.Up = append(r.Up, uint32(srv.ID))
+		case node.Down.IsZero() && v.Missed(node.ID):
+			r.Down = append(r.Down, uint32(node.ID))
+		case !node.Down.IsZero() && v.Live(node.ID):
+			r.Up = append(r.Up, uint32(node.ID))
 		}
 	}
 	if len(r.Links)+len(r.Down)+len(r.Up) == 0 {
@@ -101,25 +101,25 @@ func (v *Situation) exclude(id placement.LinkID) *metapb.LinkChange {
 	l := v.State.LinkInfo(id)
 	var gone, stopped, reserve, alive placement.Members
 	reason, why := "it is down", "the other nodes cannot reach it"
-	for m, srv := range l.Members() {
+	for m, node := range l.Members() {
 		switch {
 		case !l.InSync.Has(m):
-		case v.LeaseExpired(srv):
-			if gone = gone.With(m); v.Rests != nil && v.Rests(srv) {
+		case v.LeaseExpired(node):
+			if gone = gone.With(m); v.Rests != nil && v.Rests(node) {
 				reason = "it is far slower than the others"
 			}
 		case v.failed(id, l.Ver, m):
 			stopped, why = stopped.With(m), "its brick has failed"
 		case v.absent(&l, m):
-			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[srv].Brick(l.Bricks[m]).Failed.IsZero() {
+			if v.Now-v.StableSince(id) >= v.CommandTimeout || !v.State.nodes[node].Brick(l.Bricks[m]).Failed.IsZero() {
 				stopped, why = stopped.With(m), "its disk is not there"
 			}
 		case (l.Fenced & l.Confirmed).Has(m):
 			stopped = stopped.With(m)
-			if v.Live(srv) {
+			if v.Live(node) {
 				reserve = reserve.With(m)
 			}
-		case v.Live(srv):
+		case v.Live(node):
 			alive = alive.With(m)
 		}
 	}
@@ -230,8 +230,8 @@ func (v *Situation) heads() *metapb.Reconfigure {
 			continue
 		}
 		quiet := true
-		for o, srv := range l.Members() {
-			if l.InSync.Has(o) && !v.Live(srv) {
+		for o, node := range l.Members() {
+			if l.InSync.Has(o) && !v.Live(node) {
 				quiet = false
 			}
 		}
@@ -266,13 +266,13 @@ func (s *State) Redundant(id placement.NodeID, live func(placement.NodeID) bool)
 	}
 	for _, l := range s.LinksOf(id) {
 		info, other := s.LinkInfo(l), false
-		for m, srv := range info.Members() {
-			other = other || srv != id && info.InSync.Has(m) && !info.Filling.Has(m) && live(srv)
+		for m, node := range info.Members() {
+			other = other || node != id && info.InSync.Has(m) && !info.Filling.Has(m) && live(node)
 		}
 		if !other {
 			return false
 		}
 	}
-	others := func(srv placement.NodeID) bool { return srv != id && live(srv) }
+	others := func(node placement.NodeID) bool { return node != id && live(node) }
 	return !slices.ContainsFunc(s.PlacesOf(id), func(l placement.LinkID) bool { return s.margin(l, others) < 0 })
 }

@@ -63,12 +63,12 @@ func TestController(t *testing.T) {
 		return s.with(t, reconfigure(s, link(p), in, head))
 	}
 	rejoined := func(s *State, p, m uint32) *State {
-		return s.with(t, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}}})
+		return s.with(t, Command(&metapb.Rejoined{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}))
 	}
 	fenced := func(s *State, p, m uint32, confirmed bool) *State {
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_Fence{Fence: &metapb.Fence{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}}})
+		s = s.with(t, Command(&metapb.Fence{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}))
 		if confirmed {
-			s = s.with(t, &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}}})
+			s = s.with(t, Command(&metapb.FenceConfirm{Gmap: 1, Position: p, Ver: s.Link(link(p)).Ver, Member: m}))
 		}
 		return s
 	}
@@ -80,7 +80,7 @@ func TestController(t *testing.T) {
 		return Complaint{Link: link(p), Ver: s.Link(link(p)).Ver, From: from, About: about, By: m[from], On: m[about]}
 	}
 	filling := rejoined(set(base, 0, 2, 1), 0, 0)
-	filled := filling.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 0, Incarnation: 1}}})
+	filled := filling.with(t, Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 0, Incarnation: 1}))
 	other := complains(base, 2, 0, 1) // server 3 complains of 1 too
 	for _, c := range []struct {
 		name       string
@@ -169,7 +169,7 @@ func TestManyLinksBetweenTwo(t *testing.T) {
 			t.Errorf("of link %v, of servers %v, members %b are fenced", id, s.LinkNodes(id), got)
 		}
 	}
-	if e := n.Events()[len(n.Events())-1]; fenced < 2 || !strings.Contains(e.Text, fmt.Sprintf("is to leave %d links: ", fenced)) {
+	if e := n.Events()[len(n.Events())-1]; fenced < 2 || !strings.Contains(e.Text, fmt.Sprintf("(%d links): ", fenced)) {
 		t.Error(e.Text)
 	}
 	old := *s.Node(3)
@@ -187,8 +187,8 @@ func TestFencedOneIsAllThatIsLeft(t *testing.T) {
 	s := bricked(t)
 	l := on(t, s, 2)
 	ver := s.Link(l).Ver
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Fence{Fence: &metapb.Fence{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}}},
-		&metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}}})
+	s = s.with(t, Command(&metapb.Fence{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}),
+		Command(&metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: ver, Member: 0}))
 	other := s.LinkNodes(l)[1]
 	ch := situationOf(t, s, []placement.NodeID{1, 2}, nil, Complaint{Link: l, Ver: ver, From: 1, About: 1, By: other, On: other}).exclude(l)
 	if ch == nil || ch.InSync != 0b01 || ch.Head != 0 {

@@ -86,7 +86,7 @@ func TestNeedlessSnapshots(t *testing.T) {
 	}
 }
 
-// TestSlowedWhileCopied: a disk that is written faster than it is copied is slowed down from pass to
+// TestSlowedWhileCopied: a disk that is faster than it can be copied is slowed down from pass to
 // pass, which is told once, and only until the copy is given up.
 func TestSlowedWhileCopied(t *testing.T) {
 	c := copyOf("new", 2, "data", "mirror3")
@@ -103,7 +103,7 @@ func TestSlowedWhileCopied(t *testing.T) {
 		t.Errorf("progress has changed it: %v", got)
 	}
 	resized := func(size uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "data", Size: &size, AllowShrink: true}}}
+		return Command(&metapb.UpdateDisk{Name: "data", Size: &size, AllowShrink: true})
 	}
 	refused(t, s, resized(512), ErrInUse, `copied to disk "new"`)
 	if more := s.with(t, resized(1<<30)); more.Disk("new").Size != 1<<30 {
@@ -114,7 +114,7 @@ func TestSlowedWhileCopied(t *testing.T) {
 	}
 	told := 0
 	for _, e := range s.Events() {
-		if strings.Contains(e.Text, "written faster than it is copied") {
+		if strings.Contains(e.Text, "faster than it can be copied") {
 			told++
 		}
 	}
@@ -135,9 +135,9 @@ func replacing(t *testing.T, scheme string) *State {
 func TestNoTakeOverInSwitch(t *testing.T) {
 	s := replacing(t, "mirror3")
 	id, begin := s.Disk("data").ID, step(s.Disk("new"), &metapb.StepCopy{Begin: true})
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}, Reads: true}}})
+	s = s.with(t, Command(&metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}, Reads: true}))
 	refused(t, s, begin, ErrNotYet, `disk "data"`)
-	s.with(t, &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: &metapb.ReleaseHold{Cut: id[:]}}}, begin)
+	s.with(t, Command(&metapb.ReleaseHold{Cut: id[:]}), begin)
 }
 
 // TestCopyThatLostData: a disk that has all its data does not go on as a copy that has lost some.
@@ -147,7 +147,7 @@ func TestCopyThatLostData(t *testing.T) {
 	if err := s.CheckSwitch(s.Disk("data"), s.Disk("new")); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), `disk "new"`) {
 		t.Errorf("the disk would give up its data for it: %v", err)
 	}
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "new", ClearLoss: true}}}, ErrNotYet, "still being copied")
+	refused(t, s, Command(&metapb.UpdateDisk{Name: "new", ClearLoss: true}), ErrNotYet, "still being copied")
 }
 
 // TestCopyOfLostData: a copy lacks what its snapshot has lost, and says so as a clone does.

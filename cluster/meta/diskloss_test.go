@@ -35,8 +35,8 @@ func TestLossStays(t *testing.T) {
 	}{
 		{"the first brick is empty", s, empty, 32, 0},
 		{"another brick is empty", again, openBrickOf(again, 1, 0x62, "/b", 0, true), 32, 0},
-		{"an older copy is forced", behind, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{
-			Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: []uint32{uint32(s.LinkNodes(l)[0])}}}}, 0, 1},
+		{"an older copy is forced", behind, Command(&metapb.ForceLink{
+			Gmap: l.GMap, Position: l.Position, Member: 1, AcceptLoss: true, Over: []uint32{uint32(s.LinkNodes(l)[0])}}), 0, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.cmd.UnixMs = 99
@@ -48,7 +48,7 @@ func TestLossStays(t *testing.T) {
 				if d := s.Disk(disk); lostLinks(s, disk) != want || d.LostSince.IsZero() != (want == 0) || want > 0 && d.LostSince.UnixMilli() != 99 {
 					t.Errorf("%s has lost %d links since %v, want %d", disk, lostLinks(s, disk), d.LostSince, want)
 				}
-				s = s.with(t, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: disk, ClearLoss: true}}})
+				s = s.with(t, Command(&metapb.UpdateDisk{Name: disk, ClearLoss: true}))
 				if lostLinks(s, disk) > 0 || !s.Disk(disk).LostSince.IsZero() {
 					t.Errorf("%s: the loss is cleared, and it says %+v", disk, s.Disk(disk))
 				}
@@ -79,21 +79,21 @@ func TestCloneHasLoss(t *testing.T) {
 	s := bricked(t).with(t, start(1))
 	d := s.Disk("stripe")
 	gmap := s.Family(d.Family).GMap
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}}},
-		&metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: "before"}},
-			Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}}},
+	s = s.with(t, Command(&metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}),
+		Command(&metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: "before"}},
+			Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}),
 		openBrickOf(s, 1, 0x62, "/b", 0, true))
 	clone := diskOf("clone", 9, "")
 	clone.GetCreateDisk().FromDisk, clone.GetCreateDisk().FromSnapshot = "stripe", "before"
 	if s = s.with(t, clone); lostLinks(s, "clone") != 32 || s.Disk("clone").LostSince != s.Disk("stripe").LostSince {
 		t.Errorf("%d links of the clone have lost data", lostLinks(s, "clone"))
 	}
-	cleared := &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "stripe", ClearLoss: true}}}
+	cleared := Command(&metapb.UpdateDisk{Name: "stripe", ClearLoss: true})
 	cut := func(x *metapb.CutDisk) {
 		t.Helper()
 		x.Disk = d.ID[:]
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}}})
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{x}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}}})
+		s = s.with(t, Command(&metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}))
+		s = s.with(t, Command(&metapb.Cut{Cut: d.ID[:], Disks: []*metapb.CutDisk{x}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}))
 		var err error
 		if s, err = decode(s.encode()); err != nil {
 			t.Fatal(err)

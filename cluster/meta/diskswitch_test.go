@@ -15,7 +15,7 @@ func TestBecome(t *testing.T) {
 	data, to := s.Disk("data"), s.Disk("copy")
 	was := data.Family
 	hold := func(reads bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: data.ID[:], Disks: [][]byte{data.ID[:]}, Reads: reads}}}
+		return Command(&metapb.Hold{Cut: data.ID[:], Disks: [][]byte{data.ID[:]}, Reads: reads})
 	}
 	cut := func(on bool, x *metapb.CutDisk) *metapb.Command {
 		x.Disk = data.ID[:]
@@ -23,7 +23,7 @@ func TestBecome(t *testing.T) {
 		for _, g := range s.GMaps() {
 			c.Versions = append(c.Versions, &metapb.GMapVersions{Gmap: g.ID, Sum: s.Versions(g.ID)})
 		}
-		return &metapb.Command{Kind: &metapb.Command_Cut{Cut: c}}
+		return Command(c)
 	}
 	become := func() *metapb.Command { return cut(false, &metapb.CutDisk{Become: to.ID[:]}) }
 	if _, err := apply(s.with(t, hold(false)), become()); !errors.Is(err, ErrInvalid) {
@@ -53,7 +53,7 @@ func TestBecome(t *testing.T) {
 	if err := s.CheckCut(d, "", "last"); !errors.Is(err, ErrInvalid) || HintOf(err) == "" {
 		t.Errorf("it goes back to another family: %v", err)
 	}
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: "data", Name: "last"}}})
+	s = s.with(t, Command(&metapb.DeleteSnapshot{Disk: "data", Name: "last"}))
 	if f := s.Family(was); f != nil && !f.Dropped {
 		t.Errorf("nobody needs family %+v", f)
 	}

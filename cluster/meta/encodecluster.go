@@ -18,11 +18,11 @@ func (s *State) encodeCluster(p *metapb.State) {
 	p.Conf, p.Trust, p.NoRebalance, p.Rebalancing = s.conf.encode(), s.trust.encode(), s.noRebalance, s.rebalancing
 	s.encodeRecovered(p)
 	for _, v := range s.Nodes() {
-		srv := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
+		node := &metapb.Node{Id: uint32(v.ID), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: metapb.NodeKind(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: v.Release, DownSinceMs: toMs(v.Down), Leaving: v.Leaving, JoinedMs: toMs(v.Joined), FailedMs: toMs(v.Failed), FullPercent: uint32(v.Full), Draining: v.Draining, Maintenance: v.Maintenance,
 			BrickBytes: v.Capacity, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
-		srv.Bricks, srv.Further = encodeIDs(v.Bricks), mapAll(v.Further, Brick.encode)
-		p.Nodes = append(p.Nodes, srv)
+		node.Bricks, node.Further = encodeIDs(v.Bricks), mapAll(v.Further, Brick.encode)
+		p.Nodes = append(p.Nodes, node)
 	}
 	for _, g := range s.GMaps() {
 		m := &metapb.GMap{Id: g.ID, Scheme: g.Scheme.String(), Copies: uint32(g.Copies), Ring: encodeNodes(g.Ring)}
@@ -39,8 +39,8 @@ func (s *State) encodeCluster(p *metapb.State) {
 		link := &metapb.Link{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(l.InSync), Head: uint32(l.Head), Filling: uint32(l.Filling),
 			Fenced: uint32(l.Fenced), Confirmed: uint32(l.Confirmed), Blank: uint32(l.Blank), Coming: uint32(l.Coming), Leaving: uint32(l.Leaving), ChangedMs: toMs(l.Changed), DegradedMs: toMs(l.Degraded)}
 		if !s.hasInitialMembers(l) {
-			for m, srv := range l.Nodes {
-				link.Members = append(link.Members, &metapb.LinkMember{Node: uint32(srv), Brick: l.Bricks[m]})
+			for m, node := range l.Nodes {
+				link.Members = append(link.Members, &metapb.LinkMember{Node: uint32(node), Brick: l.Bricks[m]})
 			}
 		}
 		p.Links = append(p.Links, link)
@@ -89,17 +89,17 @@ func (s *State) decodeCluster(p *metapb.State) error {
 	s.decodeRecovered(p)
 	s.trust, s.noRebalance, s.rebalancing = trustOf(p.Trust), p.NoRebalance, p.Rebalancing
 	for _, v := range p.Nodes {
-		srv := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
+		node := &Node{ID: placement.NodeID(v.Id), Name: v.Name, Incarnation: v.Incarnation, Site: v.Site, Kind: kindOf(v.Kind), Addresses: v.Addresses, Portals: v.Portals,
 			Confirmed: v.Confirmed, Release: max(v.Release, 1), Down: unixMs(v.DownSinceMs), Leaving: v.Leaving, Joined: unixMs(v.JoinedMs), Failed: unixMs(v.FailedMs), Full: int(v.FullPercent), Draining: v.Draining, Maintenance: v.Maintenance,
 			Capacity: v.BrickBytes, BrickPath: v.BrickPath, FirstDraining: v.FirstDraining, Numbered: v.Numbered, Hosts: v.Hosts}
 		var err error
-		if srv.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
+		if node.Bricks, err = idsOf(v.Bricks, "brick id"); err != nil {
 			return err
 		}
-		if srv.Further, err = decodeAll(v.Further, brickOf); err != nil {
+		if node.Further, err = decodeAll(v.Further, brickOf); err != nil {
 			return err
 		}
-		s.nodes[srv.ID] = srv
+		s.nodes[node.ID] = node
 	}
 	for _, g := range p.Gmaps {
 		if err := s.decodeGMap(g); err != nil {

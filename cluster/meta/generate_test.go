@@ -75,13 +75,13 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 		if c.Copy = d.n(0, 2, "copy") == 0; c.Copy {
 			c.FromDisk, c.Replaces = d.disk(), d.bool("replaces")
 		}
-		return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: c}}
+		return Command(c)
 	case 3:
-		return &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: d.disk(), Size: proto.Uint64(uint64(d.n(0, 9, "size")) * 512), AllowShrink: d.bool("shrink")}}}
+		return Command(&metapb.UpdateDisk{Name: d.disk(), Size: proto.Uint64(uint64(d.n(0, 9, "size")) * 512), AllowShrink: d.bool("shrink")})
 	case 4:
-		return &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: d.disk(), InUse: d.bool("in use"), Snapshots: d.bool("snapshots")}}}
+		return Command(&metapb.DeleteDisk{Name: d.disk(), InUse: d.bool("in use"), Snapshots: d.bool("snapshots")})
 	case 11, 12:
-		return &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.id(), Disks: [][]byte{d.id(), d.id()}[:d.n(0, 2, "disks")], Reads: d.bool("reads")}}}
+		return Command(&metapb.Hold{Cut: d.id(), Disks: [][]byte{d.id(), d.id()}[:d.n(0, 2, "disks")], Reads: d.bool("reads")})
 	case 13, 14, 15:
 		c := &metapb.Cut{Cut: d.id(), HoldOn: d.n(0, 3, "on") == 0}
 		for _, id := range s.disks.all() {
@@ -100,79 +100,79 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 		for _, g := range s.GMaps() {
 			c.Versions = append(c.Versions, &metapb.GMapVersions{Gmap: g.ID, Sum: s.Versions(g.ID) - uint64(d.n(0, 9, "old")/9)})
 		}
-		return &metapb.Command{Kind: &metapb.Command_Cut{Cut: c}}
+		return Command(c)
 	case 16:
 		if d.bool("release") {
-			return &metapb.Command{Kind: &metapb.Command_ReleaseHold{ReleaseHold: &metapb.ReleaseHold{Cut: d.id()}}}
+			return Command(&metapb.ReleaseHold{Cut: d.id()})
 		}
 		if d.bool("fold") {
 			for _, f := range s.Families() {
 				for _, x := range s.Merges(f) {
-					return &metapb.Command{Kind: &metapb.Command_MergeEpoch{MergeEpoch: &metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)}}}
+					return Command(&metapb.MergeEpoch{Family: uint32(x.Family), Into: uint32(x.Into), From: uint32(x.From)})
 				}
 			}
 		}
 		if d.bool("replicate") {
 			return d.replicateCommand()
 		}
-		return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: d.disk(), Name: d.snapshot()}}}
+		return Command(&metapb.DeleteSnapshot{Disk: d.disk(), Name: d.snapshot()})
 	case 17:
 		c := &metapb.StepCopy{Disk: d.id(), Begin: d.bool("begin"), Whole: d.bool("whole"), Pass: uint32(d.n(0, 3, "pass")), At: uint64(d.n(0, 9, "at")) * 512}
 		if all := s.Copies(); len(all) > 0 {
 			c.Disk, c.Run = all[0].ID[:], all[0].Copy.Run-uint64(d.n(0, 9, "old")/9)
 		}
-		return &metapb.Command{Kind: &metapb.Command_StepCopy{StepCopy: c}}
+		return Command(c)
 	case 5:
-		return &metapb.Command{Kind: &metapb.Command_CreateTarget{CreateTarget: &metapb.CreateTarget{Name: d.target()}}}
+		return Command(&metapb.CreateTarget{Name: d.target()})
 	case 6:
-		return &metapb.Command{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: d.target()}}}
+		return Command(&metapb.DeleteTarget{Name: d.target()})
 	case 7:
-		return &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: d.target(), Disk: d.disk(), Number: lun, Auto: d.bool("auto"), Make: d.bool("make"), Acl: d.acl()}}}
+		return Command(&metapb.MapLun{Target: d.target(), Disk: d.disk(), Number: lun, Auto: d.bool("auto"), Make: d.bool("make"), Acl: d.acl()})
 	case 8:
-		return &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: d.target(), Number: lun, InUse: d.bool("in use")}}}
+		return Command(&metapb.UnmapLun{Target: d.target(), Number: lun, InUse: d.bool("in use")})
 	case 9:
-		return &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")}}}
+		return Command(&metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")})
 	}
-	return &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Node: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))}}}
+	return Command(&metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Node: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))})
 }
 
 func (d drawn) replicateCommand() *metapb.Command {
 	switch d.n(0, 4, "replication") {
 	case 0:
-		return &metapb.Command{Kind: &metapb.Command_RemoveReplication{RemoveReplication: &metapb.RemoveReplication{Disk: d.id()}}}
+		return Command(&metapb.RemoveReplication{Disk: d.id()})
 	case 1:
-		return &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: &metapb.NoteReplicated{Disk: d.id(), EncryptedToken: []byte{1},
-			Now: &metapb.Replicated{Sent: d.id(), SentMs: 5, Sending: d.id(), Failed: []string{"", "why"}[d.n(0, 1, "failed")]}}}}
+		return Command(&metapb.NoteReplicated{Disk: d.id(), EncryptedToken: []byte{1},
+			Now: &metapb.Replicated{Sent: d.id(), SentMs: 5, Sending: d.id(), Failed: []string{"", "why"}[d.n(0, 1, "failed")]}})
 	}
 	c := &metapb.Replication{To: []string{"there"}, EncryptedToken: []byte{1}, EveryS: uint64(d.n(0, 1, "every") * 60), Keep: uint32(d.n(0, 3, "keep"))}
 	for i := range d.n(1, 3, "disks") {
 		c.Disks, c.Names = append(c.Disks, d.id()), append(c.Names, fmt.Sprint("r", i))
 	}
-	return &metapb.Command{Kind: &metapb.Command_SetReplication{SetReplication: c}}
+	return Command(c)
 }
 
 func (d drawn) serverCommand() *metapb.Command {
 	server := uint32(d.n(1, 5, "server"))
 	switch d.n(0, 14, "kind") {
 	case 13:
-		return &metapb.Command{Kind: &metapb.Command_CreateAccess{CreateAccess: &metapb.Access{Name: d.disk(), Role: "viewer", Hash: d.hash(), Authority: d.hash(), ExpiresMs: int64(d.n(0, 6000, "expires"))}}}
+		return Command(&metapb.Access{Name: d.disk(), Role: "viewer", Hash: d.hash(), Authority: d.hash(), ExpiresMs: int64(d.n(0, 6000, "expires"))})
 	case 14:
-		return &metapb.Command{Kind: &metapb.Command_RemoveAccess{RemoveAccess: &metapb.RemoveAccess{Name: d.disk()}}}
+		return Command(&metapb.RemoveAccess{Name: d.disk()})
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: server, Bricks: [][]byte{d.id()}, Release: uint32(d.n(1, 3, "release")), AcceptLoss: d.bool("loss"),
-			HasWitness: d.bool("witness"), Witnessed: uint64(d.n(0, 6, "witnessed"))}}}
+		return Command(&metapb.Start{Node: server, Bricks: [][]byte{d.id()}, Release: uint32(d.n(1, 3, "release")), AcceptLoss: d.bool("loss"),
+			HasWitness: d.bool("witness"), Witnessed: uint64(d.n(0, 6, "witnessed"))})
 	case 2, 3:
 		c := &metapb.Join{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Release: Release, Kind: metapb.NodeKind(d.n(0, 1, "kind")), Site: fmt.Sprint(d.n(0, 2, "site")), Addresses: []string{fmt.Sprintf("h%d", d.n(1, 6, "addr"))}}
 		if d.bool("token") {
 			c.TokenHash = d.hash()
 		}
-		return &metapb.Command{Kind: &metapb.Command_Join{Join: c}}
+		return Command(c)
 	case 4:
-		return &metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: fmt.Sprintf("n%d", d.n(1, 6, "name"))}}}
+		return Command(&metapb.Leave{Name: fmt.Sprintf("n%d", d.n(1, 6, "name"))})
 	case 5:
-		return &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
+		return Command(&metapb.Confirm{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))})
 	case 6:
-		return &metapb.Command{Kind: &metapb.Command_CreateToken{CreateToken: &metapb.CreateToken{Hash: d.hash(), ExpiresMs: int64(d.n(0, 6000, "expires")), Uses: uint32(d.n(0, 2, "uses"))}}}
+		return Command(&metapb.CreateToken{Hash: d.hash(), ExpiresMs: int64(d.n(0, 6000, "expires")), Uses: uint32(d.n(0, 2, "uses"))})
 	case 7:
 		c := &metapb.SetCA{Certificate: d.hash(), EncryptedKey: d.id()}
 		if d.bool("replaces") {
@@ -181,18 +181,18 @@ func (d drawn) serverCommand() *metapb.Command {
 				c.Keys = append(c.Keys, &metapb.NodeKey{Node: id + 1, Public: []byte{byte(id + 1)}, Wrapped: d.id()})
 			}
 		}
-		return &metapb.Command{Kind: &metapb.Command_SetCa{SetCa: c}}
+		return Command(c)
 	case 8:
-		return &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: server, PublicKey: []byte{byte(server)},
-			Name: []string{"", fmt.Sprintf("n%d", d.n(1, 6, "name"))}[d.n(0, 1, "renames")]}}}
+		return Command(&metapb.UpdateNode{Node: server, PublicKey: []byte{byte(server)},
+			Name: []string{"", fmt.Sprintf("n%d", d.n(1, 6, "name"))}[d.n(0, 1, "renames")]})
 	case 9:
-		return &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Off: d.bool("off")}}}
+		return Command(&metapb.Drain{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Off: d.bool("off")})
 	case 11:
-		return &metapb.Command{Kind: &metapb.Command_Maintain{Maintain: &metapb.Maintain{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Off: d.bool("off")}}}
+		return Command(&metapb.Maintain{Name: fmt.Sprintf("n%d", d.n(1, 6, "name")), Off: d.bool("off")})
 	case 10:
-		return &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: d.bool("off"), Now: d.bool("now"), Done: d.bool("done")}}}
+		return Command(&metapb.Rebalance{Off: d.bool("off"), Now: d.bool("now"), Done: d.bool("done")})
 	}
-	return &metapb.Command{Kind: &metapb.Command_Reopen{Reopen: &metapb.Reopen{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
+	return Command(&metapb.Reopen{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation"))})
 }
 
 func (d drawn) linkCommand(s *State) *metapb.Command {
@@ -200,28 +200,28 @@ func (d drawn) linkCommand(s *State) *metapb.Command {
 	member := uint32(d.n(0, 3, "member"))
 	switch d.n(0, 12, "kind") {
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{
+		return Command(&metapb.Reconfigure{
 			Links: []*metapb.LinkChange{{Gmap: gmap, Position: position, Ver: ver, InSync: uint32(d.n(0, 15, "insync")), Head: member, Reason: "x"}},
-			Down:  []uint32{uint32(d.n(0, 5, "down"))}, Up: []uint32{uint32(d.n(0, 5, "up"))}}}}
+			Down:  []uint32{uint32(d.n(0, 5, "down"))}, Up: []uint32{uint32(d.n(0, 5, "up"))}})
 	case 2:
-		return &metapb.Command{Kind: &metapb.Command_Fence{Fence: &metapb.Fence{Gmap: gmap, Position: position, Ver: ver, Member: member, Lift: d.bool("lift")}}}
+		return Command(&metapb.Fence{Gmap: gmap, Position: position, Ver: ver, Member: member, Lift: d.bool("lift")})
 	case 3:
-		return &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: gmap, Position: position, Ver: ver, Member: member}}}
+		return Command(&metapb.FenceConfirm{Gmap: gmap, Position: position, Ver: ver, Member: member})
 	case 4, 5:
-		return &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: gmap, Position: position, Ver: ver, Member: member}}}
+		return Command(&metapb.Rejoined{Gmap: gmap, Position: position, Ver: ver, Member: member})
 	case 6:
-		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: gmap, Position: position, Member: member, Incarnation: uint64(d.n(0, 4, "incarnation"))}}}
+		return Command(&metapb.Filled{Gmap: gmap, Position: position, Member: member, Incarnation: uint64(d.n(0, 4, "incarnation"))})
 	case 7:
-		return &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: gmap, Position: position, Member: member, AcceptLoss: d.bool("loss"), Over: []uint32{1, 2, 3}[:d.n(0, 3, "over")], Who: "root"}}}
+		return Command(&metapb.ForceLink{Gmap: gmap, Position: position, Member: member, AcceptLoss: d.bool("loss"), Over: []uint32{1, 2, 3}[:d.n(0, 3, "over")], Who: "root"})
 	}
 	switch server := uint32(d.n(1, 5, "server")); d.n(0, 4, "move") {
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: gmap, Position: position, Ver: ver, Node: server}}}
+		return Command(&metapb.AddMember{Gmap: gmap, Position: position, Ver: ver, Node: server})
 	case 2, 3:
-		return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: gmap, Position: position, Ver: ver, Node: server}}}
+		return Command(&metapb.DropMember{Gmap: gmap, Position: position, Ver: ver, Node: server})
 	}
-	return &metapb.Command{Kind: &metapb.Command_CompleteBarrier{CompleteBarrier: &metapb.CompleteBarrier{Disk: d.id(), Vver: uint64(d.n(0, 2, "vver")), Over: []uint32{1, 2, 3, 4, 5}[:d.n(0, 5, "over")],
-		Answers: []*metapb.BarrierAnswer{{Gmap: gmap, Position: position, Ver: ver, Member: member}}}}}
+	return Command(&metapb.CompleteBarrier{Disk: d.id(), Vver: uint64(d.n(0, 2, "vver")), Over: []uint32{1, 2, 3, 4, 5}[:d.n(0, 5, "over")],
+		Answers: []*metapb.BarrierAnswer{{Gmap: gmap, Position: position, Ver: ver, Member: member}}})
 }
 
 // upkeepCommand draws a command about shards or scrubs.
@@ -234,7 +234,7 @@ func (d drawn) upkeepCommand(s *State) *metapb.Command {
 	case s.Shards(id) != nil:
 		return checked(s, id, bits("lacks"), bits("whole"), bits("moved"))
 	case kind < 2:
-		return &metapb.Command{Kind: &metapb.Command_Freeze{Freeze: &metapb.Freeze{Family: bits("family")}}}
+		return Command(&metapb.Freeze{Family: bits("family")})
 	case kind < 4:
 		return setScrub(&metapb.SetScrub{Now: d.bool("now"), EveryS: proto.Uint32(30 * bits("every"))})
 	}

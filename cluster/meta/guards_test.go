@@ -15,9 +15,9 @@ import (
 func TestGuardsNeedTheirRelease(t *testing.T) {
 	const target, host = "iqn.2026-11.petal:a", "iqn.2026-11.host:a"
 	s := atRelease(clusterOf(t, 1), 4).with(t, createCmd("a", 4, target),
-		&metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: target, Acl: []string{host}}}})
+		Command(&metapb.SetAcl{Target: target, Acl: []string{host}}))
 	id, old := s.Disk("a").ID, atRelease(s, 3)
-	unmap := &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: target}}}
+	unmap := Command(&metapb.UnmapLun{Target: target})
 	guarded, failing := createCmd("b", 5, ""), s.BeginTrouble(ScheduleTrouble, "x", "schedule x is failing")
 	guarded.GetCreateDisk().Guard = s.Guards(id)[0].Encode(nil)
 	refused(t, old, guarded, ErrInvalid)
@@ -36,7 +36,7 @@ func TestGuardsNeedTheirRelease(t *testing.T) {
 			t.Errorf("disk %s has the guards %+v", d.Name, g)
 		}
 	}
-	if s = s.with(t, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "a"}}}); len(s.Guards(id)) > 0 {
+	if s = s.with(t, Command(&metapb.DeleteDisk{Name: "a"})); len(s.Guards(id)) > 0 {
 		t.Error("the guard of a deleted disk stays")
 	}
 }

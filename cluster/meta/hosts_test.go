@@ -11,12 +11,12 @@ import (
 // TestHosts: the hosts of a site are those that any of its servers names, from release 3 on.
 func TestHosts(t *testing.T) {
 	name := func(server uint32, site string, hosts ...string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: server, Site: &site, Hosts: &metapb.Hosts{Names: hosts}}}}
+		return Command(&metapb.UpdateNode{Node: server, Site: &site, Hosts: &metapb.Hosts{Names: hosts}})
 	}
 	first, second := initCmd(), join("n2", nil)
 	first.GetInit().Release, second.GetJoin().Release = Release, Release
 	s := (&State{}).clone().with(t, first).with(t, second).with(t, name(1, "east", "b", "a*")).with(t, name(2, "east", "b", "c"))
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: 2, Name: "other"}}})
+	s = s.with(t, Command(&metapb.UpdateNode{Node: 2, Name: "other"}))
 	s, err := decode(s.encode())
 	if err != nil {
 		t.Fatal(err)

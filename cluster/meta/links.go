@@ -41,8 +41,8 @@ type Link struct {
 // Members are the slots that are not empty, with their servers.
 func (l *Link) Members() iter.Seq2[placement.Member, placement.NodeID] {
 	return func(yield func(placement.Member, placement.NodeID) bool) {
-		for m, srv := range l.Nodes {
-			if srv != 0 && !yield(placement.Member(m), srv) {
+		for m, node := range l.Nodes {
+			if node != 0 && !yield(placement.Member(m), node) {
 				return
 			}
 		}
@@ -52,8 +52,8 @@ func (l *Link) Members() iter.Seq2[placement.Member, placement.NodeID] {
 // On returns the members of a server: none, one, or two while the link moves from one of
 // its bricks to another.
 func (l *Link) On(id placement.NodeID) (on placement.Members) {
-	for m, srv := range l.Members() {
-		if srv == id {
+	for m, node := range l.Members() {
+		if node == id {
 			on = on.With(m)
 		}
 	}
@@ -63,8 +63,8 @@ func (l *Link) On(id placement.NodeID) (on placement.Members) {
 // copies counts the servers on which some of the members are. Two members of one server
 // count as one copy, because both are lost together.
 func (l *Link) copies(some placement.Members) (n int) {
-	for m, srv := range l.Members() {
-		if first := (some & l.On(srv)).First(); some.Has(m) && first == m {
+	for m, node := range l.Members() {
+		if first := (some & l.On(node)).First(); some.Has(m) && first == m {
 			n++
 		}
 	}
@@ -200,9 +200,9 @@ func (s *State) LinksOf(id placement.NodeID) []placement.LinkID {
 func (s *State) Holders(gmap uint32) []placement.NodeID {
 	var out []placement.NodeID
 	for _, id := range s.LinksIn(gmap) {
-		for _, srv := range s.LinkNodes(id) {
-			if at, had := slices.BinarySearch(out, srv); !had && srv != 0 {
-				out = slices.Insert(out, at, srv)
+		for _, node := range s.LinkNodes(id) {
+			if at, had := slices.BinarySearch(out, node); !had && node != 0 {
+				out = slices.Insert(out, at, node)
 			}
 		}
 	}
@@ -241,8 +241,8 @@ func (s *State) MemberOn(l placement.LinkID, b placement.Brick) (placement.Membe
 }
 
 func (l *Link) memberOn(b placement.Brick) (placement.Member, bool) {
-	for m, srv := range l.Members() {
-		if srv == b.Server && l.Bricks[m] == b.Number {
+	for m, node := range l.Members() {
+		if node == b.Server && l.Bricks[m] == b.Number {
 			return m, true
 		}
 	}
@@ -254,8 +254,8 @@ func (l *Link) memberOn(b placement.Brick) (placement.Member, bool) {
 func (s *State) LinkBricks(id placement.LinkID) []placement.Brick {
 	l := s.LinkInfo(id)
 	out := make([]placement.Brick, len(l.Nodes))
-	for m, srv := range l.Members() {
-		out[m] = placement.Brick{Server: srv, Number: l.Bricks[m]}
+	for m, node := range l.Members() {
+		out[m] = placement.Brick{Server: node, Number: l.Bricks[m]}
 	}
 	return out
 }

@@ -36,7 +36,7 @@ func TestDeleteDiskOfTwoLUNs(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:a"
 	first := createCmd("d", 1, iqn)
 	first.GetCreateDisk().Acl = []string{"iqn.2026-11.host:a"}
-	second := &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Number: 5}}}
+	second := Command(&metapb.MapLun{Target: iqn, Disk: "d", Number: 5})
 	s := clusterOf(t, 1).with(t, first, second)
 	if n := len(s.Target(iqn).LUNs); n != 2 {
 		t.Fatalf("%d LUNs", n)

@@ -10,16 +10,16 @@ import (
 // maintain records that a server will be off for a while and come back with its data,
 // or ends that.
 func (n *State) maintain(c *metapb.Maintain) error {
-	srv, err := n.namedNodeForChange(c.Name)
-	if err != nil || srv.Maintenance != c.Off {
+	node, err := n.namedNodeForChange(c.Name)
+	if err != nil || node.Maintenance != c.Off {
 		return err
 	}
-	srv.Maintenance = !c.Off
-	n.nodes[srv.ID] = srv
+	node.Maintenance = !c.Off
+	n.nodes[node.ID] = node
 	if c.Off {
-		n.event(MaintenanceEnded, AboutNode(srv.ID), "maintenance of node %s ended", srv.Name)
+		n.event(MaintenanceEnded, AboutNode(node.ID), "maintenance of node %s ended", node.Name)
 	} else {
-		n.event(MaintenanceBegan, AboutNode(srv.ID), "maintenance of node %s started: its copies will not be rebuilt elsewhere while it is down", srv.Name)
+		n.event(MaintenanceBegan, AboutNode(node.ID), "maintenance of node %s started: its copies will not be rebuilt elsewhere while it is down", node.Name)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ func TestMaintenance(t *testing.T) {
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 8
 	maintain := func(off bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Maintain{Maintain: &metapb.Maintain{Name: "n2", Off: off}}}
+		return Command(&metapb.Maintain{Name: "n2", Off: off})
 	}
 	s := clusterOf(t, 4).with(t, c, maintain(false))
 	ms := 2 * goneAfter.Milliseconds()
@@ -27,7 +27,7 @@ func TestMaintenance(t *testing.T) {
 	if r == nil || len(r.Links) == 0 {
 		t.Fatal("the server goes on leading")
 	}
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}})
+	s = s.with(t, Command(r))
 	for _, id := range s.Links() {
 		if l := s.LinkInfo(id); l.Nodes[l.Head] == 2 {
 			t.Errorf("it leads %v", id)

@@ -40,7 +40,7 @@ func TestDataFollowsBricks(t *testing.T) {
 			}
 		}
 		brick := uint32(d.n(0, 1, "drained"))
-		w.apply(&metapb.Command{Kind: &metapb.Command_DrainBrick{DrainBrick: &metapb.DrainBrick{Node: w.s.NameOf(1), Brick: brick}}})
+		w.apply(Command(&metapb.DrainBrick{Node: w.s.NameOf(1), Brick: brick}))
 		w.settle()
 		if n := len(w.s.LinksOn(1, brick)); n > 0 {
 			t.Fatalf("%d links are left on the drained brick", n)

@@ -176,7 +176,7 @@ const settleTime = 30 * time.Second
 // steps wait while it is not known of a server whether it lives.
 func (v *Situation) move() *metapb.Command {
 	s := v.State
-	unknown := func(srv *Node) bool { return srv.Incarnation > 0 && srv.Down.IsZero() && !v.Live(srv.ID) }
+	unknown := func(node *Node) bool { return node.Incarnation > 0 && node.Down.IsZero() && !v.Live(node.ID) }
 	if !s.Supports(DataMoves) || slices.ContainsFunc(s.DataNodes(), unknown) {
 		return nil
 	}
@@ -285,8 +285,8 @@ func (v *Situation) copiesInProgress() (coming map[placement.NodeID][]placement.
 		calm = calm && l.Degraded.IsZero()
 	}
 	calm = v.shardMovesInProgress(coming) && calm
-	young := func(srv *Node) bool {
-		age := v.UnixMs - toMs(srv.Joined) // negative: the calendar was put right since
+	young := func(node *Node) bool {
+		age := v.UnixMs - toMs(node.Joined) // negative: the calendar was put right since
 		return age >= 0 && age < v.State.scaled(settleTime).Milliseconds()
 	}
 	return coming, calm && (v.State.rebalancing || !slices.ContainsFunc(v.State.DataNodes(), young))
@@ -364,7 +364,7 @@ func (v *Situation) nextMember(l *Link, wanted []placement.Brick) (a add, ok boo
 func (s *State) needs(l *Link, now int64) (why need) {
 	staying := 0
 	for m, id := range l.Members() {
-		if srv := s.nodes[id]; srv != nil && !s.abandoned(srv, now) && !s.onFailedBrick(l, m, now) {
+		if node := s.nodes[id]; node != nil && !s.abandoned(node, now) && !s.onFailedBrick(l, m, now) {
 			staying++
 		}
 	}
@@ -389,6 +389,6 @@ func (s *State) drains(l *Link) bool {
 
 // drained reports whether a brick is to hold nothing any more, or its whole server.
 func (s *State) drained(id placement.NodeID, brick uint32) bool {
-	srv := s.nodes[id]
-	return srv != nil && (srv.Draining || srv.Brick(brick).Draining)
+	node := s.nodes[id]
+	return node != nil && (node.Draining || node.Brick(brick).Draining)
 }

@@ -54,11 +54,11 @@ func (w *movers) apply(c *metapb.Command) {
 func (w *movers) check() {
 	for _, id := range w.s.Links() {
 		l, all := w.s.LinkInfo(id), uint64(0)
-		for m, srv := range l.Members() {
-			has := w.has[id][placement.Brick{Server: srv, Number: l.Bricks[m]}]
+		for m, node := range l.Members() {
+			has := w.has[id][placement.Brick{Server: node, Number: l.Bricks[m]}]
 			all |= has
 			if l.whole().Has(m) && has&w.acked[id] != w.acked[id] {
-				w.t.Fatalf("%v: server %d lacks some of %b: %+v", id, srv, w.acked[id], l)
+				w.t.Fatalf("%v: server %d lacks some of %b: %+v", id, node, w.acked[id], l)
 			}
 		}
 		if all&w.acked[id] != w.acked[id] {
@@ -72,7 +72,7 @@ func (w *movers) write() {
 	w.writes++
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
-		if l.InSync&l.Fenced != 0 || slices.ContainsFunc(l.Nodes, func(srv placement.NodeID) bool { return w.down[srv] && l.InSync&l.On(srv) != 0 }) {
+		if l.InSync&l.Fenced != 0 || slices.ContainsFunc(l.Nodes, func(node placement.NodeID) bool { return w.down[node] && l.InSync&l.On(node) != 0 }) {
 			continue
 		}
 		bit := uint64(1) << (w.writes % 64)
@@ -92,7 +92,7 @@ func (w *movers) write() {
 func (w *movers) serve() bool {
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
-		for m, srv := range l.Members() {
+		for m, node := range l.Members() {
 			at := w.s.LinkBricks(id)
 			head, source := l.Nodes[l.Head], placement.Brick{}
 			for o, other := range l.Members() {
@@ -102,19 +102,19 @@ func (w *movers) serve() bool {
 			}
 			pos := func() (uint32, uint32, uint64, uint32) { return id.GMap, id.Position, l.Ver, uint32(m) }
 			switch g, p, ver, member := pos(); {
-			case w.down[srv]:
+			case w.down[node]:
 			case l.Fenced.Has(m) && !l.Confirmed.Has(m):
-				w.apply(&metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: g, Position: p, Ver: ver, Member: member}}})
+				w.apply(Command(&metapb.FenceConfirm{Gmap: g, Position: p, Ver: ver, Member: member}))
 				return true
 			case !l.InSync.Has(m) && !w.down[head]:
-				w.apply(&metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: g, Position: p, Ver: ver, Member: member}}})
+				w.apply(Command(&metapb.Rejoined{Gmap: g, Position: p, Ver: ver, Member: member}))
 				return true
 			case l.Filling.Has(m) && source.Server != 0:
 				if w.has[id] == nil {
 					w.has[id] = map[placement.Brick]uint64{}
 				}
 				w.has[id][at[m]] |= w.has[id][source]
-				w.apply(&metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: g, Position: p, Ver: ver, Member: member, Incarnation: w.s.Node(srv).Incarnation}}})
+				w.apply(Command(&metapb.Filled{Gmap: g, Position: p, Ver: ver, Member: member, Incarnation: w.s.Node(node).Incarnation}))
 				return true
 			}
 		}
@@ -174,7 +174,7 @@ func TestDataFollows(t *testing.T) {
 				}
 			case 1:
 				if len(w.s.homes(w.ms)) > 3 || w.s.Node(node).Draining {
-					w.apply(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: w.s.NameOf(node), Off: w.s.Node(node).Draining}}})
+					w.apply(Command(&metapb.Drain{Name: w.s.NameOf(node), Off: w.s.Node(node).Draining}))
 				}
 			case 2:
 				if w.s.nextNode < 8 {
@@ -187,7 +187,7 @@ func TestDataFollows(t *testing.T) {
 				w.bricksOf(node)
 			case 7:
 				if b := w.s.Node(node); b != nil && len(b.Further) > 0 && len(b.AllBricks())-len(w.s.roomsOf(node, w.ms)) == 0 {
-					w.apply(&metapb.Command{Kind: &metapb.Command_DrainBrick{DrainBrick: &metapb.DrainBrick{Node: b.Name, Brick: uint32(d.n(0, len(b.Further), "brick"))}}})
+					w.apply(Command(&metapb.DrainBrick{Node: b.Name, Brick: uint32(d.n(0, len(b.Further), "brick"))}))
 				}
 			default:
 				w.lead()
@@ -203,9 +203,9 @@ func TestDataFollows(t *testing.T) {
 
 // bricksOf gives a server that is up another brick, which it serves at once.
 func (w *movers) bricksOf(id placement.NodeID) {
-	if srv := w.s.Node(id); srv != nil && !w.down[id] && len(srv.Further) < 2 {
-		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(srv.Further)), fmt.Sprint("/", len(srv.Further)), 0, false))
-		w.apply(confirmBrickOf(w.s, uint32(id), uint32(len(srv.Further)+1)))
+	if node := w.s.Node(id); node != nil && !w.down[id] && len(node.Further) < 2 {
+		w.apply(openBrickOf(w.s, byte(id), byte(0x50+8*int(id)+len(node.Further)), fmt.Sprint("/", len(node.Further)), 0, false))
+		w.apply(confirmBrickOf(w.s, uint32(id), uint32(len(node.Further)+1)))
 	}
 }
 
@@ -228,15 +228,15 @@ func (w *movers) ended() {
 	for _, id := range w.s.Links() {
 		l := w.s.LinkInfo(id)
 		copies := w.s.copies(id)
-		alive := func(srv placement.NodeID) bool {
-			m, member := w.s.MemberOf(id, srv)
-			return member && l.whole().Has(m) && !w.down[srv]
+		alive := func(node placement.NodeID) bool {
+			m, member := w.s.MemberOf(id, node)
+			return member && l.whole().Has(m) && !w.down[node]
 		}
 		if len(homes) < copies || !slices.ContainsFunc(l.Nodes, alive) {
 			continue // it has to wait
 		}
-		for m, srv := range l.Members() {
-			home := slices.ContainsFunc(homes, func(v *Node) bool { return v.ID == srv }) && !w.s.drained(srv, l.Bricks[m])
+		for m, node := range l.Members() {
+			home := slices.ContainsFunc(homes, func(v *Node) bool { return v.ID == node }) && !w.s.drained(node, l.Bricks[m])
 			if !home || l.Slots.Len() != copies || !l.whole().Has(m) {
 				w.t.Fatalf("%v with %d copies: %+v, of %d servers", id, copies, l, len(homes))
 			}
@@ -264,7 +264,7 @@ func TestMoveOrder(t *testing.T) {
 		{"all is well", nil, all, "nothing"},
 		{"a server is added", fifth, all, "add 5 to"},
 		{"others may follow it", young, all, "nothing"},
-		{"nothing moves for balance", append(fifth, &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}}), all, "nothing"},
+		{"nothing moves for balance", append(fifth, Command(&metapb.Rebalance{Off: true})), all, "nothing"},
 		{"one may have died", fifth, []placement.NodeID{1, 2, 3, 5}, "nothing"},
 		{"a server is drained", []*metapb.Command{drainOf("n2")}, all, "add"},
 		{"a server is briefly down", []*metapb.Command{downSince(ms-1, 2)}, []placement.NodeID{1, 3, 4}, "nothing"},
@@ -339,7 +339,7 @@ func TestMovesAtATime(t *testing.T) {
 // and when somebody says so: until the shares are even, and once.
 func TestNoRebalance(t *testing.T) {
 	rebalance := func(r *metapb.Rebalance) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: r}}
+		return Command(r)
 	}
 	c := diskOf("a", 1, "mirror")
 	c.GetCreateDisk().Links = 128
@@ -355,7 +355,7 @@ func TestNoRebalance(t *testing.T) {
 	if got, left := words(at(s).move()), s.moves(ms); got != "nothing" || len(left) > 0 {
 		t.Errorf("nobody has asked for it: %s; still to move: %v", got, left)
 	}
-	drained := s.with(t, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n2"}}})
+	drained := s.with(t, Command(&metapb.Drain{Name: "n2"}))
 	if got, left := words(at(drained).move()), drained.moves(ms); !strings.HasPrefix(got, "add") || len(left) < 2 || left[0].From.Server != 2 {
 		t.Errorf("a server is drained: %s; still to move: %v", got, left)
 	}
@@ -391,11 +391,11 @@ func (s *State) served(t *testing.T) *State {
 		for m := range l.Members() {
 			member := uint32(m)
 			if l.Fenced.Has(m) && !l.Confirmed.Has(m) {
-				s = s.with(t, &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: member}}})
+				s = s.with(t, Command(&metapb.FenceConfirm{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: member}))
 			}
 			if l.Coming.Has(m) {
-				s = s.with(t, &metapb.Command{Kind: &metapb.Command_Rejoined{Rejoined: &metapb.Rejoined{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: member}}})
-				s = s.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: id.GMap, Position: id.Position, Ver: l.Ver + 1, Member: member, Incarnation: 1}}})
+				s = s.with(t, Command(&metapb.Rejoined{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, Member: member}))
+				s = s.with(t, Command(&metapb.Filled{Gmap: id.GMap, Position: id.Position, Ver: l.Ver + 1, Member: member, Incarnation: 1}))
 			}
 		}
 	}
@@ -413,7 +413,7 @@ func TestCapacities(t *testing.T) {
 			if id == 3 {
 				size.Bytes = capacity
 			}
-			s = s.with(t, &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: size}})
+			s = s.with(t, Command(size))
 		}
 		if got := s.moves(0); (len(got) > 0) != moves {
 			t.Errorf("one of four has %d %% of the others' capacity: %v", capacity, got)
@@ -472,7 +472,7 @@ func TestPlanningTakesItsTime(t *testing.T) {
 		t.Errorf("planned again after %d s, of which it took one", looked)
 	}
 	last := g.wants(s, 0)
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n4"}}})
+	s = s.with(t, Command(&metapb.Drain{Name: "n4"}))
 	if &g.wants(s, 0)[0] == &last[0] {
 		t.Error("a server is drained, and the plan does not know it")
 	}

@@ -39,8 +39,8 @@ func (s *State) planShards(rooms []placement.Room, wants []want) {
 
 // Serves reports whether a brick is open and sound, on a server that is not known to be down.
 func (s *State) Serves(b placement.Brick) bool {
-	srv := s.nodes[b.Server]
-	return srv != nil && srv.Incarnation > 0 && srv.Down.IsZero() && !srv.Absent(b.Number) && srv.Brick(b.Number).Failed.IsZero()
+	node := s.nodes[b.Server]
+	return node != nil && node.Incarnation > 0 && node.Down.IsZero() && !node.Absent(b.Number) && node.Brick(b.Number).Failed.IsZero()
 }
 
 // margin returns how many more places of a link could fail before its sealed data can't be
@@ -63,8 +63,8 @@ func (s *State) rebuildable(id placement.LinkID, up func(placement.NodeID) bool)
 
 // placeNeeds returns why a place has to leave its brick.
 func (s *State) placeNeeds(at placement.Brick, now int64) need {
-	switch srv := s.nodes[at.Server]; {
-	case srv == nil || srv.Incarnation == 0 || s.abandoned(srv, now) || s.failedForLong(srv.Brick(at.Number).Failed, now):
+	switch node := s.nodes[at.Server]; {
+	case node == nil || node.Incarnation == 0 || s.abandoned(node, now) || s.failedForLong(node.Brick(at.Number).Failed, now):
 		return forSafety
 	case s.drained(at.Server, at.Number):
 		return forDrain

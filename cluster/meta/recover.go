@@ -105,11 +105,11 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 	for _, id := range n.Links() {
 		l := n.LinkInfo(id)
 		var left placement.Members
-		for m, srv := range l.Members() {
-			if stays(srv) {
+		for m, node := range l.Members() {
+			if stays(node) {
 				left = left.With(m)
-			} else if s.nodes[srv] != nil {
-				n.former[srv] = s.NameOf(srv)
+			} else if s.nodes[node] != nil {
+				n.former[node] = s.NameOf(node)
 			}
 		}
 		if in := l.InSync & left; in&^l.Coming != 0 { // else it waits for ForceLink
@@ -123,13 +123,13 @@ func (s *State) Recover(self placement.NodeID, own *State, r Recovery) (*State, 
 		}
 	}
 	for _, old := range n.Nodes() {
-		srv := *old
-		if srv.ID != self {
-			srv.Incarnation += leapIncarnation
+		node := *old
+		if node.ID != self {
+			node.Incarnation += leapIncarnation
 		} else { // its bricks know
-			srv.Incarnation = max(srv.Incarnation, r.Incarnation)
+			node.Incarnation = max(node.Incarnation, r.Incarnation)
 		}
-		n.nodes[srv.ID] = &srv
+		n.nodes[node.ID] = &node
 	}
 	n.dropAllFreed()
 	n.event("loss.recovered", AboutNode(self), "%s recovered the cluster from the state of node %s (entry %d of term %d); %s",

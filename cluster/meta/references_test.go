@@ -15,32 +15,32 @@ import (
 func referring(t *testing.T) *State {
 	c := diskOf("data", 1, "mirror")
 	c.GetCreateDisk().Size = 1 << 40
-	byMap := &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "data", ByMap: new(true)}}}
+	byMap := Command(&metapb.UpdateDisk{Name: "data", ByMap: new(true)})
 	return clusterOf(t, 3).with(t, c, byMap).withCut(t, "s", SourceLabel)
 }
 
 func holdData(s *State) *metapb.Command {
 	id := s.Disk("data").ID
-	return &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}}}}
+	return Command(&metapb.Hold{Cut: id[:], Disks: [][]byte{id[:]}})
 }
 
 func (s *State) withCut(t *testing.T, snapshot string, labels ...string) *State {
 	t.Helper()
 	d := s.Disk("data")
 	gmap := s.Family(d.Family).GMap
-	return s.with(t, holdData(s), &metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:], Labels: labels,
-		Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: snapshot}}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}}})
+	return s.with(t, holdData(s), Command(&metapb.Cut{Cut: d.ID[:], Labels: labels,
+		Disks: []*metapb.CutDisk{{Disk: d.ID[:], Snapshot: snapshot}}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}))
 }
 
 // refer has one chunk of the disk refer to a source, from off on.
 func refer(s *State, at placement.Chunk, source string, off uint64) *metapb.Command {
 	d := s.Disk("data")
 	r := Reference{At: at, End: at + 1, Source: Source{d.ID, source}, Off: off}
-	return &metapb.Command{Kind: &metapb.Command_AddReference{AddReference: &metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Reference: r.Encode()}}}
+	return Command(&metapb.AddReference{Disk: d.ID[:], Family: uint32(d.Family), Epoch: uint32(d.Epoch), Vver: d.VVer, Reference: r.Encode()})
 }
 
 func deleteSnapshotCmd(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: "data", Name: name}}}
+	return Command(&metapb.DeleteSnapshot{Disk: "data", Name: name})
 }
 
 func TestReferenceIsRefused(t *testing.T) {
@@ -97,7 +97,7 @@ func TestReferencesEnd(t *testing.T) {
 		}
 	}
 	end := func(into, from, round uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_MergeEpoch{MergeEpoch: &metapb.MergeEpoch{Family: uint32(family), Into: into, From: from, Round: round}}}
+		return Command(&metapb.MergeEpoch{Family: uint32(family), Into: into, From: from, Round: round})
 	}
 	next(s.with(t, refer(s, 1, "s", 4096), refer(s, 2, "t", 0), deleteSnapshotCmd("s")))
 	next(s.withCut(t, "a").withCut(t, "b"), Merge{family, 3, 3, false, 1})

@@ -46,14 +46,14 @@ func TestRefusalsAreTold(t *testing.T) {
 	}
 	old := start(2)
 	old.GetStart().Witnessed = 9
-	force := &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: s.Links()[0].GMap, AcceptLoss: true, Who: "me"}}}
+	force := Command(&metapb.ForceLink{Gmap: s.Links()[0].GMap, AcceptLoss: true, Who: "me"})
 	for _, c := range []struct {
 		cmd  *metapb.Command
 		want string
 	}{
 		{join("new", make([]byte, 32)), `node "new" was not let in: join token: not found`},
 		{old, "node n2 may not start: the cluster state that node n2 starts with: out of date"},
-		{&metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: "n2"}}}, `node "n2" was not removed: node "n2": in use: it holds copies`},
+		{Command(&metapb.Leave{Name: "n2"}), `node "n2" was not removed: node "n2": in use: it holds copies`},
 		{force, "was not forced to another copy: "},
 		{diskOf("b", 2, "mirror3"), `disk "b" was not made: scheme mirror3: invalid: it needs 3 nodes`},
 	} {
@@ -116,7 +116,7 @@ func TestForceOfOneThatCopies(t *testing.T) {
 		t.Errorf("%+v", last)
 	}
 	// One in sync that misses nothing is not forced, whoever else is gone.
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: 1}}})
+	s = s.with(t, Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: 1}))
 	refused(t, s, force(true, source), ErrInvalid, "is in sync", "nothing needs to be forced")
 }
 
@@ -133,7 +133,7 @@ func TestEmptyBrick(t *testing.T) {
 	owner, other := base.LinkNodes(l)[0], base.LinkNodes(l)[1]
 	base = base.with(t, begin(owner, 7, 0, false))
 	inc := base.Node(owner).Incarnation
-	base = base.with(t, &metapb.Command{Kind: &metapb.Command_Confirm{Confirm: &metapb.Confirm{Node: uint32(owner), Incarnation: inc}}})
+	base = base.with(t, Command(&metapb.Confirm{Node: uint32(owner), Incarnation: inc}))
 	alone := base
 	for _, id := range base.LinksOf(owner) {
 		m, _ := base.MemberOf(id, owner)
@@ -146,7 +146,7 @@ func TestEmptyBrick(t *testing.T) {
 		s := alone
 		for _, id := range s.LinksOf(owner) {
 			m, _ := s.MemberOf(id, other)
-			s = s.with(t, &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: true, Over: []uint32{uint32(owner)}, Who: "root"}}})
+			s = s.with(t, Command(&metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: true, Over: []uint32{uint32(owner)}, Who: "root"}))
 		}
 		s = s.with(t, begin(owner, brick, 0, false))
 		if i := s.LinkInfo(l); i.InSync != 2 || i.Blank != 1 {
@@ -180,7 +180,7 @@ func TestEmptyBrick(t *testing.T) {
 	for _, id := range alone.LinksOf(owner) {
 		m, _ := alone.MemberOf(id, owner)
 		whole = whole.with(t, rejoined(id, whole.Link(id).Ver, 1-m))
-		whole = whole.with(t, &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: id.GMap, Position: id.Position, Member: uint32(1 - m), Incarnation: 1}}})
+		whole = whole.with(t, Command(&metapb.Filled{Gmap: id.GMap, Position: id.Position, Member: uint32(1 - m), Incarnation: 1}))
 	}
 	if i := whole.with(t, begin(owner, 8, 0, true)).LinkInfo(l); i.InSync != 2 || i.Blank != 1 {
 		t.Errorf("an empty brick beside a whole copy: %+v", i)

@@ -154,15 +154,15 @@ func (d drawn) rareCommand() *metapb.Command {
 	chap := &metapb.Chap{User: "host", EncryptedSecret: d.hash()}
 	switch d.n(0, 7, "kind") {
 	case 0, 1:
-		return &metapb.Command{Kind: &metapb.Command_SetAcl{SetAcl: &metapb.SetAcl{Target: d.target(), Acl: names[:d.n(0, 2, "names")]}}}
+		return Command(&metapb.SetAcl{Target: d.target(), Acl: names[:d.n(0, 2, "names")]})
 	case 2, 3:
-		return &metapb.Command{Kind: &metapb.Command_SetChap{SetChap: &metapb.SetChap{Target: []string{"", d.target()}[d.n(0, 1, "of")], Chap: chap}}}
+		return Command(&metapb.SetChap{Target: []string{"", d.target()}[d.n(0, 1, "of")], Chap: chap})
 	case 4:
-		return &metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: server, Addresses: []string{"h9"}, Portals: []string{"p9"}}}}
+		return Command(&metapb.UpdateNode{Node: server, Addresses: []string{"h9"}, Portals: []string{"p9"}})
 	case 5:
-		return &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation")), Why: "x"}}}
+		return Command(&metapb.BrickFailed{Node: server, Incarnation: uint64(d.n(0, 4, "incarnation")), Why: "x"})
 	case 6:
-		return &metapb.Command{Kind: &metapb.Command_BumpVver{BumpVver: &metapb.BumpVVer{Disk: d.id()}}}
+		return Command(&metapb.BumpVVer{Disk: d.id()})
 	}
-	return &metapb.Command{Kind: &metapb.Command_DeleteToken{DeleteToken: &metapb.DeleteToken{Hash: d.hash()}}}
+	return Command(&metapb.DeleteToken{Hash: d.hash()})
 }

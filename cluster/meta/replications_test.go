@@ -11,9 +11,9 @@ func cutOne(t *testing.T, s *State, disk string, x *metapb.CutDisk, cut byte) (*
 	t.Helper()
 	d, id := s.Disk(disk), ID{15: cut}
 	x.Disk = d.ID[:]
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: id[:], Disks: [][]byte{d.ID[:]}}}})
+	s = s.with(t, Command(&metapb.Hold{Cut: id[:], Disks: [][]byte{d.ID[:]}}))
 	gmap := s.Family(d.Family).GMap
-	return apply(s, &metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: id[:], Disks: []*metapb.CutDisk{x}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}}})
+	return apply(s, Command(&metapb.Cut{Cut: id[:], Disks: []*metapb.CutDisk{x}, Versions: []*metapb.GMapVersions{{Gmap: gmap, Sum: s.Versions(gmap)}}}))
 }
 
 func mustCut(t *testing.T, s *State, disk string, x *metapb.CutDisk, cut byte) *State {
@@ -43,16 +43,16 @@ func TestReplicaRules(t *testing.T) {
 		t.Error("a disk yields that is about to go on as its copy")
 	}
 	id := s.Disk("a").ID
-	schedule := &metapb.Command{Kind: &metapb.Command_SetSchedule{SetSchedule: &metapb.Schedule{Name: "hourly", Disks: [][]byte{id[:]}, EveryS: 3600, Last: 1}}}
+	schedule := Command(&metapb.Schedule{Name: "hourly", Disks: [][]byte{id[:]}, EveryS: 3600, Last: 1})
 	s = mustCut(t, s.with(t, schedule), "a", &metapb.CutDisk{Snapshot: "yielded", Replica: metapb.ReplicaRule_YIELD}, 2)
 	if !s.Disk("a").Replica || len(s.Exports(id)) > 0 || len(s.Schedules()) > 0 {
 		t.Errorf("%+v, exports %v, schedules %v", s.Disk("a"), s.Exports(id), s.Schedules())
 	}
 	size := uint64(1 << 30)
 	refused(t, s, schedule, ErrInvalid, "petal replicate takeover")
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "a", Size: &size}}}, ErrInUse, "petal replicate takeover a")
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "a", Rename: "b"}}}, ErrInUse)
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: "iqn.2026-11.petal:a", Disk: "a", Auto: true}}}, ErrInUse)
+	refused(t, s, Command(&metapb.UpdateDisk{Name: "a", Size: &size}), ErrInUse, "petal replicate takeover a")
+	refused(t, s, Command(&metapb.UpdateDisk{Name: "a", Rename: "b"}), ErrInUse)
+	refused(t, s, Command(&metapb.MapLun{Target: "iqn.2026-11.petal:a", Disk: "a", Auto: true}), ErrInUse)
 	if cut(s, metapb.ReplicaRule_NO_REPLICA) == nil || cut(s, metapb.ReplicaRule_YIELD) == nil || cut(s, metapb.ReplicaRule_NEXT) != nil {
 		t.Error("a replica is taken for an ordinary disk")
 	}
@@ -72,14 +72,14 @@ func TestReplicationKeeps(t *testing.T) {
 	a, b := s.Disk("a").ID, s.Disk("b").ID
 	set := func(disks ...ID) *metapb.Command {
 		x := &Replication{Disks: disks, Names: []string{"a", "b"}[:len(disks)], To: []string{"there"}, Token: []byte("sealed"), Keep: 1}
-		return &metapb.Command{Kind: &metapb.Command_SetReplication{SetReplication: x.Command()}}
+		return Command(x.Command())
 	}
 	drop := func(name string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: "a", Name: name}}}
+		return Command(&metapb.DeleteSnapshot{Disk: "a", Name: name})
 	}
 	s = s.with(t, set(a, b))
 	note := s.Replication(b).Note(Replicated{Sent: ID{15: 2}, Sending: ID{15: 3}})
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: note}}, drop("one"))
+	s = s.with(t, Command(note), drop("one"))
 	refused(t, s, drop("two"), ErrInUse, "petal replicate delete a")
 	refused(t, s, drop("three"), ErrInUse)
 	refused(t, s, set(a), ErrInUse, `together with disk "b"`)
@@ -88,11 +88,11 @@ func TestReplicationKeeps(t *testing.T) {
 	elsewhere := set(a, b)
 	elsewhere.GetSetReplication().To, elsewhere.GetSetReplication().EncryptedToken = []string{"elsewhere"}, []byte("another")
 	s = s.with(t, elsewhere)
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_NoteReplicated{NoteReplicated: note}}, ErrStale) // of the cluster before
+	refused(t, s, Command(note), ErrStale) // of the cluster before
 	if x := s.Replication(a); x.Sent != (ID{}) {
 		t.Errorf("nothing has been sent there, but %+v", x)
 	}
-	s = s.with(t, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "a", Snapshots: true}}})
+	s = s.with(t, Command(&metapb.DeleteDisk{Name: "a", Snapshots: true}))
 	if x := s.Replication(b); x == nil || len(x.Disks) != 1 || x.Names[0] != "b" {
 		t.Errorf("%+v", x)
 	}

@@ -42,8 +42,8 @@ func TestRevocationMovesTheDisk(t *testing.T) {
 	d := s.Disk("a")
 	for version, revokes := range []bool{false, true, false, true} {
 		before := s.Disk("a")
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_SwapReservation{SwapReservation: &metapb.SwapReservation{
-			Disk: d.ID[:], Version: uint64(version), Value: []byte{byte(version + 1)}, Revokes: revokes}}})
+		s = s.with(t, Command(&metapb.SwapReservation{
+			Disk: d.ID[:], Version: uint64(version), Value: []byte{byte(version + 1)}, Revokes: revokes}))
 		now := s.Disk("a")
 		if moved := now.VVer == before.VVer+1; moved != revokes || !moved && now.VVer != before.VVer || revokes != (now.Revoked > before.Revoked) || revokes && now.Revoked != now.VVer {
 			t.Errorf("revokes %t: vver %d revoked %d, before %d and %d", revokes, now.VVer, now.Revoked, before.VVer, before.Revoked)
@@ -58,7 +58,7 @@ func TestFilledOfAFormerLife(t *testing.T) {
 	l := placement.LinkID{GMap: 1}
 	s = s.with(t, reconfigure(s, l, 1, 0)).with(t, rejoined(l, 2, 1)).with(t, start(2))
 	filled := func(incarnation uint64) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: incarnation}}}
+		return Command(&metapb.Filled{Gmap: 1, Position: 0, Member: 1, Incarnation: incarnation})
 	}
 	now := s.Node(2).Incarnation
 	refused(t, s, filled(now-1), ErrStale)
@@ -71,7 +71,7 @@ func TestFilledOfAFormerLife(t *testing.T) {
 // if the agreed state does not know yet that the first one bears witness.
 func TestBrickReplacedBeforeItWasConfirmed(t *testing.T) {
 	begin := func(brick byte) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: 2, Release: Release, HasWitness: true, Bricks: [][]byte{append(make([]byte, 15), brick)}}}}
+		return Command(&metapb.Start{Node: 2, Release: Release, HasWitness: true, Bricks: [][]byte{append(make([]byte, 15), brick)}})
 	}
 	s := clusterOf(t, 3).with(t, diskOf("a", 1, "mirror"), begin(1))
 	for brick, blank := range []bool{1: false, 2: true} {

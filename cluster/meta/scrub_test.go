@@ -11,7 +11,7 @@ import (
 )
 
 func setScrub(c *metapb.SetScrub) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_SetScrub{SetScrub: c}}
+	return Command(c)
 }
 
 func scrubbed(c *metapb.Scrubbed) *metapb.Command {

@@ -23,8 +23,8 @@ func sharded(t *testing.T, servers int, scheme string, links uint32) *State {
 var firstLink = linkID(1, 0)
 
 func checked(s *State, id placement.LinkID, lacks, whole, moved uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: &metapb.ShardsChecked{Gmap: id.GMap, Position: id.Position,
-		LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: whole, Moved: moved}}}
+	return Command(&metapb.ShardsChecked{Gmap: id.GMap, Position: id.Position,
+		LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: whole, Moved: moved})
 }
 
 func placeTo(s *State, id placement.LinkID, place int, node placement.NodeID, brick uint32) *metapb.Command {
@@ -32,7 +32,7 @@ func placeTo(s *State, id placement.LinkID, place int, node placement.NodeID, br
 }
 
 func drainOf(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: name}}}
+	return Command(&metapb.Drain{Name: name})
 }
 
 func downSince(ms int64, servers ...uint32) *metapb.Command {
@@ -86,7 +86,7 @@ func TestParityDisks(t *testing.T) {
 	}
 	s = s.with(t, deleteCmd("a"))
 	for server := range uint32(3) {
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_FamilyFreed{FamilyFreed: &metapb.FamilyFreed{Family: uint32(f), Node: server + 1}}})
+		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(f), Node: server + 1}))
 		if !s.FamilyGone(f) || (s.shards.len()+s.scrubs.len() == 0) != (server == 2) {
 			t.Errorf("%d have freed it: gone %t, %d links with places", server+1, s.FamilyGone(f), s.shards.len())
 		}
@@ -136,7 +136,7 @@ func TestBrickWithShardsOnly(t *testing.T) {
 	s = s.with(t, openBrickOf(s, 3, 0x51, "/b", 0, false), confirmBrickOf(s, 3, 1))
 	s = s.with(t, placeTo(s, firstLink, 2, 3, 1))
 	s = s.with(t, checked(s, firstLink, 0, 0, 4), start(3))
-	refused(t, s, &metapb.Command{Kind: &metapb.Command_RemoveBrick{RemoveBrick: &metapb.RemoveBrick{Node: "n3", Brick: 1}}}, ErrInUse)
+	refused(t, s, Command(&metapb.RemoveBrick{Node: "n3", Brick: 1}), ErrInUse)
 	refused(t, s, openBrickOf(s, 3, 0x52, "/b", 0, false), ErrNotFound, "has kept data there")
 	refused(t, s.with(t, confirmBrickOf(s, 3, 1)), checked(s, firstLink, 0, 4, 0), ErrStale)
 	setBack := openBrickOf(s, 3, 0x51, "/b", 0, false)
@@ -153,7 +153,7 @@ func TestBrickWithShardsOnly(t *testing.T) {
 // TestForceGivesUpPlaces: only a brick that is away, and whose shards are being rebuilt from enough others.
 func TestForceGivesUpPlaces(t *testing.T) {
 	force := func(accept bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_ForceLink{ForceLink: &metapb.ForceLink{Gmap: 1, AcceptLoss: accept}}}
+		return Command(&metapb.ForceLink{Gmap: 1, AcceptLoss: accept})
 	}
 	s := sharded(t, 4, "parity:2+1", 8)
 	refused(t, s.with(t, downSince(1, 3)), force(true), ErrInvalid)
@@ -220,9 +220,9 @@ func placesBegun(t *testing.T, s *State, bytes uint64) (begun []Move) {
 func TestWhichPlacesMove(t *testing.T) {
 	type cmds = []*metapb.Command
 	s := sharded(t, 6, "parity:4+2", 8).with(t, join("n7", nil), start(7))
-	off := &metapb.Command{Kind: &metapb.Command_Rebalance{Rebalance: &metapb.Rebalance{Off: true}}}
+	off := Command(&metapb.Rebalance{Off: true})
 	maintain := func(name string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Maintain{Maintain: &metapb.Maintain{Name: name}}}
+		return Command(&metapb.Maintain{Name: name})
 	}
 	toSeventh := placeTo(s, firstLink, 5, 7, 0)
 	for _, x := range []struct {

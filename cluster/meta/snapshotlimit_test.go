@@ -33,7 +33,7 @@ func TestSnapshotLimit(t *testing.T) {
 		if err := cut(&metapb.CutDisk{BackTo: "7"}); (err != nil) != counted {
 			t.Errorf("release %d: a rollback at the limit: %v", release, err)
 		}
-		s = s.with(t, &metapb.Command{Kind: &metapb.Command_DeleteSnapshot{DeleteSnapshot: &metapb.DeleteSnapshot{Disk: "data", Name: "8"}}})
+		s = s.with(t, Command(&metapb.DeleteSnapshot{Disk: "data", Name: "8"}))
 		if err := cut(&metapb.CutDisk{Snapshot: "more"}); (err != nil) != counted {
 			t.Errorf("release %d: a snapshot in place of one that is not merged yet: %v", release, err)
 		}

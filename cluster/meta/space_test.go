@@ -10,7 +10,7 @@ import (
 func TestBrickSpace(t *testing.T) {
 	s := clusterOf(t, 2)
 	full := func(server, percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: server, Incarnation: s.Node(2).Incarnation, FullPercent: percent}}}
+		return Command(&metapb.BrickSpace{Node: server, Incarnation: s.Node(2).Incarnation, FullPercent: percent})
 	}
 	s = s.with(t, start(2))
 	events := len(s.Events())

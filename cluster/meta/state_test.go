@@ -211,7 +211,7 @@ func TestLUNRules(t *testing.T) {
 // number that they have had the most time to forget.
 func TestLUNsTakenAwayInUse(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:t"
-	dropTarget := &metapb.Command{Kind: &metapb.Command_DeleteTarget{DeleteTarget: &metapb.DeleteTarget{Name: iqn, Forget: true}}}
+	dropTarget := Command(&metapb.DeleteTarget{Name: iqn, Forget: true})
 	id := 0
 	create := func(s *State, target string, lun int) *State {
 		t.Helper()
@@ -225,7 +225,7 @@ func TestLUNsTakenAwayInUse(t *testing.T) {
 		return s.with(t, c)
 	}
 	take := func(s *State, inUse bool) *State {
-		return s.with(t, &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d", InUse: inUse}}})
+		return s.with(t, Command(&metapb.DeleteDisk{Name: "d", InUse: inUse}))
 	}
 	at := func(s *State, want uint16, mistaken bool) {
 		t.Helper()
@@ -242,8 +242,8 @@ func TestLUNsTakenAwayInUse(t *testing.T) {
 	at(create(s, iqn+"2", -1), 0, false)
 
 	// The same for a LUN that is unmapped; the disk itself may come back there.
-	unmapped := create(build(t, initCmd()), iqn, -1).with(t, &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: iqn, InUse: true}}})
-	back := &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: iqn, Disk: "d", Auto: true, LunRule: metapb.LunRule_RESET_IF_EMPTY}}}
+	unmapped := create(build(t, initCmd()), iqn, -1).with(t, Command(&metapb.UnmapLun{Target: iqn, InUse: true}))
+	back := Command(&metapb.MapLun{Target: iqn, Disk: "d", Auto: true, LunRule: metapb.LunRule_RESET_IF_EMPTY})
 	at(unmapped.with(t, back), 0, false)
 	at(create(take(unmapped, false), iqn, -1), 1, false)
 
@@ -271,7 +271,7 @@ func TestLUNPairIsNeverReused(t *testing.T) {
 	if got := s.Exports(s.Disk("b").ID); len(got) != 1 || got[0].LUN != 1 {
 		t.Fatalf("the second disk is exported at %v, want LUN 1", got)
 	}
-	_, err := apply(s, &metapb.Command{Kind: &metapb.Command_MapLun{MapLun: &metapb.MapLun{Target: "iqn.2026-11.petal:t", Disk: "b", Number: 0}}})
+	_, err := apply(s, Command(&metapb.MapLun{Target: "iqn.2026-11.petal:t", Disk: "b", Number: 0}))
 	if !errors.Is(err, ErrInUse) || HintOf(err) == "" {
 		t.Fatalf("LUN 0, which disk a had: %v", err)
 	}
@@ -340,15 +340,15 @@ func TestSeal(t *testing.T) {
 }
 
 func initCmd() *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Init{Init: &metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1"}}}
+	return Command(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1"})
 }
 
 func createCmd(name string, id byte, target string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Target: target, AutoLun: true}}}
+	return Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Target: target, AutoLun: true})
 }
 
 func deleteCmd(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: name}}}
+	return Command(&metapb.DeleteDisk{Name: name})
 }
 
 func build(t *testing.T, cmds ...*metapb.Command) *State {

@@ -12,7 +12,7 @@ import (
 const oldName, newName, someHost = "iqn.2026-11.petal:t0", "iqn.2026-11.petal:t1", "iqn.2026-11.host:a"
 
 func groupCmd(c *metapb.ChangeGroup) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_ChangeGroup{ChangeGroup: c}}
+	return Command(c)
 }
 
 func userCmd(target, who, secret string) *metapb.Command {
@@ -20,11 +20,11 @@ func userCmd(target, who, secret string) *metapb.Command {
 	if secret != "" {
 		u.Chap = &metapb.Chap{User: "u", EncryptedSecret: []byte(secret)}
 	}
-	return &metapb.Command{Kind: &metapb.Command_SetChapUser{SetChapUser: &metapb.SetChapUser{Target: target, User: u}}}
+	return Command(&metapb.SetChapUser{Target: target, User: u})
 }
 
 func renameCmd(from, to string, secrets ...*metapb.Reencrypted) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_RenameTarget{RenameTarget: &metapb.RenameTarget{Name: from, To: to, Secrets: secrets}}}
+	return Command(&metapb.RenameTarget{Name: from, To: to, Secrets: secrets})
 }
 
 // hostCommand draws a command about who finds what.
@@ -38,12 +38,12 @@ func (d drawn) hostCommand() *metapb.Command {
 	case 2:
 		return renameCmd(d.target(), d.target(), &metapb.Reencrypted{Was: []byte("x"), Now: []byte("y")})
 	case 3:
-		return &metapb.Command{Kind: &metapb.Command_Reencrypt{Reencrypt: &metapb.Reencrypt{Secrets: []*metapb.Reencrypted{{Target: d.target(), Was: []byte("y"), Now: []byte("x")}}}}}
+		return Command(&metapb.Reencrypt{Secrets: []*metapb.Reencrypted{{Target: d.target(), Was: []byte("y"), Now: []byte("x")}}})
 	case 4:
-		return &metapb.Command{Kind: &metapb.Command_MaskLun{MaskLun: &metapb.MaskLun{Target: d.target(), Disk: d.id(), Mask: []string{who}}}}
+		return Command(&metapb.MaskLun{Target: d.target(), Disk: d.id(), Mask: []string{who}})
 	}
-	return &metapb.Command{Kind: &metapb.Command_LimitTarget{LimitTarget: &metapb.LimitTarget{Target: d.target(), Subnets: &metapb.LimitTarget_Texts{All: []string{"192.0.2.0/24"}},
-		Nodes: &metapb.LimitTarget_Numbers{All: []uint32{1}}, PortalGroups: &metapb.LimitTarget_Numbers{All: []uint32{uint32(d.n(0, 2, "group"))}}}}}
+	return Command(&metapb.LimitTarget{Target: d.target(), Subnets: &metapb.LimitTarget_Texts{All: []string{"192.0.2.0/24"}},
+		Nodes: &metapb.LimitTarget_Numbers{All: []uint32{1}}, PortalGroups: &metapb.LimitTarget_Numbers{All: []uint32{uint32(d.n(0, 2, "group"))}}})
 }
 
 // TestApplyHosts checks that these commands leave old states alone, that snapshots keep what they
@@ -69,7 +69,7 @@ func TestApplyHosts(t *testing.T) {
 }
 
 func TestRenameTarget(t *testing.T) {
-	unmap := &metapb.Command{Kind: &metapb.Command_UnmapLun{UnmapLun: &metapb.UnmapLun{Target: oldName, InUse: true}}}
+	unmap := Command(&metapb.UnmapLun{Target: oldName, InUse: true})
 	s := clusterOf(t, 1).with(t, createCmd("gone", 1, oldName), createCmd("d", 2, oldName), unmap, userCmd(oldName, someHost, "new"))
 	refused(t, s, renameCmd(oldName, newName, &metapb.Reencrypted{Was: []byte("old"), Now: []byte("x")}), ErrStale, "CHAP")
 	rename := renameCmd(oldName, newName, &metapb.Reencrypted{Was: []byte("new"), Now: []byte("x")})
@@ -97,7 +97,7 @@ func TestRenameTarget(t *testing.T) {
 // TestHostsNeedRelease3 checks that no node which would ignore a limit is let in.
 func TestHostsNeedRelease3(t *testing.T) {
 	s := clusterOf(t, 1).with(t, createCmd("d", 1, oldName))
-	limit := &metapb.Command{Kind: &metapb.Command_UpdateDisk{UpdateDisk: &metapb.UpdateDisk{Name: "d", Limits: &metapb.Limits{Iops: new(uint64(100))}}}}
+	limit := Command(&metapb.UpdateDisk{Name: "d", Limits: &metapb.Limits{Iops: new(uint64(100))}})
 	if s.needsRelease3() {
 		t.Fatal("a plain target needs release 3")
 	}

@@ -35,7 +35,7 @@ func TestReplaceCA(t *testing.T) {
 		c.GetJoin().Release, c.GetJoin().PublicKey = Release, []byte("key of "+name)
 		return c
 	}
-	set := func(c *metapb.SetCA) *metapb.Command { return &metapb.Command{Kind: &metapb.Command_SetCa{SetCa: c}} }
+	set := func(c *metapb.SetCA) *metapb.Command { return Command(c) }
 	key := func(id uint32, public string) *metapb.NodeKey {
 		return &metapb.NodeKey{Node: id, Public: []byte(public), Wrapped: []byte("w")}
 	}
@@ -43,11 +43,11 @@ func TestReplaceCA(t *testing.T) {
 		must(c)
 	}
 	s.conf = Conf{Voters: []placement.NodeID{1}}
-	must(&metapb.Command{Kind: &metapb.Command_UpdateNode{UpdateNode: &metapb.UpdateNode{Node: 1, PublicKey: []byte("key of n1")}}})
+	must(Command(&metapb.UpdateNode{Node: 1, PublicKey: []byte("key of n1")}))
 	if s.AuthorityDue() {
 		t.Fatal("due before anybody has gone")
 	}
-	must(&metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: "n2"}}})
+	must(Command(&metapb.Leave{Name: "n2"}))
 	if !s.AuthorityDue() || s.PublicKey(2) != nil {
 		t.Fatal("not due though server 2 has gone, or it is still known")
 	}
@@ -77,7 +77,7 @@ func TestReplaceCA(t *testing.T) {
 		t.Errorf("a server of a release that would lose what was agreed on joins: %v", err)
 	}
 	must(joining("n5"))
-	must(&metapb.Command{Kind: &metapb.Command_Leave{Leave: &metapb.Leave{Name: "n5"}}})
+	must(Command(&metapb.Leave{Name: "n5"}))
 	if !s.AuthorityDue() {
 		t.Error("not due though one has gone who had joined since, and knew the key")
 	}

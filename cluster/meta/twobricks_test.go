@@ -13,15 +13,15 @@ import (
 
 // addedOn and droppedFrom are the steps by which a link moves from one brick to another.
 func addedOn(s *State, l placement.LinkID, server, brick uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)}}}
+	return Command(&metapb.AddMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)})
 }
 
 func droppedFrom(s *State, l placement.LinkID, server, brick uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_DropMember{DropMember: &metapb.DropMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)}}}
+	return Command(&metapb.DropMember{Gmap: l.GMap, Position: l.Position, Ver: s.Link(l).Ver, Node: server, Brick: proto.Uint32(brick)})
 }
 
 func filledNow(s *State, l placement.LinkID, m placement.Member) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Filled{Filled: &metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m), Incarnation: s.Node(s.LinkNodes(l)[m]).Incarnation, Ver: s.Link(l).Ver}}}
+	return Command(&metapb.Filled{Gmap: l.GMap, Position: l.Position, Member: uint32(m), Incarnation: s.Node(s.LinkNodes(l)[m]).Incarnation, Ver: s.Link(l).Ver})
 }
 
 // on returns a link of a placement that lies on brick 0 of server 1.
@@ -112,13 +112,13 @@ func TestTwoBricksAreOneCopy(t *testing.T) {
 	// What is on the old brick is on the new one: it may go, whatever has become of server 2.
 	alone = alone.with(t, droppedFrom(alone, l, 1, 0))
 	one, _ := alone.MemberOn(l, placement.Brick{Server: 1})
-	v := situationOf(t, alone.with(t, &metapb.Command{Kind: &metapb.Command_FenceConfirm{FenceConfirm: &metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: alone.Link(l).Ver, Member: uint32(one)}}}),
+	v := situationOf(t, alone.with(t, Command(&metapb.FenceConfirm{Gmap: l.GMap, Position: l.Position, Ver: alone.Link(l).Ver, Member: uint32(one)})),
 		[]placement.NodeID{1}, []placement.NodeID{2})
 	ch := v.exclude(l)
 	if ch == nil || ch.InSync != 0b100 {
 		t.Fatalf("the controller wants %v", ch)
 	}
-	alone = alone.with(t, &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Links: []*metapb.LinkChange{ch}}}})
+	alone = alone.with(t, Command(&metapb.Reconfigure{Links: []*metapb.LinkChange{ch}}))
 	if _, there := alone.MemberOn(l, placement.Brick{Server: 1}); there {
 		t.Error("it has a slot on its old brick still")
 	}

@@ -75,7 +75,7 @@ var mutations = []mutation{
 	{"failed-home-write-counts", "D.4", "cluster/brick/destage.go", "b.writeMany(b.destager.runs); err != nil {", "b.writeMany(b.destager.runs); err != nil && false {"},
 	{"failed-home-sync-counts", "D.4", "cluster/brick/destage.go", "return syncAll(b.destager.dirty)", "_ = syncAll(b.destager.dirty)\n	return nil"},
 	{"failed-map-flush-counts", "D.4", "cluster/brick/destage.go", "b.pmap.flush(b.stop); err != nil {", "b.pmap.flush(b.stop); err != nil && false {"},
-	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || srv.Kind == Witness:\n", "	case true:\n"},
+	{"replaced-disk-counts", "R14", "cluster/meta/applystart.go", "	case !c.HasWitness || node.Kind == Witness:\n", "	case true:\n"},
 	{"moved-data-stays", "F", "cluster/replica/discard.go", "v.version(id) > marks[id].Ver {", "v.version(id) < marks[id].Ver {"},
 	{"forgotten-with-the-journal", "R12", "cluster/brick/doneops.go", "	if len(d.list) == 0 {\n		if !d.saved", "	if true {\n		if !d.saved"},
 	{"seal-ignores-the-watch", "Parity", "cluster/replica/head.go", "seals.Mask &^= w.written[key]; ", ""},
