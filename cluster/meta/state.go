@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"cmp"
+	"encoding/hex"
 	"maps"
 	"net/netip"
 	"slices"
@@ -371,4 +372,13 @@ func cloneMap[K comparable, V any](m map[K]V) map[K]V {
 		return map[K]V{}
 	}
 	return maps.Clone(m)
+}
+
+// UUID formats an ID as people and the API see it.
+func UUID(id ID) string {
+	b := make([]byte, 0, 36)
+	for _, part := range [...][]byte{id[0:4], id[4:6], id[6:8], id[8:10]} {
+		b = append(hex.AppendEncode(b, part), '-')
+	}
+	return string(hex.AppendEncode(b, id[10:]))
 }
