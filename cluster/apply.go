@@ -10,17 +10,16 @@ import (
 	"petal/placement"
 )
 
-// applyState brings all parts of the node up to a new agreed state, in an order that
-// matters. First the reservations: when their watchers have returned, no volume gets a
-// command any more that only the old value allows. Then the volumes, which learn the vver
-// that belongs to the new value: so no command of the old value is sent under the new vver.
+// applyState applies a new cluster state to all parts of the node. The order matters. Reservations come
+// first: once their watchers have returned, no volume receives a command that only the old value allows. The
+// volumes then learn the vver of the new value, so no command of the old value is sent under the new vver.
 func (n *Node) applyState(s *meta.State) {
 	n.applying.Lock()
-	if s.Index() < n.State().Index() { // the first one, which OpenWith tells by hand, may come late
+	if s.Index() < n.State().Index() { // openGroup passes the first state itself, and may be overtaken
 		n.applying.Unlock()
 		return
 	}
-	old := n.State() // all here was brought up to it
+	old := n.State()
 	n.logSpace(old, s)
 	keyed := n.Trust.applyKeys(s)
 	n.state.Store(s)
@@ -55,7 +54,7 @@ func sortedKeys[V any](m map[placement.LinkID]V) []placement.LinkID {
 	})
 }
 
-// setPeers tells the transport which servers there are, if that has changed.
+// setPeers passes the list of nodes to the transport if it has changed.
 func (n *Node) setPeers(list []Peer) {
 	if n.net == nil {
 		return
@@ -65,7 +64,7 @@ func (n *Node) setPeers(list []Peer) {
 		return a.Node == b.Node && a.Name == b.Name && slices.Equal(a.Addresses, b.Addresses)
 	})
 	if len(list) == 0 && len(n.members) > 0 && n.State().ClusterID() == (meta.ID{}) {
-		same = true // not known yet; those of the identity stay
+		same = true // no state has arrived yet, so keep the peers from the identity file
 	}
 	if !same {
 		n.members = list
@@ -76,8 +75,7 @@ func (n *Node) setPeers(list []Peer) {
 	}
 }
 
-// leaseChanged is told by the group, after the watchers have seen the state that
-// the lease counts from.
+// leaseChanged is called by the group, after the watchers have seen the state that the lease is based on.
 func (n *Node) leaseChanged(until time.Duration, index uint64) {
 	n.applying.Lock()
 	n.mu.Lock()
@@ -100,9 +98,8 @@ func (n *Node) leaseNow() lease {
 	return n.lease
 }
 
-// Leased reports whether this node serves under a live lease (R5): without one
-// it can't know whether the others have gone on without it, and its sessions
-// must end.
+// Leased reports whether this node serves and holds a lease (R5). Without a lease the node cannot know
+// whether the others have continued without it, so its sessions must end.
 func (n *Node) Leased() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -113,8 +110,8 @@ func (n *Node) isLeased() bool {
 	return n.Started() && n.failure == nil && !n.closed.Load() && n.lease.until > n.env.Clock.Now()
 }
 
-// OnLease registers f to be called after Leased has changed, in order, after the
-// watchers have seen the state. It must return soon.
+// OnLease registers f to be called, in order, whenever Leased changes. f runs after the watchers and must not
+// block.
 func (n *Node) OnLease(f func(leased bool)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

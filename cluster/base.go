@@ -42,15 +42,14 @@ type base struct {
 	busy    sync.WaitGroup // goroutines started by run
 }
 
-// State returns the present agreed state, as far as it is known here.
+// State returns the latest cluster state that this node has applied.
 func (b *base) State() *meta.State { return b.state.Load() }
 
-// Self is the server's number in the cluster.
+// Self returns this node's number in the cluster.
 func (b *base) Self() placement.NodeID { return b.self }
 
-// Propose has the cluster agree on a command. It returns the state after it;
-// everything here has seen it. Without a majority it fails after at most
-// Times.Lease, and leaves it open whether the command will take effect.
+// Propose commits a command and returns the resulting state, which all parts of this node have applied by
+// then. Without a majority it fails within Times.Lease, and the command may still take effect.
 func (b *base) Propose(ctx context.Context, cmd *metapb.Command) (*meta.State, error) {
 	return b.group.Propose(ctx, cmd)
 }
@@ -66,8 +65,8 @@ func (b *base) ProposeAsync(cmd *metapb.Command, done func(*meta.State, error)) 
 	b.group.ProposeAsync(cmd, done)
 }
 
-// proposeUntilDecided is ProposeAsync, but for as long as there is no majority it tries
-// again. done is not called if the node closes first.
+// proposeUntilDecided is ProposeAsync, but retries while there is no majority. If the node closes, done is
+// not called.
 func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, error)) {
 	b.ProposeAsync(cmd, func(s *meta.State, err error) {
 		if errors.Is(err, meta.ErrNoQuorum) {
@@ -78,7 +77,7 @@ func (b *base) proposeUntilDecided(cmd *metapb.Command, done func(*meta.State, e
 	})
 }
 
-// retry tries again a little later what needs other nodes.
+// retry repeats, after startRetry, a step that needs other nodes.
 func (b *base) retry(why error, step func()) {
 	b.opt.Log.Info("waiting for other nodes", "reason", why)
 	b.env.Clock.AfterFunc(startRetry, func() {
@@ -88,8 +87,8 @@ func (b *base) retry(why error, step func()) {
 	})
 }
 
-// Sync waits until State has all that was agreed on, through any node, before the call.
-// Without a majority the error is meta.ErrNoQuorum.
+// Sync waits until State includes every command that was committed through any node before the call. Without
+// a majority the error is meta.ErrNoQuorum.
 func (b *base) Sync(ctx context.Context) error {
 	return await(ctx, b.SyncAsync)
 }
@@ -101,8 +100,7 @@ func (b *base) SyncAsync(done func(error)) {
 	})
 }
 
-// logEvent writes an event into the agreed state. then, if not nil, is called when that has
-// succeeded or failed.
+// logEvent proposes an event. It calls then, unless nil, when the proposal has succeeded or failed.
 func (b *base) logEvent(code meta.EventCode, text string, then func()) {
 	b.ProposeAsync(meta.Note(code, meta.AboutNode(b.self), text), func(_ *meta.State, err error) {
 		if err != nil {

@@ -15,13 +15,13 @@ type configuredBrick struct {
 	BrickOptions
 	env BrickEnv
 
-	// Under brickList.mu:
-	tried  bool    // a start has begun with it
-	id     meta.ID // which brick lies there; zero: nobody has looked
-	failed error   // why it could not be opened; nil: it was, or is on its way
+	// The following fields are protected by brickList.mu.
+	tried  bool    // an attempt to open the brick has begun
+	id     meta.ID // the brick found at Path; zero until its superblock has been read
+	failed error   // reason why the brick could not be opened
 
-	closing   bool             // it was taken out of the agreed state, and has left the others
-	successor *configuredBrick // what is to be opened there when it is closed: the configuration names it again
+	closing   bool             // the brick was removed from the cluster state and from storage.bricks
+	successor *configuredBrick // brick to open at the same path after this one has closed
 }
 
 // brickList tracks the bricks that the configuration names, whether or not they are open.
@@ -41,15 +41,15 @@ func newBrickList(b *base) *brickList {
 	return l
 }
 
-// all returns the bricks that the configuration names, the first one first.
+// all returns the configured bricks, beginning with the node's first brick.
 func (l *brickList) all() []*configuredBrick {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.list
 }
 
-// takeUntried returns the bricks that no start has tried to open yet, and marks them as tried.
-// The caller must open them.
+// takeUntried returns the bricks that have not been tried yet and marks them as tried. The caller must open
+// them.
 func (l *brickList) takeUntried() (list []*configuredBrick) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,14 +62,15 @@ func (l *brickList) takeUntried() (list []*configuredBrick) {
 	return list
 }
 
-// claimID records which brick lies at a path. It refuses a brick that lies at two paths:
-// one of them is a copy, and each would record starts and pass for the one that has all writes.
+// claimID records which brick was found at a path. It refuses a brick that is also at another path: one of
+// the two is a copy, and each would record starts and appear to have all writes.
 func (l *brickList) claimID(c *configuredBrick, id meta.ID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, o := range l.list {
 		if o != c && o.id == id {
-			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id), Why: "it is at " + o.Path + ", too", Advice: "take the one that is a copy out of the configuration"}
+			return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", id), Why: "the same brick is also at " + o.Path,
+				Advice: "remove the copy from the configuration"}
 		}
 	}
 	c.id = id
@@ -101,8 +102,8 @@ func (l *brickList) update(list []BrickOptions, env func(*BrickOptions) BrickEnv
 	return fresh
 }
 
-// whyNotOpen returns why a further brick is not in service, or nil if it may soon be. Another
-// brick that the cluster knows may lie at its path by now.
+// whyNotOpen returns why a further brick is not in service, or nil if it may open soon. Its path may by now
+// hold a different brick of this node.
 func (l *brickList) whyNotOpen(b *meta.Brick) error {
 	node := l.State().Node(l.self)
 	l.mu.Lock()
@@ -117,21 +118,21 @@ func (l *brickList) whyNotOpen(b *meta.Brick) error {
 
 var errNotNamed = errors.New("it is not in the configuration")
 
-// staysOpen reports whether there is a brick at a path that is open, or on its way, and stays.
+// staysOpen reports whether the brick at a path is open or opening, and has not been removed.
 func (l *brickList) staysOpen(path string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.list, func(c *configuredBrick) bool { return c.Path == path && l.isUsed(c) && !l.isLeaving(c) })
 }
 
-// isUsed reports whether a brick is open, or on its way. l.mu is held.
+// isUsed reports whether a brick is open or opening. The caller holds l.mu.
 func (l *brickList) isUsed(c *configuredBrick) bool {
 	st := l.storage.Load()
 	return c.failed == nil || st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool { return b.conf == c })
 }
 
-// isLeaving reports whether a brick has been taken out of the agreed state and is being
-// closed. l.mu is held.
+// isLeaving reports whether a brick has been removed from the cluster state and is being closed. The caller
+// holds l.mu.
 func (l *brickList) isLeaving(c *configuredBrick) bool {
 	st, node := l.storage.Load(), l.State().Node(l.self)
 	return c.closing || node != nil && st != nil && slices.ContainsFunc(st.bricks, func(b openBrick) bool {
@@ -162,7 +163,7 @@ func (l *brickList) removeClosed(c *configuredBrick) (successor []*configuredBri
 	return successor
 }
 
-// status reports how each brick of the configuration is.
+// status returns the status of each configured brick.
 func (l *brickList) status(s *storage) (out []BrickStatus) {
 	for _, c := range l.all() {
 		l.mu.Lock()

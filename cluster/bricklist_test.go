@@ -167,7 +167,7 @@ func (h lateBricks) WithAttrs([]slog.Attr) slog.Handler { return h }
 
 func (h lateBricks) Handle(_ context.Context, r slog.Record) error {
 	r.Attrs(func(a slog.Attr) bool {
-		if r.Message == "a brick takes long to open" && a.Key == "path" && a.Value.String() == "/second" {
+		if r.Message == "a brick is taking a long time to open" && a.Key == "path" && a.Value.String() == "/second" {
 			h.said <- r.Message
 		}
 		return true

@@ -18,38 +18,37 @@ import (
 	"petal/placement"
 )
 
-// storage is a node's bricks that are open, and what serves them. It is immutable.
+// storage holds a node's open bricks and the services that use them. It is immutable.
 type storage struct {
-	bricks  []openBrick // the first one first, without which the node does not start
+	bricks  []openBrick // bricks[0] is the first brick, without which the node does not start
 	replica *replica.Server
 	shards  *shard.Service
 	keeper  *keeper.Keeper
 }
 
-// openBrick is an open brick.
 type openBrick struct {
 	*brick.Brick
 	conf   *configuredBrick
-	number uint32        // in the agreed state
-	probed *atomic.Int64 // when it was probed, if that has not ended; 0: it was not
+	number uint32        // number in the cluster state
+	probed *atomic.Int64 // start time of the probe in flight, or 0
 }
 
-// stalled reports whether the disk has not answered for longer than limit. Each call probes the
-// brick, unless the last probe is still under way.
+// stalled reports whether the drive has not answered for longer than limit. It starts a probe unless one is
+// in flight.
 func (b *openBrick) stalled(now, limit time.Duration) bool {
 	if at := b.probed.Load(); at != 0 {
 		return now-time.Duration(at) >= limit
 	}
 	b.probed.Store(int64(now))
-	b.Probe(func(error) { b.probed.Store(0) }) // one that has failed is excluded by its links
+	b.Probe(func(error) { b.probed.Store(0) }) // the links of a failed brick exclude it themselves
 	return false
 }
 
-// localBricks answers what the coordinator asks about this node's bricks.
+// localBricks implements volume.Brick for all bricks of this node.
 type localBricks struct{ n *Node }
 
-// Failed implements volume.Brick. A link that moves between bricks outlives the failure of
-// one when the other has all of it.
+// Failed implements volume.Brick. A link that is moving between two bricks survives the failure of one if the
+// other has a complete copy.
 func (l localBricks) Failed(link placement.LinkID) error {
 	for _, b := range l.n.storage.Load().bricks {
 		if err := b.Failed(); err != nil && l.needs(link, b.number) {
@@ -59,7 +58,7 @@ func (l localBricks) Failed(link placement.LinkID) error {
 	return nil
 }
 
-// needs reports whether this node has a link on a brick and does not have all of it on another
+// needs reports whether a link is on the brick, and this node has no complete copy of the link on another
 // brick.
 func (l localBricks) needs(link placement.LinkID, brick uint32) bool {
 	s := l.n.State()
@@ -68,7 +67,6 @@ func (l localBricks) needs(link placement.LinkID, brick uint32) bool {
 	return on && info.InSync&^info.Filling&info.On(l.n.self).Without(m) == 0
 }
 
-// Missing implements volume.Brick.
 func (l localBricks) Missing(link placement.LinkID) error {
 	s := l.n.State()
 	node := s.Node(l.n.self)
@@ -82,7 +80,6 @@ func (l localBricks) Missing(link placement.LinkID) error {
 	return l.n.bricks.whyNotOpen(&on)
 }
 
-// Usage implements volume.Brick.
 func (l localBricks) Usage(f placement.Family, n placement.Epoch) (sum int64) {
 	for _, b := range l.n.storage.Load().bricks {
 		sum += b.Usage(f, n)
@@ -90,23 +87,24 @@ func (l localBricks) Usage(f placement.Family, n placement.Epoch) (sum int64) {
 	return sum
 }
 
-// furtherBrick is a brick other than the first one that is being opened.
+// furtherBrick is a brick, other than the node's first, that is being opened.
 type furtherBrick struct {
 	*configuredBrick
 	n           *Node
 	incarnation uint64
 	super       *brick.Super
 	id          brick.Identity
-	done        func() // it serves, or never will
+	done        func() // called when the brick serves or has failed
 }
 
-// openFurtherBricks opens the further bricks that no start has tried yet, each independently:
+// openFurtherBricks opens the further bricks that have not been tried yet. Each independently passes these
+// steps:
 //
-//	OpenBrick agreed on -> brick open -> Confirm agreed on -> its links served
-//	     (number)          (witnessed)    (new versions)
+//	OpenBrick committed -> brick opened -> Confirm committed -> links served
+//	(assigns a number)     (records start)  (new link versions)
 //
-// A brick that cannot be opened is out of service until it is tried again; the node serves the
-// others. It returns when all bricks are open or have failed, or after furtherWait.
+// A brick that cannot be opened stays out of service until AddBricks is called, while the node serves the
+// others. openFurtherBricks returns when all bricks are open or have failed, or after furtherWait.
 func (n *Node) openFurtherBricks(incarnation uint64) {
 	bricks := n.bricks.takeUntried()
 	done := make(chan struct{}, len(bricks))
@@ -121,7 +119,7 @@ func (n *Node) openFurtherBricks(incarnation uint64) {
 			empty = append(empty, x)
 		}
 	}
-	n.registerBricks(incarnation, append(known, empty...)) // known ones first: an empty one may be at the former path of one of them
+	n.registerBricks(incarnation, append(known, empty...)) // an empty brick may be at the former path of a known one
 	if n.env.Manual {
 		return
 	}
@@ -138,11 +136,11 @@ func (n *Node) openFurtherBricks(incarnation uint64) {
 	}
 }
 
-// furtherWait bounds how long a start waits for the further bricks: hosts that come
-// earlier would wait for them with their commands in hand.
+// furtherWait limits how long a start waits for the further bricks. Commands of hosts would block on unopened
+// bricks.
 const furtherWait = 30 * time.Second
 
-// identify reads from the superblock which server the brick belongs to.
+// identify checks that the brick belongs to this node, or assigns an ID if the directory is empty.
 func (x *furtherBrick) identify() error {
 	n := x.n
 	super, err := brick.Peek(x.env.FS)
@@ -156,8 +154,9 @@ func (x *furtherBrick) identify() error {
 	case super.Cluster != x.id.Cluster || super.Server != x.id.Server:
 		return foreignBrickError(super, x.id)
 	case len(super.Links) > 0 && numberOf(n.State().Node(n.self), super.Brick) == 0 && !slices.Contains(n.State().Node(n.self).Bricks, super.Brick):
-		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: "it holds data of this node, which has gone on without it",
-			Advice: "take it out of petal.toml, and keep it for as long as that data may be missed; the node can have an empty directory instead"}
+		return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
+			Why:    "it holds data of this node, but the node has continued without it",
+			Advice: "remove it from petal.toml, or replace it with an empty directory; keep it for as long as its data may be needed"}
 	default:
 		x.id.Brick = super.Brick
 		if err := checkNotOlder(n.State(), n.brickOptions(x.configuredBrick, 0), super); err != nil {
@@ -167,7 +166,7 @@ func (x *furtherBrick) identify() error {
 	return n.bricks.claimID(x.configuredBrick, x.id.Brick)
 }
 
-// registerBricks has the cluster agree on one brick after the other, and opens them.
+// registerBricks records the bricks in the cluster state, one after the other, and opens them.
 func (n *Node) registerBricks(incarnation uint64, list []*furtherBrick) {
 	if len(list) == 0 {
 		n.reportUnnamedBricks(incarnation)
@@ -198,8 +197,7 @@ func numberOf(node *meta.Node, id meta.ID) uint32 {
 	return 0
 }
 
-// reportUnnamedBricks reports as failed those bricks that the configuration does not name any
-// more.
+// reportUnnamedBricks reports bricks as failed if they hold data but are missing from the configuration.
 func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	s := n.State()
 	for _, b := range s.Node(n.self).Further {
@@ -209,8 +207,7 @@ func (n *Node) reportUnnamedBricks(incarnation uint64) {
 	}
 }
 
-// open opens the brick, has it bear witness of this start (R14), and then has its links
-// served.
+// open opens the brick, records this start on it (R14), and begins to serve its links.
 func (x *furtherBrick) open(number uint32) {
 	n, o := x.n, x.n.brickOptions(x.configuredBrick, number)
 	if x.super == nil {
@@ -225,7 +222,7 @@ func (x *furtherBrick) open(number uint32) {
 		x.fail(err)
 		return
 	}
-	n.applying.Lock() // from here on it is closed with the others
+	n.applying.Lock() // once it is in storage, the brick is closed with the others
 	st := *n.storage.Load()
 	st.bricks = append(slices.Clone(st.bricks), openBrick{b, x.configuredBrick, number, new(atomic.Int64)})
 	n.storage.Store(&st)
@@ -269,13 +266,13 @@ func (x *furtherBrick) fail(err error) {
 	n.logEvent(meta.BrickNotOpened, fmt.Sprintf("brick %s of node %s could not be opened: %v", x.Path, s.NameOf(n.self), err), func() {})
 }
 
-// openingLate is how long a brick may take to open before that is said.
+// openingLate is how long a brick may take to open before the delay is logged.
 const openingLate = 5 * time.Second
 
-// openAndRecordStart opens a brick and has it record the agreed state and the start before anything is
-// served (R14).
+// openAndRecordStart opens a brick, and stores the cluster state and the incarnation on it before it serves
+// (R14).
 func (n *Node) openAndRecordStart(o brick.Options, incarnation uint64) (*brick.Brick, *brick.Recovery, error) {
-	late := n.env.Clock.AfterFunc(openingLate, func() { n.opt.Log.Info("a brick takes long to open", "path", o.Path) })
+	late := n.env.Clock.AfterFunc(openingLate, func() { n.opt.Log.Info("a brick is taking a long time to open", "path", o.Path) })
 	b, rec, err := brick.Open(o)
 	late.Stop()
 	if err != nil {
@@ -293,16 +290,17 @@ func (n *Node) openAndRecordStart(o brick.Options, incarnation uint64) (*brick.B
 	return b, rec, nil
 }
 
-// foreignBrickError refuses a brick of another cluster or server.
+// foreignBrickError returns the error for a brick of another cluster or node.
 func foreignBrickError(super *brick.Super, own brick.Identity) error {
-	why := fmt.Sprintf("it belongs to node %d, this is node %d", super.Server, own.Server)
+	why := fmt.Sprintf("it belongs to node %d, but this is node %d", super.Server, own.Server)
 	if super.Cluster != own.Cluster {
-		why = fmt.Sprintf("it belongs to cluster %x, this node to %x", super.Cluster, own.Cluster)
+		why = fmt.Sprintf("it belongs to cluster %x, but this node belongs to cluster %x", super.Cluster, own.Cluster)
 	}
-	return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why, Advice: "correct the path in the configuration, or give the node an empty directory"}
+	return &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: why,
+		Advice: "correct the path in the configuration, or give the node an empty directory"}
 }
 
-// seenLinks is what a brick bears witness of.
+// seenLinks returns the link versions that a superblock has recorded.
 func seenLinks(super *brick.Super) (seen []*metapb.SeenLink) {
 	for _, link := range sortedKeys(super.Links) {
 		seen = append(seen, &metapb.SeenLink{Gmap: link.GMap, Position: link.Position, Ver: super.Links[link].Ver})
@@ -310,25 +308,26 @@ func seenLinks(super *brick.Super) (seen []*metapb.SeenLink) {
 	return seen
 }
 
-// brickFailed notes that a brick is gone for good, here and in the agreed state. Its
-// links go to other members.
+// brickFailed records the permanent failure of a brick in the cluster state, so that other members take over
+// its links.
 func (n *Node) brickFailed(number uint32, err error) {
-	n.opt.Log.Error("brick failed; the node keeps serving what it can", "brick", number, "error", err)
+	n.opt.Log.Error("brick failed; the node continues to serve without it", "brick", number, "error", err)
 	n.later(func() { n.reportBrickFailed(n.incarnation.Load(), number, err) })
 }
 
 func (n *Node) reportBrickFailed(incarnation uint64, number uint32, why error) {
 	if n.ctx.Err() != nil || incarnation == 0 {
-		return // the node is just starting: serve looks again
+		return // during a start, serve checks the bricks again
 	}
-	n.proposeUntilDecided(meta.Command(&metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}), func(_ *meta.State, err error) {
+	cmd := &metapb.BrickFailed{Node: uint32(n.self), Incarnation: incarnation, Brick: number, Why: strings.ToValidUTF8(why.Error(), "?")}
+	n.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		if err != nil {
-			n.opt.Log.Error("the cluster could not be told that a brick has failed", "brick", number, "error", err)
+			n.opt.Log.Error("could not record the failure of a brick in the cluster state", "brick", number, "error", err)
 		}
 	})
 }
 
-// has reports whether all bricks are open on which a server has links of a placement.
+// has reports whether all bricks on which the node has links of a placement are open.
 func (s *storage) has(state *meta.State, self placement.NodeID, gmap uint32) bool {
 	for _, b := range state.Node(self).Further {
 		open := slices.ContainsFunc(s.bricks, func(o openBrick) bool { return o.number == b.Number })
@@ -339,10 +338,8 @@ func (s *storage) has(state *meta.State, self placement.NodeID, gmap uint32) boo
 	return true
 }
 
-// AddBricks makes the running node use the bricks that its configuration names at present: new
-// ones, and those that could not be opened before. Bricks that are open stay open. The new ones
-// are opened in the background, and Status reports how that went. Only one call may run at a
-// time.
+// AddBricks opens, in the background, the bricks of list that are new or could not be opened before. Open
+// bricks stay open. Status reports the outcome. Calls must not overlap.
 func (n *Node) AddBricks(list []BrickOptions) {
 	n.addBricks(list, func(o *BrickOptions) BrickEnv { return furtherBrickEnv(o, n.opt.Log) })
 }
@@ -351,7 +348,7 @@ func (n *Node) addBricks(list []BrickOptions, env func(*BrickOptions) BrickEnv) 
 	n.openAdded(n.bricks.update(list, env))
 }
 
-// openAdded opens further bricks that have been added to the configured ones.
+// openAdded opens newly configured bricks once the node has started.
 func (n *Node) openAdded(fresh []*configuredBrick) {
 	if len(fresh) == 0 {
 		return
@@ -369,11 +366,11 @@ func (n *Node) openAdded(fresh []*configuredBrick) {
 	})
 }
 
-// closeRemoved closes a brick that has been removed from the agreed state, once nothing is left
-// on it of the links that it held.
+// closeRemoved closes a brick that was removed from the cluster state, once the data of its links has been
+// discarded.
 func (n *Node) closeRemoved(b openBrick) {
 	if b.Failed() == nil && len(b.Links()) > 0 {
-		return // it is being discarded; the next look comes soon
+		return // the caller tries again
 	}
 	n.bricks.markClosing(b.conf)
 	n.applying.Lock()
@@ -382,10 +379,10 @@ func (n *Node) closeRemoved(b openBrick) {
 	n.storage.Store(&st)
 	st.replica.Remove(b.number)
 	n.applying.Unlock()
-	// Who has seen it among the others a moment ago may still ask it something.
+	// Callers that have just loaded the previous storage may still use the brick.
 	n.env.Clock.AfterFunc(n.opt.Times.Admission, func() {
 		n.run(func() {
-			// Without marks of links it is a new one to whoever adds it again. One that has failed keeps them.
+			// Without link versions, the brick counts as new if it is added again. A failed brick keeps them.
 			marks := b.UpdateSuper(func(s *brick.Super) error { clear(s.Links); return nil })
 			err := errors.Join(marks, b.Close())
 			n.opt.Log.Info("brick closed", "path", b.conf.Path, "error", err)

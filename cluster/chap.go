@@ -8,21 +8,19 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Account is a CHAP account in the clear.
+// Account is a CHAP account with its secrets in plain text.
 type Account struct {
 	User, Secret             string
 	MutualUser, MutualSecret string
 }
 
-// SetCHAP sets the account of a target, or of discovery if target is empty.
-// The zero Account removes it. Secrets are stored sealed; their lengths are
-// the caller's to check.
+// SetCHAP sets the account of a target, or of discovery if target is empty. The zero Account removes it.
+// Secrets are stored encrypted. The caller must check their lengths.
 func (x *Targets) SetCHAP(ctx context.Context, target string, a Account) error {
 	return x.Submit(ctx, &metapb.SetChap{Target: target, Chap: x.ring.encryptCHAP(target, "", a)})
 }
 
-// SetCHAPUser is SetCHAP for the account of an initiator or a group. It refuses to remove the last
-// account of a target.
+// SetCHAPUser is SetCHAP for one initiator or group. It refuses to remove the last account of a target.
 func (x *Targets) SetCHAPUser(ctx context.Context, target, who string, a Account) error {
 	return x.Submit(ctx, &metapb.SetChapUser{Target: target, User: &metapb.ChapUser{Who: who, Chap: x.ring.encryptCHAP(target, who, a)}})
 }
@@ -38,12 +36,12 @@ func (k *keyring) encryptCHAP(target, who string, a Account) *metapb.Chap {
 	return c
 }
 
-// DecryptCHAP returns the account of a target (empty: discovery) in the clear.
+// DecryptCHAP returns the account of a target, or of discovery if target is empty.
 func (x *Targets) DecryptCHAP(target string, c meta.CHAP) (Account, error) {
 	return x.DecryptCHAPUser(target, meta.CHAPUser{CHAP: c})
 }
 
-// DecryptCHAPUser returns one of the accounts of a target in the clear.
+// DecryptCHAPUser returns the account of one initiator or group.
 func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, error) {
 	if !u.Enabled() {
 		return Account{}, nil
@@ -59,7 +57,7 @@ func (x *Targets) DecryptCHAPUser(target string, u meta.CHAPUser) (Account, erro
 	return Account{u.User, string(secret), u.MutualUser, string(mutual)}, nil
 }
 
-// chapOwner returns the name for which a secret is sealed. No target's name has a blank.
+// chapOwner returns the name to which the encryption of a secret is bound. Target names contain no spaces.
 func chapOwner(target, who string, mutual bool) string {
 	if who != "" {
 		target += " " + who
@@ -70,7 +68,7 @@ func chapOwner(target, who string, mutual bool) string {
 	return "chap/in/" + target
 }
 
-// reencrypt seals a secret of a target with the present key, for the name that the target will have.
+// reencrypt encrypts a secret of a target again, with the current key and for the target name to.
 func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypted, error) {
 	secret, err := k.decrypt(chapOwner(target, x.Who, x.Mutual), x.Encrypted)
 	if err != nil {
@@ -79,7 +77,7 @@ func (k *keyring) reencrypt(target, to string, x meta.Secret) (*metapb.Reencrypt
 	return &metapb.Reencrypted{Was: x.Encrypted, Now: k.encrypt(chapOwner(to, x.Who, x.Mutual), secret)}, nil
 }
 
-// withDiscovery returns the targets, and discovery as one without a name.
+// withDiscovery returns all targets, and a target without a name that holds the account of discovery.
 func withDiscovery(s *meta.State) []*meta.Target {
 	return append(s.Targets(), &meta.Target{CHAP: s.Discovery()})
 }

@@ -23,8 +23,7 @@ func (n *Node) WatchClocks() {
 	}})
 }
 
-// clockOffsets returns how far the clock of each node that answers is ahead of this node's. An answer
-// that takes longer than a quarter of Times.Lease is ignored, which bounds the error.
+// clockOffsets returns how far the clock of each node is ahead of this node's. It ignores late answers.
 func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
 	deadline := n.env.Clock.Now() + query.ClockTimeout(n.opt.Times)
 	offsets, done := map[placement.NodeID]time.Duration{n.self: 0}, make(chan struct{})
@@ -37,9 +36,9 @@ func (n *Node) clockOffsets() map[placement.NodeID]time.Duration {
 	return offsets
 }
 
-// reportClocks begins and ends the troubles of clocks. A clock is wrong if it agrees with no more than
-// half of the clocks, its own included. So if two nodes disagree, both are reported. A node that has not
-// answered keeps its trouble.
+// reportClocks begins and ends the troubles of clocks. A clock is wrong if it agrees with at most half of the
+// clocks, including itself, so in a cluster of two both are reported. A node that has not answered keeps its
+// trouble.
 func (n *Node) reportClocks(offsets map[placement.NodeID]time.Duration) {
 	s := n.State()
 	for _, id := range slices.Sorted(maps.Keys(offsets)) {

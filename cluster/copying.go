@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// copyProgress is this server's own.
+// copyProgress returns this node's answer to query.Copying.
 func (n *Node) copyProgress() (c query.CopyProgress) {
 	for _, l := range n.Links() {
 		if l.Missing > 0 {
@@ -25,8 +25,7 @@ func (n *Node) copyProgress() (c query.CopyProgress) {
 	return c
 }
 
-// Copying asks all servers what they are copying, until ctx ends. The answer lacks servers that
-// have not answered by then, that hold no data or that run an older release.
+// Copying returns the progress of this node and of all data nodes that answer before ctx ends.
 func (n *Node) Copying(ctx context.Context) map[placement.NodeID]query.CopyProgress {
 	all := query.Copying.AskAll(ctx, n.queries, query.None{})
 	all[n.self] = n.copyProgress()

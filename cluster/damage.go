@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// scrubbedSince reports whether each damaged chunk (brick.Damage) is deleted, or its link was scrubbed after the
-// damage was last seen. A scrub that meets damage counts as seeing it.
+// scrubbedSince reports whether every damaged chunk (see brick.Damage) has been deleted, or its link has been
+// scrubbed since the damage was last seen. A scrub that finds the damage updates that time.
 func scrubbedSince(s *meta.State, damage map[placement.Key]time.Time) bool {
 	for k, seen := range damage {
 		var links []placement.LinkID

@@ -10,40 +10,40 @@ import (
 	"petal/placement"
 )
 
-// DiskSpec describes a disk to be made.
+// DiskSpec describes a disk to create.
 type DiskSpec struct {
 	Name      string
 	Size      uint64 // bytes
 	BlockSize int    // 512 or 4096
 	WriteBack bool
 	ReadOnly  bool
-	Target    string   // exports it; made if missing; empty: not exported
-	LUN       *uint16  // nil: the lowest that is free, see lunRule
-	ACL       []string // who may log in to the target, as for SetACL: it must be new then, and goes with the disk; empty: all
-	Scheme    string   // stripe, mirror or mirror3; empty: mirror if there are servers for it
+	Target    string   // target that exports the disk, created if missing; empty for none
+	LUN       *uint16  // nil selects the lowest free number; see Targets.lunRule
+	ACL       []string // as for SetACL; if set, Target must be new and is deleted with the disk
+	Scheme    string   // stripe, mirror or mirror3; empty selects mirror if there are enough nodes
 
-	// FromDisk and FromSnapshot name a snapshot of which the disk is a clone. Size,
-	// BlockSize and Scheme are those of the snapshot then.
+	// FromDisk and FromSnapshot name the snapshot to clone, which then determines Size, BlockSize and Scheme.
 	FromDisk, FromSnapshot string
 
-	// Guard, if not nil, holds the access rules that the disk inherits, instead of ACL. A new Target gets them.
-	// An existing one must enforce them already, except for the initiators, which become the LUN's mask.
-	// Without a Target they are stored for the disk.
+	// Guard, if not nil, holds the access rules that the disk inherits, in place of ACL. A new Target
+	// receives them. An existing Target must already enforce them, except for the initiators, which become
+	// the LUN's mask. Without a Target they are stored with the disk.
 	Guard *Guard
 
-	Replica bool // of a disk of another cluster: nothing but NextOfReplica changes it
+	Replica bool // the disk is the replica of a disk in another cluster, and changes only through NextOfReplica
 
-	// Copy makes the disk no clone, but gives it data of its own. FromSnapshot may be empty, and
-	// Scheme counts. On return copying has only begun: see meta.DiskCopy. With Replaces, FromDisk
-	// goes on with these data when they are whole, and the disk is gone.
+	// Copy creates an independent copy instead of a clone. FromSnapshot may then be empty, and Scheme
+	// applies. The data is copied in the background; see meta.DiskCopy. With Replaces, FromDisk switches to
+	// the copy when it is complete, and the new disk disappears.
 	Copy, Replaces bool
 }
 
-// CreateDisk makes a disk. On return the disk is durable and exported.
+// CreateDisk creates a disk. On return the disk is durable and exported.
 func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error) {
 	id := n.env.newID()
 	cmd := &metapb.CreateDisk{Id: id[:], Name: spec.Name, Size: spec.Size, BlockSize: uint32(spec.BlockSize), WriteBack: spec.WriteBack,
-		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil, Scheme: spec.Scheme, Links: n.State().NewLinks(),
+		ReadOnly: spec.ReadOnly, CreatedUnix: n.env.Wall().Unix(), Target: spec.Target, AutoLun: spec.LUN == nil,
+		Scheme: spec.Scheme, Links: n.State().NewLinks(),
 		FromDisk: spec.FromDisk, FromSnapshot: spec.FromSnapshot, Acl: spec.ACL, Replica: spec.Replica, Copy: spec.Copy, Replaces: spec.Replaces}
 	if spec.LUN != nil {
 		cmd.Lun = uint32(*spec.LUN)
@@ -61,25 +61,24 @@ func (n *Node) CreateDisk(ctx context.Context, spec DiskSpec) (*meta.Disk, error
 	return s.DiskByID(id), nil
 }
 
-// DiskChange says what to change of a disk; nil fields stay.
+// DiskChange lists changes to a disk. Nil or empty fields are left unchanged.
 type DiskChange struct {
-	Name      string // the new one; empty: it stays
+	Name      string
 	Size      *uint64
-	Shrink    bool // a smaller size is meant: what lies beyond it is lost
+	Shrink    bool // allows a smaller size, which discards the data beyond it
 	WriteBack *bool
 	ReadOnly  *bool
-	ClearLoss bool // what it has lost for good is dealt with
+	ClearLoss bool // clears the record that the disk has lost data
 	Limits    *LimitsChange
-	ByMap     *bool // hosts' copies may be references
+	ByMap     *bool // allows copies made by hosts to be stored as references
 }
 
-// LimitsChange says which limits of a disk to change; nil fields stay.
+// LimitsChange lists changes to the limits of a disk. Nil fields are left unchanged.
 type LimitsChange = metapb.Limits
 
-// UpdateDisk changes a disk. What lay beyond the new end of a disk that shrank
-// is gone before UpdateDisk returns, and so it is before a disk grows, so that
-// nothing old ever shows there, whatever was cut short by a crash. If another size
-// is agreed on meanwhile, through another node, the error is meta.ErrStale.
+// UpdateDisk changes a disk. It discards the data beyond the end both after shrinking and before growing, so
+// that old data never reappears, even after a crash. If another node changes the size meanwhile, the error is
+// meta.ErrStale.
 func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta.Disk, error) {
 	n.resizing.Lock()
 	defer n.resizing.Unlock()
@@ -89,9 +88,10 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 			return nil, err
 		}
 	}
-	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink, ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap}
+	cmd := &metapb.UpdateDisk{Name: name, Size: c.Size, WriteBack: c.WriteBack, ReadOnly: c.ReadOnly, AllowShrink: c.Shrink,
+		ClearLoss: c.ClearLoss, Rename: c.Name, Limits: c.Limits, ByMap: c.ByMap}
 	if before != nil && c.Size != nil {
-		cmd.IfSize = &before.Size // else it may have shrunk since, and grow over what is not trimmed yet
+		cmd.IfSize = &before.Size // otherwise the disk could shrink meanwhile, and then grow over untrimmed data
 	}
 	s, err := n.Propose(ctx, meta.Command(cmd))
 	if err != nil {
@@ -104,7 +104,7 @@ func (n *Node) UpdateDisk(ctx context.Context, name string, c DiskChange) (*meta
 	return d, n.trim(ctx, d)
 }
 
-// trim frees what lies beyond a disk's end.
+// trim frees the data beyond the end of a disk.
 func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 	v, err := n.Volume(d.ID)
 	if err != nil {
@@ -113,25 +113,22 @@ func (n *Node) trim(ctx context.Context, d *meta.Disk) error {
 	return await(ctx, v.TrimBeyondEnd)
 }
 
-// DeleteDisk takes a disk out of every target and frees its space in the
-// background, also across restarts. What was acknowledged on it is lost. With inUse,
-// hosts may be logged in to it: other disks do not get its LUNs while others are free. A
-// disk that has snapshots is deleted only with them.
+// DeleteDisk removes a disk from all targets and frees its space in the background. inUse means that hosts
+// may be logged in, so other disks avoid its LUNs. A disk with snapshots is deleted only if snapshots is
+// true.
 func (n *Node) DeleteDisk(ctx context.Context, name string, inUse, snapshots bool) error {
 	return n.Submit(ctx, &metapb.DeleteDisk{Name: name, InUse: inUse && n.State().Supports(meta.LUNReuse), Snapshots: snapshots})
 }
 
-// Volume returns the volume through which this node uses a disk. It lives as long as the disk
-// does.
+// Volume returns the volume through which this node uses a disk. It is valid until the disk is deleted.
 func (n *Node) Volume(id meta.ID) (*volume.Volume, error) { return n.coord.Volume(n.State(), id) }
 
-// SnapshotVolume returns a snapshot as it is read here. It lives as long as the snapshot does.
+// SnapshotVolume is Volume for a snapshot.
 func (n *Node) SnapshotVolume(x *meta.Snapshot) (*volume.Volume, error) {
 	return n.coord.Snapshot(n.State(), x)
 }
 
-// Stored returns how many bytes the disk or snapshot at an epoch node takes by itself, by this node's
-// estimate and without further copies: what was written since the snapshot before and is still kept.
+// Stored estimates how many bytes were written to an epoch and are still kept, not counting redundancy.
 func (n *Node) Stored(f placement.Family, at placement.Epoch) uint64 { return n.coord.Stored(f, at) }
 
 // resumeTrims frees the data beyond the end of disks that shrank, in case a crash interrupted that.
@@ -139,7 +136,7 @@ func (n *Node) resumeTrims() {
 	s := n.State()
 	for _, d := range s.Disks() {
 		if s.Holders(s.Family(d.Family).GMap)[0] != n.self {
-			continue // somebody else's to do
+			continue // the first holder of the disk trims it
 		}
 		v, err := n.Volume(d.ID)
 		if err != nil {
@@ -147,7 +144,7 @@ func (n *Node) resumeTrims() {
 		}
 		v.TrimBeyondEnd(func(err error) {
 			if err != nil {
-				n.opt.Log.Info("trimming a disk that was shrunk", "disk", d.Name, "error", err)
+				n.opt.Log.Info("could not trim a disk that was shrunk", "disk", d.Name, "error", err)
 			}
 		})
 	}

@@ -1,25 +1,21 @@
-// Package cluster is one server of petal. It opens the server's copy of the agreed state and its
-// bricks, connects them with each other and with the other servers, and offers a volume for each
-// disk to the layers above.
+// Package cluster runs one node of petal. It opens the node's copy of the cluster state and its bricks,
+// connects them to each other and to the other nodes, and offers a volume for each disk to the layers above.
 //
-//	volume.Coordinator   the disks in use here, and where their commands go
+//	volume.Coordinator   routes the commands of the disks in use at this node
 //	   |        |
-//	   |     Transport ---- other servers
+//	   |     Transport   connects to the other nodes
 //	   |        |
-//	replica.Server       this server's part of the links
+//	replica.Server       runs this node's members of the links
 //	   |
-//	brick.Brick          consensus.Group     which servers, links, disks, targets and rights
-//	cache.Cache                         there are; the lease under which all this counts
+//	brick.Brick          stores blocks on a drive
 //
-// A Node joins the parts. What the group agrees on goes to the reservations, the volumes and the
-// replica, in this order (applyState). What peers send goes to the part that it is for
-// (Receive). Members of links check every message against rules R1 to R14, so what a coordinator
-// believes is never more than a hint.
+// consensus.Group replicates the cluster state and grants the node its lease. The Node passes each new state
+// to the reservations, the volumes and the replica, in this order (applyState), and each message from a peer
+// to the part that handles it (Receive). Members of links check every message against the rules R1 to R14 of
+// docs/protocol.md, so a coordinator's view is only a hint. Trust, Targets, Sessions, Pacers and Isolation
+// are the parts of a Node that other packages use directly.
 //
-// The package knows nothing of SCSI or iSCSI. The target side declares the interfaces that it
-// needs (lun.Disk, lun.Reservations), and package appliance connects the two. A Node touches the
-// machine only through an Env, so that a simulator can run it. Only Open, Init, Join and
-// OpenRecovery use the real machine.
-//
-// The rules R1 to R14 are in docs/protocol.md.
+// The package knows nothing of SCSI or iSCSI: package appliance/export connects it to the target through
+// lun.Disk and lun.Reservations. A Node uses the machine only through an Env, so that a simulator can run it.
+// Open, Init, Join and OpenRecovery use the real machine.
 package cluster

@@ -14,65 +14,60 @@ import (
 	"petal/placement"
 )
 
-// Env is everything that a node takes from the machine it runs on. Open uses the real machine. A
-// simulator passes its own Env, and then the node does not touch the machine.
+// Env is a node's access to its machine. Open uses the real machine, and a simulator passes its own Env.
 type Env struct {
 	FS     vfs.FS     // the node's own directory
-	Bricks []BrickEnv // as many as Options.Bricks
+	Bricks []BrickEnv // one for each of Options.Bricks
 	Clock  times.Clock
-	Wall   func() time.Time // for what people read: when a disk was created
-	Rand   func([]byte)     // fills b with random bytes: ids, keys
-	// Transport makes the node's connections to others; nil: it has none and
-	// is alone. It is called once, before the node has an incarnation.
+	Wall   func() time.Time // time of day, for events, schedules and certificates
+	Rand   func([]byte)     // fills its argument with random bytes, for IDs and keys
+	// Transport connects the node to others, and is nil if the node is alone. It is called once, during
+	// OpenWith.
 	Transport func(self placement.NodeID, h Handler) (Transport, error)
-	// Manual: no goroutine is started, and whoever owns the node calls Step
-	// until it reports that there is nothing to do.
+	// Manual means that the node starts no goroutine. The caller calls Step until there is no more work.
 	Manual bool
 }
 
-// BrickEnv is where a brick is kept.
+// BrickEnv is the storage of a brick.
 type BrickEnv struct {
 	FS    vfs.FS
-	MapFS pebblefs.FS // nil: the real file system, at Path/map
+	MapFS pebblefs.FS // nil means the real file system, at Path/map
 	Path  string
-	// Works reports whether the disk takes work now, of a Manual node; nil: it always does.
+	// Works, if set, reports whether the drive of a Manual node currently accepts work.
 	Works func() bool
 }
 
-// Peer is another server of the cluster and where it listens.
+// Peer is another node of the cluster.
 type Peer struct {
 	Node      placement.NodeID `json:"Server"` // the identity file stores peers under this name
 	Name      string
 	Addresses []string // host:port
 }
 
-// Transport carries messages between servers. Methods never block and never
-// call back.
+// Transport carries messages between nodes. Its methods never block and never call the Handler.
 type Transport interface {
-	// Send copies what it needs of m and keeps references to its data. It
-	// reports false if there is no connection or no room in its queue.
+	// Send copies m and keeps references to its data. It returns false if there is no connection or the queue
+	// is full.
 	Send(to placement.NodeID, m *wire.Message) bool
-	// SetPeers says who there is. Connections to others end.
+	// SetPeers sets the members of the cluster, and closes connections to any other node.
 	SetPeers([]Peer)
-	// SetIncarnation gives the process its incarnation, once: until then only
-	// messages of the raft class are carried.
+	// SetIncarnation is called once. Until then the Transport carries only messages of the raft class.
 	SetIncarnation(uint64)
 	Close() error
 }
 
 // Handler receives what a Transport reports. The calls for one peer do not overlap.
 type Handler interface {
-	// Receive gets a message. Its data are lent until it returns, unless they
-	// are retained. incarnation is the sender's, 0 in the raft class before it
-	// has one.
+	// Receive processes a message, whose data is valid until Receive returns unless it is retained.
+	// incarnation is the sender's, or 0 for a message of the raft class from a node that has none yet.
 	Receive(from placement.NodeID, incarnation uint64, m *wire.Message)
-	// Up: data connections to peer are there. Down: they are lost, with
-	// everything under way on them.
+	// Up reports that the data connections to peer are open. Down reports that they are lost, with all
+	// messages in flight.
 	Up(peer placement.NodeID, incarnation uint64)
 	Down(peer placement.NodeID)
 }
 
-// random returns a source for what needs no secrecy.
+// random returns a generator for numbers that need not be secret.
 func (e *Env) random() *rand.Rand {
 	var seed [16]byte
 	e.Rand(seed[:])

@@ -8,13 +8,12 @@ import (
 	"petal/placement"
 )
 
-// A server that was removed from the cluster while it was down does not know it. By its own
-// state it is a member, and several removed servers may even form a majority. So before it
-// serves, it says Hello to all others. If one answers that it was removed, it records that
-// and never serves again, since the next time that other server may be down.
+// A node that was removed while it was down is still a member according to its own state, and several such
+// nodes may even form a majority. A node therefore sends a Hello to all others before it serves. If one
+// answers that the node was removed, the node records this permanently, because the other node may be down at
+// the next start.
 
-// greetPeers sends a Hello to the other servers, as far as they can be reached within the time
-// of a lease.
+// greetPeers sends a Hello to the nodes that can be reached within Times.Lease.
 func (n *Node) greetPeers() {
 	t, ok := n.net.(*tcp)
 	if !ok || len(n.State().Nodes()) < 2 {
@@ -26,7 +25,7 @@ func (n *Node) greetPeers() {
 	t.Introduce(ctx)
 }
 
-// handleExpelled ends this server's service because another server says that it was removed.
+// handleExpelled stops this node because another node reports that it was removed.
 func (n *Node) handleExpelled(by placement.NodeID) {
 	n.mu.Lock()
 	again := n.expelled
@@ -52,5 +51,6 @@ func (n *Node) handleExpelled(by placement.NodeID) {
 }
 
 func (n *Node) notMemberError(by string) error {
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no member of the cluster any more" + by, Advice: "let it join anew, with an empty directory and brick"}
+	return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no longer a member of the cluster" + by,
+		Advice: "let it join again, with an empty directory and brick"}
 }

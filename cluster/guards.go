@@ -12,25 +12,26 @@ import (
 	"petal/placement"
 )
 
-// Guard is meta.Guard with its secrets in the clear: the access rules that a new disk inherits.
+// Guard holds the access rules that a new disk inherits. It is meta.Guard with decrypted secrets.
 type Guard struct {
-	Initiators   []string           // and groups; empty: all
+	Initiators   []string           // initiators and groups; empty means all
 	Accounts     map[string]Account // by initiator or group; "" is the account of all others
-	Subnets      []netip.Prefix     // empty: all
-	Nodes        []placement.NodeID // that offer the disk; empty: all
-	PortalGroups []uint16           // that offer it; empty: all
+	Subnets      []netip.Prefix     // empty means all
+	Nodes        []placement.NodeID // nodes that offer the disk; empty means all
+	PortalGroups []uint16           // portal groups that offer the disk; empty means all
 	Closed       bool               // no initiator has access, or the rules are unknown; the disk cannot be exported with it
 }
 
-// storedOwner is the target name for which the secrets of a disk without a target are sealed.
+// storedOwner takes the place of the target name when the secrets of a disk without a target are encrypted.
 const storedOwner = "guard"
 
-// GuardOf returns the access rules of a disk, or nil if it has none. A replica without rules is Closed, and so is
-// the incomplete disk of a stream, which gets the rules of its source only when it is complete.
+// GuardOf returns the access rules of a disk, or nil if it has none. A replica without rules is Closed. So is
+// a disk that is being received from a stream, because it gets the rules of its source only when it is
+// complete.
 //
-// A disk may be in several targets. Those without rules are ignored. The initiators of the others are
-// combined if they have the same accounts, subnets and portals as the first; skipped names the rest.
-// So the result never admits more than the disk's own targets do.
+// If the disk is in several targets, those without rules are ignored. The initiators of the others are
+// combined if their accounts, subnets and portals equal those of the first, and skipped names the rest. The
+// result therefore never admits more than the disk's own targets do.
 func (x *Targets) GuardOf(s *meta.State, d *meta.Disk) (g *Guard, skipped []string, err error) {
 	for _, stored := range s.Guards(d.ID) {
 		next, err := x.decryptGuard(stored)
@@ -113,9 +114,10 @@ func (x *Targets) decryptGuard(g *meta.Guard) (*Guard, error) {
 	return out, nil
 }
 
-// encryptGuard returns a guard as commands carry it, with its secrets sealed for a target.
+// encryptGuard encodes a guard for a command, with its secrets encrypted for a target.
 func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
-	p := (&meta.Guard{Target: meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}, Closed: g.Closed}).Encode(nil)
+	rules := meta.Target{Name: target, ACL: g.Initiators, Subnets: g.Subnets, Nodes: g.Nodes, PortalGroups: g.PortalGroups}
+	p := (&meta.Guard{Target: rules, Closed: g.Closed}).Encode(nil)
 	for _, who := range slices.Sorted(maps.Keys(g.Accounts)) {
 		if account := x.ring.encryptCHAP(target, who, g.Accounts[who]); who == "" {
 			p.Target.Chap = account
@@ -126,8 +128,8 @@ func (x *Targets) encryptGuard(g *Guard, target string) *metapb.Guard {
 	return p
 }
 
-// StoreGuard sets the access rules of a disk that is in no target. It is durable on return. It does
-// nothing until all nodes have meta.Guards.
+// StoreGuard sets the access rules of a disk that is in no target. It does nothing until all nodes support
+// meta.Guards.
 func (x *Targets) StoreGuard(ctx context.Context, disk meta.ID, g *Guard) error {
 	if !x.State().Supports(meta.Guards) {
 		return nil
@@ -169,9 +171,9 @@ func (x *Targets) inherit(cmd *metapb.CreateDisk, g *Guard) error {
 	return err
 }
 
-// guardedExport returns the command that maps a disk under a guard, without the disk. A new target gets
-// the rules. An existing one is not changed: it must have the guard's accounts and subnets already, and
-// the initiators become the mask of the LUN.
+// guardedExport returns the command that maps a disk under a guard; the caller adds the disk. A new target
+// receives the rules. An existing target must already have the guard's accounts and subnets, and the
+// initiators become the LUN's mask.
 func (x *Targets) guardedExport(target string, g *Guard) (*metapb.MapLun, error) {
 	s, cmd := x.State(), &metapb.MapLun{Target: target}
 	conflict := func(why string) error {

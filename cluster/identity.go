@@ -16,46 +16,43 @@ import (
 	"petal/placement"
 )
 
-// Files in a node's directory. Beside them are meta (the agreed state) and tls
-// (the server's certificate).
+// Files in a node's directory. It also has the subdirectories meta (the cluster state) and tls (the
+// certificate).
 const (
-	identityName = "server.json" // who this server is in its cluster; none: it is alone, number 1
-	keyFile      = "seal.key"    // 32 bytes that open the secrets in the agreed state
+	identityName = "server.json" // see identity; a node without this file is alone and has the number 1
+	keyFile      = "seal.key"    // 32 bytes that decrypt the secrets in the cluster state
 )
 
-// identity is what a server has to know of itself before it can ask anybody.
-// It is written when the server begins a cluster with others, or joins one, and when it
-// hears that it is no member any more.
+// identity is the information that a node needs before it can contact other nodes. It is written by Init and
+// Join, and when the node learns that it was removed.
 type identity struct {
 	Cluster hexID            `json:"cluster"`
 	Node    placement.NodeID `json:"server"`
-	Peers   []Peer           `json:"peers,omitempty"` // members at that time
-	// Expelled, if not empty, is who said that this server is no member any more.
+	Peers   []Peer           `json:"peers,omitempty"` // the members when the node joined
+	// Expelled, if not empty, is ", says " and the name of the node that reported the removal of this one.
 	Expelled string `json:"expelled,omitempty"`
 }
 
-// hexID is an id that people can read.
+// hexID is an ID that is marshalled as hexadecimal text.
 type hexID meta.ID
 
-// MarshalText and UnmarshalText are encoding's.
 func (id hexID) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, id[:]), nil }
 
 func (id *hexID) UnmarshalText(b []byte) error {
 	if len(b) != 2*len(id) {
-		return fmt.Errorf("an id of %d characters", len(b))
+		return fmt.Errorf("the ID has %d characters instead of 32", len(b))
 	}
 	_, err := hex.Decode(id[:], b)
 	return err
 }
 
-// Member reports whether the server with that directory has begun a cluster with others, or
-// joined one.
+// Member reports whether Init or Join has completed for the node with that directory.
 func Member(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, identityName))
 	return err == nil
 }
 
-// readIdentity returns nil if there is none.
+// readIdentity returns nil if the file does not exist.
 func readIdentity(fsys vfs.FS) (*identity, error) {
 	b, err := readFile(fsys, identityName, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,7 +64,8 @@ func readIdentity(fsys vfs.FS) (*identity, error) {
 	id := new(identity)
 	if err := json.Unmarshal(b, id); err != nil || id.Node == 0 || id.Cluster == (hexID{}) {
 		return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("not readable (%v)", err),
-			Advice: "remove it: it is made anew from the node's certificate; without one, restore it from a backup, or let the node join anew with an empty directory"}
+			Advice: "remove the file, and it is recreated from the node's certificate; without a certificate, " +
+				"restore the file from a backup, or let the node join again with an empty directory"}
 	}
 	return id, nil
 }
@@ -80,9 +78,9 @@ func (id *identity) write(fsys vfs.FS) error {
 	return writeFile(fsys, identityName, append(b, '\n'))
 }
 
-// refuseWithoutState refuses the start of a member that has lost its agreed state, if it has
-// served its brick before or there is no other server to get the state from. Raft relies
-// on what this member has promised the others.
+// refuseWithoutState refuses to start a member that has no cluster state, unless it has never served and can
+// get the state from another node. Raft relies on the promises that the member had recorded in the lost
+// state.
 func (n *Node) refuseWithoutState(id *identity) error {
 	served := len(id.Peers) == 0
 	for _, b := range n.env.Bricks {
@@ -92,12 +90,13 @@ func (n *Node) refuseWithoutState(id *identity) error {
 	if !served {
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the agreed state in the directory meta", Why: fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
+	return &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster state in the directory meta",
+		Why: fmt.Sprintf("%s says that this is node %d of cluster %x", identityName, id.Node, id.Cluster),
 		Advice: "if the node is alone, run `petal cluster recover`, which takes the state from the bricks; " +
 			"otherwise run `petal node remove` on another node, and let this one join again with an empty directory and brick"}
 }
 
-// lostState reports whether the directory has no agreed state although the first brick has been used.
+// lostState reports whether the directory has no cluster state although the first brick has been used.
 func lostState(env Env) bool {
 	if _, err := env.FS.Stat("meta/snapshot"); !errors.Is(err, fs.ErrNotExist) || len(env.Bricks) == 0 {
 		return false
@@ -106,7 +105,7 @@ func lostState(env Env) bool {
 	return err == nil
 }
 
-// readFile returns a file's content, which is most bytes at most.
+// readFile returns the content of a file. It fails if the file has more than most bytes.
 func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 	f, err := fsys.Open(name, 0)
 	if err != nil {
@@ -118,7 +117,7 @@ func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 		return nil, err
 	}
 	if n > most {
-		return nil, fmt.Errorf("%s: %d bytes, more than it ever has", name, n)
+		return nil, fmt.Errorf("%s is too large (%d bytes)", name, n)
 	}
 	b := make([]byte, n)
 	if _, err := f.ReadAt(b, 0); err != nil && !errors.Is(err, io.EOF) {
@@ -127,7 +126,7 @@ func readFile(fsys vfs.FS, name string, most int64) ([]byte, error) {
 	return b, nil
 }
 
-// writeFile puts a file in place, as a whole or not at all; durable on return.
+// writeFile replaces a file atomically. The new content is durable on return.
 func writeFile(fsys vfs.FS, name string, b []byte) error {
 	temp := name + ".new"
 	if err := fsys.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -9,27 +9,28 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Introduction is what a server tells the cluster about itself and may change while it is a
-// member.
+// Introduction holds the properties that a member can change about itself. Nil or empty fields are left
+// unchanged.
 type Introduction struct {
-	Name    string    // that no other server has; empty: as it is
-	Site    *string   // nil: as it is
-	Portals []string  // none: as they are
-	Hosts   *[]string // the initiators that stand in its site; nil: as they are
+	Name    string // must be unique in the cluster
+	Site    *string
+	Portals []string
+	Hosts   *[]string // initiators that are located in the node's site
 }
 
-// Introduce makes the cluster agree on what is new in i, and on the public key of this server.
-// It does nothing if nothing is new. Without a majority the error is meta.ErrNoQuorum.
+// Introduce records i and this node's public key in the cluster state, if they have changed. Without a
+// majority the error is meta.ErrNoQuorum.
 func (n *Node) Introduce(ctx context.Context, i Introduction) error {
 	s := n.State()
 	node := s.Node(n.self)
 	if node == nil {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is no member of the cluster"}
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d", n.self), Why: "it is not a member of the cluster"}
 	}
 	cmd, news := &metapb.UpdateNode{Node: uint32(n.self)}, false
 	if i.Name != "" && i.Name != node.Name {
 		if !s.Supports(meta.NodeRenames) {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "some node runs a release that cannot rename nodes", Advice: "upgrade all nodes, then start this one again"}
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("name %q", i.Name), Why: "renaming a node needs petal 0.2 on all nodes",
+				Advice: "upgrade all nodes, then start this one again"}
 		}
 		cmd.Name, news = i.Name, true
 	}

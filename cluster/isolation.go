@@ -12,14 +12,14 @@ import (
 	"petal/placement"
 )
 
-// Two nodes may both be in service and not reach each other. A command that needs the
-// unreachable server can't be carried out here, but any node that reaches both can do it:
+// Isolation detects that this node cannot reach another node although both hold a lease. A command that needs
+// the unreachable node cannot run here, but it can at any node that reaches both. Therefore:
 //
-//	the command               ends its session, so that the initiator goes elsewhere;
-//	                          after ErrBusy it would ask this node again
-//	with the next renewal     the node tells the leader which servers it does not reach
-//	with the lease            the leader says whether another node reaches more. If so,
-//	                          this one closes its portals until it reaches all again
+//  1. The command ends its session, so that the initiator tries another node. After ErrBusy it would retry
+//     here.
+//  2. With its next lease renewal, this node reports to the leader which nodes it cannot reach.
+//  3. The leader answers whether another node reaches more. If so, this node closes its portals until it
+//     reaches all.
 type Isolation struct {
 	*base
 	coord *volume.Coordinator
@@ -29,10 +29,9 @@ type Isolation struct {
 	watchers []func()
 }
 
-// unreached are the servers with data that have a lease and that this node has not
-// reached for a while.
+// unreached returns the data nodes that hold a lease and that this node has not reached for a while.
 func (x *Isolation) unreached() (out []placement.NodeID) {
-	if x.opt.Witness { // it has no portals
+	if x.opt.Witness { // a witness has no portals
 		return nil
 	}
 	for _, v := range x.State().DataNodes() {
@@ -43,8 +42,8 @@ func (x *Isolation) unreached() (out []placement.NodeID) {
 	return out
 }
 
-// leasesChanged is called with each lease of this node: ids are the servers that have one,
-// and better says that another node reaches more of them.
+// leasesChanged is called at each lease renewal. ids hold a lease, and better means that another node reaches
+// more of them.
 func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	x.coord.SetLive(ids)
 	lost := x.unreached()
@@ -60,7 +59,7 @@ func (x *Isolation) leasesChanged(ids []placement.NodeID, better bool) {
 	if same {
 		return
 	}
-	at := x.env.Wall().UTC().Format(time.TimeOnly) // without it the log takes a second outage for a repetition, and drops it
+	at := x.env.Wall().UTC().Format(time.TimeOnly) // the event log drops identical texts, which would hide a second outage
 	if len(is) > 0 {
 		x.logEvent(meta.CutOffBegan, fmt.Sprintf("%s does not reach %s, although another node does: it closed its portals at %s UTC",
 			x.opt.Name, strings.Join(x.nodeNames(is), " and "), at), nil)
@@ -80,16 +79,15 @@ func (x *Isolation) nodeNames(ids []placement.NodeID) (out []string) {
 	return out
 }
 
-// From names the servers that are in service and that another node reaches, but
-// this one has not reached for longer than a lease lasts. While there are any, this node
-// should serve no initiators.
+// From returns the names of the nodes that another node reaches, but this node has not reached for longer
+// than a lease. While there are any, this node should not serve initiators.
 func (x *Isolation) From() []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.nodeNames(x.from)
 }
 
-// Watch registers f to be called after From has changed. It must return soon.
+// Watch registers f to be called whenever From changes. f must not block.
 func (x *Isolation) Watch(f func()) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -20,9 +20,9 @@ import (
 	"petal/placement"
 )
 
-// Init makes a cluster that others can join out of a server that is new or has been alone. It
-// creates the cluster's authority and the server's certificate. The node must not be running,
-// and is not running afterwards. If Init is interrupted, it may be repeated.
+// Init turns a new or standalone node into a cluster that others can join. It creates the certificate
+// authority and the node's certificate. The node must be stopped, and stays stopped. An interrupted Init can
+// be repeated.
 func Init(ctx context.Context, opt Options, name string) error {
 	opt.ClusterName = name
 	if err := opt.check(); err != nil {
@@ -47,19 +47,19 @@ func alreadyMemberError(opt *Options, id *identity) error {
 		Advice: "start it, or give an empty directory"}
 }
 
-// JoinRequest describes a server that asks to become a member.
+// JoinRequest describes a node that asks to become a member.
 type JoinRequest struct {
 	Name, Site string
 	Witness    bool
 	Addresses  []string
 	Portals    []string
-	TokenHash  []byte // of the token's secret; nil: an administrator's word
+	TokenHash  []byte // hash of the token's secret; nil if an administrator adds the node directly
 	Release    uint32
-	Times      uint32 // permille of the default
-	PublicKey  []byte // of its certificate
+	Times      uint32 // the node's intervals, in permille of the default
+	PublicKey  []byte // public key of the node's certificate
 }
 
-// JoinAnswer is what a new member has to know.
+// JoinAnswer holds the information that a new member needs for its first start.
 type JoinAnswer struct {
 	Cluster meta.ID
 	Node    placement.NodeID
@@ -67,8 +67,7 @@ type JoinAnswer struct {
 	Peers   []Peer
 }
 
-// AddMember makes a server a member. done is called when the cluster has agreed on that, or with
-// the reason why not.
+// AddMember proposes to add a node to the cluster, and calls done with the outcome.
 func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	cmd := meta.Command(&metapb.Join{TokenHash: r.TokenHash, Name: r.Name, Site: r.Site, Kind: nodeKind(r.Witness), Addresses: r.Addresses, Portals: r.Portals,
 		Release: r.Release, TimesPermille: r.Times})
@@ -89,7 +88,7 @@ func (n *Node) AddMember(r JoinRequest, done func(JoinAnswer, error)) {
 	})
 }
 
-// peersOf returns the members but one, by number.
+// peersOf returns all members except self, in the order of their numbers.
 func peersOf(s *meta.State, self placement.NodeID) []Peer {
 	var out []Peer
 	for _, node := range s.Nodes() {
@@ -100,8 +99,7 @@ func peersOf(s *meta.State, self placement.NodeID) []Peer {
 	return out
 }
 
-// SaveMembership writes the answer to a join request into the new server's directory. It is
-// durable on return.
+// SaveMembership durably writes the answer to a join request into the new node's directory.
 func SaveMembership(env Env, a JoinAnswer) error {
 	if err := writeFile(env.FS, keyFile, a.Key[:]); err != nil {
 		return err
@@ -109,10 +107,9 @@ func SaveMembership(env Env, a JoinAnswer) error {
 	return (&identity{Cluster: hexID(a.Cluster), Node: a.Node, Peers: a.Peers}).write(env.FS)
 }
 
-// Join makes a server a member of the cluster that made the token. The server must be new, or
-// have been a cluster of its own that holds nothing. The node must not be running, and is not
-// running afterwards. If Join is interrupted, it may be repeated with the same name, as long as
-// the server has never started.
+// Join makes a node a member of the cluster that issued the token. The node must be new, or standalone and
+// empty. It must be stopped, and stays stopped. An interrupted Join can be repeated with the same name until
+// the node first starts.
 func Join(ctx context.Context, opt Options, token string) error {
 	if err := opt.check(); err != nil {
 		return err
@@ -173,8 +170,8 @@ func Join(ctx context.Context, opt Options, token string) error {
 	return SaveMembership(env, a)
 }
 
-// askToJoin asks until the cluster can let somebody in, or ctx ends: one that has just been
-// started has no leader yet.
+// askToJoin repeats ask until the cluster is ready or ctx ends. A cluster that has just started has no leader
+// yet.
 func askToJoin(ctx context.Context, log *slog.Logger, ask func(context.Context) (*peer.JoinAnswer, error)) (*peer.JoinAnswer, error) {
 	waits := false
 	for {
@@ -184,21 +181,21 @@ func askToJoin(ctx context.Context, log *slog.Logger, ask func(context.Context) 
 			return answer, err
 		}
 		if !waits {
-			log.Info("waiting for the cluster, which lets nobody in yet", "reason", err)
+			log.Info("waiting until the cluster can accept new nodes", "reason", err)
 		}
 		waits = true
 		select {
 		case <-time.After(startRetry):
 		case <-ctx.Done():
-			return nil, &meta.Error{Kind: meta.ErrNotYet, Why: "the cluster lets nobody in yet: most of its voters must be up and in touch", Advice: "see `petal cluster status` on one of its nodes; then try again with the same token"}
+			return nil, &meta.Error{Kind: meta.ErrNotYet, Why: "the cluster cannot accept new nodes yet: a majority of its voters must be up and connected",
+				Advice: "run `petal cluster status` on one of its nodes; then try again with the same token"}
 		}
 	}
 }
 
-// joiner accepts servers that show a valid token.
+// joiner implements peer.Joiner. It accepts nodes that present a valid token.
 type joiner struct{ n *Node }
 
-// Join implements peer.Joiner.
 func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) (*peer.JoinAnswer, error) {
 	n := j.n
 	if !n.Started() {
@@ -219,7 +216,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 		return nil, err
 	}
 	err = n.Trust.tokenError(hash)
-	if err == peer.ErrTokenUnknown { // it may have been made since this server heard from a majority
+	if err == peer.ErrTokenUnknown { // this node may not have applied the token yet
 		if n.Sync(ctx) != nil {
 			return nil, peer.ErrNotReady
 		}
@@ -251,7 +248,7 @@ func (j joiner) Join(ctx context.Context, secret [16]byte, q *peer.JoinRequest) 
 	return answer, nil
 }
 
-// joinExtra is what a newcomer says beyond what package peer has fields for.
+// joinExtra holds the fields of a join request that package peer carries without reading them.
 type joinExtra struct {
 	Release uint32 `json:"release"`
 	Times   uint32 `json:"times"` // permille of the default intervals

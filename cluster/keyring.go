@@ -12,21 +12,21 @@ import (
 	"petal/journal/vfs"
 )
 
-// keyOwner is whose secret the former keys are, sealed in the agreed state, and what
-// the present one is wrapped for: see package meta, trust.go.
+// keyOwner is the name to which the encrypted former keys and the wrapped current key are bound. See
+// meta/trust.go.
 const keyOwner = "keys"
 
 type secretKey = [32]byte
 
-// keyring opens the secrets in the agreed state. The first key seals what is new; with
-// the others was sealed what is there from before the key was replaced.
+// keyring encrypts and decrypts the secrets in the cluster state. It encrypts with the first key. The other
+// keys decrypt secrets from before the key was replaced.
 type keyring struct {
-	file secretKey // what the node has got when it joined, or made
+	file secretKey // the key from keyFile
 	now  atomic.Pointer[keys]
 }
 
 type keys struct {
-	wrapped, former []byte // that they come from
+	wrapped, former []byte // the values in the cluster state from which list was derived
 	list            []secretKey
 	ciphers         []*meta.Cipher
 }
@@ -48,10 +48,9 @@ func (k *keyring) set(now *keys) error {
 	return nil
 }
 
-// key is the present one.
+// key returns the current key.
 func (k *keyring) key() secretKey { return k.now.Load().list[0] }
 
-// encrypt and Open are meta.Sealer's.
 func (k *keyring) encrypt(owner string, secret []byte) []byte {
 	return k.now.Load().ciphers[0].Encrypt(owner, secret)
 }
@@ -65,7 +64,7 @@ func (k *keyring) decrypt(owner string, encrypted []byte) (secret []byte, err er
 	return nil, err
 }
 
-// update takes the keys that a state has for this server.
+// update replaces the keys by those that the cluster state holds for this node.
 func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	if now := k.now.Load(); bytes.Equal(now.wrapped, wrapped) && bytes.Equal(now.former, former) {
 		return nil
@@ -94,14 +93,15 @@ func (k *keyring) update(own *pki.Identity, wrapped, former []byte) error {
 	return k.set(next)
 }
 
-const adviceKey = "copy it from another node, since all have the same, or restore it from a backup; else remove it, and set all CHAP secrets anew"
+const adviceKey = "copy it from another node, which has the same key, or restore it from a backup; otherwise remove it and set all CHAP secrets again"
 
-// loadKey reads the key that secrets are sealed with, or makes one.
+// loadKey reads keyFile, or creates it with a random key.
 func loadKey(fsys vfs.FS, random func([]byte)) (key [32]byte, err error) {
 	b, err := readFile(fsys, keyFile, 1<<10)
 	if err == nil {
 		if len(b) != len(key) {
-			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: keyFile, Why: fmt.Sprintf("%d bytes where a key has %d", len(b), len(key)), Advice: adviceKey}
+			return key, &meta.Error{Kind: meta.ErrInvalid, Thing: keyFile, Why: fmt.Sprintf("it has %d bytes instead of %d", len(b), len(key)),
+				Advice: adviceKey}
 		}
 		copy(key[:], b)
 		return key, nil

@@ -10,13 +10,12 @@ import (
 	"petal/journal/vfs"
 )
 
-// lastLeaseName is a file with the time (RFC 3339) until which this server had a lease, so that
-// no other server had gone on without it. `petal cluster recover` tells what that means
-// for the data.
+// lastLeaseName is a file with the last time (RFC 3339) at which this node held a lease. Until then, the
+// cluster cannot have continued without the node. `petal cluster recover` uses the time to report which
+// writes may be lost.
 const lastLeaseName = "leased"
 
-// lastLeaseEvery is how often it is written while there is a lease. The end of a lease is
-// written at once.
+// lastLeaseEvery is how often the file is written during a lease. It is also written when the lease ends.
 const lastLeaseEvery = time.Minute
 
 // lastLease maintains the file lastLeaseName.
@@ -45,13 +44,13 @@ func (l *lastLease) record(leased bool) {
 func (l *lastLease) write() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // who stood still notices late
+	over := max(0, l.env.Clock.Now()-time.Duration(l.end.Load())) // a node that was suspended notices the end late
 	if err := writeFile(l.env.FS, lastLeaseName, l.env.Wall().Add(-over).UTC().AppendFormat(nil, time.RFC3339)); err != nil && l.ctx.Err() == nil {
 		l.opt.Log.Info("could not record when this node last took part in the cluster", "error", err)
 	}
 }
 
-// readLastLease reads the file; zero: there is none, as of releases before 3.
+// readLastLease returns the zero time if the file does not exist, as with petal 0.1.
 func readLastLease(fsys vfs.FS) (time.Time, error) {
 	b, err := readFile(fsys, lastLeaseName, 100)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -9,25 +9,24 @@ import (
 	"petal/cluster/replica"
 )
 
-// linkChanges are what this server wants to have agreed on of its links. A disk has a
-// hundred of them, and what happens to a server happens to all: so one command at a time is
-// under way for each kind of change, and the next one has all that came meanwhile.
+// linkChanges batches the changes that this node proposes for its links. A disk has about a hundred links,
+// and the failure of a node affects them all. For each kind of change one command is in flight, and the next
+// carries all that queued meanwhile.
 type linkChanges struct {
 	*base
 
 	mu   sync.Mutex
-	next map[replica.ProposalKind][]replica.Proposal // with an entry while a command is under way
+	next map[replica.ProposalKind][]replica.Proposal // queued changes; the entry exists while a command is in flight
 }
 
-// linkChangesMax bounds the changes in one command, so that it is not too large.
+// linkChangesMax limits the number of changes in one command.
 const linkChangesMax = 1000
 
-// propose has a change of a link agreed on. It is called again until the
-// change shows.
+// propose queues a change. The replica repeats the call until the change appears in the cluster state.
 func (c *linkChanges) propose(p replica.Proposal) {
 	switch p.Kind {
 	case replica.Complain, replica.Slow:
-		// Whoever calls may be in the middle of being told something by the group.
+		// The caller may be running in a callback of the group.
 		c.later(func() { c.complain(p) })
 		return
 	}
@@ -50,8 +49,7 @@ func (c *linkChanges) complain(p replica.Proposal) {
 	}
 }
 
-// proposeBatch proposes the changes of a kind that have gathered, and those that gather
-// until it is decided after that.
+// proposeBatch proposes the queued changes of a kind, and repeats until the queue is empty.
 func (c *linkChanges) proposeBatch(kind replica.ProposalKind) {
 	c.mu.Lock()
 	all := c.next[kind]
@@ -61,20 +59,21 @@ func (c *linkChanges) proposeBatch(kind replica.ProposalKind) {
 		return
 	}
 	now := min(len(all), linkChangesMax)
-	if !c.State().Supports(meta.LinkBatches) { // it knows one at a time
+	if !c.State().Supports(meta.LinkBatches) {
 		now = 1
 	}
 	c.next[kind] = all[now:]
 	c.mu.Unlock()
 	c.ProposeAsync(c.command(kind, all[:now]), func(_ *meta.State, err error) {
 		if err != nil {
-			c.opt.Log.Info("the cluster has not agreed to a change of links", "link", all[0].Link, "links", now, "change", kind, "error", err)
+			c.opt.Log.Info("the cluster has not accepted a change of links", "link", all[0].Link, "links", now, "change", kind, "error", err)
 		}
 		c.later(func() { c.proposeBatch(kind) })
 	})
 }
 
-// command is one command for changes of a kind: the first, and the others as its More.
+// command returns one command for several changes of a kind. The field More of the first change holds the
+// others.
 func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Proposal) *metapb.Command {
 	self, incarnation := uint32(c.self), c.incarnation.Load()
 	switch kind {
@@ -105,7 +104,6 @@ func (c *linkChanges) command(kind replica.ProposalKind, changes []replica.Propo
 	}
 }
 
-// convertChanges makes a part of a command of each change.
 func convertChanges[C any](changes []replica.Proposal, part func(replica.Proposal) C) []C {
 	out := make([]C, len(changes))
 	for i, p := range changes {

@@ -15,18 +15,15 @@ import (
 	"petal/journal/vfs"
 )
 
-// ErrNoCluster says that a directory that is to be used with others belongs to no cluster. Init
-// makes a cluster, and Join joins one.
+// ErrNoCluster means that a node is configured for a cluster, but neither Init nor Join has been run.
 var ErrNoCluster = errors.New("cluster: this node belongs to no cluster yet")
 
-// Open starts a node on its directory and bricks. Fresh ones are initialized if
-// the server is to be alone: a cluster of itself. A brick of another cluster,
-// one newer than the agreed state, a damaged state or directories in use by
-// another process are errors that say so.
+// Open starts a node on its directory and bricks. If they are empty and the node has no cluster address, it
+// becomes a cluster by itself. Open fails if a brick belongs to another cluster or is newer than the cluster
+// state, if the state is damaged, or if another process uses the directories.
 //
-// A server that is alone serves when Open returns. One that has others starts
-// when a majority of them can be reached: see Started and Ready. What is found
-// wrong only then is told by Failed.
+// A standalone node serves when Open returns. A node with peers starts when it reaches a majority: see
+// Started and Ready. Failed reports errors that are found only then.
 func Open(opt Options) (*Node, error) {
 	if err := opt.check(); err != nil {
 		return nil, err
@@ -47,7 +44,7 @@ func Open(opt Options) (*Node, error) {
 	return OpenWith(opt, env)
 }
 
-// realEnv is the machine. id is nil if the server is alone.
+// realEnv returns the Env of the real machine. id is nil if the node is standalone.
 func realEnv(opt *Options) (env Env, id *identity, err error) {
 	if err := os.MkdirAll(opt.Dir, 0o700); err != nil {
 		return env, nil, err
@@ -75,7 +72,7 @@ func realEnv(opt *Options) (env Env, id *identity, err error) {
 	return env, id, err
 }
 
-// realBrickEnv is a directory of the machine, which is made if it is missing.
+// realBrickEnv opens the directory of a brick, and creates it if it is missing.
 func realBrickEnv(b *BrickOptions, log *slog.Logger) (BrickEnv, error) {
 	if err := os.MkdirAll(b.Path, 0o700); err != nil {
 		return BrickEnv{}, err
@@ -90,8 +87,8 @@ func realBrickEnv(b *BrickOptions, log *slog.Logger) (BrickEnv, error) {
 	return BrickEnv{FS: bfs, Path: b.Path}, nil
 }
 
-// furtherBrickEnv is realBrickEnv for a brick without which a node does, too: whoever
-// looks into a directory that can't be used finds out why.
+// furtherBrickEnv is realBrickEnv for a brick that the node can start without. An error surfaces when the
+// brick is used.
 func furtherBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
 	env, err := realBrickEnv(b, log)
 	if err != nil {
@@ -100,18 +97,17 @@ func furtherBrickEnv(b *BrickOptions, log *slog.Logger) BrickEnv {
 	return env
 }
 
-// restoreIdentity makes the identity file anew of a server that has lost it: who it is
-// says its certificate, too. It returns nil if the server has joined no cluster, or
-// did not get as far as to keep its state.
+// restoreIdentity recreates a lost identity file from the node's certificate. It returns nil if the node has
+// not joined a cluster or has never stored a cluster state.
 func restoreIdentity(opt *Options, dir vfs.FS) (*identity, error) {
 	own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
 	if err != nil {
-		return nil, nil // a damaged certificate is told of by whoever needs it
+		return nil, nil // transportOf reports a damaged certificate
 	}
 	if _, err := dir.Stat("meta/raft"); err != nil {
 		return nil, nil
 	}
-	opt.Log.Warn("the node's identity file was missing, and is made anew from its certificate", "file", filepath.Join(opt.Dir, identityName))
+	opt.Log.Warn("the node's identity file was missing, and is recreated from its certificate", "file", filepath.Join(opt.Dir, identityName))
 	id := &identity{Cluster: hexID(own.Name().Cluster), Node: own.Name().Node}
 	return id, id.write(dir)
 }

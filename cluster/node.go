@@ -23,14 +23,13 @@ import (
 	"petal/placement"
 )
 
-// Node is one server of the cluster: its part of the agreed state, its bricks,
-// its membership of links, and the volumes it coordinates. Methods are safe for
-// concurrent use.
+// Node is one node of the cluster, with its copy of the cluster state, its bricks, its members of links and
+// the volumes that it coordinates. It is safe for concurrent use. A start passes these steps:
 //
-//	OpenWith -> agreed state readable -> Start agreed on -> brick open -> serving
-//	              (a majority)           (incarnation)      (witnessed)
+//	OpenWith -> state up to date -> Start committed -> brick opened -> serving
+//	            (needs a majority)  (incarnation)      (records start)
 //
-// Everything runs by callbacks of the parts; a Manual node has no goroutine.
+// The parts drive each other through callbacks, so a Manual node needs no goroutine.
 type Node struct {
 	base
 
@@ -76,14 +75,14 @@ type Node struct {
 	members  []Peer // the list last passed to the transport
 }
 
-// lease is what the group said last.
+// lease is the latest lease that the group has reported.
 type lease struct {
 	until time.Duration
 	index uint64
 }
 
-// OpenWith is Open in an environment of the caller's. It waits for nothing but the disk, and in
-// a Manual environment not even for that. Started reports when the node serves.
+// OpenWith is Open in the given environment. It does not wait for other nodes, and a Manual node does not
+// wait at all.
 func OpenWith(opt Options, env Env) (*Node, error) {
 	if err := opt.check(); err != nil {
 		return nil, err
@@ -115,7 +114,7 @@ func OpenWith(opt Options, env Env) (*Node, error) {
 	return n, nil
 }
 
-// open opens what needs nobody else.
+// open opens the parts that need no other node.
 func (n *Node) open() (err error) {
 	id, err := readIdentity(n.env.FS)
 	if err != nil {
@@ -162,7 +161,9 @@ func (n *Node) open() (err error) {
 		}
 		n.setPeers(id.Peers)
 	case id != nil && hexID(c) != id.Cluster:
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: identityName, Why: fmt.Sprintf("it is of cluster %x, the agreed state beside it of %x", id.Cluster, c), Advice: "one of them is damaged, or another node's: restore the node's directory from a backup"}
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: identityName,
+			Why:    fmt.Sprintf("it belongs to cluster %x, but the cluster state in the same directory belongs to cluster %x", id.Cluster, c),
+			Advice: "one of the two is damaged or comes from another node: restore the node's directory from a backup"}
 	}
 	return n.bootstrap(id)
 }
@@ -190,7 +191,7 @@ func (n *Node) openGroup() (err error) {
 		OnLease:   n.leaseChanged, OnLive: n.Isolation.leasesChanged, OnFail: n.fail, OnReservation: n.reservations.changed,
 	})
 	if err != nil {
-		return fmt.Errorf("agreed state: %w", err)
+		return fmt.Errorf("cluster state: %w", err)
 	}
 	n.readyGroup.Store(n.group)
 	n.group.Watch(n.applyState)
@@ -202,8 +203,7 @@ const adviceEmpty = "start the node with the directory it had before (dir), or w
 	"`petal cluster recover` takes the state from the bricks; a member of a working cluster has to be removed (`petal node remove`) " +
 	"and join again; a new or rejoining node needs an empty brick directory"
 
-// bootstrap begins a cluster where there is none: a fresh server that has not
-// joined one.
+// bootstrap creates a cluster if the node is new and has not joined one.
 func (n *Node) bootstrap(id *identity) error {
 	if n.State().ClusterID() != (meta.ID{}) || id != nil {
 		return nil
@@ -211,31 +211,32 @@ func (n *Node) bootstrap(id *identity) error {
 	for i, b := range n.env.Bricks {
 		super, err := brick.Peek(b.FS)
 		if err == nil {
-			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
-				Why: "the node's own state is empty", Advice: adviceEmpty})
+			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, &meta.Error{Kind: meta.ErrInUse,
+				Thing: fmt.Sprintf("brick %x of cluster %x", super.Brick, super.Cluster),
+				Why:   "the node's own state is empty", Advice: adviceEmpty})
 		}
 		if !errors.Is(err, brick.ErrNoBrick) {
 			return fmt.Errorf("brick %s: %w", n.opt.Bricks[i].Path, err)
 		}
 	}
 	cluster := n.env.newID()
-	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], NodeName: n.opt.Name, Name: n.opt.ClusterName, Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
+	return n.group.Bootstrap(&metapb.Init{ClusterId: cluster[:], NodeName: n.opt.Name, Name: n.opt.ClusterName,
+		Site: n.opt.Site, Kind: nodeKind(n.opt.Witness),
 		Addresses: n.opt.addresses(), Portals: n.opt.Portals, Release: meta.Release, TimesPermille: n.opt.timesPermille()})
 }
 
-// Watch registers f to be called after every change of the state, in order. f
-// must return soon and must not change the state itself.
+// Watch registers f to be called, in order, after every change of the state. f must not block or change the
+// state.
 func (n *Node) Watch(f func(*meta.State)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.watchers = append(n.watchers, f)
 }
 
-// Started reports whether the node serves. Failed says why it never will, nil
-// if it may or does.
+// Started reports whether the node has begun to serve.
 func (n *Node) Started() bool { return n.incarnation.Load() != 0 }
 
-// Failed returns why the node has stopped for good, or nil.
+// Failed returns the error that has stopped the node permanently, or nil.
 func (n *Node) Failed() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -245,7 +246,7 @@ func (n *Node) Failed() error {
 // Ready is closed when the node serves or has failed.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// fail ends the node's service for good.
+// fail stops the node's service permanently.
 func (n *Node) fail(err error) {
 	n.mu.Lock()
 	first := n.failure == nil && !n.closed.Load()
@@ -262,7 +263,7 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Step does one unit of a Manual node's disk work, and reports whether there was any.
+// Step does one unit of a Manual node's I/O, and reports whether there was any.
 func (n *Node) Step() bool {
 	did := n.group.Step()
 	if s := n.storage.Load(); s != nil {

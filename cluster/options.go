@@ -11,71 +11,66 @@ import (
 	"petal/cluster/times"
 )
 
-// Options of a node.
+// Options configures a node.
 type Options struct {
-	// Dir is the node's own directory: the agreed state, the key that secrets are
-	// sealed with, its certificate. It is made if it is missing.
+	// Dir holds the cluster state, the key for secrets and the certificate. It is created if it is missing.
 	Dir string
-	// Name is the server's name in the cluster, at most 63 bytes, when it becomes a
-	// member; see Introduce.
+	// Name is the name, of at most 63 bytes, under which the node becomes a member. Introduce changes it
+	// later.
 	Name string
-	// ClusterName is what people call the cluster that a fresh node begins.
+	// ClusterName is the name of the cluster that a new node creates.
 	ClusterName string
-	// Version is what the program calls itself, told to the others: a word of at most 60 bytes.
+	// Version is the program's version as announced to other nodes: one word of at most 60 bytes.
 	Version string
-	// Site is where the server stands: copies and voters are spread over sites.
+	// Site is the node's location. Copies and voters are spread over sites.
 	Site string
-	// Witness makes the server vote and hold no data: it has no bricks.
+	// Witness makes the node a voter without data. It must have no bricks.
 	Witness bool
-	// Bricks are the node's disks. The first one is opened with each start, the others as far
-	// as they are there.
+	// Bricks lists one directory for each drive. The node needs the first to start, and opens the others if
+	// it can.
 	Bricks []BrickOptions
-	// AcceptLoss opens a brick whose journal has lost acknowledged writes, or that
-	// is older than the cluster remembers it and has the only copy of something,
-	// so that unknown blocks hold older data. Otherwise that is an error. It counts for
-	// all bricks; BrickOptions has the same for one.
+	// AcceptLoss opens a brick even if its journal has lost acknowledged writes, or if it is older than the
+	// cluster remembers and holds the only copy of some data. Unknown blocks then hold older data. It applies
+	// to all bricks.
 	AcceptLoss bool
-	// CacheBytes is the budget of the caches of blocks and maps; MemoryBytes of everything else
-	// that holds data: commands in flight, messages, the journal. Default 256 MiB.
+	// CacheBytes is the budget of the block and map caches. MemoryBytes (default 256 MiB) is the budget of
+	// all other data buffers: commands in flight, messages and the journal.
 	CacheBytes, MemoryBytes int64
-	// Portals are where initiators reach this node, told to the others. What is in
-	// the strings is the caller's business.
+	// Portals describes where initiators reach this node. The cluster stores the strings without interpreting
+	// them.
 	Portals []string
 
-	// Listen is the host:port to be reached at by the other members; empty: there
-	// are none. Advertise is what they dial, default Listen.
+	// Listen is the host:port for other nodes; empty means standalone. They dial Advertise, which defaults to
+	// Listen.
 	Listen, Advertise string
-	// Peers are where other members may be, beside the addresses that they agreed on:
-	// for when so many have moved at once that they can't agree on the new ones.
+	// Peers lists more addresses to try, for when so many nodes have moved that no majority can record their
+	// addresses.
 	Peers []string
-	// Plain sends data unencrypted and believes who says who he is: for networks
-	// that nobody else is on.
+	// Plain disables encryption and authentication between nodes. It is safe only on a private network.
 	Plain bool
-	// CertificateLife is how long the certificates last that this node signs, its
-	// own and those of who joins through it; 0: a year.
+	// CertificateLife is the lifetime of the certificates that this node signs. 0 means one year.
 	CertificateLife time.Duration
-	// ResyncRate bounds the copying of blocks that were missed, in bytes a second
-	// over all links; 0: 1 GiB, negative: no bound.
+	// ResyncRate limits the copying of missed blocks, in bytes per second. 0 means 1 GiB; a negative value
+	// means no limit.
 	ResyncRate int64
-	// ColdAfter is how often what was written to parity disks is sealed; 0: DefaultColdAfter.
+	// ColdAfter is the interval at which data written to parity disks is sealed. 0 means DefaultColdAfter.
 	ColdAfter time.Duration
-	// Listener is used instead of Listen, and Dial instead of the net package's:
-	// for demonstrations that cut connections.
+	// Listener replaces Listen, and Dial replaces net.Dial, so that a demonstration can partition the
+	// network.
 	Listener net.Listener
 	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Times are the cluster's intervals; zero: the default. All members must use
-	// the same.
+	// Times holds the cluster's intervals, which must be equal on all members. The zero value selects the
+	// defaults.
 	Times times.Times
 	Log   *slog.Logger
 
 	brick func(*brick.Options) // for tests
 }
 
-// networked reports whether the node talks to others.
 func (o *Options) networked() bool { return o.Listen != "" || o.Listener != nil }
 
-// addresses are what others dial.
+// addresses returns the addresses that other nodes dial.
 func (o *Options) addresses() []string {
 	switch {
 	case o.Advertise != "":
@@ -88,24 +83,24 @@ func (o *Options) addresses() []string {
 	return nil
 }
 
-// BrickOptions is one disk of a node.
+// BrickOptions configures the brick on one drive.
 type BrickOptions struct {
-	Path     string // directory on a file system of the disk
-	Journal  int64  // bytes of journal, 0 for the default
-	Segment  int64  // bytes of a segment of the journal, 0 for the default
-	Capacity int64  // bytes of data at most, 0 for what the file system has
+	Path     string // directory on the drive's file system
+	Journal  int64  // size of the journal in bytes; 0 selects the default
+	Segment  int64  // size of a journal segment in bytes; 0 selects the default
+	Capacity int64  // maximum bytes of data; 0 means as much as the file system holds
 
-	AcceptLoss bool // see Options
+	AcceptLoss bool // like Options.AcceptLoss, for this brick only
 }
 
-// mapTablesBytes is about what a map takes to gather changes, beside its cache.
+// mapTablesBytes is roughly the memory in which a map buffers changes, in addition to its cache.
 const mapTablesBytes = 32 << 20
 
 // mapBytes returns the part of CacheBytes that is for the maps of the bricks.
 func (o *Options) mapBytes() int64 { return min(o.CacheBytes/4, o.CacheBytes/8+mapTablesBytes) }
 
-// mapCacheBytes returns the cache of each of so many maps. It lies on the Go heap, which grows by a
-// quarter between collections.
+// mapCacheBytes returns the cache size of each brick's map. It allows for the Go heap to grow by 25% between
+// collections.
 func (o *Options) mapCacheBytes(bricks int) int64 {
 	return max(8<<20, (o.mapBytes()-mapTablesBytes)*4/5/int64(bricks))
 }
@@ -115,10 +110,11 @@ const memoryBytes = 256 << 20
 
 func (o *Options) check() error {
 	if len(o.Bricks) == 0 && !o.Witness {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a node without bricks", Advice: "give it one, or make it a witness"}
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a node without bricks", Advice: "configure a brick, or make the node a witness"}
 	}
 	if o.Witness && len(o.Bricks) > 0 {
-		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a witness with bricks", Why: "it holds no data", Advice: "take the bricks out of the configuration, or the witness"}
+		return &meta.Error{Kind: meta.ErrInvalid, Thing: "a witness with bricks", Why: "a witness holds no data",
+			Advice: "remove either the bricks or the witness setting from the configuration"}
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -132,8 +128,8 @@ func (o *Options) check() error {
 	return o.Times.Check()
 }
 
-// timesPermille is what the state keeps of the intervals: leases are safe only
-// if all members count alike.
+// timesPermille returns the scale of the intervals. The state records it, because leases are safe only if all
+// members agree.
 func (o *Options) timesPermille() uint32 {
 	return uint32(1000 * float64(o.Times.Lease) / float64(times.Default().Lease))
 }

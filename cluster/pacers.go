@@ -23,8 +23,8 @@ type Pacers struct {
 	byDisk map[meta.ID]*qos.Pacer
 }
 
-// Of returns what keeps the hosts of a disk at this node to its limits and its share. It follows the
-// agreed state for as long as the disk lives.
+// Of returns the pacer that enforces the limits and the share of a disk. The pacer follows changes of the
+// limits.
 func (t *Pacers) Of(disk meta.ID) *qos.Pacer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,14 +42,14 @@ func (t *Pacers) Of(disk meta.ID) *qos.Pacer {
 	return p
 }
 
-// All returns the pacers that Pacer has made, by disk. The map is the caller's.
+// All returns a copy of the map of pacers that Of has created.
 func (t *Pacers) All() map[meta.ID]*qos.Pacer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.byDisk)
 }
 
-// apply brings the pacers up to a new state.
+// apply updates the pacers to a new state.
 func (t *Pacers) apply(s, old *meta.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -62,8 +62,8 @@ func (t *Pacers) apply(s, old *meta.State) {
 	})
 }
 
-// budget is this node's way to the budget of a disk. The nodes that are up share the disks out between them,
-// and each keeps the budgets of its own.
+// budget is this node's access to the budget of a disk. The budgets are distributed over the nodes that are
+// up.
 type budget struct {
 	*base
 	disk   meta.ID
@@ -71,15 +71,14 @@ type budget struct {
 	silent atomic.Pointer[silentKeeper]
 }
 
-// silentKeeper has not answered, and is not asked until a time.
+// silentKeeper is a node that has not answered for a budget, and is not asked again before until.
 type silentKeeper struct {
 	node  placement.NodeID
 	until time.Duration
 }
 
-// take takes an amount. If the keeper does not answer, this node goes by an equal part of the limits: hosts never
-// wait for the cluster to agree on another one. The question is the disk's ID and the amount in nanoseconds,
-// the answer the wait, all u64 and little-endian.
+// take charges an amount to the budget. If the node that keeps the budget does not answer, this node uses an
+// equal part of the limits, so that hosts never wait for the cluster to choose another one.
 func (b *budget) take(amount qos.Cost, done func(wait time.Duration)) {
 	up := upNodes(b.State())
 	parts := time.Duration(len(up))

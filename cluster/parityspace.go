@@ -9,15 +9,15 @@ import (
 	"petal/placement"
 )
 
-// ParitySpace says what a family with parity holds in the whole cluster, in bytes.
+// ParitySpace is the number of bytes that a family with parity takes in the whole cluster.
 type ParitySpace struct {
 	Hot, Sealed uint64 // data, each block counted once
 	Stored      uint64 // all copies and shards
-	Estimated   bool   // some copies or places were not counted, and are taken to be like the others
+	Estimated   bool   // some nodes did not answer, and their parts were extrapolated
 }
 
-// ParitySpace asks all servers, until ctx ends, what they hold of a family with parity, or of all
-// such families if it is 0. Families without data are left out.
+// ParitySpace asks all nodes, until ctx ends, how much they hold of the family only, or of all families with
+// parity if only is 0. Families without data are left out.
 func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[placement.Family]ParitySpace {
 	answers := query.ParitySpace.AskAll(ctx, n.queries, only)
 	answers[n.self] = n.parityUsage(only)
@@ -47,8 +47,8 @@ func (n *Node) ParitySpace(ctx context.Context, only placement.Family) map[place
 	return out
 }
 
-// coverage returns how many copies and places of each link of a placement the answers cover, on
-// average. Neither is zero. One that is being filled counts as half.
+// coverage returns the average number of copies and places per link that the answers cover. Both are
+// positive. A copy or place that is being filled counts as half.
 func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.NodeID]T) (copies, places float64) {
 	weight := func(b placement.Brick, filling bool) float64 {
 		switch _, answered := answers[b.Server]; {
@@ -74,8 +74,8 @@ func coverage[T any](s *meta.State, g *placement.GMap, answers map[placement.Nod
 	return max(copies, 1) / float64(g.NumLinks), max(places, 1) / float64(g.NumLinks)
 }
 
-// parityUsage is this server's answer to askParitySpace. One frame has room for 37,000 families;
-// those beyond are told only when they are asked for alone.
+// parityUsage returns this node's answer to query.ParitySpace. A message holds 37,000 families, and omits the
+// rest.
 func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 	if n.storage.Load() == nil {
 		return nil
@@ -98,7 +98,7 @@ func (n *Node) parityUsage(only placement.Family) (list []query.FamilyUsage) {
 	return list
 }
 
-// AllSealedLinks is the sum of SealedLinks over the servers that answer until ctx ends.
+// AllSealedLinks returns the sum of SealedLinks over the nodes that answer before ctx ends.
 func (n *Node) AllSealedLinks(ctx context.Context, f placement.Family, frozen time.Time) (links int) {
 	for _, count := range query.Sealed.AskAll(ctx, n.queries, query.Freeze{Family: f, UnixMilli: frozen.UnixMilli()}) {
 		links += int(count)

@@ -12,15 +12,14 @@ type peerUp struct {
 	incarnation uint64
 }
 
-// raftTransport sends the messages of raft.
+// raftTransport implements consensus.Transport.
 type raftTransport struct{ *base }
 
-// Send implements consensus.Transport.
 func (a raftTransport) Send(to placement.NodeID, body []byte) bool {
 	return a.send(to, &wire.Message{Kind: wire.Raft, Body: body})
 }
 
-// Up, Down and Receive implement Handler.
+// Up implements Handler.
 func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
 	n.applying.Lock()
 	n.up = append(slices.DeleteFunc(n.up, func(p peerUp) bool { return p.node == peer }), peerUp{peer, incarnation})
@@ -31,7 +30,7 @@ func (n *Node) Up(peer placement.NodeID, incarnation uint64) {
 	n.coord.Up(peer)
 }
 
-// Down: see Handler.
+// Down implements Handler.
 func (n *Node) Down(peer placement.NodeID) {
 	n.applying.Lock()
 	n.up = slices.DeleteFunc(n.up, func(p peerUp) bool { return p.node == peer })
@@ -45,11 +44,11 @@ func (n *Node) Down(peer placement.NodeID) {
 	}
 }
 
-// Receive: see Handler.
+// Receive implements Handler.
 func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	group := n.readyGroup.Load()
 	if group == nil {
-		return // raft's are all that can come so early, and it says everything again
+		return // only raft messages can arrive this early, and raft repeats them
 	}
 	switch m.Kind {
 	case wire.Raft:
@@ -70,7 +69,7 @@ func (n *Node) Receive(from placement.NodeID, incarnation uint64, m *wire.Messag
 	}
 }
 
-// answerNotReady answers requests to this server's replica, which has not opened yet.
+// answerNotReady answers a request to this node's replica while the replica is not open.
 func (n *Node) answerNotReady(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Op: m.Op, Status: wire.NotReady, Link: m.Link, Key: m.Key}
 	switch m.Kind {

@@ -19,8 +19,8 @@ type reclaimer struct {
 	freeing map[placement.Key]bool // families and epochs that are being freed
 }
 
-// freeDropped frees this server's part of the families, and of the epoch nodes, that have been
-// dropped since another state. The volumes here take no commands for them any more.
+// freeDropped frees this node's part of the families and epochs that were dropped between old and s. The
+// volumes of this node must have stopped accepting commands for them.
 func (r *reclaimer) freeDropped(s, old *meta.State) {
 	st := r.storage.Load()
 	if st == nil {
@@ -36,7 +36,7 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 			}
 		}
 	})
-	if s.LinksChanged(old) { // this server may have got something of those dropped before
+	if s.LinksChanged(old) { // this node may have received data of families that were dropped earlier
 		old = &meta.State{}
 	}
 	s.DroppedSince(old, func(f *meta.Family) {
@@ -55,8 +55,8 @@ func (r *reclaimer) freeDropped(s, old *meta.State) {
 	})
 }
 
-// missedDrop reports whether an epoch node has left the agreed state before this server began to free it. That
-// happens while the server counts as down.
+// missedDrop reports whether an epoch left the state before this node began to free it, as happens while a
+// node is down.
 func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	for id := then.NextEpoch; id < now.NextEpoch; id++ {
 		if !now.Has(id) {
@@ -70,16 +70,16 @@ func (r *reclaimer) missedDrop(then, now *meta.Family) bool {
 	})
 }
 
-// resume takes up what a crash may have cut short, or what had to wait for a brick.
+// resume continues the freeing that a crash interrupted or that had to wait for a brick.
 func (r *reclaimer) resume() {
 	s := r.State()
 	r.freeDropped(s, &meta.State{})
 	r.freeForgotten(s)
 }
 
-// free gives this server's part of a family back, or of one of its nodes if the key names one, and
-// says so in the agreed state, unless it is among those that have done so. If it is cut short, the
-// next start takes it up again.
+// free frees this node's part of a family, or of one epoch if the key names one, and records that in the
+// cluster state. It does nothing if this node is listed in freed. If it is interrupted, the next start
+// repeats it.
 func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.NodeID) {
 	r.mu.Lock()
 	begin := !r.closed.Load() && !r.freeing[what] && !slices.Contains(freed, r.self)
@@ -96,7 +96,8 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	for _, b := range all {
 		b.drop(what, func(err error) {
 			if err != nil {
-				r.opt.Log.Error("freeing the space of a deleted disk or snapshot", "family", what.Family, "node", what.Node, "brick", b.number, "error", err)
+				r.opt.Log.Error("could not free the space of a deleted disk or snapshot",
+					"family", what.Family, "node", what.Node, "brick", b.number, "error", err)
 				return
 			}
 			if left.Add(-1) == 0 {
@@ -106,7 +107,7 @@ func (r *reclaimer) free(st *storage, what placement.Key, freed []placement.Node
 	}
 }
 
-// drop erases a family, or one of its nodes.
+// drop erases a family or one of its epochs.
 func (b *openBrick) drop(what placement.Key, done func(error)) {
 	if what.Node == 0 {
 		b.DropFamily(what.Family, done)
@@ -116,31 +117,33 @@ func (b *openBrick) drop(what placement.Key, done func(error)) {
 }
 
 func (r *reclaimer) reportFreed(what placement.Key) {
-	r.proposeUntilDecided(meta.Command(&metapb.FamilyFreed{Family: uint32(what.Family), Epoch: uint32(what.Node), Node: uint32(r.self)}), func(s *meta.State, err error) {
+	cmd := &metapb.FamilyFreed{Family: uint32(what.Family), Epoch: uint32(what.Node), Node: uint32(r.self)}
+	r.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		r.mu.Lock()
 		delete(r.freeing, what)
 		r.mu.Unlock()
-		if gone := what.Node != 0 && errors.Is(err, meta.ErrNotFound); err != nil && !gone && r.ctx.Err() == nil { // gone: with all of its family
-			r.opt.Log.Error("freeing the space of a deleted disk or snapshot", "family", what.Family, "node", what.Node, "error", err)
+		// gone: the whole family was deleted
+		if gone := what.Node != 0 && errors.Is(err, meta.ErrNotFound); err != nil && !gone && r.ctx.Err() == nil {
+			r.opt.Log.Error("could not free the space of a deleted disk or snapshot", "family", what.Family, "node", what.Node, "error", err)
 		}
 	})
 }
 
-// freeForgotten gives back the space of families and nodes that are no more: a head that had not
-// heard of it yet may have sent records after this server had freed them.
+// freeForgotten frees the data of families and epochs that no longer exist. Such data remains if a head that
+// did not know of the deletion sent records after this node had freed its part.
 func (r *reclaimer) freeForgotten(s *meta.State) {
 	st := r.storage.Load()
 	if st == nil {
 		return
 	}
-	latest := placement.Family(0) // numbers are not used twice, and a later one may be new to s
+	latest := placement.Family(0) // a higher number may belong to a family that is newer than s
 	for _, f := range s.Families() {
 		latest = max(latest, f.ID)
 	}
 	for _, b := range st.bricks {
 		found, err := b.Families(nil)
 		if err != nil {
-			r.opt.Log.Error("looking for the space of deleted disks", "brick", b.number, "error", err)
+			r.opt.Log.Error("could not look for the data of deleted disks", "brick", b.number, "error", err)
 			continue
 		}
 		for _, f := range found {
@@ -157,7 +160,7 @@ func (r *reclaimer) freeForgotten(s *meta.State) {
 func (r *reclaimer) freeForgottenEpochs(b *openBrick, f *meta.Family) {
 	found, err := b.Epochs(f.ID, nil)
 	if err != nil {
-		r.opt.Log.Error("looking for the space of deleted snapshots", "brick", b.number, "error", err)
+		r.opt.Log.Error("could not look for the data of deleted snapshots", "brick", b.number, "error", err)
 		return
 	}
 	for _, x := range found {

@@ -18,80 +18,80 @@ import (
 	"petal/placement"
 )
 
-// Recovery lets a cluster go on from one server after its majority has been lost for good, or after
-// the server's state has been lost or set back. That server must not be running. The fields were read
-// when the Recovery was opened, and nothing changes before Do. The directory is in use until Close.
+// Recovery restarts a cluster from one stopped node, after the majority has been lost permanently or after
+// the node's state has been lost or set back. OpenRecovery fills in the fields, and nothing changes before
+// Do. The node's directory is locked until Close.
 type Recovery struct {
-	Server string   // that the cluster goes on from
+	Server string   // name of the node from which the cluster continues
 	Lost   []string // members that are given up
-	Keep   []string // other members that are left
-	Answer []string // of the lost: they answer, so they are not lost
-	// Leased is until when the server surely took part: what others have acknowledged
-	// later, without it, is not here. Zero: not known; it was so at Latest, when the last
-	// event was written that it knows of.
+	Keep   []string // other members that remain
+	Answer []string // members of Lost that answer, and so are not really lost
+	// Leased is the last time at which the node is known to have held a lease, or zero. Writes that other
+	// nodes acknowledged later may be missing here. Latest is the time of the last event in the node's state.
 	Leased, Latest time.Time
-	Term, Entry    uint64 // how far the server knows what was agreed on: of several, the one with most counts
-	// Restored says that the state in the server's directory is missing or older than the bricks.
+	Term, Entry    uint64 // position of the node's log; among several nodes, the highest is the best choice
+	// Restored means that the state in the node's directory is missing or older than the bricks.
 	Restored bool
-	// Source is the path of the brick whose copy of the state is used; empty: the directory's.
+	// Source is the path of the brick whose copy of the state is used, or empty if the directory's state is
+	// used.
 	Source string
-	// Stale says that the state which is used is older than the bricks, too. What was agreed on
-	// since then is not known, and Salvage says what becomes of the data that depends on it.
+	// Stale means that even the state that is used is older than the bricks. Later changes are unknown, and
+	// Salvage describes what happens to the data that depends on them.
 	Stale   bool
 	Salvage meta.Salvage
-	// Unread says, for each brick that could not be examined completely, what is wrong with it.
+	// Unread holds an error for each brick that could not be examined completely.
 	Unread []error
-	// Absent has the paths of the server's bricks that are empty, not mounted or not configured. If the
-	// state is Restored, Do gives up the data on them that the state does not describe.
+	// Absent lists the paths of the node's bricks that are empty, not mounted or not configured. If the state
+	// is Restored, Do gives up the data on them that the state does not describe.
 	Absent []string
-	// Secrets says what is lost with the server's keys.
+	// Secrets lists the secrets that are lost with the node's keys.
 	Secrets LostSecrets
-	// Expelled is who said that the cluster goes on without this server; usually empty.
+	// Expelled names the node, if any, that reported the removal of this node.
 	Expelled string
 	Disks    []Outlook
 
 	env      Env
 	id       *identity
-	keys     *recoveredKeys // nil: the directory has all that it needs
+	keys     *recoveredKeys // nil if the directory has all keys that it needs
 	survivor *consensus.Survivor
 	change   meta.Recovery
 }
 
-// Outlook says what will be left of a disk after a recovery.
+// Outlook describes what will remain of a disk after a recovery.
 type Outlook struct {
 	Disk  string
-	Parts []OutlookPart // the worst first; of a whole disk one
-	// SealedLost counts the buckets whose links are left with too few shards, whatever their copies are.
+	Parts []OutlookPart // worst first; a complete disk has a single part
+	// SealedLost counts the buckets whose links have too few shards left, regardless of their copies.
 	SealedLost int
 }
 
 // OutlookPart is a part of a disk that has the same outlook throughout.
 type OutlookPart struct {
 	Link    placement.LinkID
-	Buckets int // of placement.Buckets
+	Buckets int // out of placement.Buckets
 	Copy    SurvivingCopy
-	Server  string    // whose copy it is; empty: Gone
-	Since   time.Time // Older: writes since then are lost. Partial: what was not copied since then
+	Server  string    // node that holds the copy, if any
+	Since   time.Time // for StaleCopy and PartialCopy, the time since which data is missing
 }
 
-// SurvivingCopy says what is left of a link without the lost servers.
+// SurvivingCopy describes the best copy of a link on the remaining nodes.
 type SurvivingCopy uint8
 
 const (
-	NoCopy      SurvivingCopy = iota // nothing that counts
-	StaleCopy                        // a copy that lacks writes: `petal link force` serves it
-	PartialCopy                      // a copy in sync that was still being filled: the same
+	NoCopy      SurvivingCopy = iota // no usable copy
+	StaleCopy                        // a copy that lacks writes; `petal link force` serves it
+	PartialCopy                      // a copy in sync that was still being filled; `petal link force` serves it
 	AbsentCopy                       // a copy in sync, or shards, that need a brick of Recovery.Absent
 	WholeCopy
 )
 
-// errHasMajority refuses to recover what works.
 func errHasMajority(name string) error {
-	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + name, Why: "it has a majority without those that are lost", Advice: "start the nodes that are left: they go on by themselves; `petal cluster status` shows how"}
+	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the cluster of node " + name, Why: "it has a majority without the lost nodes",
+		Advice: "start the remaining nodes, which continue by themselves, and check `petal cluster status`"}
 }
 
-// OpenRecovery reads the directory of a server that is not running. It works out what would be
-// left if all other servers but those in keep were lost for good.
+// OpenRecovery reads the directory of a stopped node, and determines what would remain if all other nodes
+// except those in keep were lost permanently.
 func OpenRecovery(ctx context.Context, opt Options, keep []string) (*Recovery, error) {
 	if err := opt.check(); err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func OpenRecovery(ctx context.Context, opt Options, keep []string) (*Recovery, e
 	if opt.Plain {
 		own = nil
 	}
-	if own != nil { // others may have certificates of an authority that is later than this server's
+	if own != nil { // other nodes may have certificates of a newer authority
 		own.Known = r.survivor.State().PublicKey
 	}
 	r.probeLost(ctx, own, opt.Times.Lease)
@@ -136,9 +136,10 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 	if r.Leased, err = readLastLease(env.FS); err != nil {
 		return nil, err
 	}
-	r.survivor, err = consensus.OpenSurvivor(consensus.Config{FS: env.FS, Dir: "meta", Self: self, Clock: env.Clock, Times: opt.Times, Rand: env.random(), Log: opt.Log})
+	r.survivor, err = consensus.OpenSurvivor(consensus.Config{FS: env.FS, Dir: "meta", Self: self,
+		Clock: env.Clock, Times: opt.Times, Rand: env.random(), Log: opt.Log})
 	if err != nil {
-		return nil, fmt.Errorf("agreed state: %w", err)
+		return nil, fmt.Errorf("cluster state: %w", err)
 	}
 	if err := r.inspect(opt, self, keep, bricks); err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -146,7 +147,7 @@ func openRecovery(opt *Options, env Env, id *identity, keep []string) (*Recovery
 	return r, nil
 }
 
-// inspect finds out what would be left.
+// inspect determines what would remain.
 func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, bricks []closedBrick) error {
 	if err := r.chooseState(self, bricks); err != nil {
 		return err
@@ -154,14 +155,16 @@ func (r *Recovery) inspect(opt *Options, self placement.NodeID, keep []string, b
 	s := r.survivor.State()
 	node := s.Node(self)
 	if node == nil {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d in the agreed state of %s", self, opt.Dir), Why: "it never was a member that others agreed with",
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %d in the cluster state of %s", self, opt.Dir),
+			Why:    "the cluster never accepted it as a member",
 			Advice: "recover from another node"}
 	}
 	r.Server, r.Keep = node.Name, keep
 	for _, name := range keep {
 		o := s.NodeByName(name)
 		if o == nil || o.ID == self {
-			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is no other member of this cluster", Advice: "the others are " + otherNames(s, self)}
+			return &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("node %q", name), Why: "it is not one of the other members of this cluster",
+				Advice: "the others are " + otherNames(s, self)}
 		}
 		r.change.Keep = append(r.change.Keep, o.ID)
 	}
@@ -199,7 +202,7 @@ func otherNames(s *meta.State, but placement.NodeID) string {
 	return strings.Join(out, ", ")
 }
 
-// outlook says what there is of a disk on the servers that are left, without their absent bricks.
+// outlook describes what the remaining nodes hold of a disk, without their absent bricks.
 func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []placement.Brick) Outlook {
 	isLeft := func(b placement.Brick) bool { return slices.Contains(left, b.Server) }
 	isPresent := func(b placement.Brick) bool { return isLeft(b) && !slices.Contains(absent, b) }
@@ -243,7 +246,7 @@ func outlook(s *meta.State, d *meta.Disk, left []placement.NodeID, absent []plac
 	return Outlook{Disk: d.Name, Parts: parts, SealedLost: sealedLost}
 }
 
-// probeLost finds out who of the lost answers.
+// probeLost sets r.Answer to the lost nodes that answer.
 func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -271,9 +274,8 @@ func (r *Recovery) probeLost(ctx context.Context, own *pki.Identity, timeout tim
 	slices.Sort(r.Answer)
 }
 
-// Do makes the cluster go on from this server when it is started next. The change is durable on
-// return; if Do is interrupted, the change has happened as a whole or not at all. who is written
-// into the event log.
+// Do makes the cluster continue from this node at its next start. The change is atomic, and durable on
+// return. who is recorded in the event log.
 func (r *Recovery) Do(who string) error {
 	if len(r.Answer) > 0 {
 		return r.errAnswers()
@@ -294,22 +296,22 @@ func (r *Recovery) Do(who string) error {
 	return nil
 }
 
-// errAnswers refuses to give up servers that answer.
+// errAnswers returns the error that refuses to give up nodes that answer.
 func (r *Recovery) errAnswers() error {
 	s := r.survivor.State()
 	var running []placement.NodeID
 	for _, name := range r.Answer {
 		running = append(running, s.NodeByName(name).ID)
 	}
-	advice := "start it if it does not serve; if it is to be given up all the same, switch it off for good first"
+	advice := "start it if it is not serving; to give it up anyway, first switch it off permanently"
 	if s.Majority(running) {
 		advice = "the nodes that answer have a majority, so the cluster needs no recovery; if this node does not start because its state is " +
 			"lost or old, restore its directory from a backup, or run `petal node remove " + r.Server + "` on another node and let this one " +
 			"join again with an empty directory and empty bricks; keep the bricks as they are until the removal has succeeded"
 	}
 	return &meta.Error{Kind: meta.ErrInUse, Thing: "node " + strings.Join(r.Answer, " and "), Advice: advice,
-		Why: "it answers, so it is not lost: two halves of a cluster that both serve would each lose what the other writes"}
+		Why: "it answers, so it is not lost: if both halves of a cluster served, each would miss the writes of the other"}
 }
 
-// Close ends the use of the directory.
+// Close unlocks the directory.
 func (r *Recovery) Close() error { return r.survivor.Close() }

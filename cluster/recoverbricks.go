@@ -11,11 +11,11 @@ import (
 	"petal/placement"
 )
 
-// readBricks reads the superblocks of the server's bricks and their copies of the state.
+// readBricks reads the superblocks of the node's bricks and their copies of the state.
 func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	for i, e := range r.env.Bricks {
 		super, err := brick.Peek(e.FS)
-		if i > 0 && errors.Is(err, brick.ErrNoBrick) { // the node starts without it, too
+		if i > 0 && errors.Is(err, brick.ErrNoBrick) { // the node can start without this brick
 			r.Unread = append(r.Unread, fmt.Errorf("brick %s is empty or not mounted", e.Path))
 			continue
 		}
@@ -38,8 +38,8 @@ func (r *Recovery) readBricks(opt *Options) (bricks []closedBrick, err error) {
 	return bricks, nil
 }
 
-// chooseState goes on from the newest copy on a brick if the directory's state is older. It refuses
-// bricks of other servers.
+// chooseState selects the newest copy on a brick if the directory's state is older. It refuses bricks of
+// other nodes.
 func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) error {
 	if len(bricks) == 0 {
 		return nil
@@ -71,8 +71,8 @@ func (r *Recovery) chooseState(self placement.NodeID, bricks []closedBrick) erro
 	return nil
 }
 
-// findAbsent sets r.Absent, and returns the bricks of node whose data cannot be counted on. A stale state
-// does not say which data has moved to an absent brick, so then the result has all bricks.
+// findAbsent sets r.Absent, and returns the node's bricks whose data cannot be relied on. A stale state does
+// not show which data has moved to an absent brick, so in that case the result contains all bricks.
 func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []placement.Brick) {
 	for _, e := range r.env.Bricks { // a stale state may not know the brick
 		if r.Stale && !slices.ContainsFunc(bricks, func(b closedBrick) bool { return b.opt.Path == e.Path }) {
@@ -97,8 +97,8 @@ func (r *Recovery) findAbsent(node *meta.Node, bricks []closedBrick) (absent []p
 	return absent
 }
 
-// compareBricks finds out whether the bricks know of later events than s (R14), and which numbers
-// they have seen.
+// compareBricks determines whether the bricks are newer than s (R14), and the highest versions that they have
+// recorded.
 func (r *Recovery) compareBricks(s *meta.State, node *meta.Node, bricks []closedBrick) {
 	c := &r.change
 	c.Versions, c.Holdings = map[placement.LinkID]uint64{}, meta.Holdings{}

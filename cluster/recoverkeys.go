@@ -10,30 +10,30 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// The bricks have the agreed state, but neither the key that opens its secrets nor the server's
-// certificate. A recovery uses these if the directory still has them, and replaces them otherwise.
+// The bricks hold the cluster state, but neither the key for its secrets nor the node's certificate. A
+// recovery uses the key and the certificate in the node's directory if they exist, and replaces them
+// otherwise.
 
-// LostSecrets lists the secrets in the agreed state that the server's key does not open.
+// LostSecrets lists the secrets in the cluster state that the node's key cannot decrypt.
 type LostSecrets struct {
 	Targets      []string // refuse all logins until their CHAP secrets are set again
-	Discovery    bool     // the same holds for discovery
+	Discovery    bool     // discovery refuses logins until its CHAP secret is set again
 	Replications []string // fail until they get a token again; named by their first disks
-	Authority    bool     // the certificate authority is replaced, and all tokens end
+	Authority    bool     // the certificate authority is replaced, which invalidates all tokens
 }
 
-// recoveredKeys says what Do has to write so that the server can start.
+// recoveredKeys describes what Do must write so that the node can start.
 type recoveredKeys struct {
-	authority   *pki.Authority // nil: a new one is needed
-	certificate string         // the directory for a new certificate; empty: none is needed
-	member      bool           // the server needs an identity file
+	authority   *pki.Authority // nil if a new authority is needed
+	certificate string         // directory for a new certificate; empty if none is needed
+	member      bool           // the node needs an identity file
 }
 
-// inspectKeys finds out which secrets the directory's keys open. own is the server's certificate,
-// or nil.
+// inspectKeys determines which secrets the directory's keys decrypt. own is the node's certificate, or nil.
 func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	s := r.survivor.State()
 	self := s.NodeByName(r.Server).ID
-	var key secretKey // stays zero, which opens nothing, if there is no file
+	var key secretKey // without a file it stays zero and decrypts nothing
 	_, err := r.env.FS.Stat(keyFile)
 	if err == nil {
 		key, err = loadKey(r.env.FS, r.env.Rand)
@@ -47,7 +47,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	}
 	if own != nil {
 		wrapped, former := s.Keys(self)
-		_ = ring.update(own, wrapped, former) // the secrets that do not open are listed below
+		_ = ring.update(own, wrapped, former) // secrets that cannot be decrypted are listed below
 	}
 	r.Secrets = lostSecrets(s, ring)
 	cert, encrypted := s.CA()
@@ -64,7 +64,7 @@ func (r *Recovery) inspectKeys(opt *Options, own *pki.Identity) error {
 	case len(r.Keep) == 0:
 		r.Secrets.Authority = true
 	case own != nil:
-		return nil // the other servers can open it
+		return nil // the remaining nodes can decrypt the authority's key
 	default:
 		return &meta.Error{Kind: meta.ErrNotFound, Thing: "the keys of node " + r.Server, Why: "without them the nodes that are kept would not accept this one",
 			Advice: "recover from one of those nodes, or restore " + keyFile + " and the directory tls from a backup"}
@@ -96,8 +96,8 @@ func lostSecrets(s *meta.State, ring *keyring) (lost LostSecrets) {
 	return lost
 }
 
-// restoreKeys writes the key, the certificate and the identity that the directory lacks. It comes
-// before the state is written, so an interrupted recovery can be repeated.
+// restoreKeys writes the key, the certificate and the identity if the directory lacks them. It runs before
+// the state is written, so that an interrupted recovery can be repeated.
 func (r *Recovery) restoreKeys() error {
 	k, s := r.keys, r.survivor.State()
 	self := s.NodeByName(r.Server).ID
@@ -121,7 +121,7 @@ func (r *Recovery) restoreKeys() error {
 	return (&identity{Cluster: hexID(s.ClusterID()), Node: self}).write(r.env.FS)
 }
 
-// newAuthority makes a certificate authority for the recovered state, sealed with the directory's key.
+// newAuthority creates a certificate authority for the recovered state, encrypted with the directory's key.
 func (r *Recovery) newAuthority(cluster meta.ID) error {
 	key, err := loadKey(r.env.FS, r.env.Rand)
 	if err != nil {

@@ -8,23 +8,22 @@ import (
 	"petal/cluster/meta"
 )
 
-// Bounds of the events about refused connections and logins: strangers must not flood the
-// event log.
+// These limits keep refused connections and logins from flooding the event log.
 const (
-	refusedWindow     = time.Hour // the same is not told again for so long
-	refusedMax        = 32        // different ones in that time
-	refusedMaxPerHost = 4         // of them from one host
+	refusedWindow     = time.Hour // an event is not repeated within this time
+	refusedMax        = 32        // events per window
+	refusedMaxPerHost = 4         // events per window and host
 	refusedTextMax    = 300       // bytes
-	loginTextMax      = 500       // bytes, of a login: two iSCSI names may be in it
+	loginTextMax      = 500       // bytes; the text of a login may contain two iSCSI names
 )
 
-// refusedKey is what was told, and of which host, if that counts.
+// refusedKey identifies an event. host is empty if the limit per host does not apply.
 type refusedKey struct{ host, text string }
 
-// refusals are what was told, and when.
+// refusals maps recent events to their times.
 type refusals map[refusedKey]time.Duration
 
-// add reports whether an event is to be written, and remembers it.
+// add records an event and returns true, unless the event is a repetition or exceeds a limit.
 func (r refusals) add(k refusedKey, now time.Duration) bool {
 	ofHost := 0
 	for old, at := range r {
@@ -60,22 +59,20 @@ func (l *refusalLog) log(code meta.EventCode, k refusedKey) bool {
 	return admitted
 }
 
-// logRefusal writes an event about a server that was refused and can't write one itself. It
-// does not wait.
+// logRefusal logs an event about a node that was refused and so cannot log one itself. It does not wait.
 func (n *Node) logRefusal(text string) {
 	if text = truncate(text, refusedTextMax); n.refusals.log(meta.JoinRefused, refusedKey{"", text}) {
 		n.opt.Log.Warn("refused", "what", text)
 	}
 }
 
-// LoginRefused writes an event about an initiator that was refused, from that host. It does
-// not wait. Logins and servers are counted apart, so that strangers can't keep events
-// about servers out.
+// LoginRefused logs an event about a refused login from a host. It does not wait. Logins have separate
+// limits, so that they cannot crowd out events about nodes.
 func (x *Sessions) LoginRefused(host, text string) {
 	x.refusals.log(meta.LoginRefused, refusedKey{host, truncate(text, loginTextMax)})
 }
 
-// truncate makes valid text of at most most bytes.
+// truncate shortens text to valid UTF-8 of at most most bytes.
 func truncate(text string, most int) string {
 	return strings.ToValidUTF8(text[:min(len(text), most)], "")
 }

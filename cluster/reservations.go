@@ -10,21 +10,20 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Reservations keeps one disk's reservation value in the agreed state. It
-// satisfies lun.Reservations; package appliance asserts so.
+// Reservations stores the reservation value of one disk in the cluster state. It implements lun.Reservations.
 type Reservations struct {
 	table   *reservationTable
 	disk    meta.ID
 	watcher atomic.Pointer[func()]
-	version atomic.Uint64 // of the value that the watcher was last told of
-	// ahead is a value that has been agreed on and is not in Node.State yet, or nil.
+	version atomic.Uint64 // version of which the watcher was last notified
+	// ahead is a committed value that is not in Node.State yet, or nil.
 	ahead atomic.Pointer[meta.Reservation]
 
 	barriers    sharedCall
 	barrierDone atomic.Uint64 // the latest meta.Disk.Revoked whose barrier is known to be complete
 }
 
-// Load returns the present value as far as this node knows it, and its version.
+// Load returns the latest value that this node knows, and its version.
 func (r *Reservations) Load() ([]byte, uint64) {
 	if v := r.ahead.Load(); v != nil {
 		return v.Value, v.Version
@@ -33,10 +32,9 @@ func (r *Reservations) Load() ([]byte, uint64) {
 	return v.Value, v.Version
 }
 
-// Sync calls done when two things are true: Load returns everything that was agreed on before
-// the call, through any node; and no command that only an older value allowed can take effect
-// any more. The node that revoked the rights may have failed to confirm the second, so it is
-// confirmed here. If that fails, done gets the reason.
+// Sync calls done once Load reflects every change that was committed before the call, and no command that
+// only an older value allowed can take effect. Sync repeats the barrier for the latter, because the node that
+// revoked the rights may have failed to complete it.
 func (r *Reservations) Sync(done func(error)) {
 	r.table.SyncAsync(func(err error) {
 		if err != nil || r.isBarrierDone() {
@@ -58,7 +56,7 @@ func (r *Reservations) isBarrierDone() bool {
 	return d == nil || r.barrierDone.Load() >= d.Revoked
 }
 
-// awaitBarrier is Node.awaitBarrier, and remembers that the barrier is complete.
+// awaitBarrier waits for the barrier of the disk's vver in s, and records its completion.
 func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 	r.table.barriers.Raise(s, []meta.ID{r.disk}, r.table.opt.Times.Barrier, func(_ *barrier.Barrier, err error) {
 		if d := s.DiskByID(r.disk); err == nil && d != nil {
@@ -69,19 +67,19 @@ func (r *Reservations) awaitBarrier(s *meta.State, done func(error)) {
 	})
 }
 
-// Store replaces the value if its version is still version. The new value is durable, and known
-// here, on return. With revokes, no command that any node admitted under an older value can take
-// effect after that: the members of the disk's links refuse commands with an older vver, and
-// those that they had admitted are committed. Without revokes, this holds for the latest value
-// that revoked rights. If it cannot be confirmed in time, the error is ErrBarrier. The value has
-// been replaced all the same, and a later Sync confirms it.
+// Store replaces the value if its version is still version. On return the new value is durable and visible to
+// Load. With revokes, no command that any node admitted under an older value can take effect afterwards: the
+// members of the disk's links have committed the commands that they admitted, and refuse those with an older
+// vver. Without revokes, this holds for the latest value that did revoke rights. If this cannot be confirmed
+// in time, the error is ErrBarrier. The value has been replaced even then, and a later Sync confirms it.
 func (r *Reservations) Store(ctx context.Context, value []byte, version uint64, revokes bool) error {
 	return await(ctx, func(done func(error)) { r.StoreAsync(value, version, revokes, done) })
 }
 
 // StoreAsync is Store for callers that must not wait.
 func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, done func(error)) {
-	r.table.ProposeAsync(meta.Command(&metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}), func(s *meta.State, err error) {
+	cmd := &metapb.SwapReservation{Disk: r.disk[:], Version: version, Value: value, Revokes: revokes}
+	r.table.ProposeAsync(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil || r.isBarrierDone() {
 			done(err)
 			return
@@ -90,13 +88,12 @@ func (r *Reservations) StoreAsync(value []byte, version uint64, revokes bool, do
 	})
 }
 
-// Announce returns when all nodes serve initiators the present state, or when ctx ends. It gives
-// up on a silent node as AwaitServed does.
+// Announce waits, like Sessions.AwaitServed, until all nodes serve the current state or ctx ends.
 func (r *Reservations) Announce(ctx context.Context) {
 	r.table.sessions.AwaitServed(ctx, r.table.State().Index())
 }
 
-// Upgraded reports whether all servers can read every format of a reservation, which is so from release 3 on.
+// Upgraded reports whether all nodes can read every format of a reservation, which requires petal 0.2.
 func (r *Reservations) Upgraded() bool { return r.table.State().Supports(meta.SharedReservations) }
 
 // Watch registers f to be called after every change.
@@ -118,9 +115,9 @@ func (r *Reservations) notify(now uint64) {
 	}
 }
 
-// Reset returns when no command that any node admitted to the disk before the call can take
-// effect any more, except those that are done. A LOGICAL UNIT RESET asks for this. With hard, the other
-// nodes learn that a whole target is reset, unless some node runs an older release.
+// Reset implements LOGICAL UNIT RESET. It returns once no unfinished command that any node admitted to the
+// disk before the call can take effect. With hard, the other nodes learn that the whole target was reset,
+// provided that all support it.
 func (n *Node) Reset(ctx context.Context, disk meta.ID, hard bool) error {
 	return await(ctx, func(done func(error)) { n.ResetAsync(disk, hard, done) })
 }

@@ -10,15 +10,13 @@ import (
 	"petal/placement"
 )
 
-// Each node serves what was agreed on a moment later. A command that changes something
-// waits until all nodes serve it, so that hosts find it wherever they log in. And a node
-// makes sure that it is up to date before it refuses a login.
-
-// servedIndex is up to which index this node serves what was agreed on.
+// servedIndex is the index of the latest cluster state that this node's target serves. Targets lag behind the
+// state, so an admin operation waits until all serve its change. Hosts then find the change at whichever node
+// they log in.
 type servedIndex struct {
 	mu      sync.Mutex
 	index   uint64
-	waiting []servedQuestion // that can't be answered yet, oldest first
+	waiting []servedQuestion // questions about a later index, oldest first
 }
 
 type servedQuestion struct {
@@ -26,10 +24,11 @@ type servedQuestion struct {
 	reply query.Reply[query.None]
 }
 
-// maxServedQuestions bounds the questions that this node remembers. Others ask again.
+// maxServedQuestions limits servedIndex.waiting. Questions beyond it are dropped, and their senders repeat
+// them.
 const maxServedQuestions = 256
 
-// Served records that this node serves initiators everything that was agreed on up to index.
+// Served records that this node's target serves the cluster state up to index.
 func (x *Sessions) Served(index uint64) {
 	h := &x.served
 	var now, later []servedQuestion
@@ -49,12 +48,12 @@ func (x *Sessions) Served(index uint64) {
 	}
 }
 
-// AwaitServed waits until every node serves initiators what was agreed on up to index. It
-// returns, by number, the nodes that may serve and have not confirmed this within 2 Times.Lease.
-// It waits for a node that has died only until its death is known.
+// AwaitServed waits until all other nodes serve the cluster state up to index, or are known to be down. It
+// returns the nodes that have not confirmed this within 2 Times.Lease, in ascending order.
 func (x *Sessions) AwaitServed(ctx context.Context, index uint64) (silent []placement.NodeID, err error) {
 	return job.Wait(ctx, func(done func([]placement.NodeID, error)) {
-		query.Served.AskEach(context.Background(), x.queries, index, func(placement.NodeID, query.None) {}, func(silent []placement.NodeID) { done(silent, nil) })
+		ignore := func(placement.NodeID, query.None) {}
+		query.Served.AskEach(context.Background(), x.queries, index, ignore, func(silent []placement.NodeID) { done(silent, nil) })
 	})
 }
 

@@ -14,10 +14,8 @@ import (
 	"petal/placement"
 )
 
-// The agreed state does not say which initiators are logged in where: that changes too
-// often, and only commands that take something away need to know. They ask all nodes.
-
-// Sessions connects this node's iSCSI target with those of the other nodes. It is safe for concurrent use.
+// Sessions connects this node's iSCSI target with those of the other nodes. Sessions change too often to be
+// recorded in the cluster state, so operations that need them ask all nodes. It is safe for concurrent use.
 type Sessions struct {
 	*base
 	local    atomic.Pointer[localSessions] // nil until Serve is called
@@ -31,41 +29,36 @@ type localSessions struct {
 	logins func(target string) []string
 }
 
-// SessionCount says how many initiators are logged in at which servers.
+// SessionCount is the number of sessions at each node.
 type SessionCount struct {
-	// At has the sessions of each target that has any, for each server that
-	// answered.
+	// At maps each node that answered to the number of sessions of each target that has any.
 	At map[placement.NodeID]map[string]int
-	// Silent are servers that may have sessions and did not answer, by number.
+	// Silent lists the nodes that may have sessions and did not answer, in ascending order.
 	Silent []placement.NodeID
 }
 
-// Serve sets how this node answers other nodes that ask about its sessions: count
-// returns how many sessions each target has here, and logins which initiators are logged in to a
-// target, each once. Neither may block. Until Serve is called, the node does not answer.
+// Serve makes this node answer questions about its sessions. count returns the number of sessions of each
+// target, and logins the distinct initiators that are logged in to a target. Neither may block.
 func (x *Sessions) Serve(count func() map[string]int, logins func(target string) []string) {
 	query.Sessions.Answer(x.queries, func(query.None) map[string]int { return count() })
 	query.Logins.Answer(x.queries, logins)
 	x.local.Store(&localSessions{count, logins})
 }
 
-// Count asks all servers how many initiators are logged in there. The answer describes a
-// moment after the call, and lacks initiators that log in later. It takes at most 3 Times.Lease.
-// Without a majority the error is meta.ErrNoQuorum, because the list of servers may be out of
-// date.
+// Count asks all nodes for their sessions at some moment after the call. It takes at most 4 Times.Lease.
+// Without a majority the error is meta.ErrNoQuorum, because the list of nodes may be out of date.
 func (x *Sessions) Count(ctx context.Context) (SessionCount, error) {
 	at, silent, err := askTargets(ctx, x, &query.Sessions, query.None{}, func(own *localSessions) map[string]int { return own.count() })
 	return SessionCount{at, silent}, err
 }
 
-// Logins are the initiators that are logged in to a target.
+// Logins lists the initiators that are logged in to a target.
 type Logins struct {
-	At     map[placement.NodeID][]string // by the server that answered; only those with any
-	Silent []placement.NodeID            // servers that may have some and did not answer, by number
+	At     map[placement.NodeID][]string // by node; nodes without logins are left out
+	Silent []placement.NodeID            // as in SessionCount
 }
 
-// Logins asks all servers which initiators are logged in to a target, like
-// Count.
+// Logins is like Count, but asks which initiators are logged in to one target.
 func (x *Sessions) Logins(ctx context.Context, target string) (Logins, error) {
 	at, silent, err := askTargets(ctx, x, &query.Logins, target, func(own *localSessions) []string { return own.logins(target) })
 	maps.DeleteFunc(at, func(_ placement.NodeID, names []string) bool { return len(names) == 0 })
@@ -101,17 +94,16 @@ func askTargets[Q, A any](ctx context.Context, x *Sessions, q *query.Question[Q,
 	return at, silent, nil
 }
 
-// movedName is the file in the node's directory that says where sessions were sent.
+// movedName is the file in the node's directory in which the target records where it has sent sessions.
 const movedName = "moved-sessions.json"
 
-// maxMoved limits its bytes.
+// maxMoved is the maximum size of that file, in bytes.
 const maxMoved = 16 << 20
 
-// StoreMoved replaces the target's notes. They are durable when it returns nil. One call
-// may run at a time.
+// StoreMoved durably replaces the target's record of moved sessions. Calls must not overlap.
 func (x *Sessions) StoreMoved(notes []byte) error { return writeFile(x.env.FS, movedName, notes) }
 
-// Moved returns what StoreMoved has stored last, or nil if it never has.
+// Moved returns the record that StoreMoved last stored, or nil.
 func (x *Sessions) Moved() ([]byte, error) {
 	notes, err := readFile(x.env.FS, movedName, maxMoved)
 	if errors.Is(err, fs.ErrNotExist) {

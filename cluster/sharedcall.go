@@ -2,10 +2,10 @@ package cluster
 
 import "sync"
 
-// sharedCall answers many callers with one query. While one is under way, all callers
-// wait for the next, since its answer must be newer than their calls. Initiators cause
-// as many calls as they like, by commands that conflict with a reservation and by logins
-// that are refused, and each query goes to all voters beside what leases live on.
+// sharedCall serves many callers with one query. Callers that arrive while a query is in flight share the
+// next one, because the answer must be newer than their calls. Initiators can cause any number of calls,
+// through reservation conflicts and refused logins, and each query competes with lease renewals on its way to
+// the voters.
 type sharedCall struct {
 	mu      sync.Mutex
 	busy    bool
@@ -24,7 +24,7 @@ func (q *sharedCall) call(done func(error), query func(result func(error))) {
 	}
 }
 
-// next begins a query for all that wait by now.
+// next begins a query for all waiting callers.
 func (q *sharedCall) next(query func(result func(error))) {
 	q.mu.Lock()
 	all := q.waiting

@@ -9,17 +9,17 @@ import (
 	"petal/placement"
 )
 
-// Space says how much a family holds in the whole cluster, and how much more it can get. Data is
-// counted once, without its further copies and parity.
+// Space describes how much data a family holds in the whole cluster and how much more fits, not counting
+// redundancy.
 type Space struct {
 	Used      uint64 // bytes
-	Available uint64 // bytes that can be written to new places, evenly, until one of its bricks is full
-	Percent   uint8  // how much of the fullest of these bricks is available
+	Available uint64 // bytes that can be written, evenly spread, until one of the family's bricks is full
+	Percent   uint8  // free part of the fullest of these bricks
 }
 
-// SpaceAsync asks all servers about the space of a family, so every node gets the same figures.
-// It calls done once, after 2 Times.Lease at the latest. The bricks of a server that does not answer
-// are left out, and its copies are taken to be like the others.
+// SpaceAsync asks all nodes about the space of a family, so that every node reports the same figures. It
+// calls done within 2 Times.Lease. If a node does not answer, its bricks are left out and its copies are
+// extrapolated.
 func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
 	answers := map[placement.NodeID]query.NodeSpace{n.self: n.ownSpace(f)}
 	query.Space.AskEach(context.Background(), n.queries, f, func(from placement.NodeID, answer query.NodeSpace) {
@@ -27,7 +27,7 @@ func (n *Node) SpaceAsync(f placement.Family, done func(Space)) {
 	}, func([]placement.NodeID) { done(spaceOf(n.State(), f, answers)) })
 }
 
-// spaceOf puts the answers of the servers together.
+// spaceOf combines the answers of the nodes.
 func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]query.NodeSpace) Space {
 	family := s.Family(f)
 	if family == nil {
@@ -52,9 +52,9 @@ func spaceOf(s *meta.State, f placement.Family, answers map[placement.NodeID]que
 	return Space{Used: uint64(float64(held) / copies), Available: uint64(available), Percent: uint8(percent)}
 }
 
-// sharesOf returns how many bytes each brick gets of a byte that is written to a placement. With
-// parity, that is what the byte takes once it is sealed. A brick that has only hot copies keeps
-// nothing, but writes need it, so its share is the least of all.
+// sharesOf returns the fraction of the bytes written to a placement that each brick receives. With parity,
+// this is the fraction after sealing. A brick with only hot copies retains nothing, but writes need it, so it
+// gets a minimal share.
 func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 	buckets := make([]float64, g.NumLinks)
 	for _, position := range g.Table {
@@ -77,7 +77,7 @@ func sharesOf(s *meta.State, g *placement.GMap) map[placement.Brick]float64 {
 	return shares
 }
 
-// ownSpace is this server's answer to askSpace.
+// ownSpace returns this node's answer to query.Space.
 func (n *Node) ownSpace(f placement.Family) (answer query.NodeSpace) {
 	st := n.storage.Load()
 	if st == nil {

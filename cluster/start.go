@@ -15,22 +15,21 @@ import (
 	"petal/placement"
 )
 
-// startRetry is how long to wait before asking other nodes again, when none could answer.
+// startRetry is the pause before a step that needs other nodes is repeated.
 const startRetry = 200 * time.Millisecond
 
-// beginStart gets a state that is up to date, and goes on with it. The brick must be
-// checked against what the cluster knows now, not against what this server knew when it
-// went down (R14).
+// beginStart waits for an up-to-date cluster state, and then starts the node. The brick must be checked
+// against the current state, not against the one that this node had when it went down (R14).
 func (n *Node) beginStart() {
 	n.group.ReadIndexAsync(func(s *meta.State, err error) {
 		if err == nil && s.Node(n.self) == nil {
-			err = fmt.Errorf("node %d is not in the agreed state", n.self)
+			err = fmt.Errorf("node %d is not in the cluster state", n.self)
 			if s.ClusterID() != (meta.ID{}) {
 				n.fail(n.notMemberError(""))
 				return
 			}
 		}
-		if by := n.Removed(); err != nil && len(by) > 0 { // a removed node receives no state that says so
+		if by := n.Removed(); err != nil && len(by) > 0 { // the other nodes send no state to a removed node
 			n.fail(n.notMemberError(", says " + strings.Join(by, ", ")))
 			return
 		}
@@ -42,7 +41,7 @@ func (n *Node) beginStart() {
 	})
 }
 
-// start looks at the brick and asks for an incarnation.
+// start examines the first brick and requests an incarnation.
 func (n *Node) start(s *meta.State) {
 	cmd := &metapb.Start{Node: uint32(n.self), Release: meta.ReleaseToAnnounce(s, n.self), Addresses: n.opt.addresses(), Portals: n.opt.Portals,
 		TimesPermille: n.opt.timesPermille(), AcceptLoss: n.opt.AcceptLoss || !n.opt.Witness && n.opt.Bricks[0].AcceptLoss}
@@ -57,7 +56,7 @@ func (n *Node) start(s *meta.State) {
 	n.requestIncarnation(cmd, id)
 }
 
-// failStart ends the start, after writing the reason into the events, which all nodes show.
+// failStart records the reason in the event log, where all nodes show it, and then stops the node.
 func (n *Node) failStart(err error) {
 	name := n.opt.Name
 	if node := n.State().Node(n.self); node != nil {
@@ -66,8 +65,8 @@ func (n *Node) failStart(err error) {
 	n.logEvent(meta.StartRefused, fmt.Sprintf("node %s could not start: %v", name, err), func() { n.fail(err) })
 }
 
-// requestIncarnation gives this process its incarnation. The agreed state has it before the
-// brick does, so that a crash in between never makes the brick look newer.
+// requestIncarnation obtains an incarnation for this process. The cluster state records it before the brick
+// does, so that a crash in between never makes the brick look newer.
 func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
 	n.proposeUntilDecided(meta.Command(cmd), func(s *meta.State, err error) {
 		if err != nil {
@@ -79,10 +78,9 @@ func (n *Node) requestIncarnation(cmd *metapb.Start, id brick.Identity) {
 	})
 }
 
-// identify reads from the brick's superblock which server it belongs to and which versions
-// it has seen, and initializes a new brick. The superblock and the agreed state must agree
-// (R14). A brick that is missing or foreign means that the disk was replaced or is not
-// mounted; the state machine judges the rest.
+// identify adds the first brick's ID and recorded versions to cmd, and creates the brick if the node is new.
+// It refuses a brick that is missing or foreign, which means that the drive was replaced or is not mounted.
+// Applying cmd checks the versions against the cluster state (R14).
 func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, err error) {
 	first := n.bricks.all()[0]
 	o := n.brickOptions(first, 0)
@@ -95,12 +93,15 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 	switch {
 	case super != nil && (super.Cluster != id.Cluster || super.Server != id.Server):
 		return id, foreignBrickError(super, id)
-	case super != nil && numberOf(node, super.Brick) != 0: // its data would be thrown away as that of other links
-		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
-			Advice: "name the bricks in the configuration in the order in which they were; if the first is lost for good, name an empty directory in its place, and `petal serve --accept-loss-of " + first.Path + "` begins with that"}
+	case super != nil && numberOf(node, super.Brick) != 0: // as the first brick, its data would be discarded
+		return id, &meta.Error{Kind: meta.ErrInUse, Thing: fmt.Sprintf("brick %x", super.Brick),
+			Why: fmt.Sprintf("it is one of this node's further bricks, and the first is %x", node.Bricks[0][:]),
+			Advice: "list the bricks in the configuration in their previous order; if the first is permanently lost, " +
+				"list an empty directory in its place and run `petal serve --accept-loss-of " + first.Path + "`"}
 	case super != nil && len(node.Bricks) > 0 && node.Bricks[0] != meta.ID(super.Brick) && !first.AcceptLoss:
-		return id, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick), Why: fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
-			Advice: "correct the path in the configuration; `petal serve --accept-loss-of " + first.Path + "` takes an empty brick in place of one that is lost"}
+		return id, &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("brick %x", super.Brick),
+			Why:    fmt.Sprintf("this node's brick is %x", node.Bricks[0][:]),
+			Advice: "correct the path in the configuration; to replace a lost brick with an empty one, run `petal serve --accept-loss-of " + first.Path + "`"}
 	case super != nil:
 		if err := checkNotOlder(s, o, super); err != nil {
 			return id, err
@@ -109,7 +110,8 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 		cmd.Witnessed, cmd.Links = uint64(super.Incarnation), seenLinks(super)
 	case len(node.Bricks) > 0 && !first.AcceptLoss:
 		return id, &meta.Error{Kind: meta.ErrNotFound, Thing: fmt.Sprintf("brick %x", node.Bricks[0][:]), Why: "the node has kept its data there before",
-			Advice: "mount the disk that holds it, or correct the path in the configuration; if it is lost for good, `petal serve --accept-loss-of " + first.Path + "` begins with an empty one (the only whole copy that it held is of " + s.DisksOnlyOn(n.self) + ")"}
+			Advice: "mount the drive that holds it, or correct the path in the configuration; if it is permanently lost, `petal serve --accept-loss-of " +
+				first.Path + "` starts with an empty brick (the lost one had the only complete copy of " + s.DisksOnlyOn(n.self) + ")"}
 	default:
 		id.Brick = n.env.newID()
 		if err := brick.Create(o, id); err != nil {
@@ -120,7 +122,7 @@ func (n *Node) identify(s *meta.State, cmd *metapb.Start) (id brick.Identity, er
 	return id, nil
 }
 
-// brickOptions are those of a brick that has that number in the agreed state.
+// brickOptions returns the options for the brick with the given number in the cluster state.
 func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	e := b.env
 	o := brick.Options{
@@ -139,7 +141,7 @@ func (n *Node) brickOptions(b *configuredBrick, number uint32) brick.Options {
 	return o
 }
 
-// serve opens the brick under the process's incarnation and begins to serve.
+// serve opens the bricks under the given incarnation and begins to serve.
 func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	if !n.opt.Witness {
 		if err := n.openStorage(incarnation, id); err != nil {
@@ -149,7 +151,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 		n.openFurtherBricks(incarnation)
 	}
 	<-n.introduced
-	if n.net != nil { // not before: who is told that we are up sends what must not get lost
+	if n.net != nil { // only now: peers send data as soon as they see the incarnation, so storage must be open
 		n.net.SetIncarnation(incarnation)
 	}
 	n.mu.Lock()
@@ -170,7 +172,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	if st != nil {
 		n.destage(st.bricks[0].Brick)
 		for _, b := range st.bricks {
-			if err := b.Failed(); err != nil { // before it could be told of
+			if err := b.Failed(); err != nil { // brickFailed cannot report a failure before the node serves
 				n.reportBrickFailed(incarnation, b.number, err)
 			}
 		}
@@ -182,8 +184,7 @@ func (n *Node) serve(incarnation uint64, id brick.Identity) {
 	n.resumeTrims()
 }
 
-// openStorage opens the brick and the replicas on it. The superblock records this start
-// before anything is served (R14).
+// openStorage opens the first brick and the services on it.
 func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	first := n.bricks.all()[0]
 	o := n.brickOptions(first, 0)
@@ -194,7 +195,8 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	}
 	s := &storage{bricks: []openBrick{{Brick: b, conf: first, probed: new(atomic.Int64)}}}
 	s.shards = n.newShards(incarnation)
-	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec, Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
+	c := replica.Config{FillRate: n.opt.ResyncRate, Self: n.self, Incarnation: incarnation, Store: b, Recovery: rec,
+		Pool: n.pool, Cache: n.cache, Clock: n.env.Clock, Times: n.opt.Times,
 		Shards: s.shards, ReadSource: n.snapshots.ReadSource, Propose: n.linkChanges.propose, Log: n.opt.Log}
 	if n.net != nil {
 		c.Transport = n.net
@@ -214,10 +216,10 @@ func (n *Node) openStorage(incarnation uint64, id brick.Identity) error {
 	return nil
 }
 
-// checkJournalLoss refuses a brick whose journal has lost acknowledged writes that no other
-// server has: which blocks they were for is unknown, so the node would silently serve older
-// data. Lost writes of buckets that others have in sync come back when the link opens
-// (R10). It is called before recovery changes anything on the brick.
+// checkJournalLoss refuses a brick whose journal has lost acknowledged writes that no other node has. The
+// affected blocks are unknown, so the node would silently serve older data. Writes that other members have
+// are restored when the link opens (R10). The brick calls checkJournalLoss before its recovery changes
+// anything.
 func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Recovery) error {
 	if b.AcceptLoss {
 		rec.GivenUp = n.soleCopies(number)
@@ -230,15 +232,16 @@ func (n *Node) checkJournalLoss(b *configuredBrick, number uint32, rec *brick.Re
 		}
 	}
 	if rec.LostUnknown == 0 && alone == 0 {
-		n.opt.Log.Warn("the journal has lost writes, all of which other nodes have", "buckets", len(rec.Gaps))
+		n.opt.Log.Warn("the journal has lost writes, but other nodes have all of them", "buckets", len(rec.Gaps))
 		return nil
 	}
-	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the brick's journal", Why: fmt.Sprintf("acknowledged writes have rotted in the journal before they reached their place on the brick (records %d to %d, in %s), and it is not known which blocks they were for", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
+	return &meta.Error{Kind: meta.ErrInvalid, Thing: "the brick's journal",
+		Why: fmt.Sprintf("acknowledged writes were damaged in the journal before they were destaged (records %d to %d, in %s), "+
+			"and the affected blocks are unknown", rec.Lost[0].From, rec.Lost[len(rec.Lost)-1].To, strings.Join(rec.LostIn, ", ")),
 		Advice: brick.HintLoss}
 }
 
-// recordJournalLoss has the cluster know which links have lost writes for good, before the
-// brick forgets it.
+// recordJournalLoss records in the cluster state which links have lost writes, before the brick forgets that.
 func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	var lost []*metapb.SeenLink
 	for _, x := range rec.GivenUp {
@@ -249,8 +252,9 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("node %s has lost acknowledged writes that no other node had: its journal is damaged, and the loss was accepted", n.State().NameOf(n.self))
-	if !n.State().Supports(meta.LossRecords) { // it would not know of them
+	name := n.State().NameOf(n.self)
+	text := "node " + name + " has lost acknowledged writes that no other node had: its journal is damaged, and the loss was accepted"
+	if !n.State().Supports(meta.LossRecords) {
 		lost = nil
 	}
 	cmd := meta.Note(meta.JournalLoss, meta.AboutNode(n.self), text)
@@ -259,8 +263,7 @@ func (n *Node) recordJournalLoss(rec *brick.Recovery) error {
 	return err
 }
 
-// soleCopies returns the links on a brick of which only this server is in sync. What the
-// brick has lost of them is lost for good.
+// soleCopies returns the links whose only member in sync is on the given brick of this node.
 func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
 	s := n.State()
 	for _, id := range s.LinksOn(n.self, number) {
@@ -273,11 +276,11 @@ func (n *Node) soleCopies(number uint32) (links []brick.GivenUp) {
 	return links
 }
 
-// destageEvery is how often a Manual node destages records that are at least so old; all of
-// them if the journal is half full.
+// destageEvery is how often a Manual node destages, and the minimum age of the records unless the journal is
+// half full.
 const destageEvery = 500 * time.Millisecond
 
-// destage does the work that a brick's own goroutine does unless the node is Manual.
+// destage does, in a Manual node, the work of the brick's goroutine.
 func (n *Node) destage(b *brick.Brick) {
 	if !n.env.Manual {
 		return
@@ -292,12 +295,12 @@ func (n *Node) destage(b *brick.Brick) {
 		}
 		for b.StepDestage(age) {
 		}
-		_ = b.StepFlushMap() // a failure has failed the brick
+		_ = b.StepFlushMap() // an error marks the brick as failed
 		n.destage(b)
 	})
 }
 
-// confirmStart tells the cluster that the superblock has recorded this start (R14).
+// confirmStart records in the cluster state that the superblock has recorded this start (R14).
 func (n *Node) confirmStart(incarnation uint64) {
 	if n.opt.Witness {
 		return
@@ -309,9 +312,9 @@ func (n *Node) confirmStart(incarnation uint64) {
 	})
 }
 
-// healthy reports whether this server may ask for a lease: it must not keep one while all
-// its disks stand still: one does that takes two leases for a flush, or to look something
-// up in its map. If others go on, only its links are left.
+// healthy reports whether this node may renew its lease. It may not while all its drives are stalled, that
+// is, take two leases for a flush or a lookup in the map. If only some are stalled, the node gives up just
+// their links.
 func (n *Node) healthy() bool {
 	st, still := n.storage.Load(), 0
 	if st == nil {

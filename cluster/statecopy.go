@@ -6,25 +6,22 @@ import (
 	"petal/placement"
 )
 
-// stateSource gives a brick the agreed state, of which the brick keeps a copy. It implements
-// brick.StateSource. applyState stores a state before any part of the node acts on it, so the copy
-// is never older than the writes that this node derives from the state.
+// stateSource implements brick.StateSource, from which a brick keeps a copy of the cluster state. applyState
+// stores a state before any part of the node acts on it, so the copy is never older than the writes that
+// depend on the state.
 type stateSource struct {
 	n    *Node
 	path string // of the brick
 }
 
-// Index implements brick.StateSource.
 func (x stateSource) Index() uint64 { return x.n.State().Index() }
 
-// Whole implements brick.StateSource.
 func (x stateSource) Whole() ([]byte, uint64, error) {
 	s := x.n.State()
 	data, err := s.EncodeCopy()
 	return data, s.Index(), err
 }
 
-// Changes implements brick.StateSource.
 func (x stateSource) Changes(after uint64) ([]byte, uint64) {
 	s := x.n.State()
 	return x.n.group.EncodeChanges(after, s), s.Index()
@@ -37,8 +34,8 @@ func (x stateSource) Lagging(why error) {
 	}
 }
 
-// highestIndexSeen returns the highest index of a state that any brick of a server has seen. Bricks that
-// cannot be read or belong to another server are left out; that is reported when they are opened.
+// highestIndexSeen returns the highest state index that any brick of a node has recorded. It skips unreadable
+// and foreign bricks, which are reported when they are opened.
 func highestIndexSeen(bricks []BrickEnv, cluster meta.ID, self placement.NodeID) (index uint64) {
 	for _, b := range bricks {
 		if super, err := brick.Peek(b.FS); err == nil && super.Cluster == cluster && super.Server == uint32(self) {
@@ -49,12 +46,12 @@ func highestIndexSeen(bricks []BrickEnv, cluster meta.ID, self placement.NodeID)
 	return index
 }
 
-// closedBrick is a brick that is not open, with what it knows of the agreed state.
+// closedBrick is a brick that is not open, with its copy of the cluster state.
 type closedBrick struct {
 	opt     brick.Options
 	super   *brick.Super
-	state   *meta.State // its copy; nil: it has none that can be used
-	reached uint64      // the highest index that it has seen
+	state   *meta.State // nil if there is no usable copy
+	reached uint64      // highest state index that the brick has recorded
 	damage  error       // why the copy, or a part of it, cannot be read
 }
 
@@ -69,8 +66,8 @@ func readClosedBrick(o brick.Options, super *brick.Super) closedBrick {
 	return b
 }
 
-// current reports whether the brick's copy describes all its data, as far as the copy can tell. A
-// release that keeps no copy may have used the brick after the copy was written.
+// current reports whether the brick's copy of the state appears to describe all its data. An older version of
+// petal that keeps no copy may have used the brick since the copy was written.
 func (b *closedBrick) current() bool {
 	if b.state == nil || b.damage != nil || b.reached > b.state.Index() {
 		return false
@@ -94,7 +91,7 @@ func checkNotOlder(s *meta.State, o brick.Options, super *brick.Super) error {
 	held := meta.Holdings{}
 	_ = brick.Survey(o, held.Add) // opening the brick reports what is wrong with it
 	if len(s.Unknown(held)) > 0 {
-		return meta.OlderThanBricks("there is data of disks or snapshots that were created later")
+		return meta.OlderThanBricks("they hold data of disks or snapshots that were created later")
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 // Status describes the state of a node.
 type Status struct {
-	Incarnation uint64        // starts of this server so far
+	Incarnation uint64        // number of starts of this node
 	Recovery    time.Duration // from Open to serving
 	Bricks      []BrickStatus
 	Cache       CacheStatus
@@ -23,16 +23,16 @@ type Status struct {
 
 // BrickStatus describes the state of a brick. Sizes are bytes.
 type BrickStatus struct {
-	Number                       uint32 // as in the agreed state; it says nothing unless the brick has been opened
+	Number                       uint32 // number in the cluster state; valid only if the brick has been opened
 	Path                         string
-	Failed                       error // why it has failed; nil while it serves
+	Failed                       error // nil while the brick serves
 	Direct                       bool  // reads and writes bypass the page cache
 	Used, Available, Total       uint64
-	Kept                         uint64 // of Total, for writes that are under way to it: hosts can't fill that
+	Kept                         uint64 // part of Total that is reserved for writes in flight
 	JournalUsed, JournalCapacity uint64
 	ChecksumErrors               uint64 // blocks read that failed their checksum, since the start
-	DamageOver                   bool   // each of them is deleted, or a later scrub of its link has not met it again
-	StateCopyStale               bool   // its file system has no room for the current cluster state
+	DamageOver                   bool   // all those blocks were deleted, or a later scrub found them intact
+	StateCopyStale               bool   // the file system has no room for the current cluster state
 }
 
 // CacheStatus is the state of the read cache.
@@ -41,7 +41,7 @@ type CacheStatus struct {
 	Hits, Misses uint64 // blocks
 }
 
-// Status reports how the node is. It does not block on a disk.
+// Status returns the status of the node. It does not wait for a drive.
 func (n *Node) Status() Status {
 	n.mu.Lock()
 	st := Status{Incarnation: n.incarnation.Load(), Recovery: n.recovery}
@@ -55,7 +55,7 @@ func (n *Node) Status() Status {
 	return st
 }
 
-// Links reports how each link is that this server is a member of.
+// Links returns the status of each link of which this node is a member.
 func (n *Node) Links() []replica.LinkStatus {
 	if s := n.storage.Load(); s != nil {
 		return s.replica.Status()
@@ -63,7 +63,7 @@ func (n *Node) Links() []replica.LinkStatus {
 	return nil
 }
 
-// SetResyncRate changes that limit until the next start.
+// SetResyncRate changes Options.ResyncRate until the next start.
 func (n *Node) SetResyncRate(bytesPerSecond int64) {
 	n.mu.Lock()
 	n.opt.ResyncRate = bytesPerSecond
@@ -73,22 +73,21 @@ func (n *Node) SetResyncRate(bytesPerSecond int64) {
 	}
 }
 
-// RaftStatus reports the state of this server's raft group.
+// RaftStatus returns the status of this node's raft group.
 func (n *Node) RaftStatus() consensus.Status { return n.group.Status() }
 
-// ReportDeath says that a server's process has died. A supervisor that knows this calls it, so
-// that nobody has to wait until the server's lease ends.
+// ReportDeath lets a supervisor report that a node's process has died, so that the cluster need not wait for
+// its lease to end.
 func (n *Node) ReportDeath(node placement.NodeID, incarnation uint64) {
 	n.group.ReportDead(node, incarnation)
 }
 
-// ForceLink makes a server the only member of a link that is in sync, although it may lack
-// acknowledged writes. It is for links whose other members, which have those writes, are lost
-// for good.
+// ForceLink makes a node the only member in sync of a link, although the node may lack acknowledged writes.
+// It is for links whose other members are permanently lost.
 func (n *Node) ForceLink(ctx context.Context, id placement.LinkID, node placement.NodeID, acceptLoss bool, who string) error {
 	m, ok := n.State().MemberOf(id, node)
 	if !ok {
-		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is no member of it", Advice: "see `petal cluster status`"}
+		return &meta.Error{Kind: meta.ErrNotFound, Thing: "link " + id.String(), Why: "the node is not a member of it", Advice: "see `petal cluster status`"}
 	}
 	return n.Submit(ctx, &metapb.ForceLink{Gmap: id.GMap, Position: id.Position, Member: uint32(m), AcceptLoss: acceptLoss, Who: who})
 }

@@ -9,10 +9,10 @@ import (
 	"petal/cluster/meta"
 )
 
-// Close stops the node. Commands in flight are finished, the lease and the leadership are given
-// back so that nobody has to wait for their end, the journal is flushed, and every file is
-// closed. If there are no sessions, a node that ends without Close loses nothing that it has
-// acknowledged; Close spares the others and the next start the recovery.
+// Close stops the node. It finishes the commands in flight, gives up the lease and the leadership, flushes
+// the journal and closes all files. Close spares the other nodes the wait for the lease to end, and the next
+// start a recovery. Once the sessions have ended, a node that exits without Close loses no acknowledged
+// write.
 func (n *Node) Close(ctx context.Context) error {
 	if !n.markClosed() {
 		return nil
@@ -24,8 +24,8 @@ func (n *Node) Close(ctx context.Context) error {
 	return cmp.Or(first, n.release())
 }
 
-// handOver gives the lease and the lead back, and waits a little until the
-// others have taken over what they can.
+// handOver gives up the lease and the leadership, and waits briefly until other nodes have taken over the
+// links.
 func (n *Node) handOver(ctx context.Context) {
 	changed := make(chan struct{}, 1)
 	n.Watch(func(*meta.State) {
@@ -55,8 +55,7 @@ func (n *Node) handOver(ctx context.Context) {
 	}
 }
 
-// hasLinksToHandOver reports whether a link counts on this server that is in sync on another one,
-// too.
+// hasLinksToHandOver reports whether any link is in sync both on this node and on another.
 func (n *Node) hasLinksToHandOver() bool {
 	s := n.State()
 	for _, id := range s.LinksOf(n.self) {
@@ -68,8 +67,8 @@ func (n *Node) hasLinksToHandOver() bool {
 	return false
 }
 
-// Abandon drops a Manual node as if its process had died: neither its disks nor other servers
-// are told. It is for simulation.
+// Abandon simulates the death of a Manual node's process. It neither writes to the drives nor notifies other
+// nodes.
 func (n *Node) Abandon() {
 	n.markClosed()
 	n.cancel()
@@ -84,7 +83,7 @@ func (n *Node) Abandon() {
 	n.pool.Discard()
 }
 
-// release closes what open has opened.
+// release closes everything that the node has opened.
 func (n *Node) release() error {
 	var err error
 	st := n.storage.Load()
@@ -110,7 +109,7 @@ func (n *Node) release() error {
 		n.jobs.Close()
 	}
 	if n.cache != nil {
-		n.cache.Clear() // of disks that are no more there may be something, too
+		n.cache.Clear() // the cache may also hold blocks of deleted disks
 	}
 	if n.pool != nil {
 		err = errors.Join(err, n.pool.Close())

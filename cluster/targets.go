@@ -18,15 +18,14 @@ type Targets struct {
 	sessions *Sessions
 }
 
-// MapLUN exports a disk through a target. With lun nil the lowest number is taken that
-// is free and that no other disk has had, if there is one; it is returned. With a mask,
-// only these initiators and groups see the LUN.
+// MapLUN exports a disk through a target and returns its LUN. If lun is nil, the lowest free number is
+// chosen; see lunRule. If there is a mask, only those initiators and groups see the LUN.
 func (x *Targets) MapLUN(ctx context.Context, target, disk string, lun *uint16, mask ...string) (uint16, error) {
 	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Mask: mask}, lun)
 }
 
-// ExportDisk is MapLUN for a target that is made if it is missing. With initiators it must be
-// new, only they may log in, and it goes with the disk.
+// ExportDisk is MapLUN, but creates the target if it is missing. If initiators is not empty, the target must
+// be new, admits only them, and is deleted with the disk.
 func (x *Targets) ExportDisk(ctx context.Context, target, disk string, lun *uint16, initiators []string) (uint16, error) {
 	return x.mapLUN(ctx, &metapb.MapLun{Target: target, Disk: disk, Make: true, Acl: initiators}, lun)
 }
@@ -49,7 +48,7 @@ func (x *Targets) mapLUN(ctx context.Context, cmd *metapb.MapLun, lun *uint16) (
 			return l.Number, nil
 		}
 	}
-	panic("cluster: a LUN was mapped and is not there")
+	panic("cluster: a LUN that was just mapped is missing from the state")
 }
 
 // lunRule decides how a disk gets its LUN in a target. Numbers that other disks have had are avoided while unused
@@ -76,13 +75,13 @@ func (x *Targets) lunRule(ctx context.Context, target string) metapb.LunRule {
 	return metapb.LunRule_RESET_IF_EMPTY
 }
 
-// UnmapLUN takes a LUN out of a target; the disk stays. For inUse see DeleteDisk.
+// UnmapLUN removes a LUN from a target and keeps the disk. For inUse, see Node.DeleteDisk.
 func (x *Targets) UnmapLUN(ctx context.Context, target string, lun uint16, inUse bool) error {
 	return x.Submit(ctx, &metapb.UnmapLun{Target: target, Number: uint32(lun), InUse: inUse && x.State().Supports(meta.LUNReuse)})
 }
 
-// SetACL sets the initiators and groups that may log in to a target; with none, all may. The names
-// are in small letters. Once all nodes support it, they may be any text otherwise.
+// SetACL sets the initiators and groups that may log in to a target; an empty list admits all. The names must
+// be in lower case. Once all nodes support meta.FreeformACLs, they need not be iSCSI names.
 func (x *Targets) SetACL(ctx context.Context, target string, initiators []string) error {
 	return x.Submit(ctx, &metapb.SetAcl{Target: target, Acl: initiators, Text: x.State().Supports(meta.FreeformACLs)})
 }
@@ -92,14 +91,16 @@ func (x *Targets) DeleteTarget(ctx context.Context, name string) error {
 	return x.Submit(ctx, &metapb.DeleteTarget{Name: name, Forget: x.State().Supports(meta.LUNReuse)})
 }
 
-// TargetLimits replaces the lists of a meta.Target that are not nil here. An empty one is no limit.
+// TargetLimits replaces lists of a meta.Target. A nil field is left unchanged, and an empty list means no
+// limit.
 type TargetLimits struct {
 	Subnets      *[]netip.Prefix
 	Nodes        *[]placement.NodeID
 	PortalGroups *[]uint16
 }
 
-// LimitTarget says from where initiators may log in to a target, and at which portals.
+// LimitTarget restricts the subnets from which initiators may log in to a target, and the portals that offer
+// it.
 func (x *Targets) LimitTarget(ctx context.Context, target string, l TargetLimits) error {
 	cmd := &metapb.LimitTarget{Target: target, Nodes: numbersOf(l.Nodes), PortalGroups: numbersOf(l.PortalGroups)}
 	if l.Subnets != nil {
@@ -122,15 +123,16 @@ func numbersOf[T uint16 | placement.NodeID](list *[]T) *metapb.LimitTarget_Numbe
 	return out
 }
 
-// RenameTarget gives a target another name, and seals its secrets for that. For inUse see
-// DeleteDisk. Without force it refuses a name under which hosts may remember other disks. If the
-// target's accounts are changed meanwhile, the error is meta.ErrStale.
+// RenameTarget renames a target and encrypts its secrets for the new name. For inUse, see Node.DeleteDisk.
+// Without force it refuses a name under which hosts may remember other disks. If the accounts change
+// meanwhile, the error is meta.ErrStale.
 func (x *Targets) RenameTarget(ctx context.Context, t *meta.Target, to string, inUse, force bool) error {
 	cmd := &metapb.RenameTarget{Name: t.Name, To: to, InUse: inUse, Force: force}
 	for _, secret := range t.Secrets() {
 		r, err := x.ring.reencrypt(t.Name, to, secret)
 		if err != nil {
-			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", t.Name), Why: err.Error(), Advice: "set its CHAP secrets anew, or ask another node"}
+			return &meta.Error{Kind: meta.ErrInvalid, Thing: fmt.Sprintf("target %q", t.Name), Why: err.Error(),
+				Advice: "set its CHAP secrets again, or run the command on another node"}
 		}
 		cmd.Secrets = append(cmd.Secrets, r)
 	}

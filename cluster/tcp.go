@@ -18,16 +18,16 @@ import (
 	"petal/placement"
 )
 
-// tcp is package peer as a Transport.
+// tcp implements Transport with package peer.
 type tcp struct {
 	*peer.Peers
-	own        *pki.Identity // nil: plain
-	extraAddrs []string      // addresses at which any of them may be
+	own        *pki.Identity // nil without TLS
+	extraAddrs []string      // Options.Peers
 }
 
-const adviceTLS = "put back the tls directory with which this node joined; if it is lost, remove the node and let it join anew"
+const adviceTLS = "restore the tls directory with which this node joined; if it is lost, remove the node and let it join again"
 
-// transportOf returns what makes a real node's connections.
+// transportOf returns the Env.Transport of a real node.
 func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Transport, error) {
 	return func(self placement.NodeID, h Handler) (Transport, error) {
 		own, err := pki.Load(filepath.Join(opt.Dir, "tls"))
@@ -38,8 +38,9 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: err.Error(), Advice: adviceTLS}
 		}
 		if want := (pki.Name{Cluster: id.Cluster, Node: self}); own != nil && own.Name() != want {
-			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"), Why: fmt.Sprintf("it is of node %d of cluster %x, this is node %d of cluster %x",
-				own.Name().Node, own.Name().Cluster, self, id.Cluster), Advice: adviceTLS}
+			return nil, &meta.Error{Kind: meta.ErrInvalid, Thing: "certificate in " + filepath.Join(opt.Dir, "tls"),
+				Why: fmt.Sprintf("it belongs to node %d of cluster %x, but this is node %d of cluster %x",
+					own.Name().Node, own.Name().Cluster, self, id.Cluster), Advice: adviceTLS}
 		}
 		n := h.(*Node)
 		if own != nil {
@@ -69,18 +70,18 @@ func transportOf(opt *Options, id *identity) func(placement.NodeID, Handler) (Tr
 	}
 }
 
-// releaseText is what a server says of its program when it connects: the release, a blank,
-// the version. Servers of release 2 say the release only, and only show what they hear.
+// releaseText returns the text that a node announces when it connects: the release, a space and the version.
+// Nodes of petal 0.1 announce only the release, and do not parse the text.
 func releaseText(version string) string {
 	return strings.TrimSpace(fmt.Sprint(meta.Release) + " " + version)
 }
 
-// SetPeers says who there is.
+// SetPeers implements Transport.
 func (t *tcp) SetPeers(list []Peer) {
 	out := make([]peer.Peer, len(list))
 	for i, p := range list {
 		addrs := slices.Clone(p.Addresses)
-		for _, a := range t.extraAddrs { // who is there says who it is
+		for _, a := range t.extraAddrs { // the handshake identifies the node that answers there
 			if !slices.Contains(addrs, a) {
 				addrs = append(addrs, a)
 			}
@@ -90,10 +91,9 @@ func (t *tcp) SetPeers(list []Peer) {
 	t.Peers.SetPeers(out)
 }
 
-// SetIncarnation lets the data classes connect.
 func (t *tcp) SetIncarnation(n uint64) { t.Start(n) }
 
-// Versions are what the servers' programs call themselves, as far as this server has heard.
+// Versions returns the version that each node has announced to this one.
 func (n *Node) Versions() map[placement.NodeID]string {
 	out := map[placement.NodeID]string{n.self: n.opt.Version}
 	if t, ok := n.net.(*tcp); ok {
@@ -104,28 +104,27 @@ func (n *Node) Versions() map[placement.NodeID]string {
 	return out
 }
 
-// Connected reports whether this server is connected to another one at present.
+// Connected reports whether this node is currently connected to another one.
 func (n *Node) Connected(id placement.NodeID) bool {
 	t, ok := n.net.(*tcp)
 	return ok && t.Peers.Connected(id, wire.ClassRaft)
 }
 
-// Silent reports whether this node has lost its connections to another one, or has heard nothing
-// from it for about half of Times.Lease. That is known long before the cluster agrees that a node
-// is down, but it is only this node's view.
+// Silent reports whether this node has lost its connections to another one, or has heard nothing from it for
+// about half of Times.Lease. This is only a local view, but it is available long before the cluster marks the
+// node as down.
 func (n *Node) Silent(id placement.NodeID) bool {
 	t, ok := n.net.(*tcp)
 	return ok && id != n.self && !t.Heard(id)
 }
 
-// Superseded returns the names of the servers that know a later start of this server than this
-// process. If there are any, another process runs with this server's identity.
+// Superseded returns the names of the nodes that know of a later incarnation of this node. If there are any,
+// another process runs with this node's identity.
 func (n *Node) Superseded() []string {
 	return n.peersWhere(func(s peer.Status) bool { return s.Superseded })
 }
 
-// Removed returns the names of the servers that say that this one is not a member of the cluster
-// any more.
+// Removed returns the names of the nodes that report this one as removed from the cluster.
 func (n *Node) Removed() []string {
 	return n.peersWhere(func(s peer.Status) bool { return s.DeniesMembership })
 }

@@ -16,14 +16,12 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// CreateAccess makes a token with which its holder administers the cluster at any node. secret
-// proves the holder's right, and authority is the fingerprint by which the holder's client
-// recognizes the cluster. The cluster stores only the secret's hash. With a ttl of 0 the token
-// is valid until it is removed.
+// CreateAccess creates a token for administering the cluster at any node. secret authenticates the holder,
+// and the cluster stores only its hash. authority is the fingerprint by which the client recognizes the
+// cluster. With a ttl of 0 the token does not expire.
 //
-// When a server is removed from the cluster, the authority is replaced, because the removed
-// server knows the old one's key: a client that trusted the old authority would show its token
-// to that server. Tokens that were made before must then be made anew.
+// Removing a node replaces the authority, because a client would otherwise present its token to the removed
+// node, which knows the old authority's key. All tokens must then be created again.
 func (x *Trust) CreateAccess(ctx context.Context, name, role string, ttl time.Duration) (secret, authority [32]byte, err error) {
 	x.awaitAuthority(ctx)
 	a, err := x.ensureAuthority(ctx)
@@ -51,11 +49,10 @@ func (x *Trust) Authority() (fingerprint [32]byte) {
 	return fingerprint
 }
 
-// AdminTLS is the TLS configuration for administration over the network. The node shows a
-// certificate by the cluster's authority. It needs no files for that, and the cluster need not
-// use TLS between its nodes. The certificate is made when a client connects, and again when it
-// is about to expire or the authority has been replaced. Without an authority there are no
-// tokens, and every client is refused.
+// AdminTLS returns the TLS configuration for remote administration. The node presents a certificate that it
+// issues in memory with the cluster's authority, even if the nodes do not use TLS among themselves. It
+// reissues the certificate when that is about to expire or the authority has changed. Without an authority,
+// every client is refused.
 func (x *Trust) AdminTLS() *tls.Config {
 	var (
 		mu  sync.Mutex
@@ -78,8 +75,8 @@ func (x *Trust) AdminTLS() *tls.Config {
 		}}
 }
 
-// CreateToken returns a token with which up to uses servers can join before it expires. The
-// cluster stores only its hash.
+// CreateToken returns a token with which up to uses nodes can join before it expires. The cluster stores only
+// its hash.
 func (x *Trust) CreateToken(ctx context.Context, ttl time.Duration, uses int) (token string, expires time.Time, err error) {
 	x.awaitAuthority(ctx)
 	a, err := x.authority()
@@ -97,11 +94,11 @@ func (x *Trust) CreateToken(ctx context.Context, ttl time.Duration, uses int) (t
 	return t.String(), expires, err
 }
 
-// tokenAddrs bounds the addresses in a token: one that is up is enough.
+// tokenAddrs limits the addresses in a token. A joining node needs to reach only one.
 const tokenAddrs = 5
 
-// tokenError returns what is wrong with a token, in words for the newcomer, as far as this
-// server's state tells. The command that adds the member checks the token again.
+// tokenError checks a join token against this node's state, to give a precise error. The command Join checks
+// it again.
 func (x *Trust) tokenError(hash [32]byte) error {
 	for _, t := range x.State().Tokens() {
 		switch {
@@ -109,14 +106,14 @@ func (x *Trust) tokenError(hash [32]byte) error {
 		case x.env.Wall().After(t.Expires):
 			return peer.ErrTokenExpired
 		default:
-			return nil // used ones may be shown again by who used them
+			return nil // a node that has used the token may present it again
 		}
 	}
 	return peer.ErrTokenUnknown
 }
 
-// awaitAuthority waits a little while the authority is about to be replaced, because a token
-// contains its fingerprint.
+// awaitAuthority waits briefly for a pending replacement of the authority, because a token contains its
+// fingerprint.
 func (x *Trust) awaitAuthority(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*x.opt.Times.Lease)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// caOwner is whose secret the authority's key is, sealed in the agreed state.
+// caOwner is the name to which the encrypted key of the authority is bound.
 const caOwner = "ca"
 
 // Trust manages the cluster's certificate authority, this node's certificate, the tokens, and the keys that
@@ -30,11 +30,11 @@ type Trust struct {
 	replacing, publishing, reencrypting atomic.Bool // set while the command is being proposed
 }
 
-// authority opens the cluster's own authority.
+// authority returns the cluster's certificate authority, with its decrypted key.
 func (x *Trust) authority() (*pki.Authority, error) {
 	cert, encrypted := x.State().CA()
 	if len(cert) == 0 {
-		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "make the cluster with `petal cluster init`"}
+		return nil, &meta.Error{Kind: meta.ErrNotFound, Thing: "the cluster's authority", Advice: "create the cluster with `petal cluster init`"}
 	}
 	key, err := x.ring.decrypt(caOwner, encrypted)
 	if err != nil {
@@ -47,8 +47,7 @@ func (x *Trust) authority() (*pki.Authority, error) {
 	return a, err
 }
 
-// ensureAuthority opens the cluster's authority, and creates it if there is none. A server that
-// is alone has none until somebody needs it.
+// ensureAuthority is authority, but creates one if there is none, as on a standalone node.
 func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	a, err := x.authority()
 	if !errors.Is(err, meta.ErrNotFound) {
@@ -66,7 +65,7 @@ func (x *Trust) ensureAuthority(ctx context.Context) (*pki.Authority, error) {
 	return a, err
 }
 
-// makeAuthority gives a lone server's cluster an authority.
+// makeAuthority gives a standalone node an authority, a certificate and an identity file.
 func (x *Trust) makeAuthority(ctx context.Context) error {
 	if _, err := x.Propose(ctx, meta.Command(&metapb.UpdateNode{Node: uint32(x.self), Addresses: x.opt.addresses(), Portals: x.opt.Portals})); err != nil {
 		return err
@@ -86,7 +85,7 @@ func (x *Trust) makeAuthority(ctx context.Context) error {
 	return id.write(x.env.FS)
 }
 
-// identity returns what the node's certificate is kept in; nil without TLS.
+// identity returns the transport and the node's certificate, or nils without TLS.
 func (x *Trust) identity() (*tcp, *pki.Identity) {
 	t, ok := x.net.(*tcp)
 	if !ok || t.own == nil {
@@ -95,8 +94,8 @@ func (x *Trust) identity() (*tcp, *pki.Identity) {
 	return t, t.own
 }
 
-// applyKeys takes over the keys of a new state, and reports whether it could. That comes before
-// anybody sees the state, whose secrets may be sealed with a new key.
+// applyKeys loads the keys of a new state and reports whether it succeeded. It must run before the state is
+// published, because the state's secrets may be encrypted with a new key.
 func (x *Trust) applyKeys(s *meta.State) bool {
 	_, own := x.identity()
 	if own == nil || s.Node(x.self) == nil {
@@ -104,32 +103,32 @@ func (x *Trust) applyKeys(s *meta.State) bool {
 	}
 	wrapped, former := s.Keys(x.self)
 	if err := x.ring.update(own, wrapped, former); err != nil {
-		x.opt.Log.Error("the cluster's new key can't be opened here: secrets of targets can't be read, nor certificates renewed", "error", err)
+		x.opt.Log.Error("cannot decrypt the cluster's new key: this node can neither read CHAP secrets nor renew certificates", "error", err)
 		return false
 	}
 	return true
 }
 
-// applyAuthority takes over the authority of a new state, after applyKeys. The node's certificate is
-// renewed a moment later; until then the others recognize this server by its public key.
+// applyAuthority schedules the work that a new state requires after applyKeys. Until the node's certificate
+// has been renewed, the other nodes recognize this one by its public key.
 func (x *Trust) applyAuthority(s *meta.State) {
 	_, own := x.identity()
 	if x.outdated(own) {
 		x.later(func() { x.run(x.renewIfDue) })
 	}
-	if replaceable(s) || x.publicKey(s) != nil && !x.publishing.Load() { // the last member of an older release may just have been upgraded
+	if replaceable(s) || x.publicKey(s) != nil && !x.publishing.Load() { // the last node of petal 0.1 may just have been upgraded
 		x.later(x.maintainKeys)
 	}
 }
 
-// outdated reports whether an identity is of another authority than the cluster's.
+// outdated reports whether a certificate was issued by an authority other than the current one.
 func (x *Trust) outdated(own *pki.Identity) bool {
 	cert, _ := x.State().CA()
 	return len(cert) > 0 && !bytes.Equal(cert, own.AuthorityPEM())
 }
 
-// renewIfDue gives this server a new certificate if it needs one. After a change of the
-// authority it disconnects the peers that the new authority does not accept.
+// renewIfDue renews this node's certificate if necessary. If the authority has changed, it also disconnects
+// the peers that the new authority does not accept.
 func (x *Trust) renewIfDue() {
 	t, own := x.identity()
 	x.renewing.Lock()
@@ -148,8 +147,8 @@ func (x *Trust) renewIfDue() {
 	}
 }
 
-// publicKey returns this server's public key if the cluster has still to learn it. It returns
-// nil if the cluster knows the key, or if some member runs a release that does not use it.
+// publicKey returns this node's public key if the cluster state lacks it and all members support
+// meta.NodeKeys.
 func (x *Trust) publicKey(s *meta.State) []byte {
 	_, own := x.identity()
 	if own == nil || !s.Supports(meta.NodeKeys) || bytes.Equal(s.PublicKey(x.self), own.Public()) {
@@ -158,22 +157,23 @@ func (x *Trust) publicKey(s *meta.State) []byte {
 	return own.Public()
 }
 
-// maintainKeys publishes this server's key, replaces the authority and seals secrets anew, as far
-// as that is due: see publicKey, replaceAuthority and reseal.
+// maintainKeys publishes this node's public key, replaces the authority and encrypts secrets again, if any of
+// this is due.
 func (x *Trust) maintainKeys() {
 	s := x.State()
 	if node := s.Node(x.self); node == nil || node.Incarnation == 0 {
 		return
 	}
 	if key := x.publicKey(s); key != nil && x.publishing.CompareAndSwap(false, true) {
-		x.ProposeAsync(meta.Command(&metapb.UpdateNode{Node: uint32(x.self), PublicKey: key}), func(*meta.State, error) { x.publishing.Store(false) }) // again in a minute
+		cmd := &metapb.UpdateNode{Node: uint32(x.self), PublicKey: key}
+		x.ProposeAsync(meta.Command(cmd), func(*meta.State, error) { x.publishing.Store(false) }) // renew retries after a failure
 	}
 	x.replaceAuthority()
 	x.reencrypt()
 }
 
-// replaceAuthority makes a new authority and a new key for the cluster if a removed server knows
-// the present ones. The leader does this, once the public keys of all members are known.
+// replaceAuthority replaces the authority and the cluster's key if a removed node knows them. Only the leader
+// does this.
 func (x *Trust) replaceAuthority() {
 	s := x.State()
 	if x.ctx.Err() != nil || !replaceable(s) || x.group.Status().Leader != x.self || !x.replacing.CompareAndSwap(false, true) {
@@ -194,14 +194,14 @@ func (x *Trust) replaceAuthority() {
 	})
 }
 
-// replaceable reports whether the authority is to be replaced and can be: all members
-// are known by their keys.
+// replaceable reports whether the authority is due for replacement and the public keys of all members are
+// known.
 func replaceable(s *meta.State) bool {
 	return s.AuthorityDue() && s.Supports(meta.NodeKeys) &&
 		!slices.ContainsFunc(s.Nodes(), func(node *meta.Node) bool { return s.PublicKey(node.ID) == nil })
 }
 
-// nextAuthority is the command that replaces the authority.
+// nextAuthority returns the command that replaces the authority.
 func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	present, err := x.authority()
 	if err != nil {
@@ -225,7 +225,8 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	for _, k := range x.ring.now.Load().list {
 		former = append(former, k[:]...)
 	}
-	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(), EncryptedKey: cipher.Encrypt(caOwner, private), FormerKeys: cipher.Encrypt(keyOwner, former)}
+	cmd := &metapb.SetCA{Replaces: present.CertPEM(), Certificate: next.CertPEM(),
+		EncryptedKey: cipher.Encrypt(caOwner, private), FormerKeys: cipher.Encrypt(keyOwner, former)}
 	for _, node := range s.Nodes() {
 		public := s.PublicKey(node.ID)
 		wrapped, err := pki.Wrap(public, key[:], keyOwner)
@@ -237,14 +238,13 @@ func (x *Trust) nextAuthority(s *meta.State) (*metapb.SetCA, error) {
 	return cmd, nil
 }
 
-// renewEvery is how often a certificate's age is looked at: the calendar may be
-// set at any moment, and one that was issued by a wrong one is of no use.
+// renewEvery is how often the certificate is checked. It is short because the wall clock may be corrected at
+// any time.
 const renewEvery = time.Minute
 
-// renew gives this server a new certificate when the old one is due: whoever can
-// open the authority's key may issue its own. It counts from the next connection
-// on. It needs nobody else, so a server that was off for longer than a
-// certificate lasts has a good one before it talks to anybody.
+// renew periodically renews this node's certificate, which takes effect for new connections. A node that can
+// decrypt the authority's key needs no other node for this, so it can replace an expired certificate before
+// it connects.
 func (x *Trust) renew() {
 	_, own := x.identity()
 	if own == nil || x.ctx.Err() != nil {
@@ -253,7 +253,7 @@ func (x *Trust) renew() {
 	x.renewIfDue()
 	x.maintainKeys()
 	next := min(own.Due(x.env.Wall()), renewEvery)
-	if next <= 0 { // it could not be renewed
+	if next <= 0 { // the renewal failed
 		next = renewEvery
 	}
 	x.env.Clock.AfterFunc(next+time.Second, x.renew)
@@ -270,11 +270,11 @@ func (x *Trust) renewNow(own *pki.Identity) error {
 	return own.Store(filepath.Join(x.opt.Dir, "tls"))
 }
 
-// reencryptBatch is how many secrets one command replaces.
+// reencryptBatch is the maximum number of secrets in one command.
 const reencryptBatch = 256
 
-// reencrypt seals with the present key the CHAP secrets and the tokens of replications that a former
-// one has sealed, so that a removed server's key opens none in the agreed state. The leader does this.
+// reencrypt encrypts with the current key all CHAP secrets and replication tokens that still use a former
+// key, so that a removed node cannot decrypt any secret in the cluster state. Only the leader does this.
 func (x *Trust) reencrypt() {
 	s, keys := x.State(), x.ring.now.Load()
 	if len(keys.ciphers) == 1 || x.ctx.Err() != nil || x.group.Status().Leader != x.self || !x.reencrypting.CompareAndSwap(false, true) {
@@ -286,7 +286,7 @@ func (x *Trust) reencrypt() {
 			if _, err := keys.ciphers[0].Decrypt(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Encrypted); err == nil || len(cmd.Secrets) == reencryptBatch {
 				continue
 			}
-			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // one that no key opens is reported where it is needed
+			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // a secret that no key decrypts is reported when it is used
 				r.Target, r.GuardOf = t.Name, guardOf
 				cmd.Secrets = append(cmd.Secrets, r)
 			}
@@ -309,23 +309,24 @@ func (x *Trust) reencrypt() {
 		return
 	}
 	x.ProposeAsync(meta.Command(cmd), func(_ *meta.State, err error) {
-		if x.reencrypting.Store(false); err == nil { // else again in a minute
+		if x.reencrypting.Store(false); err == nil { // otherwise renew retries
 			x.later(x.reencrypt)
 		}
 	})
 }
 
-// checkKey logs an error if the key does not open the secrets in the agreed state: it is
-// damaged, or was lost and made anew. The node serves data all the same.
+// checkKey logs an error if the key is damaged or was recreated, and so cannot decrypt the secrets. The node
+// still serves data.
 func (x *Trust) checkKey() {
 	_, err := x.authority()
 	if lost := lostSecrets(x.State(), x.ring); errors.Is(err, meta.ErrDecrypt) || lost.Discovery || len(lost.Targets) > 0 {
-		x.opt.Log.Error("the key does not open the cluster's secrets: logins with CHAP are refused, and no node can join here", "file", filepath.Join(x.opt.Dir, keyFile), "hint", adviceKey)
+		x.opt.Log.Error("the key does not decrypt the cluster's secrets: logins with CHAP are refused, and no node can join through this one",
+			"file", filepath.Join(x.opt.Dir, keyFile), "hint", adviceKey)
 	}
 }
 
-// DerivedKey returns a secret for one purpose. It is the same on all members and is stored
-// nowhere. It changes with the cluster's key, after a server was removed. It does not block.
+// DerivedKey returns a secret for one purpose. It is equal on all members, is never stored, and changes with
+// the cluster's key after a node has been removed. It does not block.
 func (x *Trust) DerivedKey(purpose string) [32]byte {
 	key := x.ring.key()
 	h := hmac.New(sha256.New, key[:])

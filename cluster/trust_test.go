@@ -192,7 +192,7 @@ func TestRemovedWhileAway(t *testing.T) {
 	case <-back.Ready():
 	case <-time.After(time.Minute):
 	}
-	if err := back.Failed(); err == nil || !strings.Contains(err.Error(), "no member of the cluster any more") {
+	if err := back.Failed(); err == nil || !strings.Contains(err.Error(), "no longer a member of the cluster") {
 		t.Errorf("back, and: %v", err)
 	}
 	if err := back.Close(ctx); err != nil {

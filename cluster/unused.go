@@ -8,8 +8,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// CheckUnused returns nil if a node has only ever been started: it is alone, and has no disks, targets,
-// CHAP accounts, groups of initiators or access tokens. The node must not be running.
+// CheckUnused returns nil if a stopped node is standalone and has no disks, targets, CHAP accounts, initiator
+// groups or access tokens.
 func CheckUnused(ctx context.Context, opt Options) error {
 	a, err := openUnused(ctx, &opt)
 	if err == nil {
@@ -18,13 +18,13 @@ func CheckUnused(ctx context.Context, opt Options) error {
 	return err
 }
 
-// DiscardUnused makes a node that passes CheckUnused one that has never been started, so that it can
-// start with other bricks. It refuses any other node. After a crash the node is either unchanged or new.
+// DiscardUnused resets a node that passes CheckUnused, so that it can start with other bricks. It refuses any
+// other node. After a crash the node is either unchanged or new.
 func DiscardUnused(ctx context.Context, opt Options) error {
 	if err := CheckUnused(ctx, opt); err != nil {
 		return err
 	}
-	// The state may be an old copy that does not know what the bricks hold. Only a start finds that out.
+	// The state may be an old copy that does not describe the data on the bricks. Only a start detects that.
 	n, err := Open(opt)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func openUnused(ctx context.Context, opt *Options) (*standalone, error) {
 	}
 	inUse := &meta.Error{Kind: meta.ErrInUse, Thing: opt.Dir, Why: "this node is in use, so its data stays where it is"}
 	a, err := openStandalone(ctx, opt, env, nil)
-	if errors.Is(err, meta.ErrInUse) { // its text is about joining
+	if errors.Is(err, meta.ErrInUse) { // that error's text is about joining
 		return nil, inUse
 	}
 	if err != nil {

@@ -221,7 +221,7 @@ func TestRemove(t *testing.T) {
 	eventually(t, healLimit, voter+" is forgotten", func() bool { return len(d.nodes(1)) == 3 })
 	d.told(1, "node "+voter+" is no longer a member")
 	o := run(t, runLimit, binary, "demo", "start", "--dir", d.dir, strconv.Itoa(dead))
-	if o.status == 0 || !strings.Contains(o.stderr, "no member of the cluster any more") || !strings.Contains(o.stderr, "hint: ") {
+	if o.status == 0 || !strings.Contains(o.stderr, "no longer a member of the cluster") || !strings.Contains(o.stderr, "hint: ") {
 		t.Errorf("a node that was taken out: status %d\n%s\n%s", o.status, o.stderr, ends(d.logOf(dead)))
 	}
 }

@@ -82,7 +82,7 @@ func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, ea
 	q.start(ctx, s, argument, each, done, func() (ids []placement.NodeID) {
 		for _, node := range s.cfg.State().Nodes() {
 			// A node without a lease has no sessions (R5). It is asked once anyway, because it may
-			// have come back before the cluster state says so.
+			// have come back before the cluster state records it.
 			ask := node.Kind != meta.Witness && (node.Down.IsZero() || !repeated)
 			if q.inContact {
 				ask = node.Down.IsZero() && !s.cfg.Silent(node.ID)
