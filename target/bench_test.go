@@ -78,7 +78,8 @@ func benchmarkCommand(b *testing.B, write, group bool, depth, size int) {
 		bench.useUnit(newGroupDisk(b))
 	}
 	i := dial(b, bench.address)
-	if r := i.login(1, "MaxRecvDataSegmentLength", "262144", "FirstBurstLength", "262144", "InitialR2T", "No", "ImmediateData", "Yes"); r.Status() != iscsi.LoginSuccess {
+	r := i.login(1, "MaxRecvDataSegmentLength", "262144", "FirstBurstLength", "262144", "InitialR2T", "No", "ImmediateData", "Yes")
+	if r.Status() != iscsi.LoginSuccess {
 		b.Fatal(r.Status())
 	}
 	for range 4 { // unit attentions

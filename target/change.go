@@ -9,21 +9,20 @@ import (
 	"time"
 )
 
-// These methods change a server while it runs. Sessions are affected only if their portal is
-// removed.
+// The methods in this file reconfigure a running server. A session is affected only if its portal is removed.
 
-// SetTimers changes the times of Config. New logins, and the sessions that they create, use the
-// new values.
+// SetTimers changes the corresponding fields of Config. The new values apply to later logins and their
+// sessions.
 func (s *Server) SetTimers(nopInterval, nopTimeout, loginTimeout time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cfg.NopInterval, s.cfg.NopTimeout, s.cfg.LoginTimeout = nopInterval, nopTimeout, loginTimeout
 }
 
-// ReplacePortals closes the portals with these Listen addresses and then opens the new ones. If
-// one of the new ones can't be opened, it returns an error that says so, and everything stays as
-// it was. Initiators that are connected through a closed portal are asked to log out, and are cut
-// off if they don't within two seconds. They reach their disks through other portals.
+// ReplacePortals closes the portals whose Listen addresses are in gone, and then opens the new ones. If a new
+// portal cannot be opened, it restores the old portals and returns the error. Initiators that are connected
+// through a closed portal are asked to log out, and are disconnected if they have not done so after two
+// seconds. They must then reach their disks through other portals.
 func (s *Server) ReplacePortals(gone []string, new []Portal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +38,7 @@ func (s *Server) ReplacePortals(gone []string, new []Portal) error {
 		closed = append(closed, p)
 		return true
 	})
-	for _, p := range closed { // first, because a new portal may use the same port
+	for _, p := range closed { // close first, because a new portal may use the same port
 		if p.listener != nil {
 			p.listener.Close()
 			p.listener = nil
@@ -65,7 +64,7 @@ func (s *Server) ReplacePortals(gone []string, new []Portal) error {
 	return nil
 }
 
-// leavePortals ends the sessions that came through portals that are gone.
+// leavePortals ends the sessions that use the closed portals.
 func (s *Server) leavePortals(closed []*portal) {
 	defer s.busy.Done()
 	ctx, cancel := context.WithTimeout(context.Background(), drainGrace)
@@ -78,8 +77,8 @@ func (s *Server) leavePortals(closed []*portal) {
 	}
 }
 
-// Advertise changes the address that discovery reports for the portal with this Listen. If
-// address is empty, that is the address that the portal listens on.
+// Advertise changes the address that discovery reports for the portal whose Listen is listen. An empty
+// address selects the address that the portal listens on.
 func (s *Server) Advertise(listen, address string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

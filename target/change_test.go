@@ -25,11 +25,12 @@ func TestReplacePortals(t *testing.T) {
 	stays.ready()
 	goes.wantLogin(2, iscsi.LoginSuccess)
 
-	if err := b.server.ReplacePortals([]string{second}, []Portal{{Listen: second, TPGT: 3}, {Listen: b.address, TPGT: 4}}); !errors.Is(err, syscall.EADDRINUSE) {
+	clashing := []Portal{{Listen: second, TPGT: 3}, {Listen: b.address, TPGT: 4}}
+	if err := b.server.ReplacePortals([]string{second}, clashing); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Fatalf("a portal at an address that is taken: %v", err)
 	}
 	if p := b.server.Portals(); len(p) != 2 || p[1].TPGT != 2 || !p[1].Listening {
-		t.Fatalf("after a change that could not be: %+v", p)
+		t.Fatalf("portals after a failed change: %+v", p)
 	}
 	if err := b.server.ReplacePortals([]string{second}, []Portal{{Listen: second, TPGT: 3}}); err != nil {
 		t.Fatal(err)
@@ -45,11 +46,11 @@ func TestReplacePortals(t *testing.T) {
 	dial(t, second).wantLogin(3, iscsi.LoginSuccess)
 	b.server.Advertise(second, "192.0.2.1:3260")
 	if told := strings.Join(b.discover(testInitiator)[testTarget], " "); strings.Contains(told, second) {
-		t.Errorf("told of %s, which is advertised as another address", told)
+		t.Errorf("discovery reports %s instead of the advertised address", told)
 	}
 }
 
-// TestListenTCP: 0.0.0.0 is IPv4 only; an empty host and [::] are both.
+// TestListenTCP checks that 0.0.0.0 means IPv4 only, and that an empty host and [::] mean both IPv4 and IPv6.
 func TestListenTCP(t *testing.T) {
 	if l, err := net.Listen("tcp6", "[::1]:0"); err != nil {
 		t.Skip("this machine has no IPv6")

@@ -34,7 +34,7 @@ func TestConformance(t *testing.T) {
 	}
 	for name := range exceptions {
 		if !tests[name] {
-			t.Errorf("testdata/libiscsi-skips.txt names %s, which is no test", name)
+			t.Errorf("testdata/libiscsi-skips.txt names %s, which is not a test", name)
 		}
 	}
 	for name := range tests {
@@ -52,8 +52,8 @@ func TestConformance(t *testing.T) {
 // testLimit only detects hangs. The slowest test needs seconds.
 const testLimit = 5 * time.Minute
 
-// hurried lists the suites in which the tool gives the target a time limit in real time. If this
-// process was paused for longer than that, their result means nothing.
+// hurried lists the suites in which the tool gives the target a real-time limit. Their result is meaningless
+// if this process was stalled for longer than that.
 var hurried = map[string]time.Duration{"iSCSIcmdsn": 3 * time.Second, "iSCSITMF": 5 * time.Second}
 
 func conform(t *testing.T, tool, name, want string) {
@@ -67,14 +67,14 @@ func conform(t *testing.T, tool, name, want string) {
 			return
 		}
 		if limit == 0 || stall < limit/2 {
-			t.Errorf("%s, but after testdata/libiscsi-skips.txt it %s\n%s", got, want, out)
+			t.Errorf("%s, but according to testdata/libiscsi-skips.txt it %s\n%s", got, want, out)
 			return
 		}
-		t.Logf("%s, and the test stood still for %v: that does not count", got, stall)
+		t.Logf("%s, but the test was stalled for %v, so the result is ignored", got, stall)
 	}
 }
 
-// stalls measures how long a goroutine that was ready did not run.
+// stalls measures how long a runnable goroutine was not scheduled.
 type stalls struct {
 	quit    chan struct{}
 	longest chan time.Duration

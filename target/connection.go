@@ -19,28 +19,28 @@ import (
 
 // connection is a TCP connection from accept to close.
 type connection struct {
-	server *Server
-	portal *portal
-	conn   net.Conn
-	in     *iscsi.Reader
-	out    iscsi.Writer
-	who    *authority
-	desk   reception // who, for the login
+	server    *Server
+	portal    *portal
+	conn      net.Conn
+	in        *iscsi.Reader
+	out       iscsi.Writer
+	auth      *authority
+	loginAuth guestAuthority // wraps auth during the login
 }
 
-// serve runs a connection, in a goroutine of its own.
+// serve runs a connection until it is closed. Each connection has its own goroutine.
 func (s *Server) serve(c net.Conn, p *portal) {
 	defer s.busy.Done()
 	defer c.Close()
 	defer func() {
-		// This is the last resort: a bug in petal costs one connection, not the node.
+		// Last resort: a panic closes this connection instead of crashing the node.
 		if r := recover(); r != nil {
-			s.log.Error("connection dropped by a bug", "peer", c.RemoteAddr().String(), "panic", fmt.Sprint(r), "stack", string(debug.Stack()))
+			s.log.Error("connection dropped because of a bug in petal", "peer", c.RemoteAddr().String(), "panic", fmt.Sprint(r), "stack", string(debug.Stack()))
 		}
 	}()
 	x := &connection{server: s, portal: p, conn: c, in: iscsi.NewReader(source(c), iscsi.LoginBuffer)}
-	x.who = &authority{server: s, portal: p, local: addrPort(c.LocalAddr()), source: addressOf(c.RemoteAddr())}
-	x.desk.authority = x.who
+	x.auth = &authority{server: s, portal: p, local: addrPort(c.LocalAddr()), source: addressOf(c.RemoteAddr())}
+	x.loginAuth.authority = x.auth
 	t := s.halfOpen.enter(c)
 	if s.isSuspended() { // Suspend may have missed this connection
 		c.Close()
@@ -63,11 +63,11 @@ func source(c net.Conn) io.Reader {
 	return c
 }
 
-// login runs the login phase. It returns nil if there will be no session. Otherwise it also
-// returns the last response, which has not been sent yet.
+// login runs the login phase. On success it returns the result and the final response, which the caller must
+// send. The result is nil if the login does not create a session.
 func (x *connection) login() (*login.Result, login.Output) {
 	m := login.New(login.Config{
-		Authority: &x.desk, Sessions: x.who, Random: rand.Reader, StatSN: 1, Window: x.server.window(),
+		Authority: &x.loginAuth, Sessions: x.auth, Random: rand.Reader, StatSN: 1, Window: x.server.window(),
 	})
 	var stage iscsi.Stage
 	for first := true; ; first = false {
@@ -83,7 +83,7 @@ func (x *connection) login() (*login.Result, login.Output) {
 			x.limitStage()
 			stage = csg
 		} else if first {
-			stage, x.desk.isid = csg, h.LoginRequest().ISID()
+			stage, x.loginAuth.isid = csg, h.LoginRequest().ISID()
 		}
 		request := *h
 		data, err := x.in.Data()
@@ -105,7 +105,7 @@ func (x *connection) login() (*login.Result, login.Output) {
 	}
 }
 
-// limitStage sets the deadline of a stage of the login.
+// limitStage starts the timeout for one stage of the login.
 func (x *connection) limitStage() {
 	x.server.mu.RLock()
 	limit := x.server.cfg.LoginTimeout
@@ -113,40 +113,42 @@ func (x *connection) limitStage() {
 	x.conn.SetDeadline(time.Now().Add(limit))
 }
 
-// failed logs that a login was broken off.
+// failed logs a login that was interrupted by a read error.
 func (x *connection) failed(m *login.Machine, err error) {
-	level := x.server.log.Debug // strangers must not flood the log
+	level := x.server.log.Debug // unauthenticated clients must not flood the log
 	if e, ok := errors.AsType[*iscsi.ConnectionError](err); ok {
 		level, err = x.server.log.Info, e
 	}
 	if !errors.Is(err, io.EOF) {
-		level("login broken off", "peer", x.conn.RemoteAddr().String(), "initiator", m.Peer(), "error", err)
+		level("login interrupted", "peer", x.conn.RemoteAddr().String(), "initiator", m.Peer(), "error", err)
 	}
 }
 
-// refuse answers a login that failed, but delays or drops the answer if they are too frequent.
+// refuse sends the response to a failed login. If the initiator fails too often, the response is delayed or
+// dropped.
 func (x *connection) refuse(m *login.Machine, out login.Output) {
 	if x.server.isSuspended() {
-		return // some initiators take a reject as final
+		return // some initiators never retry after a refusal
 	}
 	if out.Status.Redirects() {
 		x.send(out)
 		return
 	}
-	if out.Status == iscsi.LoginAuthFailure && x.who.outdated() {
-		out.Status, out.Why = iscsi.LoginUnavailable, "what is set here has changed meanwhile: it may try again"
+	if out.Status == iscsi.LoginAuthFailure && x.auth.outdated() {
+		out.Status, out.Why = iscsi.LoginUnavailable, "the access settings changed during the login; the initiator can try again"
 		out.Header.LoginResponse().SetStatus(out.Status)
 	}
 	who := m.Peer()
 	if who == "" {
 		who = addressOf(x.conn.RemoteAddr()).String()
 	}
-	pause, answer := x.server.refusals.wait(who+"\x00"+x.who.target, time.Now())
+	pause, answer := x.server.refusals.wait(who+"\x00"+x.auth.target, time.Now())
 	if pause == 0 {
-		text, ours := explain(out.Status, m.Peer(), x.who.target, out.Why)
-		x.server.log.Warn("login refused", "peer", x.conn.RemoteAddr().String(), "initiator", m.Peer(), "target", x.who.target, "status", out.Status.String(), "why", text)
-		if tell := x.server.cfg.Refused; tell != nil && ours {
-			tell(Refusal{Host: addressOf(x.conn.RemoteAddr()).String(), Text: text})
+		text, fixable := explain(out.Status, m.Peer(), x.auth.target, out.Why)
+		x.server.log.Warn("login refused", "peer", x.conn.RemoteAddr().String(), "initiator", m.Peer(),
+			"target", x.auth.target, "status", out.Status.String(), "why", text)
+		if report := x.server.cfg.Refused; report != nil && fixable {
+			report(Refusal{Host: addressOf(x.conn.RemoteAddr()).String(), Text: text})
 		}
 	}
 	if !answer {
@@ -158,8 +160,7 @@ func (x *connection) refuse(m *login.Machine, out login.Output) {
 	x.send(out)
 }
 
-// idle waits for the duration d. It returns false early if either side closes the connection
-// meanwhile.
+// idle waits for the duration d. It returns false early if either side closes the connection.
 func (x *connection) idle(d time.Duration) bool {
 	x.conn.SetReadDeadline(time.Now().Add(d))
 	var b [1]byte
@@ -168,18 +169,17 @@ func (x *connection) idle(d time.Duration) bool {
 	return err == nil || ok && ne.Timeout()
 }
 
-// send sends a login response.
 func (x *connection) send(out login.Output) error {
 	x.out.AppendBytes(&out.Header, out.Data)
 	return x.out.Flush(x.conn)
 }
 
-// session enters the session into the registry, answers the login and runs it.
+// session registers the new session, completes the login and runs the session.
 func (x *connection) session(r *login.Result, last login.Output) {
 	s := x.server
 	e := x.entry(r)
 	attached := func() {}
-	if e.device != nil { // if this session replaces another one, that one's reservations are kept
+	if e.device != nil { // keep the reservations of a session that this one reinstates
 		attached = e.device.Reinstate(x.nexusConfig(e, r))
 	}
 	if !s.sessions.add(e) {
@@ -188,27 +188,27 @@ func (x *connection) session(r *login.Result, last login.Output) {
 		l := last.Header.LoginResponse()
 		l.SetTransit(false)
 		l.SetStatus(iscsi.LoginUnavailable)
-		s.log.Warn("login refused: the session that it reinstates does not end", "initiator", r.Initiator, "target", r.Target)
+		s.log.Warn("login refused: the initiator's previous session has not ended yet", "initiator", r.Initiator, "target", r.Target)
 		x.send(last)
 		return
 	}
-	// Whatever happens, the nexus becomes free again afterwards.
+	// Free the nexus on every return path.
 	defer s.depart(e)
 	defer s.sessions.remove(e)
 	portal, err := "", errAccessLost
-	if x.stillAllowed(e) { // or it must not recall a session either
+	if x.stillAllowed(e) { // a forbidden login must not recall a guest session
 		portal, err = s.route(e)
 	}
 	if portal != "" || err != nil {
 		attached()
-		x.turnAway(e, last, portal, err)
+		x.redirectOrDrop(e, last, portal, err)
 		return
 	}
 	x.run(e, r, last, attached)
 }
 
-// run answers the login of a session that stays here, and runs it. It calls attached when the
-// session has its nexus.
+// run completes the login of a session that stays on this node, and runs the session. It calls attached once
+// the session is attached to its device.
 func (x *connection) run(e *entry, r *login.Result, last login.Output, attached func()) {
 	s := x.server
 	e.begun.Store(true)
@@ -228,28 +228,28 @@ func (x *connection) run(e *entry, r *login.Result, last login.Output, attached 
 	}
 	x.conn.SetDeadline(time.Time{})
 	log := s.log.With("initiator", r.Initiator, "target", r.Target, "tsih", r.TSIH, "peer", e.info.Remote)
-	log.Info("session begins", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
-	s.cutOff.returned(r.Target, r.Initiator)
+	log.Info("session started", "portal", e.info.Portal, "headerDigest", r.Params.HeaderDigest, "dataDigest", r.Params.DataDigest)
+	s.lostHosts.returned(r.Target, r.Initiator)
 	err := e.session.Serve()
 	if e.session.InDoubt() {
-		s.unsettle()
+		s.markInDoubt()
 	}
 	if err != nil {
 		if !r.Discovery && !errors.Is(err, errRecalled) {
-			s.cutOff.lost(r.Target, r.Initiator)
+			s.lostHosts.lost(r.Target, r.Initiator)
 		}
 		log.Info("session ended", "why", err)
 		return
 	}
-	s.cutOff.returned(r.Target, r.Initiator)
+	s.lostHosts.returned(r.Target, r.Initiator)
 	log.Info("session ended", "why", "logout")
 }
 
-// stillAllowed checks again whether the session is allowed. It does so after the session has
-// entered the registry, where changes of the access rules find the sessions that they end.
+// stillAllowed repeats the access check after the session has been registered. A change of the access rules
+// ends only registered sessions, so it could have missed this one.
 func (x *connection) stillAllowed(e *entry) bool {
-	if x.who.differs(x.who.decide(x.who.initiator, x.who.target)) {
-		return false // the rules have changed during the login
+	if x.auth.differs(x.auth.decide(x.auth.initiator, x.auth.target)) {
+		return false // the rules changed during the login
 	}
 	s := x.server
 	s.mu.RLock()
@@ -264,7 +264,7 @@ func (x *connection) stillAllowed(e *entry) bool {
 func (x *connection) entry(r *login.Result) *entry {
 	s := x.server
 	e := &entry{
-		nexus: x.who.nexus(r.Nexus()), tsih: r.TSIH, cid: r.CID, account: r.Account,
+		nexus: x.auth.nexus(r.Nexus()), tsih: r.TSIH, cid: r.CID, account: r.Account,
 		initiator: r.Initiator, target: r.Target, source: addressOf(x.conn.RemoteAddr()), portal: x.portal, gone: make(chan struct{}),
 		info: SessionInfo{
 			Target: r.Target, Initiator: r.Initiator, ISID: r.ISID, TSIH: r.TSIH, TPGT: x.portal.TPGT, User: r.User,
@@ -272,8 +272,8 @@ func (x *connection) entry(r *login.Result) *entry {
 			HeaderDigest: r.Params.HeaderDigest, DataDigest: r.Params.DataDigest, Params: r.Params, Since: time.Now(),
 		},
 	}
-	e.succeeded, e.succeed = context.WithCancel(context.Background())
-	if e.who, e.guest = x.who, x.desk.guest; e.guest != nil {
+	e.replaced, e.markReplaced = context.WithCancel(context.Background())
+	if e.auth, e.guest = x.auth, x.loginAuth.guest; e.guest != nil {
 		e.nexus.TPGT, e.info.TPGT = e.guest.TPGT, e.guest.TPGT
 	}
 	s.mu.RLock()
@@ -283,7 +283,7 @@ func (x *connection) entry(r *login.Result) *entry {
 	}
 	e.session = session.New(session.Config{
 		Conn: x.conn, In: x.in, Params: r.Params, CID: r.CID, ExpCmdSN: r.CmdSN, StatSN: r.StatSN,
-		Text: login.NewText(x.who, r), Log: s.log, Depth: s.cfg.Depth, Budget: s.cfg.Budget, Shared: s.shared,
+		Text: login.NewText(x.auth, r), Log: s.log, Depth: s.cfg.Depth, Budget: s.cfg.Budget, Shared: s.shared,
 		Ping: s.cfg.NopInterval, PingTimeout: s.cfg.NopTimeout,
 		Reset: func() {
 			s.endSessions(func(o *entry) bool { return o.target == r.Target }, errTargetReset)

@@ -45,7 +45,7 @@ func TestHalfOpen(t *testing.T) {
 	// Some of the evicted connections may not have ended yet.
 	settles(t, "goroutines", maxHalfOpen+200, goroutines)
 	// The limit allows ten sessions, and the client's side of 10,000 sockets.
-	settles(t, "bytes of heap more", 10<<20+10000*1024, func() int64 { return heap() - before })
+	settles(t, "additional bytes of heap", 10<<20+10000*1024, func() int64 { return heap() - before })
 }
 
 // affordable returns n, or fewer if the limit on descriptors does not allow a test to have both
@@ -70,11 +70,11 @@ func affordable(t *testing.T, n int) int {
 func settles(t *testing.T, what string, most int64, now func() int64) {
 	t.Helper()
 	n := now()
-	for deadline := time.Now().Add(patience); n > most && time.Now().Before(deadline); n = now() {
+	for deadline := time.Now().Add(hangTimeout); n > most && time.Now().Before(deadline); n = now() {
 		runtime.Gosched()
 	}
 	if n > most {
-		t.Errorf("%d %s, at most %d are right", n, what, most)
+		t.Errorf("%d %s, want at most %d", n, what, most)
 	}
 }
 
@@ -176,7 +176,8 @@ func TestDiscoveryFlood(t *testing.T) {
 		l.SetTransit(true)
 		l.SetCSG(iscsi.StageOperational)
 		l.SetNSG(iscsi.StageFullFeature)
-		i.send(&h, iscsi.AppendText(nil, []iscsi.Pair{{Key: "InitiatorName", Value: fmt.Sprintf("iqn.2026-11.flood:%d", n)}, {Key: "SessionType", Value: "Discovery"}}))
+		i.send(&h, iscsi.AppendText(nil, []iscsi.Pair{
+			{Key: "InitiatorName", Value: fmt.Sprintf("iqn.2026-11.flood:%d", n)}, {Key: "SessionType", Value: "Discovery"}}))
 		if s := i.next().LoginResponse().Status(); s != iscsi.LoginSuccess {
 			t.Fatalf("discovery session %d: %v", n, s)
 		}
@@ -188,7 +189,7 @@ func TestDiscoveryFlood(t *testing.T) {
 		flood = append(flood, discover(2, n))
 	}
 	for n, i := range flood[:10] {
-		i.conn.SetReadDeadline(time.Now().Add(patience))
+		i.conn.SetReadDeadline(time.Now().Add(hangTimeout))
 		if _, err := i.in.Next(); err != io.EOF {
 			t.Errorf("session %d of the flood: %v", n, err)
 		}
@@ -204,7 +205,7 @@ func TestDiscoveryFlood(t *testing.T) {
 	h.TextRequest().SetTTT(iscsi.ReservedTag)
 	quiet.send(&h, iscsi.AppendText(nil, []iscsi.Pair{{Key: "SendTargets", Value: "All"}}))
 	if a := quiet.next(); a.Opcode() != iscsi.OpTextResponse {
-		t.Errorf("the quiet one hears %v", a.Opcode())
+		t.Errorf("the session from the other address received %v", a.Opcode())
 	}
 	i := dial(t, b.address)
 	i.wantLogin(1, iscsi.LoginSuccess)

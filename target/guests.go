@@ -12,34 +12,34 @@ import (
 	"petal/target/login"
 )
 
-// question is what one server asks another about a session that moves (see move.go). It travels
-// as JSON. Asking twice has the same effect as asking once.
+// question is a request from one node to another about a session that moves (see move.go). It is encoded as
+// JSON. All questions are idempotent.
 type question struct {
 	Kind   string
 	Nexus  login.Nexus
-	Ticket uint64 `json:",omitempty"` // tells one move of a nexus from another; 0: any
-	TPGT   uint16 `json:",omitempty"` // of the session's portal at its origin
-	Port   uint16 `json:",omitempty"` // likewise
-	Via    uint16 `json:",omitempty"` // the tag of the portal to which the host is sent
+	Ticket uint64 `json:",omitempty"` // identifies one move of the nexus; 0 matches any move
+	TPGT   uint16 `json:",omitempty"` // tag of the session's portal at its origin
+	Port   uint16 `json:",omitempty"` // relative target port of that portal
+	Via    uint16 `json:",omitempty"` // tag of the portal to which the host is redirected
 
-	// Arrived makes askThere strict. A guest that is overdue is answered with no, and there is no answer while one is
-	// on its way or ending. Older releases ignore it.
+	// Arrived makes askThere strict: the answer is no for an overdue guest, and there is no answer while a
+	// guest is still expected or is closing. Older versions ignore this field.
 	Arrived bool `json:",omitempty"`
 }
 
-// The kinds of question, with their answers.
+// These are the kinds of question, with their possible answers.
 const (
-	askWelcome = "welcome" // would the node take the session? Yes, no, or the host has a path there
-	askExpect  = "expect"  // the host is about to log in: yes or no
-	askRecall  = "recall"  // end the guest: gone or never came, but no answer before that is so
-	askThere   = "there"   // is the guest there or expected? Yes or gone. Without a nexus: any of the origin's
-	askEnded   = "ended"   // to the origin: the guest is gone, and need not be recalled; yes
+	askWelcome = "welcome" // would the node accept the session? Answers: yes, no, has a path
+	askExpect  = "expect"  // the host is about to log in. Answers: yes, no
+	askRecall  = "recall"  // end the guest. Answers, once it has ended: gone, never came
+	askThere   = "there"   // is the guest (with a zero nexus, any guest of the origin) present or expected? Answers: yes, gone
+	askEnded   = "ended"   // sent to the origin: the guest has ended and needs no recall. Answer: yes
 )
 
-// maxQuestion limits the bytes of a question. Two names need less, even if all of them is escaped.
+// maxQuestion limits the size of a question in bytes. Two iSCSI names fit even if every character is escaped.
 const maxQuestion = 4 << 10
 
-// answer is the one byte that answers a question.
+// answer is the one-byte reply to a question.
 type answer uint8
 
 const (
@@ -51,22 +51,23 @@ const (
 	answerNeverCame
 )
 
-// isOver reports whether the answer says that a guest has no effect any more.
+// isOver reports whether the answer means that the guest's commands can no longer take effect.
 func (a answer) isOver() bool { return a == answerGone || a == answerNeverCame }
 
-// guest is a session of another node's portal that this node expects or has.
+// guest is a session that another node has redirected to this node. It exists from the announcement on,
+// before the host logs in.
 type guest struct {
-	question           // that announced it
-	origin   uint32    // the node that has sent it
-	due      time.Time // it is overdue after that
-	until    time.Time // it is not expected after that
-	forget   time.Time // when it is forgotten, unless it has arrived
-	entry    *entry    // nil until it has arrived; moves.mu guards it
+	question           // the announcement
+	origin   uint32    // the node that redirected the session
+	due      time.Time // when the guest becomes overdue
+	until    time.Time // when the guest is no longer expected
+	forget   time.Time // when the record is deleted, unless the guest has arrived
+	entry    *entry    // nil until the guest has arrived; guarded by moves.mu
 }
 
-// askLimit returns the context for a question that a node which is up answers at once.
+// askLimit returns a context with the timeout for a question that a healthy node answers immediately.
 func (s *Server) askLimit() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), s.cfg.Moving.Patience/asksPerPatience)
+	return context.WithTimeout(context.Background(), s.cfg.Moving.Patience/asksPerTimeout)
 }
 
 func (s *Server) ask(ctx context.Context, node uint32, q question) answer {
@@ -81,7 +82,7 @@ func (s *Server) ask(ctx context.Context, node uint32, q question) answer {
 	return answer(got[0])
 }
 
-// askAll asks several nodes at the same time, and returns their answers in the same order.
+// askAll asks several nodes concurrently and returns their answers in the order of nodes.
 func (s *Server) askAll(ctx context.Context, nodes []uint32, q question) []answer {
 	answers := make([]answer, len(nodes))
 	var all sync.WaitGroup
@@ -92,8 +93,8 @@ func (s *Server) askAll(ctx context.Context, nodes []uint32, q question) []answe
 	return answers
 }
 
-// Answer answers what a peer has given to its Moving.Ask. It returns nil if there is no answer
-// yet, or if the question makes no sense. It does not block.
+// Answer handles a question that the peer from has sent through its Moving.Ask. It returns nil if there is no
+// answer yet, or if the question is malformed. It does not block.
 func (s *Server) Answer(from uint32, text []byte) []byte {
 	var q question
 	if len(text) > maxQuestion || json.Unmarshal(text, &q) != nil {
@@ -117,19 +118,19 @@ func (s *Server) Answer(from uint32, text []byte) []byte {
 	return []byte{byte(a)}
 }
 
-// welcomes reports whether the server takes guests of a target, at a portal that matches.
-func (s *Server) welcomes(target string, match func(*portal) bool) bool {
+// acceptsGuests reports whether the server accepts guests for the target at a portal that matches.
+func (s *Server) acceptsGuests(target string, match func(*portal) bool) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.serves() && s.moves.stanceNow() == welcoming && s.targets[target] != nil &&
+	return s.serves() && s.moves.currentMode() == accepting && s.targets[target] != nil &&
 		slices.ContainsFunc(s.portals, func(p *portal) bool { return p.listener != nil && match(p) })
 }
 
 func (s *Server) answerWelcome(q question) answer {
-	if !s.welcomes(q.Nexus.Target, func(*portal) bool { return true }) {
+	if !s.acceptsGuests(q.Nexus.Target, func(*portal) bool { return true }) {
 		return answerNo
 	}
-	// Guests are no paths: several programs with one path each may have the same initiator name.
+	// A guest does not count as a path, because several single-path programs may share one initiator name.
 	if len(s.sessions.all(func(e *entry) bool {
 		return e.guest == nil && e.initiator == q.Nexus.Initiator && e.target == q.Nexus.Target
 	})) > 0 {
@@ -138,9 +139,10 @@ func (s *Server) answerWelcome(q question) answer {
 	return answerYes
 }
 
-// answerExpect refuses a guest whose login could not be told from that of another session.
+// answerExpect records an announced guest. It refuses a guest whose login would be indistinguishable from
+// that of another session.
 func (s *Server) answerExpect(from uint32, q question) answer {
-	if !s.welcomes(q.Nexus.Target, func(p *portal) bool { return p.TPGT == q.Via }) ||
+	if !s.acceptsGuests(q.Nexus.Target, func(p *portal) bool { return p.TPGT == q.Via }) ||
 		len(s.sessions.all(func(e *entry) bool { return e.nexus.Nexus == q.Nexus })) > 0 {
 		return answerNo
 	}
@@ -161,7 +163,7 @@ func (s *Server) answerExpect(from uint32, q question) answer {
 	return answerYes
 }
 
-// find returns the guest that a question of its origin is about, or nil. The caller holds mu.
+// find returns the guest that a question from its origin refers to, or nil. The caller holds mu.
 func (m *moves) find(from uint32, q question) *guest {
 	if q.Nexus == (login.Nexus{}) {
 		for _, g := range m.guests {
@@ -194,7 +196,7 @@ func (m *moves) answerAbout(from uint32, q question) answer {
 			return answerYes
 		}
 	case g.entry == nil:
-		g.until = time.Time{} // it is kept, so that the question gets the same answer again
+		g.until = time.Time{} // keep the record, so that a repeated question gets the same answer
 		return answerNeverCame
 	default:
 		g.entry.session.Close(errRecalled)
@@ -202,7 +204,7 @@ func (m *moves) answerAbout(from uint32, q question) answer {
 	return noAnswer
 }
 
-// expected returns the guest that a login at a portal is, or nil.
+// expected returns the announced guest that matches a login at the given portal, or nil.
 func (m *moves) expected(n login.Nexus, at *portal) *guest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -212,7 +214,8 @@ func (m *moves) expected(n login.Nexus, at *portal) *guest {
 	return nil
 }
 
-// arrive gives a guest its session. It reports false if the guest was recalled during its login.
+// arrive attaches the session to its guest record. It returns false if the guest was recalled during its
+// login.
 func (m *moves) arrive(e *entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -224,8 +227,8 @@ func (m *moves) arrive(e *entry) bool {
 	return true
 }
 
-// depart forgets the guest of a session that has ended, if it was one. It tells the guest's origin,
-// which then need not ask a node that may have stopped by the time that the host logs in there.
+// depart deletes the guest record, if any, of a session that has ended, and notifies the origin. The origin
+// then needs no recall when the host logs in again, by which time this node may have stopped.
 func (s *Server) depart(e *entry) {
 	m, g := &s.moves, e.guest
 	m.mu.Lock()
@@ -242,15 +245,16 @@ func (s *Server) depart(e *entry) {
 	}
 }
 
-// reception is the authority of a connection, but tells a guest the tag of its origin's portal.
-type reception struct {
+// guestAuthority wraps the authority of a connection, so that a guest receives the portal group tag of its
+// origin.
+type guestAuthority struct {
 	*authority
-	isid  iscsi.ISID // of the first request
-	guest *guest     // what Authorize has found; nil if the login is none
+	isid  iscsi.ISID // from the first login request
+	guest *guest     // set by Authorize; nil if the login is not a guest
 }
 
 // Authorize implements login.Authority.
-func (r *reception) Authorize(initiator, target string) login.Authorization {
+func (r *guestAuthority) Authorize(initiator, target string) login.Authorization {
 	a := r.authority.Authorize(initiator, target)
 	n := login.Nexus{Initiator: initiator, ISID: r.isid, Target: target}
 	if r.guest = r.server.moves.expected(n, r.portal); r.guest != nil {

@@ -7,14 +7,14 @@ import (
 	"sync"
 )
 
-// halfOpen limits the number of connections that have not logged in. When it is full, it closes
-// the oldest connection of the address that has the most. So a host that floods a portal loses
-// its own connections, and a login that makes any progress ends long before it is the oldest.
+// halfOpen limits the number of connections that have not logged in. When it is full, it closes the oldest
+// connection from the address that has the most. A host that floods a portal therefore loses its own
+// connections, and a normal login completes long before it becomes the oldest.
 type halfOpen struct {
 	mu      sync.Mutex
 	limit   int
 	count   int
-	sources map[netip.Addr]*list.List // of net.Conn, oldest first
+	sources map[netip.Addr]*list.List // lists of net.Conn, oldest first
 }
 
 // ticket is a connection's entry in halfOpen.
@@ -51,7 +51,7 @@ func (h *halfOpen) leave(t ticket) {
 	h.remove(t)
 }
 
-// makeRoom closes one connection when file descriptors have run out.
+// makeRoom closes one connection to free a file descriptor.
 func (h *halfOpen) makeRoom() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -73,7 +73,7 @@ func (h *halfOpen) evict() {
 	h.remove(worst)
 }
 
-// remove may be called twice: an element forgets its list when it is removed.
+// remove is idempotent, because a list ignores an element that it no longer contains.
 func (h *halfOpen) remove(t ticket) {
 	l := h.sources[t.source]
 	if l == nil {
@@ -87,7 +87,6 @@ func (h *halfOpen) remove(t ticket) {
 	}
 }
 
-// closeAll closes all half-open connections.
 func (h *halfOpen) closeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

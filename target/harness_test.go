@@ -17,17 +17,16 @@ const (
 	testInitiator = "iqn.2026-11.petal:initiator"
 )
 
-// patience is how long a test waits for an event that must happen. It only detects hangs, so it
-// does not depend on the speed of the machine.
-const patience = time.Minute
+// hangTimeout is how long a test waits for an event that must happen. It only detects hangs, so it does not
+// depend on the speed of the machine.
+const hangTimeout = time.Minute
 
 // testHost is a loopback address that only this process uses. Other test processes take free
 // ports of 127.0.0.1 all the time. So a port there could belong to another process after it was
 // closed.
 var testHost = fmt.Sprintf("127.%d.%d.%d", 128|os.Getpid()>>16&127, os.Getpid()>>8&255, os.Getpid()&255)
 
-// bench is a server on a loopback port that serves a disk in memory, of 64
-// MiB, as LUN 0 of testTarget.
+// bench is a server on a loopback port that serves a 64 MiB in-memory disk as LUN 0 of testTarget.
 type bench struct {
 	t       testing.TB
 	server  *Server
@@ -58,14 +57,14 @@ func newServer(t testing.TB, cfg Config) *bench {
 	return b
 }
 
-// useDisk makes LUN 0 of d.
+// useDisk serves d as LUN 0.
 func (b *bench) useDisk(d *lun.MemoryDisk) {
 	b.t.Helper()
 	b.disk = d
 	b.useUnit(d)
 }
 
-// useUnit makes LUN 0 of any disk.
+// useUnit is like useDisk for any kind of disk.
 func (b *bench) useUnit(d lun.Disk) {
 	b.t.Helper()
 	u, err := lun.NewUnit(lun.UnitConfig{

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// lostHosts holds the hosts whose last session with a target at this node ended without a logout.
-// Such a host may come back at any time and repeat the writes that it still holds, even if the
-// target's LUNs have changed. The zero value is empty.
+// lostHosts holds the hosts whose last session with a target on this node ended without a logout. Such a host
+// may reconnect at any time and retry its queued writes, even if the target's LUNs have changed. The zero
+// value is an empty set.
 type lostHosts struct {
 	mu    sync.Mutex
 	hosts map[lostHost]struct{}
@@ -15,7 +15,7 @@ type lostHosts struct {
 
 type lostHost struct{ target, initiator string }
 
-// maxLostHosts limits their number. Beyond the limit, an arbitrary host is forgotten.
+// maxLostHosts limits the size of lostHosts. Beyond the limit, an arbitrary host is forgotten.
 const maxLostHosts = 4 * maxSessions
 
 // lost records that a session has ended without a logout.
@@ -34,28 +34,28 @@ func (c *lostHosts) lost(target, initiator string) {
 	c.hosts[lostHost{target, initiator}] = struct{}{}
 }
 
-// returned records that the host is back or has logged out.
+// returned records that the host has logged in again or has logged out.
 func (c *lostHosts) returned(target, initiator string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.hosts, lostHost{target, initiator})
 }
 
-// forget drops the hosts of a target that is removed. The administrator who removed it was warned
-// that these hosts may hold writes.
+// forget drops the hosts of a deleted target. The administrator who deleted it was warned that these hosts
+// may have queued writes.
 func (c *lostHosts) forget(target string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.hosts, func(h lostHost, _ struct{}) bool { return h.target == target })
 }
 
-// LostHosts counts the hosts, for each target that has any, whose last session with it at this
-// server ended without a logout. It counts since the server was created.
+// LostHosts returns, for each target, the number of hosts whose last session on this server ended without a
+// logout. Targets without such hosts are omitted. The numbers are not kept across restarts.
 func (s *Server) LostHosts() map[string]int {
-	s.cutOff.mu.Lock()
-	defer s.cutOff.mu.Unlock()
+	s.lostHosts.mu.Lock()
+	defer s.lostHosts.mu.Unlock()
 	count := map[string]int{}
-	for h := range s.cutOff.hosts {
+	for h := range s.lostHosts.hosts {
 		count[h.target]++
 	}
 	return count

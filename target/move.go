@@ -14,92 +14,91 @@ import (
 	"petal/target/login"
 )
 
-// A node that is about to stop moves the sessions of hosts that have no other path. The node of
-// the portal that a host knows is the session's origin. At another node the session is a guest.
+// A node that is about to stop moves the sessions of single-path hosts to other nodes. The node whose portal
+// the host is configured with is the session's origin. On any other node the session is a guest.
 //
 //	host                      origin                        other node
 //	  <-- asked to log out --   |                               |
 //	  -- logout, login ------>  | -- would you take it? ------> |  (all nodes are asked)
 //	                            | -- expect it ---------------> |
-//	  <-- moved temporarily --  |    writes the move down       |
+//	  <-- moved temporarily --  |    stores the redirection     |
 //	  -- login ---------------------------------------------->  |  a guest, with the origin's port
 //	              ... the connection ends, for whatever reason ...
 //	  -- login -------------->  | -- recall it ---------------> |  ends the guest
 //
-// A guest keeps its target port, so it is the same I_T nexus as before: its registrations hold,
-// VPD page 83h does not change, and it never reinstates a session that the host has at that node.
+// A guest keeps the target port of its origin, so it remains the same I_T nexus: its registrations stay
+// valid, VPD page 83h does not change, and it never reinstates another session that the host has on that
+// node.
 //
-// A host takes all this for one path, and sends its commands again as soon as it has logged in. So
-// a login goes on only when no command of the session before it can have an effect any more: the
-// node that had that session says so, or Moving.Patience has passed.
+// The host sees a single path throughout, and retries its commands as soon as it has logged in. A login
+// therefore completes only when no command of the previous session can take effect any more: either the node
+// that had the session confirms this, or Moving.Patience has passed.
 //
-// All of it happens after the host has authenticated itself. samehost.go adds what is needed for hosts
-// that change their ISID.
+// All these steps follow the host's authentication. samehost.go handles hosts that change their ISID.
 
-// Moving is what a server needs to move sessions to its peers, and to take theirs.
+// Moving configures how a server moves sessions to its peers and accepts theirs.
 type Moving struct {
-	// Ask gives a question to Server.Answer of a peer, again and again, until that has an answer or
-	// ctx ends. If Ask is nil, no session is moved.
+	// Ask sends a question to Server.Answer on a peer, and retries until there is an answer or ctx is done.
+	// If Ask is nil, sessions are not moved.
 	Ask func(ctx context.Context, node uint32, question []byte) (answer []byte, err error)
-	// Store replaces the server's list of the sessions that it has sent away. The list is durable when
-	// it returns nil. One call runs at a time. Stored is what an earlier process has stored, or nil if
-	// none has. Unreadable says why that is not known.
+	// Store replaces the stored list of redirected sessions. The list is durable when Store returns nil.
+	// Calls are never concurrent. Stored is the list that an earlier process stored, or nil if there is none.
+	// Unreadable is the error, if any, from reading that list.
 	Store      func(list []byte) error
 	Stored     []byte
 	Unreadable error
-	// Patience is how long a command may still take effect after its host has given up the session.
-	// It is also how long a server that stops waits for a host to log in again.
+	// Patience is how long a command may still take effect after its host has abandoned the session. It is
+	// also how long a stopping server waits for a host to log in again.
 	Patience time.Duration
 }
 
-// stance says whether a node wants sessions.
-type stance uint8
+// moveMode determines whether a node accepts new sessions.
+type moveMode uint8
 
 const (
-	welcoming    stance = iota
-	steppingBack        // it serves the sessions that no other node takes
-	stopping            // it begins no session
+	accepting    moveMode = iota
+	steppingBack          // serves only the sessions that no other node accepts
+	stopping              // starts no new sessions
 )
 
-// moves holds what a server knows of sessions that are not at their origin.
+// moves holds the server's state for sessions that are away from their origin.
 type moves struct {
 	redirections redirections
 
-	mu      sync.Mutex // guards all below
-	stance  stance
+	mu      sync.Mutex // guards the fields below
+	mode    moveMode
 	guests  map[login.Nexus]*guest
-	due     map[nexus]*entry // sessions whose hosts were asked to log in again, and have not yet
-	settled time.Time        // until then, commands of sessions that have ended here may take effect
+	due     map[nexus]*entry // sessions whose hosts were asked to log in again and have not done so yet
+	settled time.Time        // until this time, commands of sessions that ended here may take effect
 }
 
 var (
-	errMoved    = errors.New("sent to another node")
-	errRecalled = errors.New("the initiator has logged in at the session's origin")
-	errStopping = errors.New("this node stops")
-	errTooEarly = errors.New("commands of the initiator's last session may still take effect")
-	errNoTaker  = errors.New("no other node takes the session")
+	errMoved         = errors.New("redirected to another node")
+	errRecalled      = errors.New("the initiator has logged in again on its original node")
+	errStopping      = errors.New("this node is stopping")
+	errTooEarly      = errors.New("commands of the initiator's previous session may still take effect")
+	errNoDestination = errors.New("no other node accepts the session")
 )
 
-func (m *moves) stanceNow() stance {
+func (m *moves) currentMode() moveMode {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.stance
+	return m.mode
 }
 
-// take changes the stance and reports whether it was another one. A server that stops goes on
-// stopping.
-func (m *moves) take(next stance) bool {
+// setMode changes the mode and reports whether it has changed. The mode stopping is final.
+func (m *moves) setMode(next moveMode) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.stance == next || m.stance == stopping {
+	if m.mode == next || m.mode == stopping {
 		return false
 	}
-	m.stance = next
+	m.mode = next
 	return true
 }
 
-// unsettle records that commands have been given up whose outcome is open.
-func (s *Server) unsettle() {
+// markInDoubt records that commands with an unknown outcome have been abandoned.
+func (s *Server) markInDoubt() {
 	s.moves.mu.Lock()
 	defer s.moves.mu.Unlock()
 	s.moves.settled = time.Now().Add(s.cfg.Moving.Patience)
@@ -111,32 +110,32 @@ func (m *moves) settledAt() time.Time {
 	return m.settled
 }
 
-// StepBack says whether this node is going to be stopped. While it is, the server takes no guests,
-// and sends hosts that have no session at another node to one, if any takes them. Those that are
-// logged in are asked to log in again. StepBack does not wait for that.
+// StepBack sets whether this node is about to be stopped. While it is, the server accepts no guests, and
+// redirects hosts that have no session on another node to a node that accepts them. Hosts that are logged in
+// are asked to log in again; StepBack does not wait for them.
 func (s *Server) StepBack(on bool) {
 	if !on {
-		s.moves.take(welcoming)
-	} else if s.moves.take(steppingBack) {
-		s.sendAway()
+		s.moves.setMode(accepting)
+	} else if s.moves.setMode(steppingBack) {
+		s.requestMoves()
 	}
 }
 
-// sendAway asks the hosts that another node would take to log in again, as soon as they can be sent
-// there at once.
-func (s *Server) sendAway() {
+// requestMoves asks the hosts that another node would accept to log in again. It postpones the request while
+// commands are in doubt, so that the new logins can be redirected without delay.
+func (s *Server) requestMoves() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.state != serving || s.moves.stanceNow() != steppingBack {
+	if s.state != serving || s.moves.currentMode() != steppingBack {
 		return
 	}
 	if wait := time.Until(s.moves.settledAt()); wait > 0 {
-		time.AfterFunc(wait, s.sendAway)
+		time.AfterFunc(wait, s.requestMoves)
 		return
 	}
 	for _, e := range s.sessions.all(func(e *entry) bool { return e.target != "" }) {
 		s.busy.Go(func() {
-			if e.guest != nil && s.isUp(e.guest.origin) || e.guest == nil && len(s.takers(e)) > 0 {
+			if e.guest != nil && s.isUp(e.guest.origin) || e.guest == nil && len(s.destinations(e)) > 0 {
 				s.moves.expectBack(e)
 				e.session.Drain(context.Background(), drainGrace)
 				time.AfterFunc(s.cfg.Moving.Patience, func() { s.moves.expectNoMore(e) })
@@ -145,7 +144,7 @@ func (s *Server) sendAway() {
 	}
 }
 
-// expectBack makes a stop wait for the host of a session even when that has ended.
+// expectBack makes Drain wait for the host of a session to log in again, even after the session has ended.
 func (m *moves) expectBack(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -167,10 +166,10 @@ func (m *moves) expectedBack() []*entry {
 	return slices.Collect(maps.Values(m.due))
 }
 
-// awaitMove returns when the host of a session that is being ended has been sent to another node,
-// when it is clear that it won't be, or when ctx ends.
+// awaitMove waits for the host of a closing session to be redirected to another node. It returns early if the
+// host cannot be redirected or ctx is done.
 func (s *Server) awaitMove(ctx context.Context, e *entry) {
-	if e.target == "" || e.guest != nil || len(s.takers(e)) == 0 {
+	if e.target == "" || e.guest != nil || len(s.destinations(e)) == 0 {
 		return
 	}
 	select {
@@ -180,20 +179,20 @@ func (s *Server) awaitMove(ctx context.Context, e *entry) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Moving.Patience)
 	defer cancel()
-	defer context.AfterFunc(e.succeeded, cancel)()
-	if !s.moves.redirections.await(ctx, e.nexus) && e.succeeded.Err() == nil {
-		s.log.Warn("the initiator has not logged in again in time to be sent to another node", "initiator", e.initiator, "target", e.target)
+	defer context.AfterFunc(e.replaced, cancel)()
+	if !s.moves.redirections.await(ctx, e.nexus) && e.replaced.Err() == nil {
+		s.log.Warn("could not move a session to another node: the initiator did not log in again in time", "initiator", e.initiator, "target", e.target)
 	}
 }
 
-// route decides where the session of a login that has succeeded is to be. The entry is in the
-// registry, so no other session of its nexus is here. The result is the portal to which the host
-// must be sent, or empty if the session stays. After an error the host must get no answer, so that
-// it tries again.
+// route decides which node serves the session of a successful login. The entry is already registered, so this
+// node has no other session of the nexus. route returns the portal to which the host must be redirected, or
+// "" if the session stays here. After an error the caller must not answer the login, so that the host
+// retries.
 func (s *Server) route(e *entry) (portal string, err error) {
 	defer func() {
 		if err == nil {
-			s.moves.welcomeBack(e)
+			s.moves.hostReturned(e)
 		}
 	}()
 	mayMove := e.target != "" && e.guest == nil
@@ -212,25 +211,26 @@ func (s *Server) route(e *entry) (portal string, err error) {
 		if err != nil {
 			return "", err
 		}
-		// A host that has not reached the other node would be sent there for ever.
+		// A host that could not reach the other node must not be redirected there again and again.
 		mayMove = came && othersCame
 	}
-	// A node that goes on serving does not keep a host waiting until it can be sent away.
-	stance := s.moves.stanceNow()
-	if mayMove && (stance == stopping || stance == steppingBack && time.Now().After(s.moves.settledAt())) {
-		if portal, err = s.place(e); !errors.Is(err, errNoTaker) {
+	// A node that is only stepping back serves the host itself while commands are in doubt, instead of making
+	// it wait.
+	mode := s.moves.currentMode()
+	if mayMove && (mode == stopping || mode == steppingBack && time.Now().After(s.moves.settledAt())) {
+		if portal, err = s.place(e); !errors.Is(err, errNoDestination) {
 			return portal, err
 		}
 	}
-	if s.moves.stanceNow() == stopping {
+	if s.moves.currentMode() == stopping {
 		return "", errStopping
 	}
 	return "", nil
 }
 
-// recall makes sure that the session of a nexus has ended, if it was sent to another node. came is
-// false if that node says that the host never logged in there. If it does not answer, tidy asks it
-// again.
+// recall makes sure that the session of a nexus has ended if it was redirected to another node. came is false
+// if that node reports that the host never logged in there. If the node does not answer, reconcile repeats
+// the recall later.
 func (s *Server) recall(n nexus) (came bool, err error) {
 	sent, ok := s.moves.redirections.comeBack(n)
 	if !ok {
@@ -244,8 +244,9 @@ func (s *Server) recall(n nexus) (came bool, err error) {
 	return got != answerNeverCame, err
 }
 
-// askUntilSafe returns nil if ask reports that a guest has no old commands under way, or if Moving.Patience has
-// passed since its host came back. It takes no longer than a login may.
+// askUntilSafe returns nil if ask reports that the guest has no old commands in flight, or if Moving.Patience
+// has passed since the host came back at time back. It returns errTooEarly if neither happens within
+// reinstateTimeout.
 func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) error {
 	safe := back.Add(s.cfg.Moving.Patience)
 	ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(safe), reinstateTimeout))
@@ -259,18 +260,18 @@ func (s *Server) askUntilSafe(back time.Time, ask func(context.Context) bool) er
 	return nil
 }
 
-// place has another node expect a session, writes that down, and returns the node's portal.
+// place announces the session to another node, stores the redirection, and returns that node's portal.
 func (s *Server) place(e *entry) (portal string, err error) {
-	takers := s.takers(e)
-	if len(takers) == 0 {
-		return "", errNoTaker
+	dests := s.destinations(e)
+	if len(dests) == 0 {
+		return "", errNoDestination
 	}
 	if wait := time.Until(s.moves.settledAt()); wait > 0 {
 		if <-time.After(min(wait, reinstateTimeout)); wait > reinstateTimeout {
 			return "", errTooEarly
 		}
 	}
-	for _, to := range takers {
+	for _, to := range dests {
 		q := question{Kind: askExpect, Nexus: e.nexus.Nexus, Ticket: rand.Uint64(), TPGT: e.portal.TPGT, Port: e.portal.Port, Via: to.Group}
 		ctx, cancel := s.askLimit()
 		got := s.ask(ctx, to.node, q)
@@ -280,26 +281,27 @@ func (s *Server) place(e *entry) (portal string, err error) {
 		}
 		sent := redirection{Nexus: q.Nexus, TPGT: q.TPGT, Source: e.source, Node: to.node, Ticket: q.Ticket}
 		if err := s.moves.redirections.add(sent); err != nil {
-			s.log.Error("a session is not moved, because that cannot be written down", "initiator", e.initiator, "target", e.target, "err", err)
+			s.log.Error("cannot move a session to another node: saving the list of moved sessions failed",
+				"initiator", e.initiator, "target", e.target, "err", err)
 			break
 		}
 		return to.Address, nil
 	}
-	return "", errNoTaker
+	return "", errNoDestination
 }
 
-// taker is a portal of another node.
-type taker struct {
+// destination is a portal of another node to which a session may be redirected.
+type destination struct {
 	login.Portal
 	node uint32
 	rank int // the lowest is tried first
 }
 
-// takers asks all nodes that are up, and returns the portals to which a session may be sent, the
-// best first. There are none if the host has a session of its own at a node that stays.
-func (s *Server) takers(e *entry) []taker {
-	peers, takers := s.candidates(e)
-	if len(takers) == 0 {
+// destinations asks all nodes that are up, and returns the portals that would accept the session, best first.
+// It returns none if the host already has another path through a node that is not stopping.
+func (s *Server) destinations(e *entry) []destination {
+	peers, dests := s.candidates(e)
+	if len(dests) == 0 {
 		return nil
 	}
 	ctx, cancel := s.askLimit()
@@ -308,17 +310,16 @@ func (s *Server) takers(e *entry) []taker {
 	if slices.Contains(answers, answerHasPath) {
 		return nil
 	}
-	return slices.DeleteFunc(takers, func(t taker) bool { return answers[slices.Index(peers, t.node)] != answerYes })
+	return slices.DeleteFunc(dests, func(t destination) bool { return answers[slices.Index(peers, t.node)] != answerYes })
 }
 
-// candidates returns the peers that are up, and those of their portals that discovery tells the
-// host of a session. Portals in the network that the host uses come first, then those in this
-// node's site.
-func (s *Server) candidates(e *entry) (peers []uint32, takers []taker) {
+// candidates returns the peers that are up, and those of their portals that discovery reports to the
+// session's host. Portals in the network that the host uses come first, then portals in this node's site.
+func (s *Server) candidates(e *entry) (peers []uint32, dests []destination) {
 	if s.cfg.Moving.Ask == nil {
 		return nil, nil
 	}
-	network := s.networkOf(e.who.local.Addr().Unmap())
+	network := s.networkOf(e.auth.local.Addr().Unmap())
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, p := range s.peers {
@@ -326,15 +327,15 @@ func (s *Server) candidates(e *entry) (peers []uint32, takers []taker) {
 			peers = append(peers, p.Node)
 		}
 	}
-	for _, told := range e.who.addresses(e.initiator, e.target) {
+	for _, reported := range e.auth.addresses(e.initiator, e.target) {
 		i := slices.IndexFunc(s.peers, func(p Peer) bool {
-			return !p.Down && slices.ContainsFunc(p.Portals, func(v Portal) bool { return v.TPGT == told.Group })
+			return !p.Down && slices.ContainsFunc(p.Portals, func(v Portal) bool { return v.TPGT == reported.Group })
 		})
 		if i < 0 {
 			continue
 		}
-		t := taker{Portal: told, node: s.peers[i].Node}
-		if at, err := netip.ParseAddrPort(told.Address); err != nil || !network.Contains(at.Addr()) {
+		t := destination{Portal: reported, node: s.peers[i].Node}
+		if at, err := netip.ParseAddrPort(reported.Address); err != nil || !network.Contains(at.Addr()) {
 			if err == nil && mayHangWithoutRoute(e, network) {
 				continue
 			}
@@ -343,16 +344,16 @@ func (s *Server) candidates(e *entry) (peers []uint32, takers []taker) {
 		if s.peers[i].Far {
 			t.rank++
 		}
-		takers = append(takers, t)
+		dests = append(dests, t)
 	}
-	slices.SortStableFunc(takers, func(x, y taker) int { return x.rank - y.rank })
-	return peers, takers
+	slices.SortStableFunc(dests, func(x, y destination) int { return x.rank - y.rank })
+	return peers, dests
 }
 
-// mayHangWithoutRoute reports whether the host of a session must not be sent outside network, which
-// is that of its portal. A host within that network may have no route to any other, and libiscsi
-// never tries again after a connect that fails at once. libiscsi's ISIDs have the random format
-// (RFC 7143, section 11.12.5), unlike those of Linux, Windows and ESXi.
+// mayHangWithoutRoute reports whether the session's host must not be redirected outside network, the network
+// of its portal. A host inside that network may have no route to any other, and libiscsi never retries after
+// a connect that fails immediately. libiscsi is recognized by its ISIDs, which have the random format (RFC
+// 7143, section 11.12.5), unlike those of Linux, Windows and ESXi.
 func mayHangWithoutRoute(e *entry, network netip.Prefix) bool {
 	const formatRandom = 0b10
 	return e.nexus.ISID[0]>>6 == formatRandom && network.Contains(e.source)
@@ -365,9 +366,9 @@ func (s *Server) isUp(node uint32) bool {
 	return slices.ContainsFunc(s.peers, func(p Peer) bool { return p.Node == node && !p.Down })
 }
 
-// turnAway ends a login whose session does not begin here: with a redirection to portal, or
-// without an answer if there is a reason why.
-func (x *connection) turnAway(e *entry, last login.Output, portal string, why error) {
+// redirectOrDrop ends a login whose session does not start on this node. If why is nil, it redirects the host
+// to portal. Otherwise it sends no response.
+func (x *connection) redirectOrDrop(e *entry, last login.Output, portal string, why error) {
 	log := x.server.log.With("initiator", e.initiator, "target", e.target, "peer", e.info.Remote)
 	if why == nil {
 		l := last.Header.LoginResponse()
@@ -377,12 +378,12 @@ func (x *connection) turnAway(e *entry, last login.Output, portal string, why er
 		l.SetStatus(iscsi.LoginMovedTemporarily)
 		last.Data = iscsi.AppendPair(nil, "TargetAddress", portal)
 		x.send(last)
-		x.server.cutOff.returned(e.target, e.initiator)
+		x.server.lostHosts.returned(e.target, e.initiator)
 		log.Info("login sent to another node", "to", portal)
 		why = errMoved
 	} else {
 		log.Debug("login not answered", "why", why)
 	}
 	e.session.Close(why)
-	e.session.Serve() // which ends it for whoever has found it in the registry
+	e.session.Serve() // returns immediately, and wakes any goroutine that waits for this session
 }

@@ -16,7 +16,7 @@ import (
 // nodes are servers that move sessions to each other. Node n has one portal, whose tag is n.
 type nodes struct {
 	t        *testing.T
-	patience time.Duration
+	timeout time.Duration
 
 	mu      sync.Mutex
 	at      map[uint32]*bench
@@ -26,11 +26,11 @@ type nodes struct {
 	asked   chan struct{} // gets a value for each question, if it has room
 }
 
-// forever is a patience that no test sees the end of.
+// forever is a Moving.Patience that outlasts every test.
 const forever = 24 * time.Hour
 
-func newNodes(t *testing.T, count uint32, patience time.Duration) *nodes {
-	c := &nodes{t: t, patience: patience, at: map[uint32]*bench{}, stored: map[uint32][]byte{}}
+func newNodes(t *testing.T, count uint32, timeout time.Duration) *nodes {
+	c := &nodes{t: t, timeout: timeout, at: map[uint32]*bench{}, stored: map[uint32][]byte{}}
 	for n := range count {
 		c.start(n + 1)
 	}
@@ -43,9 +43,10 @@ func (c *nodes) change(f func()) {
 	f()
 }
 
-// start starts a node, with the redirections of its last process, and tells all nodes of each other.
+// start starts a node with the redirections that its previous process stored, and updates the peers of all
+// nodes.
 func (c *nodes) start(n uint32) {
-	b := newServer(c.t, Config{Moving: Moving{Patience: c.patience, Stored: c.stored[n],
+	b := newServer(c.t, Config{Moving: Moving{Patience: c.timeout, Stored: c.stored[n],
 		Ask: func(ctx context.Context, to uint32, q []byte) ([]byte, error) { return c.ask(ctx, n, to, q) },
 		Store: func(redirections []byte) (err error) {
 			c.change(func() {
@@ -106,7 +107,7 @@ func (c *nodes) login(n uint32, status iscsi.LoginStatus, key, value string) *in
 	text, _ := i.in.Data()
 	pairs, _ := iscsi.ParseText(text)
 	if got, _ := iscsi.Lookup(pairs, key); got != value {
-		c.t.Fatalf("node %d says %s=%q, want %q", n, key, got, value)
+		c.t.Fatalf("node %d answered %s=%q, want %q", n, key, got, value)
 	}
 	return i
 }
@@ -135,7 +136,7 @@ func (c *nodes) stop(n uint32) <-chan struct{} {
 	return stopped
 }
 
-// obey waits until the initiator is asked to log out, and hangs up.
+// obey waits until the initiator is asked to log out, and closes the connection.
 func (i *initiator) obey() {
 	i.t.Helper()
 	if h := i.next(); h.Opcode() != iscsi.OpAsyncMessage || h.AsyncMessage().Event() != iscsi.AsyncLogoutRequest {
@@ -144,8 +145,8 @@ func (i *initiator) obey() {
 	i.conn.Close()
 }
 
-// goesOn checks that the session still reads.
-func (i *initiator) goesOn() {
+// wantAlive checks that the session can still read.
+func (i *initiator) wantAlive() {
 	i.t.Helper()
 	i.send(i.command(0, 512, false), nil)
 	if status := i.finish(); status != 0 {
@@ -164,17 +165,17 @@ func TestMoveBeforeStop(t *testing.T) {
 	guest := c.served(2, 1)
 
 	second := c.served(2, 2) // the same ISID, and yet another nexus
-	guest.goesOn()
+	guest.wantAlive()
 
 	c.start(1)
 	c.served(1, 1)
 	if left := c.at[2].server.Sessions(); len(left) != 1 || left[0].TPGT != 2 {
 		t.Errorf("the host is served at its origin while the other node has %+v", left)
 	}
-	second.goesOn()
+	second.wantAlive()
 }
 
-// TestSecondPathIsNotMoved: a stop does not wait for a host with multipath.
+// TestSecondPathIsNotMoved checks that a stopping node does not wait for a multipath host.
 func TestSecondPathIsNotMoved(t *testing.T) {
 	c := newNodes(t, 3, forever)
 	first, second := c.served(1, 1), c.served(2, 2)
@@ -184,10 +185,10 @@ func TestSecondPathIsNotMoved(t *testing.T) {
 	stopped := c.stop(2)
 	second.obey()
 	<-stopped
-	first.goesOn()
+	first.wantAlive()
 }
 
-// TestStopWithoutTheHost: a stop ends although the host does not log in again.
+// TestStopWithoutTheHost checks that a node stops even if the host does not log in again.
 func TestStopWithoutTheHost(t *testing.T) {
 	c := newNodes(t, 2, 100*time.Millisecond)
 	host := c.served(1, 1)
@@ -196,8 +197,8 @@ func TestStopWithoutTheHost(t *testing.T) {
 	<-stopped
 }
 
-// TestWhoTakesNoSession: a node that steps back serves what it can't send anywhere.
-func TestWhoTakesNoSession(t *testing.T) {
+// TestNoNodeAcceptsSession checks that a node that steps back still serves the sessions that it cannot move.
+func TestNoNodeAcceptsSession(t *testing.T) {
 	only := func(c *nodes, change func(*Peer)) {
 		p := c.peer(2)
 		change(&p)
@@ -223,7 +224,8 @@ func TestWhoTakesNoSession(t *testing.T) {
 	}
 }
 
-// TestStepBack: sessions go to the same site, and return to their origin when their node steps back in turn.
+// TestStepBack checks that sessions move within the site, and return to their origin when their new node
+// steps back too.
 func TestStepBack(t *testing.T) {
 	for near, far := range map[uint32]uint32{2: 3, 3: 2} {
 		c := newNodes(t, 3, forever)
@@ -246,25 +248,26 @@ func TestStepBack(t *testing.T) {
 	}
 }
 
-// TestHostDoesNotArrive: a host that can't reach the other node is not sent there again and again.
+// TestHostDoesNotArrive checks that a host that cannot reach the other node is not redirected there
+// repeatedly.
 func TestHostDoesNotArrive(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	c.at[1].server.StepBack(true)
 	c.sent(1, 2)
 	c.served(1, 1)
-	c.served(2, 2) // nobody is expected any more
+	c.served(2, 2) // the guest is no longer expected
 }
 
-// TestReturnWaitsForOldCommands: if the node of a guest can't say that its commands have ended, the
-// origin lets the time pass in which they may take effect.
+// TestReturnWaitsForOldCommands checks that the origin waits for Moving.Patience if the guest's node cannot
+// confirm that its commands have ended.
 func TestReturnWaitsForOldCommands(t *testing.T) {
-	const patience = 500 * time.Millisecond
+	const timeout = 500 * time.Millisecond
 	for name, spoil := range map[string]func(*nodes){
 		"silent":   func(c *nodes) { c.change(func() { c.silent = 2 }) },
 		"no lease": func(c *nodes) { c.at[2].server.Suspend() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newNodes(t, 2, patience) // c.ask answers before it looks at its time limit
+			c := newNodes(t, 2, timeout) // c.ask answers before it looks at its time limit
 			c.at[1].server.StepBack(true)
 			c.sent(1, 2)
 			c.served(2, 1)
@@ -272,15 +275,15 @@ func TestReturnWaitsForOldCommands(t *testing.T) {
 			began := time.Now()
 			spoil(c)
 			c.served(1, 1)
-			if took := time.Since(began); took < patience {
+			if took := time.Since(began); took < timeout {
 				t.Errorf("served after %v", took)
 			}
 		})
 	}
 }
 
-// TestNoMoveWithOpenCommands: a node that has just lost its lease may have given up commands that
-// can still take effect. It keeps a host until they can't.
+// TestNoMoveWithOpenCommands checks that a node that has just lost its lease keeps a host until the commands
+// that it abandoned can no longer take effect.
 func TestNoMoveWithOpenCommands(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	origin := c.at[1].server
@@ -289,10 +292,10 @@ func TestNoMoveWithOpenCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	origin.StepBack(true)
-	c.served(1, 1).goesOn()
+	c.served(1, 1).wantAlive()
 }
 
-// doubtfulDisk leaves it to the test to end its writes.
+// doubtfulDisk lets the test complete its writes.
 type doubtfulDisk struct {
 	*lun.MemoryDisk
 	writes chan func(error)
@@ -303,8 +306,8 @@ func (d doubtfulDisk) Write(loan any, _ bool, done func(error)) {
 	d.writes <- done
 }
 
-// TestNoMoveAfterAbortedWriteInDoubt: a write whose outcome stays open counts also if its session
-// has ended for another reason before.
+// TestNoMoveAfterAbortedWriteInDoubt checks that a write with an unknown outcome prevents a move, even if its
+// session had already ended for another reason.
 func TestNoMoveAfterAbortedWriteInDoubt(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	origin := c.at[1]
@@ -321,7 +324,8 @@ func TestNoMoveAfterAbortedWriteInDoubt(t *testing.T) {
 	c.served(1, 1)
 }
 
-// TestOldRedirectionIsNoMove: a stop that finds a login waiting for its recall waits for the next move.
+// TestOldRedirectionIsNoMove checks that a stopping node waits for a new redirection while the host's login
+// is still recalling the old one.
 func TestOldRedirectionIsNoMove(t *testing.T) {
 	var rs redirections
 	rs.open(Moving{Store: func([]byte) error { return nil }})
@@ -329,14 +333,15 @@ func TestOldRedirectionIsNoMove(t *testing.T) {
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := rs.add(n); err != nil || !rs.await(over, n.nexus()) {
-		t.Fatal("not sent away: ", err)
+		t.Fatal("not redirected: ", err)
 	}
 	if rs.comeBack(n.nexus()); rs.await(over, n.nexus()) {
-		t.Error("a host that is back counts as sent away")
+		t.Error("a host that has come back is treated as redirected")
 	}
 }
 
-// TestGuestThatEndsIsNotRecalled: its node may have stopped by the time that the host is at its origin.
+// TestGuestThatEndsIsNotRecalled checks that the origin needs no recall for a guest that has ended, whose
+// node may have stopped since.
 func TestGuestThatEndsIsNotRecalled(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	c.at[1].server.StepBack(true)
@@ -349,7 +354,7 @@ func TestGuestThatEndsIsNotRecalled(t *testing.T) {
 	c.served(1, 1)
 }
 
-// TestRefusedLoginRecallsNothing: knowing a host's name and ISID is not enough to end its session.
+// TestRefusedLoginRecallsNothing checks that knowing a host's name and ISID is not enough to end its session.
 func TestRefusedLoginRecallsNothing(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	c.at[1].server.StepBack(true)
@@ -357,7 +362,7 @@ func TestRefusedLoginRecallsNothing(t *testing.T) {
 	guest := c.served(2, 1)
 	c.at[1].set(Target{CHAP: CHAP{User: "me", Secret: "secret of mine"}})
 	dial(t, c.at[1].address).wantLogin(1, iscsi.LoginAuthFailure)
-	guest.goesOn()
+	guest.wantAlive()
 }
 
 // FuzzMoves gives a server any text as a question, and as its stored redirections.
@@ -377,8 +382,8 @@ func FuzzMoves(f *testing.F) {
 }
 
 // sentAway returns nodes of which the first has sent a session to the second, and that session.
-func sentAway(t *testing.T, count uint32, patience time.Duration) (*nodes, *initiator) {
-	c := newNodes(t, count, patience)
+func sentAway(t *testing.T, count uint32, timeout time.Duration) (*nodes, *initiator) {
+	c := newNodes(t, count, timeout)
 	for n := uint32(3); n <= count; n++ {
 		c.at[n].server.StepBack(true)
 	}
@@ -388,10 +393,10 @@ func sentAway(t *testing.T, count uint32, patience time.Duration) (*nodes, *init
 	return c, c.served(2, 1)
 }
 
-// wantStored lets node 1 tidy up, and checks how many redirections it has stored then.
+// wantStored runs reconcile on node 1, and then checks how many redirections it has stored.
 func (c *nodes) wantStored(count int) {
 	c.t.Helper()
-	c.at[1].server.tidy(c.t.Context(), time.Now())
+	c.at[1].server.reconcile(c.t.Context(), time.Now())
 	var list []redirection
 	c.change(func() {
 		if err := json.Unmarshal(c.stored[1], &list); err != nil || len(list) != count {
@@ -400,22 +405,22 @@ func (c *nodes) wantStored(count int) {
 	})
 }
 
-// TestRecallIsRepeated: a guest whose node was silent when its host came back ends later.
+// TestRecallIsRepeated checks that a guest is ended later if its node did not answer the first recall.
 func TestRecallIsRepeated(t *testing.T) {
 	c, guest := sentAway(t, 2, 50*time.Millisecond)
 	c.change(func() { c.silent = 2 })
 	host := c.served(1, 1)
 	c.change(func() { c.silent = 0 })
 	guest.wantGone()
-	host.goesOn()
+	host.wantAlive()
 }
 
-// TestNothingStaleStays: a move is forgotten when it is over, although its host never comes back.
+// TestNothingStaleStays checks that a finished move is forgotten even if its host never comes back.
 func TestNothingStaleStays(t *testing.T) {
 	t.Run("the guest ends unheard", func(t *testing.T) {
 		c, guest := sentAway(t, 2, forever)
 		c.wantStored(1)
-		guest.goesOn()
+		guest.wantAlive()
 		c.change(func() { c.silent = 1 })
 		c.at[2].server.Close()
 		c.wantStored(0)
@@ -424,9 +429,9 @@ func TestNothingStaleStays(t *testing.T) {
 		c := newNodes(t, 2, forever)
 		c.at[1].server.StepBack(true)
 		c.sent(1, 2)
-		c.at[2].server.tidy(t.Context(), time.Now().Add(2*guestTimeout))
+		c.at[2].server.reconcile(t.Context(), time.Now().Add(2*guestTimeout))
 		c.wantStored(1)
-		c.at[2].server.tidy(t.Context(), time.Now().Add(2*guestMemory))
+		c.at[2].server.reconcile(t.Context(), time.Now().Add(2*guestMemory))
 		c.wantStored(0)
 	})
 	t.Run("its node is removed", func(t *testing.T) {
@@ -434,13 +439,13 @@ func TestNothingStaleStays(t *testing.T) {
 		c.at[1].server.SetPeers(nil)
 		c.change(func() { c.silent = 2 })
 		c.wantStored(1) // its commands may still take effect
-		c.at[1].server.tidy(t.Context(), time.Now().Add(2*forever))
+		c.at[1].server.reconcile(t.Context(), time.Now().Add(2*forever))
 		c.wantStored(0)
 	})
 }
 
-// TestDamagedList: an origin that does not know where its sessions are recalls them from all nodes,
-// also after another restart.
+// TestDamagedList checks that an origin that has lost its list of redirections recalls sessions from all
+// nodes, even after another restart.
 func TestDamagedList(t *testing.T) {
 	for _, damaged := range []string{"", `[{"Nexus":`} {
 		c, guest := sentAway(t, 3, forever)
@@ -448,24 +453,25 @@ func TestDamagedList(t *testing.T) {
 		c.at[1].server.Close()
 		c.stored[1] = []byte(damaged)
 		c.start(1)
-		c.at[1].server.tidy(t.Context(), time.Now())
+		c.at[1].server.reconcile(t.Context(), time.Now())
 		if err := c.at[1].server.moves.redirections.add(redirection{TPGT: 9, Node: 3, Ticket: 1}); err != nil {
 			t.Fatal(err)
 		}
 		c.wantStored(1)
-		guest.goesOn()
+		guest.wantAlive()
 		c.at[1].server.Close()
 		c.start(1)
 		c.served(1, 1)
 		if left := c.at[2].server.Sessions(); len(left) != 1 {
 			t.Fatalf("the host is served at its origin while the other node has %+v", left)
 		}
-		other.goesOn()
+		other.wantAlive()
 		c.wantStored(0)
 	}
 }
 
-// TestStopBetweenTwoLogins: a stop waits for a host that a step back has just had log out.
+// TestStopBetweenTwoLogins checks that a stopping node waits for a host that has just logged out because of
+// StepBack.
 func TestStopBetweenTwoLogins(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	origin := c.at[1].server
@@ -479,7 +485,7 @@ func TestStopBetweenTwoLogins(t *testing.T) {
 	stopped := c.stop(1)
 	select {
 	case <-stopped:
-		t.Fatal("the node has stopped without the host")
+		t.Fatal("the node has stopped without waiting for the host")
 	case <-asked: // whether another node would take it
 	}
 	c.sent(1, 2)

@@ -7,7 +7,7 @@ import (
 	"petal/target/iscsi"
 )
 
-func TestWhoMayHangWithoutRoute(t *testing.T) {
+func TestMayHangWithoutRoute(t *testing.T) {
 	libiscsi, linux, windows := iscsi.ISID{0x80, 1, 2, 3}, iscsi.ISID{0, 2, 0x3d}, iscsi.ISID{0x40, 0, 1, 0x37}
 	for _, x := range []struct {
 		isid   iscsi.ISID

@@ -9,7 +9,7 @@ import (
 	"petal/target/scsi"
 )
 
-// heldZeroDisk leaves it to the test to end its unmaps.
+// heldZeroDisk lets the test complete its unmaps.
 type heldZeroDisk struct {
 	*lun.MemoryDisk
 	zeros chan func(error)
@@ -29,8 +29,8 @@ func (i *initiator) zeroByToken(background bool) {
 	i.send(h, list)
 }
 
-// TestNoMoveAfterCopyInDoubt: a write of a copy whose outcome stays open counts although no command
-// is left to report it.
+// TestNoMoveAfterCopyInDoubt checks that a copy's write with an unknown outcome prevents a move, even if no
+// command remains to report it.
 func TestNoMoveAfterCopyInDoubt(t *testing.T) {
 	for name, background := range map[string]bool{"aborted": false, "background": true} {
 		t.Run(name, func(t *testing.T) {

@@ -13,33 +13,33 @@ import (
 
 // Peer is another node that serves the same targets.
 type Peer struct {
-	// Node is the node's number in the cluster, and that of its target port group.
+	// Node is the node's number in the cluster, which is also the number of its target port group.
 	Node uint32
 	// Portals are the addresses where the node listens. Only Advertise and TPGT are used.
 	Portals []Portal
-	// Down says that the node can't serve at present. Its portals are reported all the same, after
-	// the others: an initiator that forgot them would never come back.
+	// Down means that the node cannot serve at present. Its portals are still reported, after the others,
+	// because an initiator that forgot them would never use them again.
 	Down bool
-	// Far says that the node is in another site. Sessions are moved to other nodes first.
+	// Far means that the node is in another site. Sessions are preferably moved within the site.
 	Far bool
 }
 
-// SetPeers sets the other nodes. SendTargets reports their portals beside those of this node. The
-// server keeps the slice.
+// SetPeers sets the other nodes. SendTargets reports their portals in addition to those of this node. The
+// server retains the slice.
 func (s *Server) SetPeers(peers []Peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.peers = peers
 }
 
-// maxAddresses is how many portals an initiator is told for one target. Each becomes a path, and
-// hosts support only a few.
+// maxAddresses limits the portals that an initiator learns for one target. Each becomes a path, and hosts
+// support only a few.
 const maxAddresses = 4
 
-// addresses returns the portals of a target that an initiator is told. The first is the one that
-// it has connected to. Every node contributes one portal before any contributes a second. Which
-// nodes are chosen depends on the initiator, so that many initiators spread over all nodes, but
-// each one always gets the same choice. The caller holds mu.
+// addresses returns the portals of a target that are reported to an initiator, starting with the one that it
+// has connected to. Every node contributes one portal before any node contributes a second. The choice of
+// nodes depends on the initiator's name, so that initiators spread over all nodes and each always gets the
+// same choice. The caller holds mu.
 func (a *authority) addresses(initiator, target string) []login.Portal {
 	network := a.server.networkOf(a.local.Addr().Unmap())
 	nodes := [][]login.Portal{a.reachable(a.offering(target, a.ownFirst()), netip.Prefix{})}
@@ -63,8 +63,8 @@ func (a *authority) addresses(initiator, target string) []login.Portal {
 	return interleave(nodes, maxAddresses)
 }
 
-// interleave takes the first element of each list, then the second of each, and so on, up to most
-// elements.
+// interleave takes the first element of each list, then the second of each, and so on. The result is limited
+// to most elements.
 func interleave(lists [][]login.Portal, most int) (out []login.Portal) {
 	for i, more := 0, true; more && len(out) < most; i++ {
 		more = false
@@ -99,13 +99,14 @@ func (a *authority) ownFirst() []*portal {
 	return own
 }
 
-// reachable picks the portals that an initiator connected to a.local can use. They are of the
-// same address family, and loopback addresses are given only to initiators that use loopback. For
-// a wildcard portal it returns the address that the initiator has just used. It keeps portals
-// that are advertised by host name, for the initiator to resolve. If some portals are on network,
-// it leaves out the others: the initiator is on that network or has a route to it, and need not
-// know the node's other networks. It returns a link-local address without its zone, which is the
-// name of an interface of this machine. The initiator has to add its own zone (open-iscsi does).
+// reachable selects the portals that an initiator connected to a.local can use:
+//   - The address family must match, and only a loopback initiator gets loopback addresses.
+//   - A wildcard portal is reported with the address that the initiator has just used.
+//   - A portal advertised by host name is kept, for the initiator to resolve.
+//   - If some portals are in network, the others are omitted. The initiator is known to reach that network,
+//     but perhaps not the node's other networks.
+//   - A link-local address is reported without its zone, which names an interface of this machine. The
+//     initiator must add its own zone, as open-iscsi does.
 func (a *authority) reachable(all []*portal, network netip.Prefix) []login.Portal {
 	var near, far []login.Portal
 	here := a.local.Addr().Unmap().WithZone("")
@@ -135,14 +136,14 @@ func (a *authority) reachable(all []*portal, network netip.Prefix) []login.Porta
 	return slices.CompactFunc(far, func(x, y login.Portal) bool { return x == y })
 }
 
-// networkOf returns the network that an address of this machine is on, according to its
-// interface. If that is unknown, it returns the zero prefix, which contains nothing.
+// networkOf returns the network of the interface that has the local address ip. If that is unknown, it
+// returns the zero prefix, which contains no address.
 func (s *Server) networkOf(ip netip.Addr) netip.Prefix {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		s.noNetworks.Do(func() {
-			s.log.Warn("this machine's networks cannot be listed, so hosts may be given portals that they do not reach", "err", err,
-				"hint", "under systemd, RestrictAddressFamilies= has to include AF_NETLINK")
+			s.log.Warn("cannot list this machine's networks, so hosts may be given portals that they cannot reach", "err", err,
+				"hint", "under systemd, RestrictAddressFamilies= must include AF_NETLINK")
 		})
 		return netip.Prefix{}
 	}

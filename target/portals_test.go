@@ -24,20 +24,21 @@ func loopback(n int) (peers []Peer) {
 	return peers
 }
 
-// TestPeers checks that an initiator is told at most four portals: first this node's, then those
-// of other nodes, always the same ones, and those of dead nodes last.
+// TestPeers checks that discovery reports at most four portals: this node's first, then a stable choice of
+// other nodes, with dead nodes last.
 func TestPeers(t *testing.T) {
 	b := newBench(t, Config{})
 	b.server.SetPeers(loopback(2))
 	got := b.discover(testInitiator)[testTarget]
-	if len(got) != 3 || got[0] != b.address+",1" || !strings.Contains(strings.Join(got, " "), "127.0.0.2:3260,2") || !strings.Contains(strings.Join(got, " "), "127.0.0.3:3260,3") {
-		t.Errorf("of three nodes told %v", got)
+	all := strings.Join(got, " ")
+	if len(got) != 3 || got[0] != b.address+",1" || !strings.Contains(all, "127.0.0.2:3260,2") || !strings.Contains(all, "127.0.0.3:3260,3") {
+		t.Errorf("with three nodes, discovery reports %v", got)
 	}
 	peers := loopback(8)
 	b.server.SetPeers(peers)
 	first := b.discover(testInitiator)[testTarget]
 	if again := b.discover(testInitiator)[testTarget]; len(first) != maxAddresses || first[0] != b.address+",1" || fmt.Sprint(first) != fmt.Sprint(again) {
-		t.Errorf("of nine nodes told %v, then %v", first, again)
+		t.Errorf("with nine nodes, discovery reports %v, then %v", first, again)
 	}
 	told := map[string]int{}
 	for i := range 100 {
@@ -47,21 +48,21 @@ func TestPeers(t *testing.T) {
 	}
 	for _, p := range peers {
 		if n := told[fmt.Sprintf("127.0.0.%d:3260,%d", p.Node, p.Node)]; n < 15 || n > 60 {
-			t.Errorf("of 100 initiators %d were told of node %d", n, p.Node)
+			t.Errorf("%d of 100 initiators were given node %d", n, p.Node)
 		}
 	}
-	peers = slices.Clone(peers) // the server has the others
+	peers = slices.Clone(peers) // the server retains the original slice
 	for i := range peers {
 		peers[i].Down = peers[i].Node != 9
 	}
 	b.server.SetPeers(peers)
 	if got := b.discover(testInitiator)[testTarget]; len(got) != maxAddresses || got[1] != "127.0.0.9:3260,9" {
-		t.Errorf("with one other node alive told %v", got)
+		t.Errorf("with one other node alive, discovery reports %v", got)
 	}
 }
 
-// TestNetworks checks that an initiator is told a peer's portals on its own network. If there are
-// none, it is told all that might be reachable by routing.
+// TestNetworks checks that an initiator is given a peer's portals on its own network or, if there are none,
+// all that might be reachable by routing.
 func TestNetworks(t *testing.T) {
 	a := &authority{server: New(Config{}), local: netip.MustParseAddrPort("10.1.0.1:3260")}
 	network := netip.MustParsePrefix("10.1.0.0/16")
@@ -89,7 +90,7 @@ func TestNetworks(t *testing.T) {
 	a.local = netip.MustParseAddrPort("[fe80::1%eth0]:3260")
 	for _, bound := range []string{"[::]:3260", "[fe80::1%eth0]:3260", "[fe80::1]:3260"} {
 		if got := a.reachable([]*portal{{address: bound}}, netip.Prefix{}); len(got) != 1 || got[0].Address != "[fe80::1]:3260" {
-			t.Errorf("who came over a link-local address to %s is told %v", bound, got)
+			t.Errorf("an initiator that connects to %s over a link-local address is given %v", bound, got)
 		}
 	}
 	if n := new(Server).networkOf(netip.MustParseAddr("127.0.0.77")); n.String() != "127.0.0.0/8" {

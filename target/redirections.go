@@ -12,41 +12,41 @@ import (
 	"petal/target/login"
 )
 
-// redirection says that a session of this node was sent to another one, and may still be there.
-// If the stored list was lost, Node and Ticket are 0, which stands for any. The zero nexus then
-// stands for all that have no redirection of their own.
+// redirection records that a session of this node was redirected to another node and may still be there. If
+// the stored list was lost, Node and Ticket are 0, which matches any node and any move. A record with the
+// zero nexus then represents every nexus that has no separate record.
 type redirection struct {
 	Nexus  login.Nexus
 	TPGT   uint16
-	Source netip.Addr // of the host; not valid if an older release has stored the redirection
+	Source netip.Addr // the host's address; invalid if an older version stored the record
 	Node   uint32
 	Ticket uint64
 	Sent   time.Time
 
-	back     time.Time // when its host first logged in here again; zero if it has not
-	orphaned time.Time // since when its node is known to be gone for good; zero if it is not
+	back     time.Time // when the host first logged in here again; zero if it has not
+	orphaned time.Time // when Node was first found to have left the cluster; zero if it is a member
 
-	unanswered time.Time // since when logins of its host with other ISIDs have had no answer about it; else zero
-	missed     bool      // such a login was not sent away, because this session had not arrived
+	unanswered time.Time // since when questions from the host's logins with other ISIDs are unanswered, or zero
+	missed     bool      // such a login was kept here because this session had not arrived at Node
 }
 
 func (n *redirection) nexus() nexus { return nexus{Nexus: n.Nexus, TPGT: n.TPGT} }
 
-// redirections are the sessions that a server has sent away. They outlive its process. One that is
-// dropped stays in the store until the next add or tidy, which costs no more than a needless
-// recall. It is safe for concurrent use.
+// redirections holds the sessions that a server has redirected. The list survives restarts. A dropped record
+// stays in the store until the next add or reconcile, which at worst causes an unnecessary recall. It is safe
+// for concurrent use.
 type redirections struct {
 	store   func([]byte) error
-	storing sync.Mutex // one store at a time; taken before mu
-	stored  uint64     // the version that was stored last; storing guards it
+	storing sync.Mutex // serializes calls of store; acquired before mu
+	stored  uint64     // the last version stored; guarded by storing
 
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	all     map[nexus]*redirection
-	version uint64        // counts the changes that are to be stored
-	added   chan struct{} // closed and replaced when one has been stored
+	version uint64        // incremented by each change that must be stored
+	added   chan struct{} // closed and replaced after each successful store
 }
 
-// open begins with what was stored. After an error, any session may be at any node.
+// open loads the stored list. After an error it assumes that any session may be on any node.
 func (rs *redirections) open(m Moving) error {
 	rs.store, rs.all, rs.added = m.Store, map[nexus]*redirection{}, make(chan struct{})
 	var list []redirection
@@ -63,7 +63,7 @@ func (rs *redirections) open(m Moving) error {
 	return err
 }
 
-// add returns nil when a new redirection is durable. Calls at the same time share a write.
+// add records a redirection, which is durable if add returns nil. Concurrent calls share a write.
 func (rs *redirections) add(n redirection) error {
 	rs.mu.Lock()
 	rs.put(&n)
@@ -76,8 +76,8 @@ func (rs *redirections) add(n redirection) error {
 	return err
 }
 
-// put enters a redirection. If there are as many as there may be sessions, the oldest goes: its
-// host has hardly stayed so long. The caller holds mu.
+// put inserts a redirection. If there are already maxSessions of them, it drops the oldest, whose session is
+// the least likely to still exist. The caller holds mu.
 func (rs *redirections) put(n *redirection) {
 	if len(rs.all) >= maxSessions {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(rs.all)), func(x, y *redirection) int { return x.Sent.Compare(y.Sent) })
@@ -87,7 +87,7 @@ func (rs *redirections) put(n *redirection) {
 	rs.all[n.nexus()] = n
 }
 
-// flush returns nil when all changes before the call are durable.
+// flush makes all earlier changes durable.
 func (rs *redirections) flush() error {
 	rs.mu.Lock()
 	version := rs.version
@@ -115,7 +115,7 @@ func (rs *redirections) flush() error {
 	return nil
 }
 
-// comeBack returns the redirection of a nexus whose host logs in here, if there is one.
+// comeBack notes that the host of a nexus is logging in here again, and returns its redirection, if any.
 func (rs *redirections) comeBack(id nexus) (redirection, bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -133,7 +133,7 @@ func (rs *redirections) comeBack(id nexus) (redirection, bool) {
 	return *n, true
 }
 
-// drop forgets the redirection of a nexus, unless it is of another move.
+// drop deletes the redirection of a nexus if the ticket matches.
 func (rs *redirections) drop(id nexus, ticket uint64) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -143,10 +143,10 @@ func (rs *redirections) drop(id nexus, ticket uint64) {
 	}
 }
 
-// orphan says that the node of a redirection is no member any more, so that its guest has ended. It
-// drops the redirection if that was first said more than patience ago.
-func (rs *redirections) orphan(of redirection, now time.Time, patience time.Duration) {
-	if !of.orphaned.IsZero() && now.Sub(of.orphaned) > patience {
+// orphan records that the node of a redirection has left the cluster, so that its guest has ended. It drops
+// the redirection once timeout has passed since the first such call.
+func (rs *redirections) orphan(of redirection, now time.Time, timeout time.Duration) {
+	if !of.orphaned.IsZero() && now.Sub(of.orphaned) > timeout {
 		rs.drop(of.nexus(), of.Ticket)
 		return
 	}
@@ -157,7 +157,7 @@ func (rs *redirections) orphan(of redirection, now time.Time, patience time.Dura
 	})
 }
 
-// update lets f change what is not stored of a redirection, unless that was dropped or replaced.
+// update calls f to change the in-memory fields of a redirection, unless it has been dropped or replaced.
 func (rs *redirections) update(of redirection, f func(*redirection)) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -176,7 +176,7 @@ func (rs *redirections) list() (out []redirection) {
 	return out
 }
 
-// await returns true when a nexus has been sent away and has not come back, and false if ctx ends
+// await waits until the nexus is redirected and its host has not come back. It returns false if ctx is done
 // first.
 func (rs *redirections) await(ctx context.Context, id nexus) bool {
 	for {

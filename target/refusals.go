@@ -9,35 +9,35 @@ import (
 	"petal/target/iscsi"
 )
 
-// Refusal is a login that was refused because of the configuration: the target does not exist, or
-// the access list or CHAP forbids it.
+// Refusal describes a login that was refused because of the configuration: the target does not exist, or the
+// access list or CHAP forbids the login.
 type Refusal struct {
 	Host string // address of the initiator
-	Text string // who was refused what, why, and how to change that
+	Text string // names the initiator, the target, the reason and the fix
 }
 
-// explain says in plain words why a login was refused. advice is empty unless an administrator of
-// the target can do something about it.
-func explain(status iscsi.LoginStatus, initiator, target, why string) (text string, ours bool) {
+// explain returns the message for a refused login. fixable reports whether the target's administrator can do
+// something about it, in which case the message includes advice.
+func explain(status iscsi.LoginStatus, initiator, target, why string) (text string, fixable bool) {
 	at, advice := "target "+target, ""
 	if target == "" {
 		at = "discovery"
 	}
 	switch {
 	case status == iscsi.LoginNotFound:
-		advice = "correct the name at the host, or if `petal target list` has it, see in `petal status` why it is not served"
+		advice = "correct the name on the host; if `petal target list` shows the target, run `petal status` to see why it is not served"
 	case why == whySubnet:
-		advice = fmt.Sprintf("`petal target acl %s --from SUBNET,...` says which these are", target)
+		advice = fmt.Sprintf("set the allowed subnets with `petal target acl %s --from SUBNET,...`", target)
 	case why == whyNoAccount:
-		advice = fmt.Sprintf("`petal target chap %s --for %s --user USER --secret-file FILE` gives it one", target, quoted(initiator))
+		advice = fmt.Sprintf("add an account with `petal target chap %s --for %s --user USER --secret-file FILE`", target, quoted(initiator))
 	case why == whyNotOffered:
-		advice = fmt.Sprintf("`petal target offer %s` shows where it is offered", target)
+		advice = fmt.Sprintf("run `petal target offer %s` to see where the target is offered", target)
 	case status == iscsi.LoginForbidden:
-		advice = fmt.Sprintf("`petal target acl %s --add %s` allows it", target, quoted(initiator))
+		advice = fmt.Sprintf("to allow it, run `petal target acl %s --add %s`", target, quoted(initiator))
 	case status == iscsi.LoginAuthFailure:
-		advice = "set the same user and secret at the host and with `petal target chap " + target + "`"
+		advice = "set the same user and secret on the host and with `petal target chap " + target + "`"
 		if target == "" {
-			advice = "set the same user and secret at the host and with `petal target chap --discovery`"
+			advice = "set the same user and secret on the host and with `petal target chap --discovery`"
 		}
 	default:
 		return fmt.Sprintf("initiator %s was refused at %s: %s", quoted(initiator), at, why), false
@@ -55,15 +55,15 @@ func quoted(name string) string {
 	return name
 }
 
-// refusals slows down initiators whose logins are refused. Some try again four times a second for
-// ever, and each attempt costs both sides.
+// refusals slows down initiators whose logins are refused. Some retry four times a second indefinitely, which
+// wastes resources on both sides.
 type refusals struct {
 	mu   sync.Mutex
 	next map[string]time.Time // when the next refusal may be answered, by initiator and target
 }
 
-// wait counts a refusal and returns how long to wait before answering it. ok is false if it
-// should not be answered at all.
+// wait records a refusal and returns how long to delay its response. ok is false if no response should be
+// sent.
 func (r *refusals) wait(who string, now time.Time) (pause time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,7 +18,7 @@ func TestRefusedOnlyIfCurrent(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		before, after *Target // nil: there is no such target
-		fails         bool    // the node can't make sure
+		fails         bool    // the node cannot confirm that its state is current
 		first, second iscsi.LoginStatus
 		asked         int64
 	}{
@@ -29,9 +29,9 @@ func TestRefusedOnlyIfCurrent(t *testing.T) {
 		{"no target", nil, nil, false, iscsi.LoginNotFound, iscsi.LoginNotFound, 2},
 		{"not in the list", &Target{ACL: other}, &Target{ACL: other}, false, iscsi.LoginForbidden, iscsi.LoginForbidden, 2},
 		{"CHAP", &Target{CHAP: account}, &Target{CHAP: account}, false, iscsi.LoginAuthFailure, iscsi.LoginAuthFailure, 2},
-		{"who knows of a target", nil, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
-		{"who knows of the list", &Target{ACL: other}, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
-		{"who knows of CHAP", &Target{CHAP: account}, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
+		{"unconfirmed target", nil, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
+		{"unconfirmed access list", &Target{ACL: other}, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
+		{"unconfirmed CHAP", &Target{CHAP: account}, nil, true, iscsi.LoginUnavailable, iscsi.LoginUnavailable, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var b *bench
@@ -61,9 +61,9 @@ func TestRefusedOnlyIfCurrent(t *testing.T) {
 	}
 }
 
-// TestRefusedAndTold checks that a refusal that the administrator can do something about is
-// reported once, with the initiator, the target, the reason and the advice.
-func TestRefusedAndTold(t *testing.T) {
+// TestRefusalIsReported checks that a refusal that the administrator can fix is reported once, with the
+// initiator, the target, the reason and the advice.
+func TestRefusalIsReported(t *testing.T) {
 	told := make(chan Refusal, 10)
 	b := newBench(t, Config{Refused: func(r Refusal) { told <- r }})
 	for _, c := range []struct {
@@ -72,9 +72,12 @@ func TestRefusedAndTold(t *testing.T) {
 		as    string
 		words []string
 	}{
-		{Target{}, "iqn.2026-11.petal:tset", "iqn.2026-11.petal:b", []string{"initiator iqn.2026-11.petal:b was", "target iqn.2026-11.petal:tset", "no such target", "`petal target list`"}},
-		{Target{ACL: []string{"iqn.2026-11.petal:x"}}, testTarget, "iqn.2026-11.petal:b", []string{"not in the access list", "`petal target acl " + testTarget + " --add iqn.2026-11.petal:b`"}},
-		{Target{CHAP: CHAP{User: "u", Secret: "twelve bytes"}}, testTarget, "iqn.2026-11.petal:c", []string{"CHAP is set here, and it does not offer any", "`petal target chap " + testTarget + "`"}},
+		{Target{}, "iqn.2026-11.petal:tset", "iqn.2026-11.petal:b",
+			[]string{"initiator iqn.2026-11.petal:b was", "target iqn.2026-11.petal:tset", "no such target", "`petal target list`"}},
+		{Target{ACL: []string{"iqn.2026-11.petal:x"}}, testTarget, "iqn.2026-11.petal:b",
+			[]string{"not in the access list", "`petal target acl " + testTarget + " --add iqn.2026-11.petal:b`"}},
+		{Target{CHAP: CHAP{User: "u", Secret: "twelve bytes"}}, testTarget, "iqn.2026-11.petal:c",
+			[]string{"the target requires CHAP, but the initiator does not offer it", "`petal target chap " + testTarget + "`"}},
 	} {
 		b.set(c.set)
 		for range 2 {
@@ -91,6 +94,6 @@ func TestRefusedAndTold(t *testing.T) {
 		}
 	}
 	if len(told) > 0 {
-		t.Errorf("told of each try: %+v", <-told)
+		t.Errorf("a repeated attempt was reported too: %+v", <-told)
 	}
 }

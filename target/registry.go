@@ -13,10 +13,10 @@ import (
 	"petal/target/session"
 )
 
-// nexus identifies a session by its initiator port and its target port. The target port is the
-// target's name and the portal group (RFC 7143, section 4.4.3.1). Discovery sessions have no
-// target port: the portal address that they use tells them apart (section 7.4.2.1). A new login
-// of the same nexus reinstates the session.
+// nexus identifies a session by its initiator port and its target port. The target port consists of the
+// target's name and the portal group (RFC 7143, section 4.4.3.1). Discovery sessions have no target port and
+// are distinguished by their portal address (section 7.4.2.1). A new login with the same nexus reinstates the
+// session.
 type nexus struct {
 	login.Nexus
 	TPGT      uint16
@@ -28,24 +28,24 @@ type entry struct {
 	nexus     nexus
 	tsih, cid uint16
 	initiator string
-	target    string // empty: discovery
+	target    string // empty for a discovery session
 	account   string // login.Result.Account
 	source    netip.Addr
-	portal    *portal // the portal that it uses
-	who       *authority
+	portal    *portal
+	auth      *authority
 	guest     *guest // nil if the session is at its origin
 	device    *lun.Device
 	session   *session.Session
 	info      SessionInfo
-	begun     atomic.Bool   // it is served here; until then it may yet be sent elsewhere
+	begun     atomic.Bool   // the session is served here; until then it may still be redirected
 	gone      chan struct{} // closed when the entry has left the registry
 
-	// succeeded is done when a login of the same host with another ISID has taken the session's place.
-	succeeded context.Context
-	succeed   func()
+	// replaced is done when a login of the same host with another ISID has replaced this session.
+	replaced     context.Context
+	markReplaced func()
 }
 
-// registry holds the sessions of a server. Safe for concurrent use.
+// registry holds the sessions of a server. It is safe for concurrent use.
 type registry struct {
 	mu      sync.Mutex
 	byTSIH  map[uint16]*entry // a nil entry is reserved for a login in progress
@@ -59,7 +59,7 @@ func (r *registry) init() {
 	r.byTSIH, r.byNexus = map[uint16]*entry{}, map[nexus]*entry{}
 }
 
-// connection returns the CID of the nexus' session.
+// connection returns the CID of the session with nexus n. A nonzero tsih must match too.
 func (r *registry) connection(n nexus, tsih uint16) (cid uint16, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,8 +92,8 @@ func (r *registry) freeTSIH(tsih uint16) {
 	delete(r.byTSIH, tsih)
 }
 
-// add enters e. If there is a session of the same nexus, add ends it first and waits for its end
-// (section 6.3.5). If that takes too long, add returns false and does not enter e.
+// add registers e. If the nexus already has a session, add first closes that session and waits for it to end
+// (section 6.3.5). If that takes too long, add returns false without registering e.
 func (r *registry) add(e *entry) bool {
 	limit := time.NewTimer(reinstateTimeout)
 	defer limit.Stop()
@@ -119,8 +119,7 @@ func (r *registry) add(e *entry) bool {
 	}
 }
 
-// addDiscovery counts e if it is a discovery session. If there are too many, it returns the one
-// that must be ended.
+// addDiscovery tracks e if it is a discovery session. If there are now too many, it returns the one to end.
 func (r *registry) addDiscovery(e *entry) *entry {
 	if e.target != "" {
 		return nil
@@ -143,7 +142,7 @@ func (r *registry) addDiscovery(e *entry) *entry {
 	return out
 }
 
-// remove removes e after its session has ended.
+// remove unregisters e after its session has ended.
 func (r *registry) remove(e *entry) {
 	r.mu.Lock()
 	delete(r.byTSIH, e.tsih)

@@ -42,7 +42,7 @@ func TestReservedWhileReinstated(t *testing.T) {
 	}
 	again.ready()
 	again.conn.Close()
-	for deadline := time.Now().Add(patience); other.reserve() != 0; runtime.Gosched() {
+	for deadline := time.Now().Add(hangTimeout); other.reserve() != 0; runtime.Gosched() {
 		if time.Now().After(deadline) {
 			t.Fatal("the unit stays reserved for a session that is gone")
 		}

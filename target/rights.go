@@ -9,28 +9,28 @@ import (
 	"petal/target/login"
 )
 
-// User is a CHAP account that only some initiators have.
+// User is a CHAP account that is limited to some initiators.
 type User struct {
-	// Name tells the account from the others of its target. If it is the name of an initiator, that
-	// one can log in with no other account. Other initiators may use any account that lists them.
+	// Name identifies the account within its target. If it is the name of an initiator, that initiator can
+	// log in only with this account. Other initiators may use any account that lists them.
 	Name       string
 	Initiators []string
 	CHAP       CHAP
 }
 
-// Why a target does not admit an initiator; see explain.
+// These are the reasons why a target refuses an initiator. See explain.
 const (
 	whyNotListed  = "it is not in the access list"
-	whySubnet     = "its address is in none of the target's subnets"
-	whyNoAccount  = "CHAP is set here for other initiators only"
-	whyNotOffered = "the target is offered at no portal that it can reach"
+	whySubnet     = "its address is not in any of the target's subnets"
+	whyNoAccount  = "the target requires CHAP and has no account for this initiator"
+	whyNotOffered = "the target is not offered at any portal that the initiator can reach"
 )
 
 // served is a Target with its names in normalized form. It is never modified.
 type served struct {
 	Target
-	acl   map[string]bool          // nil: all may log in
-	chap  []*login.CHAP            // of the initiators that are not in users
+	acl   map[string]bool          // nil allows every initiator
+	chap  []*login.CHAP            // for the initiators that are not in users
 	users map[string][]*login.CHAP // by initiator
 }
 
@@ -70,7 +70,7 @@ func (t *served) addUser(u User) error {
 	return nil
 }
 
-// forbids says why an initiator at an address may not log in. It is empty if it may.
+// forbids returns the reason why an initiator may not log in from source, or "" if it may.
 func (t *served) forbids(initiator string, source netip.Addr) (why string) {
 	if why = t.excludes(initiator, source); why == "" && len(t.Users) > 0 && len(t.accounts(initiator)) == 0 {
 		return whyNoAccount
@@ -78,7 +78,7 @@ func (t *served) forbids(initiator string, source netip.Addr) (why string) {
 	return why
 }
 
-// excludes is forbids without regard to CHAP.
+// excludes is like forbids, but ignores CHAP.
 func (t *served) excludes(initiator string, source netip.Addr) (why string) {
 	switch {
 	case t.acl != nil && !t.acl[initiator]:
@@ -89,8 +89,9 @@ func (t *served) excludes(initiator string, source netip.Addr) (why string) {
 	return ""
 }
 
-// accounts returns the accounts with which an initiator can log in: its own, or else those that it
-// shares with others, or else the target's. So who knows a more common secret can't pose as it.
+// accounts returns the accounts with which an initiator can log in: its personal account, or else the
+// accounts that it shares with others, or else the target's account. A host that knows only a more widely
+// shared secret therefore cannot impersonate the initiator.
 func (t *served) accounts(initiator string) []*login.CHAP {
 	list := t.users[initiator]
 	if i := slices.IndexFunc(list, func(c *login.CHAP) bool { return c.Account == initiator }); i >= 0 {
@@ -104,12 +105,12 @@ func (t *served) accounts(initiator string) []*login.CHAP {
 
 func (t *served) offers(tpgt uint16) bool { return t.Offered == nil || t.Offered(tpgt) }
 
-// keeps reports whether a session may go on.
+// keeps reports whether an existing session may continue.
 func (t *served) keeps(e *entry) bool {
 	if t.Device != e.device || t.excludes(e.initiator, e.source) != "" || !t.offers(e.portal.TPGT) {
 		return false
 	}
-	if e.info.User == "" || len(t.chap)+len(t.Users) == 0 { // it needed no account, or needs none now
+	if e.info.User == "" || len(t.chap)+len(t.Users) == 0 { // the login used no account, or the target requires none
 		return true
 	}
 	return slices.ContainsFunc(slices.Concat(t.chap, t.users[e.initiator]), func(c *login.CHAP) bool { return c.Account == e.account })

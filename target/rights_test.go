@@ -46,7 +46,7 @@ func TestSessionsThatAChangeKeeps(t *testing.T) {
 	const none = "-"
 	subnet := func(s string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(s)} }
 	for _, c := range []struct {
-		name, account string // with which hostA has logged in
+		name, account string // the account with which hostA has logged in
 		now           Target
 		keeps         bool
 	}{
@@ -67,7 +67,7 @@ func TestSessionsThatAChangeKeeps(t *testing.T) {
 			e.account, e.info.User = c.account, "u"
 		}
 		if got := mustServe(t, c.now).keeps(e); got != c.keeps {
-			t.Errorf("%s: the session goes on: %v", c.name, got)
+			t.Errorf("%s: the session is kept: %v", c.name, got)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestOfferedPortals(t *testing.T) {
 		offer(group)
 		i.wantGone()
 		if got := b.discover(testInitiator)[testTarget]; !slices.Equal(got, []string{want}) {
-			t.Errorf("discovery tells %v, want %s", got, want)
+			t.Errorf("discovery reports %v, want %s", got, want)
 		}
 		i = dial(t, b.address)
 		i.wantLogin(1, iscsi.LoginMovedTemporarily)
@@ -97,11 +97,12 @@ func TestOfferedPortals(t *testing.T) {
 	offer(4)
 	dial(t, b.address).wantLogin(1, iscsi.LoginUnavailable)
 	if got := b.discover(testInitiator); len(got) > 0 {
-		t.Errorf("discovery tells %v", got)
+		t.Errorf("discovery reports %v", got)
 	}
 }
 
-// TestLoginThatAChangeOvertakes: a host can't keep a login open to get in by rules that are gone.
+// TestLoginThatAChangeOvertakes checks that a host cannot hold a login open to get in under rules that have
+// since changed.
 func TestLoginThatAChangeOvertakes(t *testing.T) {
 	for name, now := range map[string]Target{"an account": {CHAP: user("").CHAP}, "another host's account": {Users: []User{user(hostB, hostB)}}} {
 		t.Run(name, func(t *testing.T) {
@@ -125,8 +126,8 @@ func TestLoginThatAChangeOvertakes(t *testing.T) {
 	}
 }
 
-// TestLUNsChangeWithRights: in the middle of a change, a host that loses its rights does not get the
-// new LUN, and none that gains them is let in.
+// TestLUNsChangeWithRights checks that during a change, a host that loses access does not get the new LUN,
+// and a host that gains access cannot log in yet.
 func TestLUNsChangeWithRights(t *testing.T) {
 	b := newBench(t, Config{})
 	dial(t, b.address).wantLogin(1, iscsi.LoginSuccess)
@@ -142,7 +143,7 @@ func TestLUNsChangeWithRights(t *testing.T) {
 		b.device.SetUnit(1, unit)
 		if b.server.mu.TryRLock() {
 			b.server.mu.RUnlock()
-			t.Error("logins go on")
+			t.Error("logins are not blocked during the change")
 		}
 	})
 	if err != nil {
@@ -150,7 +151,7 @@ func TestLUNsChangeWithRights(t *testing.T) {
 	}
 	nexus.Manage(lun.AbortTask, 1<<48, func(got lun.Response) {
 		if got != lun.LUNDoesNotExist {
-			t.Error("the host that is left out has the new LUN")
+			t.Error("the host that lost access has the new LUN")
 		}
 	})
 }

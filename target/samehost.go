@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// RFC 7143 has an initiator keep its ISID when it logs in again, so that the target can end the old session first.
-// libiscsi, and with it QEMU, takes a new ISID at each attempt. Its login cannot be told from that of a second program
-// on the same machine. So a login never ends a session with another ISID, but it does take such sessions into account.
+// RFC 7143 requires an initiator to keep its ISID when it logs in again, so that the target can end the old
+// session first. libiscsi, and therefore QEMU, chooses a new ISID for each attempt, which looks exactly like
+// the login of a second program on the same machine. A login therefore never ends a session with another
+// ISID, but it does wait for such a session if that is already closing.
 
 // host identifies an initiator and its target port without the ISID. The address is part of it, because all QEMU
 // processes have the same initiator name by default.
@@ -22,8 +23,8 @@ func (e *entry) host() host { return host{e.initiator, e.target, e.source, e.nex
 
 func (n *redirection) host() host { return host{n.Nexus.Initiator, n.Nexus.Target, n.Source, n.TPGT} }
 
-// awaitClosing waits for the sessions of a login's host that have lost their connection, but may still have commands
-// under way. The host is about to repeat these commands.
+// awaitClosing waits for those sessions of e's host that have lost their connection but may still have
+// commands in flight. The host is about to retry these commands.
 func (s *Server) awaitClosing(e *entry) error {
 	limit := time.After(reinstateTimeout)
 	for _, old := range s.sessions.all(func(o *entry) bool { return o.host() == e.host() && o.begun.Load() && o.session.Closing() }) {
@@ -36,9 +37,9 @@ func (s *Server) awaitClosing(e *entry) error {
 	return nil
 }
 
-// awaitGuests does the same for the sessions of the host that were sent to other nodes under other ISIDs. came is false
-// if one of them has not arrived there. Each such session is reported to one login only, so that a single failure does
-// not keep the host here for good.
+// awaitGuests is like awaitClosing for the host's sessions that were redirected to other nodes under other
+// ISIDs. came is false if one of them never arrived there. Each such session is reported to only one login,
+// so that a single failure does not keep the host on this node permanently.
 func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	rs, came := &s.moves.redirections, true
 	for _, sent := range rs.others(e) {
@@ -64,7 +65,8 @@ func (s *Server) awaitGuests(e *entry) (came bool, err error) {
 	return came, nil
 }
 
-// others returns the redirections of a login's host that have other ISIDs. The caller is going to ask about them.
+// others returns the redirections of e's host that have other ISIDs, and marks them as unanswered. The caller
+// must then ask about them.
 func (rs *redirections) others(e *entry) (out []redirection) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -79,9 +81,9 @@ func (rs *redirections) others(e *entry) (out []redirection) {
 	return out
 }
 
-// welcomeBack records that a login has got its place, so that a stop need not wait for it any more. If its nexus is not
-// expected back, it stands for one session of its host that has ended.
-func (m *moves) welcomeBack(e *entry) {
+// hostReturned records that a login has been accepted or redirected, so that Drain need not wait for it. If
+// the login's nexus is not expected back, the login is taken to replace one closing session of the same host.
+func (m *moves) hostReturned(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.due[e.nexus] != nil {
@@ -91,7 +93,7 @@ func (m *moves) welcomeBack(e *entry) {
 	for n, old := range m.due {
 		if old.host() == e.host() && old.session.Closing() {
 			delete(m.due, n)
-			old.succeed()
+			old.markReplaced()
 			return
 		}
 	}

@@ -17,7 +17,7 @@ func (c *nodes) loginAs(isid byte, n uint32, status iscsi.LoginStatus) *initiato
 	return i
 }
 
-// TestNewISIDDoesNotArrive: each redirection that has failed lets one login stay.
+// TestNewISIDDoesNotArrive checks that each failed redirection keeps exactly one login on the origin.
 func TestNewISIDDoesNotArrive(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	c.at[1].server.StepBack(true)
@@ -26,17 +26,18 @@ func TestNewISIDDoesNotArrive(t *testing.T) {
 	c.loginAs(3, 1, iscsi.LoginMovedTemporarily)
 }
 
-// TestProgramsOfOneName: several programs on a host may have the same initiator name. All are moved, and none ends
-// the session of another.
+// TestProgramsOfOneName checks that several programs on a host with the same initiator name are all moved,
+// and that none ends the session of another.
 func TestProgramsOfOneName(t *testing.T) {
 	c, first := sentAway(t, 2, forever)
 	c.at[1].server.StepBack(true)
 	c.loginAs(2, 1, iscsi.LoginMovedTemporarily)
 	c.loginAs(2, 2, iscsi.LoginSuccess)
-	first.goesOn()
+	first.wantAlive()
 }
 
-// TestStopWaitsForEachNewISID: a stop ends when as many logins have been sent away as the host had sessions.
+// TestStopWaitsForEachNewISID checks that a node stops once it has redirected as many logins as the host had
+// sessions.
 func TestStopWaitsForEachNewISID(t *testing.T) {
 	c := newNodes(t, 2, forever)
 	hosts := []*initiator{c.loginAs(1, 1, iscsi.LoginSuccess), c.loginAs(2, 1, iscsi.LoginSuccess)}
@@ -54,25 +55,27 @@ func TestStopWaitsForEachNewISID(t *testing.T) {
 	}
 	select {
 	case <-stopped:
-	case <-time.After(patience):
+	case <-time.After(hangTimeout):
 		t.Fatal("the node still waits for hosts that it has sent away")
 	}
 }
 
-// TestNewISIDWaitsForItsGuest: the node to which the host was sent is silent, so its commands may still take effect.
+// TestNewISIDWaitsForItsGuest checks that a login waits while the node of the host's guest does not answer,
+// because the guest's commands may still take effect.
 func TestNewISIDWaitsForItsGuest(t *testing.T) {
-	const patience = 300 * time.Millisecond
-	c, _ := sentAway(t, 2, patience)
+	const timeout = 300 * time.Millisecond
+	c, _ := sentAway(t, 2, timeout)
 	c.change(func() { c.silent = 2 })
 	began := time.Now()
 	c.loginAs(2, 1, iscsi.LoginSuccess)
-	if took := time.Since(began); took < patience {
+	if took := time.Since(began); took < timeout {
 		t.Errorf("served after %v", took)
 	}
 }
 
-// TestNewISIDWaitsForOldCommands: the host has hung up with a write under way, here or as a guest. It repeats that
-// write as soon as it is logged in, and the old one must not land after those that follow.
+// TestNewISIDWaitsForOldCommands checks a host that disconnects with a write in flight, here or as a guest.
+// The host retries the write as soon as it has logged in, so the old write must not take effect after later
+// ones.
 func TestNewISIDWaitsForOldCommands(t *testing.T) {
 	for _, node := range []uint32{1, 2} {
 		c := newNodes(t, 2, forever)
@@ -88,7 +91,7 @@ func TestNewISIDWaitsForOldCommands(t *testing.T) {
 		done := <-disk.writes
 		old := c.at[node].server.sessions.all(func(*entry) bool { return true })[0]
 		host.conn.Close()
-		for deadline := time.Now().Add(patience); !old.session.Closing(); <-time.After(time.Millisecond) {
+		for deadline := time.Now().Add(hangTimeout); !old.session.Closing(); <-time.After(time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Error("the session has not noticed the end of its connection")
 				break
@@ -99,7 +102,7 @@ func TestNewISIDWaitsForOldCommands(t *testing.T) {
 		time.AfterFunc(write, func() { done(nil) })
 		c.loginAs(2, 1, iscsi.LoginSuccess)
 		if took := time.Since(began); took < write {
-			t.Errorf("served after %v, while a write was under way at node %d", took, node)
+			t.Errorf("served after %v, while a write was in flight at node %d", took, node)
 		}
 	}
 }

@@ -25,14 +25,14 @@ type Config struct {
 	// Depth is how many commands a session may have in flight, and Budget how many bytes they may
 	// borrow. Zero selects session.DefaultDepth and session.DefaultBudget.
 	Depth, Budget int
-	// TotalBudget is how many bytes the commands of all sessions may borrow together, not counting
-	// one command of each session. Zero selects DefaultTotalBudget.
+	// TotalBudget is how many bytes the commands of all sessions may borrow together. Each session may run
+	// one command regardless. Zero selects DefaultTotalBudget.
 	TotalBudget int
-	// Current makes sure that the server's configuration includes everything that was agreed on
-	// before the call. It returns an error if that is impossible at present. The server calls it
-	// before it refuses a login for good, so unauthenticated clients can cause as many concurrent
-	// calls as there may be logins in progress. Calls should therefore share their work. If Current
-	// is nil, the configuration is always up to date.
+	// Current waits until the server's configuration includes every change that was committed before the
+	// call. It returns an error if that is impossible at present. The server calls it before a final refusal
+	// of a login, so unauthenticated clients can cause one concurrent call per login in progress. Concurrent
+	// calls should therefore share their work. If Current is nil, the configuration is assumed to be up to
+	// date.
 	Current func(context.Context) error
 	// Refused is called when a login is refused because of the configuration, but not for each
 	// repeated attempt. It must not block. It may be nil.
@@ -54,11 +54,11 @@ type SessionObserver interface {
 
 // Portal is an address at which targets are served.
 type Portal struct {
-	// Listen is the address to listen on: host:port. Port 0 selects a free port. With Serve, Listen
-	// only names the portal, for ReplacePortals.
+	// Listen is the address to listen on, as host:port. Port 0 selects a free port. When the portal is passed
+	// to Serve, Listen only identifies it for ReplacePortals.
 	Listen string
-	// Advertise is the address, as host:port, that SendTargets reports. If it is empty, that is the
-	// address that the portal listens on.
+	// Advertise is the address, as host:port, that SendTargets reports. If it is empty, SendTargets reports
+	// the address that the portal listens on.
 	Advertise string
 	// TPGT is the target portal group tag.
 	TPGT uint16
@@ -69,10 +69,10 @@ type Portal struct {
 
 type portal struct {
 	Portal
-	address  string       // advertised
-	bound    string       // where it listens
+	address  string       // the advertised address
+	bound    string       // the listening address
 	listener net.Listener // nil while suspended
-	err      error        // why it could not be reopened
+	err      error        // why the portal could not be reopened
 }
 
 // SessionInfo describes a session.
@@ -95,8 +95,8 @@ type SessionInfo struct {
 	BytesWritten uint64
 }
 
-// state is the phase of a server's life: it serves, then drains, then is closed. While it serves,
-// Suspend may interrupt it.
+// state is the phase of a server's life: serving, then draining, then closed. A suspended server remains in
+// the state serving.
 type state uint8
 
 const (
@@ -107,20 +107,20 @@ const (
 
 // Server is an iSCSI target server. Its methods are safe for concurrent use.
 type Server struct {
-	cfg      Config
-	log      *slog.Logger
-	sessions registry
-	halfOpen halfOpen
-	refusals refusals
-	cutOff   lostHosts
-	moves    moves
-	shared   *session.Shared
-	busy     sync.WaitGroup // accept loops and connections
-	endTidy  context.CancelFunc
+	cfg           Config
+	log           *slog.Logger
+	sessions      registry
+	halfOpen      halfOpen
+	refusals      refusals
+	lostHosts     lostHosts
+	moves         moves
+	shared        *session.Shared
+	busy          sync.WaitGroup // counts accept loops and connections
+	stopReconcile context.CancelFunc
 
-	noNetworks sync.Once // logs that networkOf has failed
+	noNetworks sync.Once // logs the first failure of networkOf
 
-	mu        sync.RWMutex // guards all below
+	mu        sync.RWMutex // guards the fields below
 	state     state
 	targets   map[string]*served
 	suspended bool
@@ -129,7 +129,7 @@ type Server struct {
 	discovery []*login.CHAP
 }
 
-// The reasons for which the server ends sessions.
+// These are the reasons for which the server ends sessions.
 var (
 	errReinstated    = errors.New("reinstated by a new login of the initiator")
 	errAccessLost    = errors.New("the initiator may no longer use the target")
@@ -141,7 +141,7 @@ var (
 	errServerClosed  = errors.New("server closed")
 )
 
-// New makes a server without portals and targets.
+// New returns a server that has no portals and no targets.
 func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -161,11 +161,12 @@ func New(cfg Config) *Server {
 	s.halfOpen.limit = maxHalfOpen
 	s.moves.guests, s.moves.due = map[login.Nexus]*guest{}, map[nexus]*entry{}
 	if err := s.moves.redirections.open(cfg.Moving); err != nil {
-		s.log.Warn("it is not known any more which sessions were sent to other nodes: logins wait for all nodes until none has any", "err", err)
+		s.log.Warn("cannot read the list of sessions that were moved to other nodes; "+
+			"logins will be slower until every node confirms that it has none of them", "err", err)
 	}
 	var ctx context.Context
-	if ctx, s.endTidy = context.WithCancel(context.Background()); cfg.Moving.Ask != nil {
-		s.busy.Go(func() { s.keepTidy(ctx) })
+	if ctx, s.stopReconcile = context.WithCancel(context.Background()); cfg.Moving.Ask != nil {
+		s.busy.Go(func() { s.reconcileLoop(ctx) })
 	}
 	return s
 }
@@ -180,8 +181,8 @@ func (s *Server) Listen(p Portal) (net.Addr, error) {
 	return l.Addr(), nil
 }
 
-// ListenTCP listens at host:port. 0.0.0.0 means every IPv4 address and no other. An empty host or
-// [::] means every address.
+// ListenTCP listens at host:port. The host 0.0.0.0 means all IPv4 addresses only. An empty host or [::] means
+// all IPv4 and IPv6 addresses.
 func ListenTCP(address string) (net.Listener, error) {
 	network := "tcp"
 	if at, err := netip.ParseAddrPort(address); err == nil && at.Addr().Is4() {
@@ -190,7 +191,7 @@ func ListenTCP(address string) (net.Listener, error) {
 	return net.Listen(network, address)
 }
 
-// Serve serves a portal on l and returns at once. The server closes l when it stops.
+// Serve serves a portal on l in the background. The server closes l when it stops.
 func (s *Server) Serve(l net.Listener, p Portal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -232,10 +233,9 @@ func (s *Server) accept(p *portal, l net.Listener) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		s.log.Error("cannot accept connections; more file descriptors would help (LimitNOFILE=)", "portal", p.bound, "error", err)
+		s.log.Error("cannot accept connections; try raising the limit on open files (LimitNOFILE=)", "portal", p.bound, "error", err)
 		s.halfOpen.makeRoom()
-		pause := time.NewTimer(acceptPause)
-		<-pause.C
+		<-time.After(acceptPause)
 	}
 }
 
@@ -252,8 +252,7 @@ func (s *Server) Sessions() []SessionInfo {
 	return infos
 }
 
-// KillSession ends a session, and reports whether it existed. The initiator is told, and may log
-// in again.
+// KillSession ends a session and reports whether it existed. The initiator is notified and may log in again.
 func (s *Server) KillSession(tsih uint16) bool {
 	es := s.sessions.all(func(e *entry) bool { return e.tsih == tsih })
 	for _, e := range es {
@@ -271,12 +270,12 @@ func (s *Server) endSessions(match func(*entry) bool, why error) []*entry {
 	return es
 }
 
-// Drain begins no more sessions, asks all initiators to log out, completes the commands in flight
-// and closes the connections. It keeps the portals open until it has sent those hosts to other
-// nodes that have no other path, for Moving.Patience at most. It returns nil when all sessions have
-// ended. If ctx ends first, it drops the remaining sessions and returns the error of ctx.
+// Drain stops accepting sessions, asks all initiators to log out, completes the commands in flight and closes
+// the connections. The portals stay open for at most Moving.Patience, so that single-path hosts can be
+// redirected to other nodes. Drain returns nil when all sessions have ended. If ctx is done first, it drops
+// the remaining sessions and returns ctx.Err().
 func (s *Server) Drain(ctx context.Context) error {
-	s.moves.take(stopping)
+	s.moves.setMode(stopping)
 	var ended, moved sync.WaitGroup
 	for _, e := range s.moves.expectedBack() {
 		moved.Go(func() { s.awaitMove(ctx, e) })
@@ -302,8 +301,8 @@ func (s *Server) Drain(ctx context.Context) error {
 	return err
 }
 
-// Close ends all connections at once. It returns when no command can have an effect any more and
-// every goroutine has ended.
+// Close closes all connections immediately. It returns when no command can take effect any more and every
+// goroutine has exited.
 func (s *Server) Close() {
 	s.stop(closed)
 	s.endSessions(func(*entry) bool { return true }, errServerClosed)
@@ -312,7 +311,7 @@ func (s *Server) Close() {
 
 // stop closes listeners and half-open connections.
 func (s *Server) stop(to state) {
-	s.endTidy()
+	s.stopReconcile()
 	s.mu.Lock()
 	s.state = max(s.state, to)
 	portals := s.portals

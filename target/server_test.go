@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	if code == 0 {
 		err := goleak.Find()
-		for deadline := time.Now().Add(patience); err != nil && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(hangTimeout); err != nil && time.Now().Before(deadline); {
 			err = goleak.Find()
 		}
 		if err != nil {
@@ -67,7 +67,7 @@ func (i *initiator) ready() {
 // before that.
 func (i *initiator) wantGone() {
 	i.t.Helper()
-	i.conn.SetReadDeadline(time.Now().Add(patience))
+	i.conn.SetReadDeadline(time.Now().Add(hangTimeout))
 	for {
 		h, err := i.in.Next()
 		if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
@@ -117,7 +117,7 @@ func TestSession(t *testing.T) {
 // connection has ended.
 func (b *bench) wantSessions(n int) {
 	b.t.Helper()
-	for deadline := time.Now().Add(patience); len(b.server.Sessions()) != n; runtime.Gosched() {
+	for deadline := time.Now().Add(hangTimeout); len(b.server.Sessions()) != n; runtime.Gosched() {
 		if time.Now().After(deadline) {
 			b.t.Fatalf("%d sessions, want %d", len(b.server.Sessions()), n)
 		}
@@ -142,7 +142,7 @@ func TestReinstatement(t *testing.T) {
 	for _, i := range []*initiator{other, elsewhere} {
 		i.send(i.command(0, 512, false), nil)
 		if i.finish() != 0 {
-			t.Error("another session was touched")
+			t.Error("another session was affected")
 		}
 	}
 }
@@ -150,7 +150,7 @@ func TestReinstatement(t *testing.T) {
 // TestParallelLogins checks parallel logins of one initiator port: they replace each other, and
 // one session remains.
 func TestParallelLogins(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // none waits too long for those before it
+	synctest.Test(t, func(t *testing.T) { // virtual time, so that no login times out behind the others
 		b, p := newServer(t, Config{}), newPipes()
 		b.server.Serve(p, Portal{TPGT: 1})
 		var all sync.WaitGroup
@@ -165,8 +165,9 @@ func TestParallelLogins(t *testing.T) {
 				l.SetTransit(true)
 				l.SetCSG(iscsi.StageOperational)
 				l.SetNSG(iscsi.StageFullFeature)
-				i.out.AppendBytes(&h, iscsi.AppendText(nil, []iscsi.Pair{{Key: "InitiatorName", Value: testInitiator}, {Key: "SessionType", Value: "Normal"}, {Key: "TargetName", Value: testTarget}}))
-				i.out.Flush(i.conn) // those who lose find their connection closed
+				i.out.AppendBytes(&h, iscsi.AppendText(nil, []iscsi.Pair{{Key: "InitiatorName", Value: testInitiator},
+					{Key: "SessionType", Value: "Normal"}, {Key: "TargetName", Value: testTarget}}))
+				i.out.Flush(i.conn) // a replaced login finds its connection closed
 				i.in.Next()
 			})
 		}
@@ -188,10 +189,10 @@ func TestACL(t *testing.T) {
 	i.wantGone()
 	dial(t, b.address).wantLogin(1, iscsi.LoginForbidden)
 	if got := b.discover(testInitiator); len(got) != 0 {
-		t.Errorf("discovery tells %v", got)
+		t.Errorf("discovery reports %v", got)
 	}
 	if got := b.discover("iqn.2026-11.petal:other"); len(got) != 1 {
-		t.Errorf("discovery tells %v", got)
+		t.Errorf("discovery reports %v", got)
 	}
 	b.server.RemoveTarget(testTarget)
 	dial(t, b.address).wantLogin(1, iscsi.LoginNotFound)
@@ -234,7 +235,7 @@ func (b *bench) discover(initiator string) map[string][]string {
 	return found
 }
 
-// TestPortals checks that an initiator is told only portals that it can use.
+// TestPortals checks that discovery reports only portals that the initiator can use.
 func TestPortals(t *testing.T) {
 	b := newBench(t, Config{})
 	for _, p := range []Portal{
@@ -249,14 +250,14 @@ func TestPortals(t *testing.T) {
 	}
 	got := strings.Join(b.discover(testInitiator)[testTarget], " ")
 	if want := b.address + ",1 san.example.com:3260,4 " + testHost + ":3261,5 127.0.0.2:3260,6"; got != want {
-		t.Errorf("told   %s\nwant   %s", got, want)
+		t.Errorf("got  %s\nwant   %s", got, want)
 	}
 }
 
 func TestRedirect(t *testing.T) {
 	b := newBench(t, Config{})
 	b.set(Target{Redirect: "192.0.2.7:3260"})
-	for range 2 * int(maxRefusalWait/refusalPause) { // it is no refusal, and is not slowed down
+	for range 2 * int(maxRefusalWait/refusalPause) { // a redirection is not a refusal and is not delayed
 		i := dial(t, b.address)
 		i.wantLogin(1, iscsi.LoginMovedTemporarily)
 		if text, _ := i.in.Data(); !strings.Contains(string(text), "TargetAddress=192.0.2.7:3260") {
@@ -265,7 +266,7 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
-// TestCHAP with a real initiator, both ways, for a session and for discovery.
+// TestCHAP checks mutual CHAP with a real initiator, for a session and for discovery.
 func TestCHAP(t *testing.T) {
 	tool, err := exec.LookPath("iscsi-ls")
 	if err != nil {
@@ -278,7 +279,7 @@ func TestCHAP(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := b.server.SetDiscovery(CHAP{User: "me", Secret: "short"}); err == nil {
-		t.Error("a short secret was taken")
+		t.Error("a short secret was accepted")
 	}
 	run := func(env ...string) error {
 		c := exec.Command(tool, "-s", "iscsi://"+b.address)
@@ -298,7 +299,7 @@ func TestCHAP(t *testing.T) {
 		t.Errorf("one-way: %v", err)
 	}
 	if run("LIBISCSI_CHAP_USERNAME=me", "LIBISCSI_CHAP_PASSWORD=secret of mind") == nil || run() == nil {
-		t.Error("a wrong secret, or none, opened the door")
+		t.Error("a login with a wrong or missing secret succeeded")
 	}
 }
 
@@ -330,7 +331,7 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestTargetColdReset drops all sessions of the target.
+// TestTargetColdReset checks that TARGET COLD RESET drops all sessions of the target.
 func TestTargetColdReset(t *testing.T) {
 	b := newBench(t, Config{})
 	one, two := dial(t, b.address), dial(t, b.address)
@@ -365,7 +366,7 @@ func TestGarbage(t *testing.T) {
 			i := dial(t, b.address)
 			i.conn.Write(in)
 			i.conn.(*net.TCPConn).CloseWrite()
-			i.conn.SetReadDeadline(time.Now().Add(patience))
+			i.conn.SetReadDeadline(time.Now().Add(hangTimeout))
 			if _, err := io.Copy(io.Discard, i.conn); err != nil && !errors.Is(err, syscall.ECONNRESET) {
 				t.Error(err)
 			}
@@ -440,10 +441,10 @@ func TestRefusals(t *testing.T) {
 			}()
 			synctest.Wait()
 			if len(after) == 0 {
-				t.Fatal("the first one was not answered at once")
+				t.Fatal("the first refusal was delayed")
 			}
 			if len(after) > 1 {
-				t.Fatal("the second one was")
+				t.Fatal("the second refusal was not delayed")
 			}
 			if s.refusals.next[testInitiator+"\x00"+testTarget].Sub(begin) >= 4*time.Second {
 				break
@@ -462,7 +463,7 @@ func TestRefusals(t *testing.T) {
 		r.wait("a", now)
 	}
 	if _, ok := r.wait("a", now); ok {
-		t.Error("the fifth within a moment is answered")
+		t.Error("the fifth refusal in a row is answered")
 	}
 	if pause, ok := r.wait("b", now); pause != 0 || !ok {
 		t.Error("another initiator has to wait")

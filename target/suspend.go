@@ -5,8 +5,8 @@ import (
 	"net"
 )
 
-// errSuspended ends the sessions of a node that may not serve.
-var errSuspended = errors.New("this node may not serve the disks now; others may")
+// errSuspended is the reason for ending the sessions of a suspended node.
+var errSuspended = errors.New("this node cannot serve disks at present; hosts should use another node")
 
 // serves reports whether the server accepts logins. The caller holds mu.
 func (s *Server) serves() bool { return s.state == serving && !s.suspended }
@@ -17,12 +17,12 @@ func (s *Server) isSuspended() bool {
 	return s.suspended
 }
 
-// Suspend closes all portals and all connections without telling the initiators. They should try
-// another node, and anything that this node said might be false. Suspend does not wait for
-// commands that the disks are carrying out; their results are discarded. Portals that are added
-// later stay closed until Resume. It is safe to call Suspend again.
+// Suspend closes all portals and connections without notifying the initiators. Any response from this node
+// might be wrong, and the initiators should try another node. Suspend does not wait for commands that the
+// disks are executing; their results are discarded. Portals that are added later stay closed until Resume.
+// Suspend is idempotent.
 func (s *Server) Suspend() {
-	s.unsettle()
+	s.markInDoubt()
 	s.mu.Lock()
 	s.suspended = true
 	var open []net.Listener
@@ -40,9 +40,9 @@ func (s *Server) Suspend() {
 	s.endSessions(func(*entry) bool { return true }, errSuspended)
 }
 
-// Resume reopens the portals at their former addresses. If some can't be opened, the others
-// serve, the error names those that failed, and the caller must call Resume again. It is safe to
-// call Resume when nothing was suspended.
+// Resume reopens the portals at their previous addresses. If some cannot be opened, the others still serve,
+// the error names those that failed, and the caller must call Resume again. It is safe to call Resume on a
+// server that is not suspended.
 func (s *Server) Resume() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +73,7 @@ func (s *Server) openAll() error {
 	return errors.Join(all...)
 }
 
-// open accepts connections for a portal. The caller holds mu.
+// open starts accepting connections for a portal. The caller holds mu.
 func (s *Server) open(p *portal, l net.Listener) {
 	p.listener = l
 	s.busy.Add(1)
@@ -82,10 +82,10 @@ func (s *Server) open(p *portal, l net.Listener) {
 
 // PortalInfo describes a portal.
 type PortalInfo struct {
-	Address   string // where it listens, or should listen
+	Address   string // the address where the portal listens, or should listen
 	TPGT      uint16
 	Listening bool
-	Err       error // why it could not be opened; also nil while suspended
+	Err       error // why the portal could not be opened; nil if it is only suspended
 }
 
 // Portals describes this node's portals, in the order in which they were added.

@@ -18,18 +18,19 @@ import (
 type Target struct {
 	Device *lun.Device
 	Alias  string
-	// ACL lists the iSCSI names of the initiators that may log in. If it is empty, all may, or, with
-	// Closed, none.
+	// ACL lists the iSCSI names of the initiators that may log in. An empty list allows every initiator,
+	// unless Closed is set, in which case it allows none.
 	ACL    []string
 	Closed bool
-	// Subnets lists the networks from which initiators may log in. If it is empty, any will do.
+	// Subnets lists the networks from which initiators may log in. An empty list allows every network.
 	Subnets []netip.Prefix
-	// CHAP holds the credentials of the initiators that have none in Users. If it is zero, these need
-	// none while Users is empty, and can't log in otherwise.
+	// CHAP holds the credentials for initiators that are not listed in Users. If it is zero, those initiators
+	// need no credentials while Users is empty, and cannot log in otherwise.
 	CHAP  CHAP
 	Users []User
-	// Offered reports whether the target is served in a portal group, of this node or another one. A
-	// login elsewhere is redirected. The function is pure. If it is nil, all groups serve the target.
+	// Offered reports whether the target is served in a portal group of this or another node. A login through
+	// any other group is redirected. Offered must be a pure function. If it is nil, all groups serve the
+	// target.
 	Offered func(tpgt uint16) bool
 	// Redirect, if set, is a portal (host:port). Logins are temporarily redirected to it instead of
 	// being served here.
@@ -44,11 +45,12 @@ type CHAP struct {
 	Algorithms []login.Algorithm
 }
 
-// account returns the credentials, under a name, as a list that is empty if none are required.
+// account returns the credentials as a list with one account of the given name. The list is empty if no
+// credentials are required.
 func (c CHAP) account(name string) ([]*login.CHAP, error) {
 	if c.User == "" && c.Secret == "" {
 		if c.MutualUser != "" || c.MutualSecret != "" {
-			return nil, errors.New("mutual CHAP without the initiator's user and secret would let everybody in")
+			return nil, errors.New("mutual CHAP also needs a user and secret for the initiator; without them, any host could log in")
 		}
 		return nil, nil
 	}
@@ -56,18 +58,17 @@ func (c CHAP) account(name string) ([]*login.CHAP, error) {
 	return []*login.CHAP{l}, l.Validate()
 }
 
-// SetTarget serves t under name, or changes the target that is served under it. Existing sessions
-// go on, except those that t takes a right from: by its access list, its subnets or its portal
-// groups, or because the account with which they logged in is no longer theirs. A new secret or a
-// new account ends no session.
+// SetTarget serves t under name, replacing any target of that name. An existing session is ended only if it
+// loses access: through the access list, the subnets or the portal groups, or because its initiator may no
+// longer use the account with which it logged in. Changing a secret or adding an account ends no session.
 func (s *Server) SetTarget(name string, t Target) error { return s.ChangeTarget(name, t, func() {}) }
 
-// ChangeTarget is SetTarget, and calls setLUNs to change the device in the same step. So nobody finds
-// the new LUNs with the old rights, or the old LUNs with the new ones. setLUNs must neither block nor
-// call the server. It is not called after an error.
+// ChangeTarget is like SetTarget, but also calls setLUNs to change the device atomically. No initiator can
+// see the new LUNs under the old access rules, or the old LUNs under the new rules. setLUNs must neither
+// block nor call the server. It is not called if ChangeTarget fails.
 func (s *Server) ChangeTarget(name string, t Target, setLUNs func()) error {
 	if t.Device == nil {
-		return errors.New("target without a device")
+		return errors.New("the target has no device")
 	}
 	n, err := iscsi.NormalizeName(name)
 	if err != nil {
@@ -77,7 +78,7 @@ func (s *Server) ChangeTarget(name string, t Target, setLUNs func()) error {
 	if err != nil {
 		return fmt.Errorf("target %s: %w", n, err)
 	}
-	s.mu.Lock() // no session begins meanwhile: see stillAllowed
+	s.mu.Lock() // keeps sessions from starting meanwhile; see stillAllowed
 	defer s.mu.Unlock()
 	s.targets[n] = v
 	s.endSessions(func(e *entry) bool { return e.target == n && !v.keeps(e) }, errAccessLost)
@@ -98,7 +99,7 @@ func (s *Server) RemoveTarget(name string) {
 	for _, e := range s.endSessions(func(e *entry) bool { return e.target == n }, errTargetRemoved) {
 		<-e.gone
 	}
-	s.cutOff.forget(n)
+	s.lostHosts.forget(n)
 }
 
 // SetDiscovery sets the credentials that discovery sessions require.
@@ -117,21 +118,21 @@ func (s *Server) SetDiscovery(c CHAP) error {
 // or a host sends it: lower case, at most 223 bytes of printable text.
 func InitiatorName(name string) (string, error) { return iscsi.InitiatorName(name) }
 
-// authority implements login.Authority and login.Sessions for one connection. What an initiator
-// may see depends on the portal that it uses.
+// authority implements login.Authority and login.Sessions for one connection, because the targets that an
+// initiator may see depend on the portal that it uses.
 type authority struct {
 	server *Server
 	portal *portal
-	local  netip.AddrPort // of the connection
-	source netip.Addr     // of the initiator
+	local  netip.AddrPort // the connection's local address
+	source netip.Addr     // the initiator's address
 
-	initiator, target string              // of the login
+	initiator, target string              // the names in the login request
 	admitted          login.Authorization // the result of Authorize
 }
 
-// Authorize decides about a login by its names. A node gives an initiator a final refusal only if
-// its state is up to date. If the node can't make sure of that, it answers that it can't serve at
-// present, and the initiator tries again.
+// Authorize decides whether to allow a login, based on its names. A node refuses an initiator permanently
+// only if its configuration is up to date. If the node cannot confirm that, it responds "service
+// unavailable", and the initiator retries.
 func (a *authority) Authorize(initiator, name string) login.Authorization {
 	a.initiator, a.target = initiator, name
 	if a.admitted = a.decide(initiator, name); a.admitted.Status.Class() == iscsi.LoginInitiatorError.Class() {
@@ -140,16 +141,16 @@ func (a *authority) Authorize(initiator, name string) login.Authorization {
 	return a.admitted
 }
 
-// decideAgain calls decide after the node has learnt everything that was agreed on before.
+// decideAgain brings the configuration up to date and then calls decide.
 func (a *authority) decideAgain() login.Authorization {
 	if err := a.server.ensureCurrent(); err != nil {
-		return login.Authorization{Status: iscsi.LoginUnavailable, Why: "this node may be behind the others, and can't make sure: " + err.Error()}
+		why := "this node cannot confirm that its configuration is up to date: " + err.Error()
+		return login.Authorization{Status: iscsi.LoginUnavailable, Why: why}
 	}
 	return a.decide(a.initiator, a.target)
 }
 
-// ensureCurrent returns nil when the node knows everything that was agreed on before the call. It
-// returns an error if that takes longer than currentLimit.
+// ensureCurrent calls Config.Current with the timeout currentLimit.
 func (s *Server) ensureCurrent() error {
 	if s.cfg.Current == nil {
 		return nil
@@ -159,11 +160,11 @@ func (s *Server) ensureCurrent() error {
 	return s.cfg.Current(ctx)
 }
 
-// outdated reports whether the decision about the login was based on old state, or may have been,
-// so that the login would have gone another way.
+// outdated reports whether an up-to-date configuration leads to a different decision about the login. It also
+// returns true if the node cannot bring its configuration up to date.
 func (a *authority) outdated() bool { return a.differs(a.decideAgain()) }
 
-// differs reports whether a decision is another one than that by which the login has gone.
+// differs reports whether the decision now differs from the one that the login has used.
 func (a *authority) differs(now login.Authorization) bool {
 	return now.Status != a.admitted.Status || !reflect.DeepEqual(now.CHAP, a.admitted.CHAP)
 }
@@ -174,7 +175,7 @@ func (a *authority) decide(initiator, name string) login.Authorization {
 	defer s.mu.RUnlock()
 	ok := login.Authorization{Status: iscsi.LoginSuccess, PortalGroup: a.portal.TPGT}
 	if !s.serves() {
-		return login.Authorization{Status: iscsi.LoginUnavailable, Why: "this node does not serve now"}
+		return login.Authorization{Status: iscsi.LoginUnavailable, Why: "this node is not serving disks at present"}
 	}
 	if name == "" {
 		ok.CHAP = s.discovery
@@ -188,7 +189,7 @@ func (a *authority) decide(initiator, name string) login.Authorization {
 	case why != "":
 		return login.Authorization{Status: iscsi.LoginForbidden, Why: why}
 	case !t.offers(a.portal.TPGT):
-		return a.sendOn(initiator, name)
+		return a.redirectToOffering(initiator, name)
 	case t.Redirect != "":
 		return login.Authorization{Status: iscsi.LoginMovedTemporarily, Redirect: t.Redirect}
 	}
@@ -196,10 +197,10 @@ func (a *authority) decide(initiator, name string) login.Authorization {
 	return ok
 }
 
-// sendOn redirects a login at a portal that does not offer the target to the first portal that
-// SendTargets reports. If there is none, the initiator should try again: a node may get one. The
+// redirectToOffering redirects a login from a portal that does not offer the target to the first portal that
+// SendTargets reports. If there is none, the initiator should retry, because such a portal may appear. The
 // caller holds mu.
-func (a *authority) sendOn(initiator, name string) login.Authorization {
+func (a *authority) redirectToOffering(initiator, name string) login.Authorization {
 	to := a.addresses(initiator, name)
 	if len(to) == 0 {
 		return login.Authorization{Status: iscsi.LoginUnavailable, Why: whyNotOffered}
@@ -225,7 +226,7 @@ func (a *authority) Targets(initiator string) []login.Target {
 		if t.forbids(initiator, a.source) != "" {
 			continue
 		}
-		// A target without an address is one at the portal of the discovery session.
+		// Initiators assume that a target without addresses is at the portal of the discovery session.
 		if portals := a.addresses(initiator, name); len(portals) > 0 || t.offers(a.portal.TPGT) {
 			ts = append(ts, login.Target{Name: name, Portals: portals})
 		}
@@ -233,7 +234,7 @@ func (a *authority) Targets(initiator string) []login.Target {
 	return ts
 }
 
-// Connection implements login.Sessions. It returns the present connection of the nexus.
+// Connection implements login.Sessions.
 func (a *authority) Connection(n login.Nexus, tsih uint16) (cid uint16, ok bool) {
 	return a.server.sessions.connection(a.nexus(n), tsih)
 }

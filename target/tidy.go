@@ -9,27 +9,27 @@ import (
 	"petal/target/login"
 )
 
-// Messages between a session's origin and the node of its guest get lost, and hosts stay away for
-// good. So the origin asks about its redirections from time to time, until they are over.
+// Messages between a session's origin and the node of its guest can be lost, and some hosts never come back.
+// The origin therefore checks its redirections periodically until they are obsolete.
 
-// keepTidy calls tidy once in each Moving.Patience, until ctx ends.
-func (s *Server) keepTidy(ctx context.Context) {
+// reconcileLoop calls reconcile every Moving.Patience until ctx is done.
+func (s *Server) reconcileLoop(ctx context.Context) {
 	for {
 		select {
 		case <-time.After(s.cfg.Moving.Patience):
-			s.tidy(ctx, time.Now())
+			s.reconcile(ctx, time.Now())
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// tidy repeats the recalls that have had no answer, and forgets the moves that are over.
-func (s *Server) tidy(ctx context.Context, now time.Time) {
+// reconcile repeats unanswered recalls and deletes the records of finished moves.
+func (s *Server) reconcile(ctx context.Context, now time.Time) {
 	s.moves.mu.Lock()
 	maps.DeleteFunc(s.moves.guests, func(_ login.Nexus, g *guest) bool { return g.entry == nil && now.After(g.forget) })
 	s.moves.mu.Unlock()
-	if s.isSuspended() { // it may not know its peers
+	if s.isSuspended() { // its list of peers may be out of date
 		return
 	}
 	rs, peers, silent := &s.moves.redirections, s.peerNumbers(), map[uint32]bool{}
@@ -38,7 +38,7 @@ func (s *Server) tidy(ctx context.Context, now time.Time) {
 		case n.Node != 0 && !slices.Contains(peers, n.Node):
 			rs.orphan(n, now, s.cfg.Moving.Patience)
 		case !silent[n.Node]:
-			limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.Patience/asksPerPatience)
+			limit, cancel := context.WithTimeout(ctx, s.cfg.Moving.Patience/asksPerTimeout)
 			silent[n.Node] = s.askAbout(limit, n) == noAnswer
 			cancel()
 			if !silent[n.Node] {
@@ -47,12 +47,12 @@ func (s *Server) tidy(ctx context.Context, now time.Time) {
 		}
 	}
 	if err := rs.flush(); err != nil {
-		s.log.Debug("moves that are over stay written down", "err", err)
+		s.log.Debug("cannot remove finished moves from the saved list of moved sessions", "err", err)
 	}
 }
 
-// askAbout recalls the guest of a redirection whose host is back, and otherwise asks whether it is
-// still there. It drops a redirection that is over.
+// askAbout recalls the guest of a redirection if the host has come back, and otherwise asks whether the guest
+// still exists. It drops the redirection if the guest has ended.
 func (s *Server) askAbout(ctx context.Context, n redirection) answer {
 	q, nodes := question{Kind: askRecall, Nexus: n.Nexus, TPGT: n.TPGT, Ticket: n.Ticket}, []uint32{n.Node}
 	if n.back.IsZero() {

@@ -17,13 +17,13 @@ const (
 //
 // AHSLength counts from byte 3 to the end without padding.
 const (
-	ahsFixed  = 3 // the part of a segment that AHSLength does not count
+	ahsFixed  = 3 // the bytes of a segment that AHSLength does not include
 	ahsHeader = 4 // the offset of the CDB or length; byte 3 is reserved in both types
 )
 
 // AHS holds the contents of the Additional Header Segments of a SCSI command.
 type AHS struct {
-	ExtraCDB      []byte // the CDB from byte 16 on, in place; at most MaxCDB-16 bytes
+	ExtraCDB      []byte // the CDB after its first 16 bytes, not copied; at most MaxCDB-16 bytes
 	ReadLength    uint32 // expected read length of a bidirectional command, bytes
 	HasReadLength bool
 }
@@ -35,23 +35,23 @@ func ParseAHS(b []byte) (AHS, error) {
 	var a AHS
 	for len(b) > 0 {
 		if len(b) < ahsHeader {
-			return AHS{}, invalidField("AHS cut off in its header")
+			return AHS{}, invalidField("truncated AHS header")
 		}
 		n := int(binary.BigEndian.Uint16(b))
 		size := (ahsFixed + n + 3) &^ 3
 		if n == 0 || size > len(b) {
-			return AHS{}, invalidField("AHSLength leaves TotalAHSLength")
+			return AHS{}, invalidField("AHSLength is 0 or exceeds TotalAHSLength")
 		}
 		switch ahsType(b[2]) {
 		case ahsExtendedCDB:
 			extra := b[ahsHeader : ahsFixed+n]
 			if a.ExtraCDB != nil || len(extra) == 0 || len(extra) > MaxCDB-16 {
-				return AHS{}, invalidField("Extended CDB AHS twice, empty or too long")
+				return AHS{}, invalidField("the Extended CDB AHS is repeated, empty or too long")
 			}
 			a.ExtraCDB = extra
 		case ahsReadLength:
 			if a.HasReadLength || n != 5 {
-				return AHS{}, invalidField("Bidirectional Read AHS twice or of the wrong length")
+				return AHS{}, invalidField("the Bidirectional Read AHS is repeated or has the wrong length")
 			}
 			a.ReadLength, a.HasReadLength = binary.BigEndian.Uint32(b[ahsHeader:]), true
 		default:
@@ -62,7 +62,7 @@ func ParseAHS(b []byte) (AHS, error) {
 	return a, nil
 }
 
-// AppendExtendedCDB appends the AHS that carries a CDB's bytes from 16 on.
+// AppendExtendedCDB appends the AHS that carries the part of a CDB after its first 16 bytes.
 func AppendExtendedCDB(b, extra []byte) []byte {
 	n := len(extra) + 1
 	b = append(b, byte(n>>8), byte(n), byte(ahsExtendedCDB), 0)
@@ -70,8 +70,7 @@ func AppendExtendedCDB(b, extra []byte) []byte {
 	return append(b, zeros[:pad(len(extra))]...)
 }
 
-// AppendReadLength appends the AHS with the read length of a bidirectional
-// command.
+// AppendReadLength appends the AHS with the read length of a bidirectional command.
 func AppendReadLength(b []byte, n uint32) []byte {
 	b = append(b, 0, 5, byte(ahsReadLength), 0)
 	return binary.BigEndian.AppendUint32(b, n)

@@ -34,11 +34,11 @@ func (h *BHS) Reset(op Opcode) {
 // Opcode is bits 0 to 5 of byte 0.
 func (h *BHS) Opcode() Opcode { return Opcode(h[0] & 0x3f) }
 
-// Immediate is the I bit: the request is not part of the CmdSN order.
+// Immediate is the I bit: the request is delivered immediately instead of in CmdSN order.
 func (h *BHS) Immediate() bool     { return h[0]&0x40 != 0 }
 func (h *BHS) SetImmediate(v bool) { h.setBit(0, 0x40, v) }
 
-// Final is the F bit. Login PDUs have their T bit there.
+// Final is the F bit. In login PDUs the same position holds the T bit.
 func (h *BHS) Final() bool     { return h[1]&0x80 != 0 }
 func (h *BHS) SetFinal(v bool) { h.setBit(1, 0x80, v) }
 
@@ -46,8 +46,7 @@ func (h *BHS) SetFinal(v bool) { h.setBit(1, 0x80, v) }
 func (h *BHS) AHSLength() int     { return int(h[4]) * 4 }
 func (h *BHS) SetAHSLength(n int) { h[4] = byte(n / 4) }
 
-// DataLength is DataSegmentLength in bytes, without padding, 0 to
-// MaxDataSegmentField.
+// DataLength is DataSegmentLength in bytes, without padding, 0 to MaxDataSegmentField.
 func (h *BHS) DataLength() int { return int(h[5])<<16 | int(h[6])<<8 | int(h[7]) }
 func (h *BHS) SetDataLength(n int) {
 	h[5], h[6], h[7] = byte(n>>16), byte(n>>8), byte(n)
@@ -75,7 +74,7 @@ func (h *BHS) setBit(at int, m byte, v bool) {
 }
 func (h *BHS) setBits(at int, m, v byte) { h[at] = h[at]&^m | v&m }
 
-// Request is the part that the requests of an initiator have in common:
+// Request is a view of the fields that all initiator requests share:
 //
 //	24 | CmdSN     |
 //	28 | ExpStatSN |
@@ -91,7 +90,7 @@ func (r Request) SetCmdSN(v serial.CmdSN) { r.set32(24, uint32(v)) }
 func (r Request) ExpStatSN() serial.StatSN     { return serial.StatSN(r.u32(28)) }
 func (r Request) SetExpStatSN(v serial.StatSN) { r.set32(28, uint32(v)) }
 
-// Response is the part that all PDUs of a target have in common:
+// Response is a view of the fields that all PDUs from a target share:
 //
 //	24 | StatSN    |
 //	28 | ExpCmdSN  |
@@ -111,7 +110,7 @@ func (r Response) SetWindow(w serial.CmdWindow) {
 	r.set32(32, uint32(w.Last))
 }
 
-// These methods return the views. They do not check the opcode.
+// These methods return a typed view of the header. They do not check the opcode.
 
 func (h *BHS) Request() Request               { return Request{h} }
 func (h *BHS) Response() Response             { return Response{h} }

@@ -2,10 +2,9 @@ package iscsi
 
 import "fmt"
 
-// RejectReason says why a PDU was rejected (section 11.17.1).
+// RejectReason is the reason why a PDU was rejected (section 11.17.1).
 type RejectReason uint8
 
-// The reasons of a Reject.
 const (
 	RejectDataDigest          RejectReason = 0x02
 	RejectSNACK               RejectReason = 0x03
@@ -34,11 +33,9 @@ var rejectNames = []string{
 
 func (r RejectReason) String() string { return name(rejectNames, uint8(r), "reject reason") }
 
-// TaskFunction is a task management function (section 11.5.1; from 9 on RFC
-// 7144, section 4.1.1).
+// TaskFunction is a task management function (section 11.5.1; for 9 and above, RFC 7144, section 4.1.1).
 type TaskFunction uint8
 
-// The functions of a task management function request.
 const (
 	AbortTask        TaskFunction = 1
 	AbortTaskSet     TaskFunction = 2
@@ -74,7 +71,6 @@ func (f TaskFunction) String() string { return name(taskFunctionNames, uint8(f),
 // TaskResponseCode answers a task management function (section 11.6.1).
 type TaskResponseCode uint8
 
-// The responses to a task management function request.
 const (
 	TaskFunctionComplete     TaskResponseCode = 0
 	TaskDoesNotExist         TaskResponseCode = 1
@@ -105,10 +101,9 @@ func (c TaskResponseCode) String() string {
 	return name(taskResponseNames, uint8(c), "task response")
 }
 
-// LogoutReason says what a logout should end (section 11.14.1).
+// LogoutReason selects what a logout ends (section 11.14.1).
 type LogoutReason uint8
 
-// The reasons of a logout request.
 const (
 	LogoutSession    LogoutReason = 0
 	LogoutConnection LogoutReason = 1
@@ -126,7 +121,6 @@ func (r LogoutReason) String() string { return name(logoutReasonNames, uint8(r),
 // LogoutCode answers a logout (section 11.15.1).
 type LogoutCode uint8
 
-// The responses to a logout request.
 const (
 	LogoutDone                LogoutCode = 0
 	LogoutCIDNotFound         LogoutCode = 1
@@ -146,7 +140,6 @@ func (c LogoutCode) String() string { return name(logoutCodeNames, uint8(c), "lo
 // AsyncEvent is the event of an asynchronous message (section 11.9.1).
 type AsyncEvent uint8
 
-// The events of an asynchronous message.
 const (
 	AsyncSCSI           AsyncEvent = 0 // sense data follows
 	AsyncLogoutRequest  AsyncEvent = 1
@@ -170,7 +163,6 @@ func (e AsyncEvent) String() string { return name(asyncEventNames, uint8(e), "as
 // TaskAttribute is the attribute of a SCSI command (section 11.3.1.2).
 type TaskAttribute uint8
 
-// The task attributes.
 const (
 	Untagged    TaskAttribute = 0
 	Simple      TaskAttribute = 1
@@ -188,9 +180,8 @@ func (a TaskAttribute) String() string { return name(attributeNames, uint8(a), "
 // ResponseCode is the iSCSI service response (section 11.4.3).
 type ResponseCode uint8
 
-// The iSCSI service responses.
 const (
-	CommandCompleted ResponseCode = 0 // completed at target: the SCSI status holds
+	CommandCompleted ResponseCode = 0 // the SCSI status is valid
 	TargetFailure    ResponseCode = 1
 )
 
@@ -198,10 +189,9 @@ var responseNames = []string{CommandCompleted: "command completed at target", Ta
 
 func (c ResponseCode) String() string { return name(responseNames, uint8(c), "response") }
 
-// SNACKType says what a SNACK requests (section 11.16.1).
+// SNACKType selects what a SNACK requests (section 11.16.1).
 type SNACKType uint8
 
-// The types of a SNACK.
 const (
 	SNACKData   SNACKType = 0 // Data-In or R2T
 	SNACKStatus SNACKType = 1
@@ -236,7 +226,6 @@ type LoginStatus uint16
 // Redirects reports whether the status sends the initiator elsewhere (class 1).
 func (s LoginStatus) Redirects() bool { return s>>8 == 1 }
 
-// The statuses of a login.
 const (
 	LoginSuccess            LoginStatus = 0x0000
 	LoginMovedTemporarily   LoginStatus = 0x0101
@@ -286,8 +275,7 @@ func (s LoginStatus) String() string {
 	return fmt.Sprintf("login status 0x%04x", uint16(s))
 }
 
-// Class is the status class: 0 success, 1 redirection, 2 initiator error, 3
-// target error.
+// Class is the status class: 0 success, 1 redirection, 2 initiator error, 3 target error.
 func (s LoginStatus) Class() uint8 { return uint8(s >> 8) }
 
 // Detail is the status detail within the class.

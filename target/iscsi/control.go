@@ -52,7 +52,7 @@ func (t TaskResponse) SetCode(v TaskResponseCode) { t.BHS[2] = byte(v) }
 //	32 | Reserved (16)                                                 |
 type TextRequest struct{ Request }
 
-// Continue is the C bit: the text goes on in the next PDU.
+// Continue is the C bit: the text continues in the next PDU.
 func (t TextRequest) Continue() bool     { return t.bit(1, 0x40) }
 func (t TextRequest) SetContinue(v bool) { t.setBit(1, 0x40, v) }
 func (t TextRequest) TTT() uint32        { return t.u32(20) }
@@ -69,7 +69,7 @@ func (t TextRequest) SetTTT(v uint32)    { t.set32(20, v) }
 //	36 | Reserved (12)                                                 |
 type TextResponse struct{ Response }
 
-// Continue is the C bit: the text goes on in the next PDU.
+// Continue is the C bit: the text continues in the next PDU.
 func (t TextResponse) Continue() bool     { return t.bit(1, 0x40) }
 func (t TextResponse) SetContinue(v bool) { t.setBit(1, 0x40, v) }
 func (t TextResponse) TTT() uint32        { return t.u32(20) }
@@ -174,7 +174,7 @@ type LogoutResponse struct{ Response }
 func (l LogoutResponse) Code() LogoutCode     { return LogoutCode(l.BHS[2]) }
 func (l LogoutResponse) SetCode(v LogoutCode) { l.BHS[2] = byte(v) }
 
-// Time2Wait and Time2Retain are seconds.
+// Time2Wait and Time2Retain are in seconds.
 func (l LogoutResponse) Time2Wait() uint16       { return l.u16(40) }
 func (l LogoutResponse) SetTime2Wait(v uint16)   { l.set16(40, v) }
 func (l LogoutResponse) Time2Retain() uint16     { return l.u16(42) }
@@ -243,7 +243,7 @@ type AsyncMessage struct{ Response }
 func (a AsyncMessage) Event() AsyncEvent     { return AsyncEvent(a.BHS[36]) }
 func (a AsyncMessage) SetEvent(v AsyncEvent) { a.BHS[36] = byte(v) }
 
-// Parameters depend on the event; times among them are seconds.
+// Parameters returns the three event-specific parameters. Times are in seconds.
 func (a AsyncMessage) Parameters() (p1, p2, p3 uint16) { return a.u16(38), a.u16(40), a.u16(42) }
 func (a AsyncMessage) SetParameters(p1, p2, p3 uint16) {
 	a.set16(38, p1)

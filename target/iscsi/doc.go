@@ -30,7 +30,7 @@
 // This package checks only the framing in a header: it compares every length with a limit in
 // limits.go before it allocates memory. It passes on every other field unchecked.
 //
-// The type of an error says how much it affects. *ConnectionError means that the framing or the
+// The type of an error gives its scope. *ConnectionError means that the framing or the
 // peer can't be trusted any more, and the connection must be closed. *RejectError means that one
-// PDU is refused, and the connection goes on.
+// PDU is refused, and the connection stays usable.
 package iscsi

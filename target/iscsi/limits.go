@@ -1,11 +1,10 @@
 package iscsi
 
-// These are all limits of the target on data from the network, in one place. Lengths are bytes
-// unless the name says otherwise.
+// These are the target's limits on data from the network. Lengths are in bytes.
 const (
-	// MaxDataSegmentField is the greatest value of the 24 bits of DataSegmentLength.
+	// MaxDataSegmentField is the largest value of the 24-bit DataSegmentLength.
 	MaxDataSegmentField = 1<<24 - 1
-	// MaxAHS is the greatest value of the 8 bits of TotalAHSLength, which counts 4-byte words.
+	// MaxAHS is the largest length that TotalAHSLength, an 8-bit count of 4-byte words, can express.
 	MaxAHS = 255 * 4
 	// MaxCDB is the longest CDB with an Extended CDB AHS (SAM-5: 260).
 	MaxCDB = 260
@@ -18,30 +17,28 @@ const (
 	// MaxSendDataSegment is the longest data segment that the target sends, even if the initiator
 	// accepts more. Longer PDUs gain nothing.
 	MaxSendDataSegment = 256 << 10
-	// MaxBurst is the greatest MaxBurstLength (section 13.13): 16 MiB less a word, and a multiple of
-	// 4 KiB, as open-iscsi requests.
+	// MaxBurst is the largest MaxBurstLength (section 13.13): 1 KiB less than 16 MiB, as open-iscsi requests.
 	MaxBurst = 16776192
-	// FirstBurst is the greatest FirstBurstLength (section 13.14). It is limited because unsolicited
-	// data occupies memory that no R2T has granted.
+	// FirstBurst is the largest FirstBurstLength (section 13.14). It is limited because unsolicited data
+	// occupies memory that no R2T has granted.
 	FirstBurst = 256 << 10
-	// MinBurst is the least value of both, and of MaxRecvDataSegmentLength.
+	// MinBurst is the smallest MaxBurstLength, FirstBurstLength and MaxRecvDataSegmentLength.
 	MinBurst = 512
-	// MaxOutstandingR2T is the greatest number of R2Ts in flight for one task (section 13.17).
+	// MaxOutstandingR2T limits the R2Ts in flight for one task (section 13.17).
 	MaxOutstandingR2T = 8
 
 	// MaxKeyName is the longest name of a text key (section 6.1).
 	MaxKeyName = 63
-	// MaxValue is the longest value of a text key, unless the key has a limit of its own.
+	// MaxValue is the longest value of a text key, unless the key has a separate limit.
 	MaxValue = 255
 	// MaxLargeBinary is the longest binary value before its encoding, for keys such as CHAP_C and
 	// CHAP_R (sections 6.1 and 12.1.3).
 	MaxLargeBinary = 1024
 	// MaxLargeValue is the longest value of any key: MaxLargeBinary in hexadecimal with its "0x".
 	MaxLargeValue = 2 + 2*MaxLargeBinary
-	// MaxText is the longest text of one request or response, including all PDUs that the C bit
-	// joins.
+	// MaxText is the longest text of one request or response, including continuation PDUs (C bit).
 	MaxText = 8192
-	// MaxPairs is the greatest number of keys in one such text.
+	// MaxPairs limits the keys in one such text.
 	MaxPairs = 64
 
 	// MaxName is the longest iSCSI name (section 4.2.7.1).
@@ -49,10 +46,9 @@ const (
 	// MaxAlias is the longest alias.
 	MaxAlias = 255
 
-	// LoginRequests is the greatest number of login request PDUs in one login: negotiation rounds
-	// and C-bit continuations.
+	// LoginRequests limits the request PDUs of one login, including continuations (C bit).
 	LoginRequests = 32
-	// LoginBytes is the greatest total length of their text.
+	// LoginBytes limits the total length of their text.
 	LoginBytes = 32 << 10
 
 	// MinSecret and MaxSecret limit the length of a CHAP secret. Section 9.2.1 requires 96 bits
@@ -65,9 +61,9 @@ const (
 	// allows up to 1024 bytes; 32 random bytes never repeat.
 	ChallengeSize = 32
 
-	// MaxPortals is the greatest number of portals that SendTargets returns for one target.
+	// MaxPortals limits the portals that SendTargets returns for one target.
 	MaxPortals = 64
-	// MaxSendTargets is the greatest length of the whole answer to SendTargets.
+	// MaxSendTargets limits the length of the whole response to SendTargets.
 	MaxSendTargets = 4 << 20
 
 	// LoginBuffer is the size of a Reader's buffer before login, and ReadBuffer the size afterwards.

@@ -314,15 +314,19 @@ var fieldChecks = []struct {
 	{"LUN", 1<<64 - 1, func(h *BHS, v uint64) { h.SetLUN(v) }, func(h *BHS) uint64 { return h.LUN() }},
 	{"ITT", 1<<32 - 1, func(h *BHS, v uint64) { h.SetITT(uint32(v)) }, func(h *BHS) uint64 { return uint64(h.ITT()) }},
 	{"CmdSN", 1<<32 - 1, func(h *BHS, v uint64) { h.Request().SetCmdSN(serial.CmdSN(v)) }, func(h *BHS) uint64 { return uint64(h.Request().CmdSN()) }},
-	{"ExpStatSN", 1<<32 - 1, func(h *BHS, v uint64) { h.Request().SetExpStatSN(serial.StatSN(v)) }, func(h *BHS) uint64 { return uint64(h.Request().ExpStatSN()) }},
+	{"ExpStatSN", 1<<32 - 1, func(h *BHS, v uint64) { h.Request().SetExpStatSN(serial.StatSN(v)) },
+		func(h *BHS) uint64 { return uint64(h.Request().ExpStatSN()) }},
 	{"StatSN", 1<<32 - 1, func(h *BHS, v uint64) { h.Response().SetStatSN(serial.StatSN(v)) }, func(h *BHS) uint64 { return uint64(h.Response().StatSN()) }},
-	{"Attribute", 7, func(h *BHS, v uint64) { h.SCSICommand().SetAttribute(TaskAttribute(v)) }, func(h *BHS) uint64 { return uint64(h.SCSICommand().Attribute()) }},
+	{"Attribute", 7, func(h *BHS, v uint64) { h.SCSICommand().SetAttribute(TaskAttribute(v)) },
+		func(h *BHS) uint64 { return uint64(h.SCSICommand().Attribute()) }},
 	{"Priority", 15, func(h *BHS, v uint64) { h.SCSICommand().SetPriority(uint8(v)) }, func(h *BHS) uint64 { return uint64(h.SCSICommand().Priority()) }},
-	{"Function", 127, func(h *BHS, v uint64) { h.TaskRequest().SetFunction(TaskFunction(v)) }, func(h *BHS) uint64 { return uint64(h.TaskRequest().Function()) }},
+	{"Function", 127, func(h *BHS, v uint64) { h.TaskRequest().SetFunction(TaskFunction(v)) },
+		func(h *BHS) uint64 { return uint64(h.TaskRequest().Function()) }},
 	{"CSG", 3, func(h *BHS, v uint64) { h.LoginRequest().SetCSG(Stage(v)) }, func(h *BHS) uint64 { return uint64(h.LoginRequest().CSG()) }},
 	{"NSG", 3, func(h *BHS, v uint64) { h.LoginRequest().SetNSG(Stage(v)) }, func(h *BHS) uint64 { return uint64(h.LoginRequest().NSG()) }},
 	{"TSIH", 65535, func(h *BHS, v uint64) { h.LoginResponse().SetTSIH(uint16(v)) }, func(h *BHS) uint64 { return uint64(h.LoginResponse().TSIH()) }},
-	{"Status", 65535, func(h *BHS, v uint64) { h.LoginResponse().SetStatus(LoginStatus(v)) }, func(h *BHS) uint64 { return uint64(h.LoginResponse().Status()) }},
+	{"Status", 65535, func(h *BHS, v uint64) { h.LoginResponse().SetStatus(LoginStatus(v)) },
+		func(h *BHS) uint64 { return uint64(h.LoginResponse().Status()) }},
 	{"Final", 1, func(h *BHS, v uint64) { h.SetFinal(v == 1) }, func(h *BHS) uint64 { return b2u(h.Final()) }},
 	{"Immediate", 1, func(h *BHS, v uint64) { h.SetImmediate(v == 1) }, func(h *BHS) uint64 { return b2u(h.Immediate()) }},
 	{"HasStatus", 1, func(h *BHS, v uint64) { h.DataIn().SetHasStatus(v == 1) }, func(h *BHS) uint64 { return b2u(h.DataIn().HasStatus()) }},
@@ -351,7 +355,7 @@ func TestResiduals(t *testing.T) {
 	}
 }
 
-// Unknown values print their number, known ones their name.
+// TestNames checks that known values print their name and unknown values their number.
 func TestNames(t *testing.T) {
 	for _, tt := range []struct {
 		v    interface{ String() string }

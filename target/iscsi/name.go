@@ -22,7 +22,7 @@ const ReservedTag = 0xffffffff
 // they are, because initiators must have prepared them (RFC 3722) and the target compares bytes.
 func NormalizeName(s string) (string, error) {
 	if len(s) > MaxName {
-		return "", fmt.Errorf("iSCSI name of %d bytes; at most %d are allowed", len(s), MaxName)
+		return "", fmt.Errorf("the iSCSI name is too long (%d bytes; the limit is %d)", len(s), MaxName)
 	}
 	n := strings.ToLower(s)
 	kind, rest, _ := strings.Cut(n, ".")
@@ -36,15 +36,16 @@ func NormalizeName(s string) (string, error) {
 		ok = (len(rest) == 16 || len(rest) == 32) && isHex(rest)
 	}
 	if !ok {
-		return "", fmt.Errorf("%q is no iSCSI name: want iqn.YYYY-MM.reversed.domain[:anything], eui. with 16 or naa. with 16 or 32 hexadecimal digits", s)
+		return "", fmt.Errorf("%q is not an iSCSI name: use iqn.YYYY-MM.reversed.domain[:anything], "+
+			"eui. with 16 hexadecimal digits, or naa. with 16 or 32", s)
 	}
 	for _, c := range n {
-		// Section 4.2.7.2 allows dash, dot, colon and what stringprep allows. The underscore is not
-		// among them, but it occurs in host names and so in iSCSI names.
+		// Section 4.2.7.2 allows dash, dot, colon and the characters that stringprep allows. The underscore
+		// is accepted too, because it occurs in host names and therefore in iSCSI names.
 		if c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '-' || c == '_' || c == '.' || c == ':' || c >= 0x80 && c != 0xfffd {
 			continue
 		}
-		return "", fmt.Errorf("%q is no iSCSI name: character %q is not allowed", s, c)
+		return "", fmt.Errorf("%q is not an iSCSI name: character %q is not allowed", s, c)
 	}
 	return n, nil
 }
@@ -55,7 +56,7 @@ func NormalizeName(s string) (string, error) {
 func InitiatorName(s string) (string, error) {
 	n, err := FoldName(s)
 	if err == nil && !strings.HasPrefix(n, "iqn.") && !strings.HasPrefix(n, "eui.") && !strings.HasPrefix(n, "naa.") {
-		err = fmt.Errorf("%q is no iSCSI name: these begin with \"iqn.\", \"eui.\" or \"naa.\"", s)
+		err = fmt.Errorf("%q is not an iSCSI name: it must begin with \"iqn.\", \"eui.\" or \"naa.\"", s)
 	}
 	if err != nil {
 		return "", err
@@ -68,10 +69,10 @@ func InitiatorName(s string) (string, error) {
 func FoldName(s string) (string, error) {
 	n := strings.ToLower(strings.TrimSpace(s))
 	if n == "" || len(n) > MaxName {
-		return "", fmt.Errorf("name of %d bytes; it must have 1 to %d", len(n), MaxName)
+		return "", fmt.Errorf("the name has %d bytes; it must have 1 to %d", len(n), MaxName)
 	}
 	if !utf8.ValidString(n) || strings.ContainsFunc(n, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }) {
-		return "", fmt.Errorf("%q is no name: only characters that can be printed are allowed", s)
+		return "", fmt.Errorf("%q is not a valid name: only printable characters are allowed", s)
 	}
 	return n, nil
 }

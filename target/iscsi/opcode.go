@@ -60,7 +60,7 @@ func (o Opcode) Known() bool { return int(o) < len(opcodeNames) && opcodeNames[o
 // FromInitiator reports whether initiators send PDUs with this opcode.
 func (o Opcode) FromInitiator() bool { return o < 0x20 }
 
-// name returns names[v]. If that does not exist, it returns what and the number.
+// name returns names[v] or, if there is no such name, the label what followed by the number.
 func name(names []string, v uint8, what string) string {
 	if int(v) < len(names) && names[v] != "" {
 		return names[v]

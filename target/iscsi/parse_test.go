@@ -18,7 +18,7 @@ func TestParseAHS(t *testing.T) {
 	}{
 		{"none", nil, AHS{}, true},
 		{"extended CDB of one byte", AppendExtendedCDB(nil, cdb[:1]), AHS{ExtraCDB: cdb[:1]}, true},
-		{"extended CDB of all lengths' longest", AppendExtendedCDB(nil, cdb), AHS{ExtraCDB: cdb}, true},
+		{"longest extended CDB", AppendExtendedCDB(nil, cdb), AHS{ExtraCDB: cdb}, true},
 		{"read length", AppendReadLength(nil, 513), AHS{ReadLength: 513, HasReadLength: true}, true},
 		{"both", AppendReadLength(AppendExtendedCDB(nil, cdb[:5]), 1), AHS{ExtraCDB: cdb[:5], ReadLength: 1, HasReadLength: true}, true},
 		{"drawn by hand", []byte{0, 5, 2, 0, 0, 0, 2, 0}, AHS{ReadLength: 512, HasReadLength: true}, true},
@@ -68,11 +68,11 @@ func TestParseText(t *testing.T) {
 
 		{"no delimiter", "A=b", nil, "null delimiter"},
 		{"no delimiter at the last", "A=b\x00C=d", nil, "null delimiter"},
-		{"no =", "A\x00", nil, "without ="},
+		{"no =", "A\x00", nil, "has no ="},
 		{"no key", "=b\x00", nil, "empty"},
 		{"key too long", long + "k=v\x00", nil, "longer than 63"},
 		{"value too long", "A=" + strings.Repeat("v", MaxLargeValue+1) + "\x00", nil, "too long"},
-		{"key with a space", "A b=c\x00", nil, "not allowed"},
+		{"key with a space", "A b=c\x00", nil, "invalid character"},
 		{"key twice", "A=b\x00A=b\x00", nil, "twice"},
 		{"too many keys", many, nil, "too many"},
 		{"too much", strings.Repeat("\x00", MaxText+1), nil, "MaxText"},
@@ -121,7 +121,8 @@ func TestNormalizeName(t *testing.T) {
 
 		{"", ""}, {"host", ""}, {"iqn.", ""}, {"iqn.2001-13.x", ""}, {"iqn.2001-00.x", ""}, {"iqn.2001-04", ""},
 		{"iqn.2001-04.", ""}, {"iqn.200a-04.x", ""}, {"iqn.2001/04.x", ""}, {"iqn.2001-04.x y", ""}, {"iqn.2001-04.x,t,0x1", ""},
-		{"iqn.2001-04.x\xff", ""}, {"iqn.2001-04.x\n", ""}, {"eui.0200", ""}, {"eui.02004567A425678G", ""}, {"naa.52004567BA64678", ""}, {"naa.52004567ba64678g", ""}, {"naa.52004567ba64678d01", ""},
+		{"iqn.2001-04.x\xff", ""}, {"iqn.2001-04.x\n", ""}, {"eui.0200", ""}, {"eui.02004567A425678G", ""},
+		{"naa.52004567BA64678", ""}, {"naa.52004567ba64678g", ""}, {"naa.52004567ba64678d01", ""},
 		{"iqn.2001-04.x:" + strings.Repeat("y", MaxName-13), ""},
 	} {
 		got, err := NormalizeName(tt.in)

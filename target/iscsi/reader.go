@@ -27,21 +27,21 @@ type Reader struct {
 	// MaxData is the longest data segment that is accepted: the MaxRecvDataSegmentLength that this
 	// side has declared.
 	MaxData int
-	// HeaderDigest and DataDigest say whether PDUs have these digests. All three fields may be
-	// changed between PDUs.
+	// HeaderDigest and DataDigest select whether PDUs have these digests. They and MaxData may be changed
+	// between PDUs.
 	HeaderDigest, DataDigest bool
 
 	src        io.Reader
 	buf        []byte
-	head, tail int // buf[head:tail] has been read from src and not been consumed
+	head, tail int // buf[head:tail] has been read from src but not yet consumed
 
 	header BHS
 	ahs    []byte
-	data   int    // bytes of the present data segment not yet delivered
+	data   int    // bytes of the current data segment not yet delivered
 	rest   int    // length of the padding and data digest after them
-	crc    uint32 // of the data delivered, with DataDigest
+	crc    uint32 // CRC of the data delivered so far, if DataDigest is set
 
-	bulk   bool     // the last data was large, so read less ahead
+	bulk   bool     // the last data segment was large, so limit read-ahead
 	vector [][]byte // scratch space for ReadData
 }
 
@@ -111,20 +111,20 @@ func (r *Reader) startData(length int) {
 	}
 }
 
-// AHS returns all Additional Header Segments of the present PDU. They are valid until Next.
+// AHS returns all Additional Header Segments of the current PDU. They are valid until Next.
 func (r *Reader) AHS() []byte { return r.ahs }
 
-// DataLength returns how many bytes of the present data segment have not been read.
+// DataLength returns the number of unread bytes in the current data segment.
 func (r *Reader) DataLength() int { return r.data }
 
-// DataBuffered reports whether the whole present data segment, with its padding and digest, is in
-// the buffer. Then reading it does not wait.
+// DataBuffered reports whether the current data segment, with its padding and digest, is entirely in the
+// buffer, so that reading it will not block.
 func (r *Reader) DataBuffered() bool {
 	return r.data == 0 || r.tail-r.head >= r.data+r.rest
 }
 
-// Data reads the rest of the present data segment and returns it in place. It is valid until the
-// next call of any method. The buffer grows to hold it, to at most MaxData.
+// Data reads the rest of the current data segment and returns it without copying. The result is valid until
+// the next call of any method. The buffer grows to hold it, up to MaxData.
 func (r *Reader) Data() ([]byte, error) {
 	n := r.data
 	if n == 0 {
@@ -139,14 +139,14 @@ func (r *Reader) Data() ([]byte, error) {
 	return b, r.finishData()
 }
 
-// ReadData reads the next bytes of the present data segment into dst, one buffer after the other,
+// ReadData reads the next bytes of the current data segment into dst, one buffer after the other,
 // until dst is full or the segment ends. It returns the number of bytes. The data digest is
 // checked at the end of the segment, so after an error the contents of dst are invalid.
 func (r *Reader) ReadData(dst [][]byte) (int, error) {
 	if r.data == 0 {
 		return 0, nil // this also avoids a second check of a segment whose end was reported
 	}
-	v, total := r.aim(dst)
+	v, total := r.trim(dst)
 	defer clear(v)
 	r.bulk = r.bulk && total >= directMin
 	for want := total; want > 0; {
@@ -163,15 +163,15 @@ func (r *Reader) ReadData(dst [][]byte) (int, error) {
 	return total, r.finishData()
 }
 
-// directMin is the length from which data bypasses the buffer.
+// directMin is the smallest length of data that bypasses the buffer.
 const directMin = 16 << 10
 
-// afterBulk is how much is read after large data. It is enough for the next header, and otherwise
-// small, because more large data is likely to follow, and that should bypass the buffer.
+// afterBulk limits read-ahead after a large data segment. It is enough for the next header, but small,
+// because more large data is likely to follow and should bypass the buffer.
 const afterBulk = 2 << 10
 
-// aim shortens dst to the rest of the data segment, and returns it with its length.
-func (r *Reader) aim(dst [][]byte) ([][]byte, int) {
+// trim shortens dst to the rest of the data segment, and returns it with its total length.
+func (r *Reader) trim(dst [][]byte) ([][]byte, int) {
 	r.vector = r.vector[:0]
 	total := 0
 	for _, p := range dst {
@@ -180,7 +180,7 @@ func (r *Reader) aim(dst [][]byte) ([][]byte, int) {
 			total += len(p)
 		}
 	}
-	r.vector = append(r.vector, nil) // room for the buffer: see readPast
+	r.vector = append(r.vector, nil) // spare capacity, so that readPast can append the buffer
 	return r.vector[:len(r.vector)-1], total
 }
 
@@ -198,8 +198,8 @@ func (r *Reader) readSome(v [][]byte, want int) (int, error) {
 	return n, nil
 }
 
-// readPast reads into v, which is want bytes long, while the buffer is empty. With a VectorReader
-// it also reads ahead into the buffer.
+// readPast reads directly into v, which is want bytes long. The buffer must be empty. With a VectorReader it
+// also reads ahead into the buffer.
 func (r *Reader) readPast(v [][]byte, want int) (int, error) {
 	r.bulk = true
 	src, ok := r.src.(VectorReader)
@@ -283,7 +283,7 @@ func (r *Reader) Skip() error {
 	return r.finishData()
 }
 
-// discard skips the rest of the present PDU.
+// discard skips the rest of the current PDU and ignores a data digest error.
 func (r *Reader) discard() error {
 	err := r.Skip()
 	if _, ok := errors.AsType[*RejectError](err); ok {
@@ -292,8 +292,8 @@ func (r *Reader) discard() error {
 	return err
 }
 
-// Buffered reports whether the next PDU is completely in the buffer, or is so wrong that Next
-// will return an error without waiting.
+// Buffered reports whether the next PDU can be read without blocking: it is entirely in the buffer, or its
+// header makes Next fail.
 func (r *Reader) Buffered() bool {
 	if r.data != 0 {
 		return false
@@ -317,8 +317,7 @@ func (r *Reader) Buffered() bool {
 	return len(b) >= n
 }
 
-// fill ensures that at least n bytes are in the buffer. n must not exceed the length of the
-// buffer, which grows for headers if necessary.
+// fill reads until at least n bytes are in the buffer, and grows the buffer if necessary.
 func (r *Reader) fill(n int) error {
 	if r.tail-r.head >= n {
 		return nil
@@ -344,7 +343,7 @@ func (r *Reader) fill(n int) error {
 	return err
 }
 
-// unexpected returns err, but replaces io.EOF, because inside a PDU that is not a clean end.
+// unexpected converts io.EOF, which is not a clean end inside a PDU, to io.ErrUnexpectedEOF.
 func unexpected(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -64,7 +64,8 @@ func TestRoundTrip(t *testing.T) {
 		stream := wire(t, digests[0], digests[1], messages...)
 		for how := range 3 {
 			for name, src := range map[string]io.Reader{
-				"at once": bytes.NewReader(stream), "byte by byte": iotest.OneByteReader(bytes.NewReader(stream)), "in halves": iotest.HalfReader(bytes.NewReader(stream)),
+				"at once": bytes.NewReader(stream), "byte by byte": iotest.OneByteReader(bytes.NewReader(stream)),
+				"in halves": iotest.HalfReader(bytes.NewReader(stream)),
 			} {
 				t.Run(fmt.Sprintf("%v/%d/%s", digests, how, name), func(t *testing.T) {
 					roundTrip(t, newReader(src, 0, digests[0], digests[1]), how)

@@ -33,7 +33,7 @@ func (c SCSICommand) SetPriority(v uint8) { c.setBits(2, 0x0f, v) }
 func (c SCSICommand) ExpectedLength() uint32     { return c.u32(20) }
 func (c SCSICommand) SetExpectedLength(v uint32) { c.set32(20, v) }
 
-// CDB is the CDB's first 16 bytes, in place. The rest, if any, is in an AHS.
+// CDB returns the first 16 bytes of the CDB without copying them. The rest, if any, is in an AHS.
 func (c SCSICommand) CDB() []byte { return c.BHS[32:48:48] }
 
 // Residual compares the length that a command wanted to transfer with the length that the
@@ -75,7 +75,7 @@ func (r SCSIResponse) SetStatusQualifier(v uint16) { r.set16(8, v) }
 func (r SCSIResponse) ExpDataSN() serial.DataSN     { return serial.DataSN(r.u32(36)) }
 func (r SCSIResponse) SetExpDataSN(v serial.DataSN) { r.set32(36, uint32(v)) }
 
-// Residual is the residual of the only transfer, or of the write of a bidirectional command.
+// Residual is the residual of the command's transfer, or of the write of a bidirectional command.
 func (r SCSIResponse) Residual() Residual { return residual(r.BHS, 0x04, 0x02, 44) }
 func (r SCSIResponse) SetResidual(v Residual) {
 	setResidual(r.BHS, 0x04, 0x02, 44, v)

@@ -18,7 +18,7 @@ type SocketReader struct {
 	iovs []unix.Iovec
 	n    int
 	err  error
-	call func(fd uintptr) bool // the method value, created once
+	call func(fd uintptr) bool // s.readv, bound once to avoid an allocation per call
 }
 
 // NewSocketReader returns a SocketReader for a connection of package net.

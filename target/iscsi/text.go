@@ -30,7 +30,7 @@ func ParseText(b []byte) ([]Pair, error) {
 			return nil, err
 		}
 		if _, twice := Lookup(pairs, p.Key); twice || len(pairs) == MaxPairs {
-			return nil, textError("key " + p.Key + " comes twice, or there are too many keys")
+			return nil, textError("key " + p.Key + " occurs twice, or there are too many keys")
 		}
 		pairs = append(pairs, p)
 	}
@@ -40,14 +40,14 @@ func ParseText(b []byte) ([]Pair, error) {
 func parsePair(item []byte) (Pair, error) {
 	key, value, ok := bytes.Cut(item, []byte{'='})
 	if !ok {
-		return Pair{}, textError("text without =")
+		return Pair{}, textError("a key=value pair has no =")
 	}
 	if len(key) == 0 || len(key) > MaxKeyName {
 		return Pair{}, textError("key name is empty or longer than 63 bytes")
 	}
 	for _, c := range key {
 		if !keyCharacter(c) {
-			return Pair{}, textError("key name with a character that is not allowed")
+			return Pair{}, textError("key name contains an invalid character")
 		}
 	}
 	if len(value) > MaxLargeValue {
@@ -106,7 +106,7 @@ func (t *TextBuffer) Add(data []byte) error {
 	return nil
 }
 
-// Len returns how many bytes wait for their continuation.
+// Len returns the number of bytes collected so far.
 func (t *TextBuffer) Len() int { return len(t.b) }
 
 // Take returns the text that was added and empties the buffer.

@@ -11,16 +11,16 @@ import (
 // iovMax is how many vectors one writev(2) takes (UIO_MAXIOV).
 const iovMax = 1024
 
-// TryFlusher sends as much of a Writer's pending data as the connection accepts without waiting.
-// So a goroutine can answer a command itself, and needs another one only for what the socket did
-// not accept.
+// TryFlusher sends as much of a Writer's pending data as the connection accepts without blocking. This lets
+// the goroutine that completes a command send the response itself. Another goroutine is needed only when the
+// socket is full.
 type TryFlusher struct {
 	raw  syscall.RawConn
 	iovs []unix.Iovec
 	n    uintptr // bytes sent
 	err  error
 	wait bool                  // whether to wait until the connection accepts data
-	call func(fd uintptr) bool // the method value, created once
+	call func(fd uintptr) bool // t.writev, bound once to avoid an allocation per call
 }
 
 // NewTryFlusher returns a TryFlusher for a socket in non-blocking mode. All sockets of package
@@ -49,9 +49,8 @@ func (t *TryFlusher) Flush(w *Writer) (bool, error) {
 	return true, nil
 }
 
-// FlushWait sends all pending data and waits for it. It increments taken whenever the connection
-// has accepted a part. The connection's write deadline applies. It is not safe for concurrent
-// use.
+// FlushWait blocks until all pending data has been sent. It increments taken after each partial write. The
+// connection's write deadline applies. It is not safe for concurrent use.
 func (t *TryFlusher) FlushWait(w *Writer, taken *atomic.Uint32) error {
 	t.wait = true
 	for w.Pending() > 0 {
@@ -66,8 +65,8 @@ func (t *TryFlusher) FlushWait(w *Writer, taken *atomic.Uint32) error {
 	return nil
 }
 
-// once makes one successful call and returns how many bytes it has sent. It returns 0 if the call
-// would have had to wait and must not.
+// once makes one successful writev call and returns the number of bytes sent. It returns 0 if the call would
+// block and t.wait is false.
 func (t *TryFlusher) once(w *Writer) (int, error) {
 	t.iovs = appendIovecs(t.iovs[:0], w.vectors[w.first:])
 	t.n, t.err = 0, nil

@@ -16,16 +16,15 @@ import (
 // In steady state a Writer does not allocate. It is not safe for concurrent use. The zero Writer
 // is ready for use.
 type Writer struct {
-	// HeaderDigest and DataDigest say whether PDUs get these digests. They may be changed between
-	// PDUs.
+	// HeaderDigest and DataDigest select whether PDUs get these digests. They may be changed between PDUs.
 	HeaderDigest, DataDigest bool
 
-	// Spoil makes the next PDU wrong in this way. It is for tests of the other side.
+	// Spoil injects this fault into the next PDU, to test the peer.
 	Spoil Fault
 
-	vectors  [][]byte    // appended; those from first on have not been sent
-	first    int         // vectors before it have been sent
-	joinable bool        // the last vector ends where the arena goes on
+	vectors  [][]byte    // the appended buffers
+	first    int         // index of the first vector that has not been sent
+	joinable bool        // the last vector ends at the arena's free space, so it can be extended
 	out      net.Buffers // the vectors that are being sent
 	one      [1][]byte
 
@@ -36,10 +35,9 @@ type Writer struct {
 	appended, sent uint64
 }
 
-// Fault is something a Writer can be told to do wrong.
+// Fault is an error that a Writer can inject.
 type Fault uint8
 
-// The faults of a Writer.
 const (
 	SpoilHeaderDigest Fault = 1 << iota
 	SpoilDataDigest
@@ -82,7 +80,7 @@ func (w *Writer) AppendBytes(h *BHS, data []byte) {
 	w.one[0] = nil
 }
 
-// AppendRaw adds bytes unchanged and without copying them. It is for tests of the other side.
+// AppendRaw adds bytes unchanged and without copying them, to test the peer.
 func (w *Writer) AppendRaw(b []byte) {
 	w.vectors = append(w.vectors, b)
 	w.joinable = false
@@ -167,11 +165,11 @@ func (w *Writer) nextBlock() {
 // Pending returns how many bytes have been appended but not sent.
 func (w *Writer) Pending() int { return int(w.appended - w.sent) }
 
-// Appended and Sent count the bytes of the stream. Data may be reused when Sent is at least the
-// value that Appended had after the data was appended.
+// Appended returns the total number of bytes appended. A data buffer may be reused once Sent has reached the
+// value that Appended had just after the buffer was appended.
 func (w *Writer) Appended() uint64 { return w.appended }
 
-// Sent counts the bytes that the connection has accepted: see Appended.
+// Sent returns the total number of bytes that the connection has accepted. See Appended.
 func (w *Writer) Sent() uint64 { return w.sent }
 
 // Flush sends all pending data. It uses writev(2) if conn is a connection of package net. After

@@ -10,13 +10,14 @@ import (
 	"testing"
 )
 
-// The digests of RFC 7143, appendix A.4.
+// TestDigestVectors checks the digests of RFC 7143, appendix A.4.
 func TestDigestVectors(t *testing.T) {
 	up, down := make([]byte, 32), make([]byte, 32)
 	for i := range 32 {
 		up[i], down[i] = byte(i), byte(31-i)
 	}
-	read, _ := hex.DecodeString("01c00000" + "00000000" + "00000000" + "00000000" + "14000000" + "00000400" + "00000014" + "00000018" + "28000000" + "00000000" + "02000000" + "00000000")
+	read, _ := hex.DecodeString("01c00000" + "00000000" + "00000000" + "00000000" + "14000000" + "00000400" +
+		"00000014" + "00000018" + "28000000" + "00000000" + "02000000" + "00000000")
 	for _, tt := range []struct {
 		name string
 		data []byte
@@ -38,7 +39,7 @@ func littleEndian(v uint32) []byte {
 	return []byte{byte(v), byte(v >> 8), byte(v >> 16), byte(v >> 24)}
 }
 
-// On the wire a data digest covers the padding (section 11.2.3).
+// TestPaddingIsDigested checks that the data digest covers the padding (section 11.2.3).
 func TestPaddingIsDigested(t *testing.T) {
 	b := wire(t, false, true, message{set: func(h *BHS) { h.Reset(OpDataOut) }, data: []byte{1}})
 	want := append(append(b[:HeaderSize:HeaderSize], 1, 0, 0, 0), littleEndian(crcUpdate(0, []byte{1, 0, 0, 0}))...)
@@ -250,7 +251,7 @@ func noWriteAllocations(t *testing.T, digests bool, list []message) {
 
 // TestAppendPanics checks that Append refuses lengths that a header can't express.
 func TestAppendPanics(t *testing.T) {
-	new(Writer).Append(new(BHS), make([]byte, MaxAHS), [][]byte{make([]byte, MaxDataSegmentField)}) // the longest that it can
+	new(Writer).Append(new(BHS), make([]byte, MaxAHS), [][]byte{make([]byte, MaxDataSegmentField)}) // the longest legal PDU
 	for name, f := range map[string]func(w *Writer, h *BHS){
 		"AHS not a multiple of 4": func(w *Writer, h *BHS) { w.Append(h, make([]byte, 3), nil) },
 		"AHS too long":            func(w *Writer, h *BHS) { w.Append(h, make([]byte, MaxAHS+4), nil) },

@@ -24,9 +24,9 @@ const (
 
 // authenticator is the security stage (section 12).
 type authenticator struct {
-	accounts []*CHAP // empty: authentication is not required
+	accounts []*CHAP // empty if authentication is not required
 	state    authState
-	proven   *CHAP // the account that the initiator has
+	proven   *CHAP // the account with which the initiator has authenticated
 
 	algorithm Algorithm
 	id        byte
@@ -41,8 +41,8 @@ func (a *authenticator) required() bool { return len(a.accounts) > 0 }
 // securityKeys lists the keys that the authenticator handles.
 var securityKeys = []string{"AuthMethod", "CHAP_A", "CHAP_I", "CHAP_C", "CHAP_N", "CHAP_R"}
 
-// step removes the security keys from pairs and answers them. transit says that the initiator
-// wants to leave the stage.
+// step answers the security keys in pairs and returns the other keys as rest. transit means that the
+// initiator wants to leave the stage.
 func (a *authenticator) step(pairs []iscsi.Pair, transit bool, random io.Reader) (answers, rest []iscsi.Pair, no *refusal) {
 	var mine []iscsi.Pair
 	for _, p := range pairs {
@@ -66,13 +66,13 @@ func (a *authenticator) step(pairs []iscsi.Pair, transit bool, random io.Reader)
 	case authChallenged:
 		answers, no = a.verify(mine)
 	default:
-		no = refuse(iscsi.LoginInitiatorError, "%s after authentication", mine[0].Key)
+		no = refuse(iscsi.LoginInitiatorError, "unexpected key %s after authentication", mine[0].Key)
 	}
 	return answers, rest, no
 }
 
 // noCHAP is the reason for refusing an initiator that does not offer CHAP.
-const noCHAP = "CHAP is set here, and it does not offer any"
+const noCHAP = "the target requires CHAP, but the initiator does not offer it"
 
 // choose answers AuthMethod with the initiator's first choice that is acceptable (section 12.1).
 // "None" is accepted only if authentication is not required.
@@ -88,24 +88,24 @@ func (a *authenticator) choose(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 		if a.required() {
 			return nil, refuse(iscsi.LoginAuthFailure, noCHAP)
 		}
-		return nil, refuse(iscsi.LoginAuthFailure, "it insists on AuthMethod=%.40q, and no CHAP is set here", mine[0].Value)
+		return nil, refuse(iscsi.LoginAuthFailure, "the initiator requires AuthMethod=%.40q, but CHAP is not set up on the target", mine[0].Value)
 	}
 	a.state = next
 	return []iscsi.Pair{{Key: "AuthMethod", Value: want}}, nil
 }
 
-// expect checks that mine consists of exactly these keys, in any order, and sorts it into this
-// order.
+// expect checks that mine consists of exactly the given keys, in any order, and sorts it into the order of
+// keys.
 func expect(mine []iscsi.Pair, keys ...string) *refusal {
 	for i, k := range keys {
 		at := slices.IndexFunc(mine, func(p iscsi.Pair) bool { return p.Key == k })
 		if at < 0 {
-			return refuse(iscsi.LoginInitiatorError, "%s comes where %s is due", mine[0].Key, strings.Join(keys, ", "))
+			return refuse(iscsi.LoginInitiatorError, "unexpected key %s; expected %s", mine[0].Key, strings.Join(keys, ", "))
 		}
 		mine[i], mine[at] = mine[at], mine[i]
 	}
 	if len(mine) > len(keys) {
-		return refuse(iscsi.LoginInitiatorError, "%s comes where %s is due", mine[len(keys)].Key, strings.Join(keys, ", "))
+		return refuse(iscsi.LoginInitiatorError, "unexpected key %s; expected %s", mine[len(keys)].Key, strings.Join(keys, ", "))
 	}
 	return nil
 }

@@ -7,13 +7,13 @@ import (
 	"petal/target/iscsi"
 )
 
-// Authority decides who may log in and which targets are visible. Its methods answer from the
-// node's own state. Only before a refusal may Authorize wait for less than a second to make sure
-// that this state is up to date, because initiators treat a refusal as final and give a login
-// only five seconds. The methods may be called from many goroutines.
+// Authority decides which initiators may log in and which targets they see. Its methods use the node's local
+// state and must be quick, because initiators allow a login only five seconds. Initiators treat a refusal as
+// final, so before it refuses, Authorize may wait briefly to confirm that the state is up to date. The
+// methods may be called concurrently.
 type Authority interface {
-	// Authorize decides about a login by its names, before authentication. In a discovery session
-	// target is empty. Both names are normalized.
+	// Authorize decides whether to allow a login, based on its names and before authentication. target is
+	// empty for a discovery session. Both names are normalized.
 	Authorize(initiator, target string) Authorization
 	// Targets returns the targets that the initiator may see, each with the portals that this
 	// initiator can use.
@@ -26,12 +26,12 @@ type Authorization struct {
 	// LoginNotFound, LoginTargetRemoved, LoginUnavailable, LoginOutOfResources,
 	// LoginMovedTemporarily, LoginMovedPermanently...
 	Status iscsi.LoginStatus
-	// Why says in plain words why the login is refused. It is for the log and is never sent.
+	// Why explains a refusal. It is logged but never sent to the initiator.
 	Why string
 	// Redirect is the portal (address:port) to which a Moved status sends the initiator.
 	Redirect string
-	// CHAP lists the accounts of which the initiator must prove to have one. It is empty if
-	// authentication is not required.
+	// CHAP lists the accounts with which the initiator may authenticate. It is empty if authentication is not
+	// required.
 	CHAP []*CHAP
 	// PortalGroup is the target portal group tag of the portal that the login uses. Alias is the
 	// target's alias, if it has one.
@@ -45,8 +45,7 @@ type Target struct {
 	Portals []Portal
 }
 
-// Portal is an address at which a target is served, as host:port. An IPv6 host stands in
-// brackets.
+// Portal is an address at which a target is served, as host:port. An IPv6 host is enclosed in brackets.
 type Portal struct {
 	Address string
 	Group   uint16 // target portal group tag
@@ -60,11 +59,10 @@ type Nexus struct {
 	Target    string // empty for discovery sessions
 }
 
-// Sessions knows which sessions exist. Its methods may be called from many
-// goroutines.
+// Sessions looks up the existing sessions. Its methods may be called concurrently.
 type Sessions interface {
-	// Connection returns the CID of the connection of the nexus' session. If tsih is not zero, it
-	// must be the session's TSIH.
+	// Connection returns the connection ID of the session with nexus n. If tsih is not zero, it must also
+	// match the session's TSIH.
 	Connection(n Nexus, tsih uint16) (cid uint16, ok bool)
 	// NewTSIH returns a TSIH that is not zero and that no session and no login in progress uses. It
 	// returns false if there is none.
@@ -80,11 +78,11 @@ type CHAP struct {
 	MutualUser, MutualSecret string
 }
 
-// Validate checks that the secrets are usable. Its error says what to do. The caller should check
-// a CHAP before storing it. A login with an invalid one ends with LoginTargetError.
+// Validate checks that the credentials are usable, and returns an error that an administrator can act on.
+// Call it before storing credentials, because a login against invalid ones fails with LoginTargetError.
 func (c *CHAP) Validate() error {
 	if c.User == "" || len(c.User) > iscsi.MaxUserName || len(c.MutualUser) > iscsi.MaxUserName {
-		return fmt.Errorf("CHAP user names have 1 to %d bytes", iscsi.MaxUserName)
+		return fmt.Errorf("a CHAP user name must have 1 to %d bytes", iscsi.MaxUserName)
 	}
 	if err := ValidateSecret(c.Secret); err != nil {
 		return err
@@ -113,7 +111,7 @@ func (c *CHAP) Validate() error {
 // ValidateSecret checks the length of a CHAP secret: 12 to 255 bytes.
 func ValidateSecret(secret string) error {
 	if n := len(secret); n < iscsi.MinSecret || n > iscsi.MaxSecret {
-		return fmt.Errorf("CHAP secret has %d bytes; RFC 7143 wants at least %d (96 bits), and at most %d are taken (some initiators take only 16)",
+		return fmt.Errorf("CHAP secret has %d bytes; it must have at least %d (96 bits, RFC 7143) and at most %d (some initiators accept only 16)",
 			n, iscsi.MinSecret, iscsi.MaxSecret)
 	}
 	return nil

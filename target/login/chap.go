@@ -23,7 +23,7 @@ import (
 // 12.1.3).
 type Algorithm uint8
 
-// The algorithms.
+// These are the supported algorithms.
 const (
 	MD5     Algorithm = 5
 	SHA1    Algorithm = 6
@@ -31,8 +31,8 @@ const (
 	SHA3256 Algorithm = 8
 )
 
-// hashes creates each algorithm's hash. Initiators have MD5 and SHA1. They are acceptable because
-// the security of CHAP depends on the entropy of the secret and not on collision resistance.
+// hashes holds the constructor of each algorithm's hash. Many initiators support only MD5 and SHA1. These are
+// acceptable because CHAP depends on the entropy of the secret, not on collision resistance.
 var hashes = map[Algorithm]func() hash.Hash{
 	MD5:     md5.New,
 	SHA1:    sha1.New,
@@ -50,21 +50,12 @@ func (a Algorithm) Response(id byte, secret string, challenge []byte) []byte {
 	return h.Sum(nil)
 }
 
-// allows reports whether the algorithm may be used.
 func (c *CHAP) allows(a Algorithm) bool {
-	if hashes[a] == nil {
-		return false
-	}
-	for _, b := range c.Algorithms {
-		if a == b {
-			return true
-		}
-	}
-	return len(c.Algorithms) == 0
+	return hashes[a] != nil && (len(c.Algorithms) == 0 || slices.Contains(c.Algorithms, a))
 }
 
-// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference. The
-// account is not known yet, so all must allow the algorithm.
+// offerChallenge answers CHAP_A, the initiator's list of algorithms in order of preference. The account is
+// not known yet, so every account must allow the chosen algorithm.
 func (a *authenticator) offerChallenge(mine []iscsi.Pair, random io.Reader) ([]iscsi.Pair, *refusal) {
 	if no := expect(mine, "CHAP_A"); no != nil {
 		return nil, no
@@ -77,11 +68,11 @@ func (a *authenticator) offerChallenge(mine []iscsi.Pair, random io.Reader) ([]i
 		}
 	}
 	if a.algorithm == 0 {
-		return nil, refuse(iscsi.LoginAuthFailure, "none of its CHAP algorithms, CHAP_A=%.40q, is allowed", mine[0].Value)
+		return nil, refuse(iscsi.LoginAuthFailure, "none of the initiator's CHAP algorithms (CHAP_A=%.40q) is allowed", mine[0].Value)
 	}
 	b := make([]byte, 1+iscsi.ChallengeSize)
 	if _, err := io.ReadFull(random, b); err != nil {
-		return nil, refuse(iscsi.LoginTargetError, "no randomness for a challenge: %v", err)
+		return nil, refuse(iscsi.LoginTargetError, "cannot generate a random CHAP challenge: %v", err)
 	}
 	a.id, a.challenge, a.state = b[0], b[1:], authChallenged
 	return []iscsi.Pair{
@@ -91,9 +82,9 @@ func (a *authenticator) offerChallenge(mine []iscsi.Pair, random io.Reader) ([]i
 	}, nil
 }
 
-// verify checks the initiator's response. If the initiator wants the target to authenticate
-// itself, verify also answers its challenge. A wrong name and a wrong response lead to the same
-// error after the same time, so nobody can find out which names exist.
+// verify checks the initiator's response. If the initiator requests mutual authentication, verify also
+// answers its challenge. A wrong name and a wrong response cause the same error and take the same time, so
+// that an attacker cannot discover which names exist.
 func (a *authenticator) verify(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 	keys := []string{"CHAP_N", "CHAP_R"}
 	mutual := len(mine) > len(keys)
@@ -114,7 +105,7 @@ func (a *authenticator) verify(mine []iscsi.Pair) ([]iscsi.Pair, *refusal) {
 		}
 	}
 	if a.proven == nil {
-		return nil, refuse(iscsi.LoginAuthFailure, "its CHAP user or secret is wrong")
+		return nil, refuse(iscsi.LoginAuthFailure, "the CHAP user or secret is wrong")
 	}
 	a.state = authPassed
 	if !mutual {
@@ -133,13 +124,13 @@ func (a *authenticator) answer(identifier, challenge string) ([]iscsi.Pair, *ref
 	if err != nil || len(c) == 0 {
 		return nil, refuse(iscsi.LoginInitiatorError, "CHAP_C: %v", err)
 	}
-	// Section 12.1.3: if the initiator sends back the target's own challenge, the target must not
-	// answer. It would compute the response that the initiator needs.
+	// Section 12.1.3: the target must not answer its own challenge, because that would give the initiator the
+	// response that it needs to authenticate.
 	if subtle.ConstantTimeCompare(c, a.challenge) == 1 {
-		return nil, refuse(iscsi.LoginAuthFailure, "it sends our own CHAP challenge back")
+		return nil, refuse(iscsi.LoginAuthFailure, "the initiator sent back the target's own CHAP challenge")
 	}
 	if a.proven.MutualSecret == "" {
-		return nil, refuse(iscsi.LoginAuthFailure, "it wants mutual CHAP, and no mutual user is set here")
+		return nil, refuse(iscsi.LoginAuthFailure, "the initiator requests mutual CHAP, but the target has no mutual user")
 	}
 	return []iscsi.Pair{
 		{Key: "CHAP_N", Value: a.proven.MutualUser},
@@ -147,8 +138,8 @@ func (a *authenticator) answer(identifier, challenge string) ([]iscsi.Pair, *ref
 	}, nil
 }
 
-// sameText compares two texts. The time that it takes reveals neither where they differ nor their
-// lengths.
+// sameText returns 1 if a and b are equal, and 0 otherwise. Its timing reveals neither where they differ nor
+// whether their lengths do.
 func sameText(a, b string) int {
 	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:])
@@ -161,7 +152,7 @@ func encodeBinary(b []byte) string { return "0x" + hex.EncodeToString(b) }
 // and base64. If the number of hexadecimal digits is odd, a leading zero was left out.
 func decodeBinary(s string) ([]byte, error) {
 	if len(s) < 2 || len(s) > iscsi.MaxLargeValue || s[0] != '0' {
-		return nil, errors.New("no binary value: want 0x and hexadecimal, or 0b and base64")
+		return nil, errors.New("not a binary value: want 0x and hexadecimal, or 0b and base64")
 	}
 	var b []byte
 	var err error
@@ -186,4 +177,12 @@ func decodeBinary(s string) ([]byte, error) {
 		return nil, fmt.Errorf("binary value of %d bytes; at most %d are allowed", len(b), iscsi.MaxLargeBinary)
 	}
 	return b, nil
+}
+
+// proof returns a hash that is equal for equal users and secrets, and zero if c is nil.
+func (c *CHAP) proof() (hash [32]byte) {
+	if c == nil {
+		return hash
+	}
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q", c.User, c.Secret))
 }

@@ -18,5 +18,5 @@
 //	                       done      any state --> failed
 //
 // The login keys are rows of one table, in keys.go. An Authority decides who may log in to which
-// target, and Sessions knows which sessions exist.
+// target, and Sessions looks up the existing sessions.
 package login

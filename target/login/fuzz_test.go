@@ -54,7 +54,8 @@ func checkOutput(t *testing.T, s *stage, h *iscsi.BHS, out Output) {
 	if r.Opcode() != iscsi.OpLoginResponse || r.ITT() != h.ITT() || len(out.Data) > iscsi.DefaultRecvDataSegment {
 		t.Fatalf("response % x with %d bytes", out.Header, len(out.Data))
 	}
-	if (out.Verdict == Failed) != (r.Status() != iscsi.LoginSuccess) || out.Verdict == Done && !(r.Transit() && r.NSG() == iscsi.StageFullFeature && r.TSIH() != 0) {
+	if (out.Verdict == Failed) != (r.Status() != iscsi.LoginSuccess) ||
+		out.Verdict == Done && !(r.Transit() && r.NSG() == iscsi.StageFullFeature && r.TSIH() != 0) {
 		t.Fatalf("verdict %v with response % x", out.Verdict, out.Header)
 	}
 	if _, err := iscsi.ParseText(out.Data); err != nil {
@@ -89,7 +90,8 @@ func checkText(t *testing.T, s *stage, b []byte) {
 		if err != nil {
 			continue
 		}
-		if len(data) > text.MaxSend() || resp.TextResponse().Final() != (resp.TextResponse().TTT() == iscsi.ReservedTag) || resp.TextResponse().Final() && resp.TextResponse().Continue() {
+		if len(data) > text.MaxSend() || resp.TextResponse().Final() != (resp.TextResponse().TTT() == iscsi.ReservedTag) ||
+			resp.TextResponse().Final() && resp.TextResponse().Continue() {
 			t.Fatalf("response % x with %d bytes", resp, len(data))
 		}
 	}

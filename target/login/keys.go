@@ -19,13 +19,13 @@ type Params struct {
 	TaskReporting             string // RFC3720 or ResponseFence (section 13.23)
 }
 
-// kind says how the result of a key is computed (section 6.2).
+// kind determines how the result of a key is computed (section 6.2).
 type kind uint8
 
 const (
 	declare  kind = iota // the initiator declares it, and it needs no answer
-	and                  // Yes if both say Yes
-	or                   // Yes if either says Yes
+	and                  // Yes if both sides offer Yes
+	or                   // Yes if either side offers Yes
 	minimum              // the lesser number
 	maximum              // the greater number
 	list                 // the initiator's first choice that the target supports
@@ -33,7 +33,7 @@ const (
 	received             // declared by the target: an initiator must not send it
 )
 
-// scope says what the value of a key applies to (section 13).
+// scope is what the value of a key applies to (section 13).
 type scope uint8
 
 const (
@@ -58,7 +58,7 @@ type row struct {
 	name      string
 	scope     scope
 	when      when
-	discovery bool // has a meaning in a discovery session; otherwise its answer is Irrelevant
+	discovery bool // the key applies to discovery sessions; otherwise they get the answer Irrelevant
 	def       string
 	kind      kind
 	lo, hi    uint64   // range of a number
@@ -73,7 +73,7 @@ var digestNames = []string{"CRC32C", "None"}
 
 // rows lists the keys that the target understands: those of RFC 7143, section 13, RFC 7144,
 // section 7, and RFC 4850. The keys of the security stage (auth.go) and SendTargets (text.go) are
-// not among them. Keys are answered in this order, so MaxBurstLength stands before
+// not among them. Keys are answered in this order, so MaxBurstLength comes before
 // FirstBurstLength, which it limits.
 var rows = []row{
 	{name: "InitiatorName", when: inLogin, discovery: true, kind: declare},
@@ -121,7 +121,7 @@ var rows = []row{
 	{name: "IFMarkInt", when: inOperational, discovery: true, kind: fixed, ours: "Reject"},
 }
 
-// number returns the value of a number that has been checked.
+// number parses a number that has already been validated.
 func number(v string) int {
 	n, _ := parseNumber(v)
 	return int(n)

@@ -2,9 +2,8 @@ package login
 
 import "petal/target/iscsi"
 
-// lead checks the leading request: who the initiator is, what it wants, and whether that is
-// allowed (sections 6.3.1 and 11.13.5). Afterwards the Machine is in the stage that the request
-// names.
+// lead checks the leading request: the initiator's name, the requested session, and whether it is allowed
+// (sections 6.3.1 and 11.13.5). On success the Machine is in the stage that the request names.
 func (m *Machine) lead(pairs []iscsi.Pair) *refusal {
 	if no := m.identify(pairs); no != nil {
 		return no
@@ -85,16 +84,16 @@ func (m *Machine) authorizationError() *refusal {
 	return no
 }
 
-// findSession is the table of section 6.3.1:
+// findSession implements the table of section 6.3.1:
 //
-//	ISID      TSIH              CID       action
-//	--------  ----------------  --------  ------------------------------------------
-//	new       zero              any       new session
-//	existing  zero              any       session reinstatement
-//	any       that of none      any       fail: session does not exist
-//	existing  that of the ISID  new       fail: too many connections (one is allowed)
-//	existing  that of the ISID  existing  fail: connection reinstatement is for
-//	                                      ErrorRecoveryLevel 2
+//	ISID      TSIH      CID       action
+//	--------  --------  --------  ------------------------------------------
+//	new       zero      any       new session
+//	existing  zero      any       session reinstatement
+//	any       unknown   any       fail: session does not exist
+//	existing  matching  new       fail: too many connections (one is allowed)
+//	existing  matching  existing  fail: connection reinstatement requires
+//	                              ErrorRecoveryLevel 2
 func (m *Machine) findSession(tsih, cid uint16) *refusal {
 	existing, ok := m.cfg.Sessions.Connection(m.result.Nexus(), tsih)
 	switch {
@@ -104,7 +103,7 @@ func (m *Machine) findSession(tsih, cid uint16) *refusal {
 	case !ok:
 		return refuse(iscsi.LoginNoSession, "TSIH %d", tsih)
 	case existing == cid:
-		return refuse(iscsi.LoginCantInclude, "reinstatement of connection %d of session %d", cid, tsih)
+		return refuse(iscsi.LoginCantInclude, "cannot reinstate connection %d of session %d", cid, tsih)
 	}
-	return refuse(iscsi.LoginTooManyConnections, "second connection %d for session %d", cid, tsih)
+	return refuse(iscsi.LoginTooManyConnections, "cannot add connection %d to session %d; only one is supported", cid, tsih)
 }

@@ -70,9 +70,9 @@ func TestValidate(t *testing.T) {
 		{"256 bytes", func(c *CHAP) { c.Secret = strings.Repeat("x", 256) }, "256 bytes"},
 		{"mutual 11 bytes", func(c *CHAP) { c.MutualSecret = strings.Repeat("x", 11) }, "mutual CHAP secret has 11 bytes"},
 		{"the same secret", func(c *CHAP) { c.MutualSecret = c.Secret }, "must differ"},
-		{"no user", func(c *CHAP) { c.User = "" }, "user names"},
+		{"no user", func(c *CHAP) { c.User = "" }, "user name must"},
 		{"no mutual user", func(c *CHAP) { c.MutualUser = "" }, "user name for the target"},
-		{"long user", func(c *CHAP) { c.User = strings.Repeat("u", 256) }, "user names"},
+		{"long user", func(c *CHAP) { c.User = strings.Repeat("u", 256) }, "user name must"},
 		{"unknown algorithm", func(c *CHAP) { c.Algorithms = []Algorithm{MD5, 9} }, "algorithm 9"},
 	} {
 		c := ok
@@ -335,7 +335,8 @@ func randomValue(r *rand.Rand) string {
 	case 0:
 		return []string{"Yes", "No", "yes", "", "None", "CRC32C", "CRC32C,None", "None,CRC32C", "MD5,CRC32C", "MD5"}[r.IntN(10)]
 	case 1:
-		return []string{"0", "1", "2", "3", "511", "512", "3600", "3601", "65535", "65536", "16777215", "16777216", "-1", "+5", "99999999999999999999"}[r.IntN(15)]
+		return []string{"0", "1", "2", "3", "511", "512", "3600", "3601", "65535",
+			"65536", "16777215", "16777216", "-1", "+5", "99999999999999999999"}[r.IntN(15)]
 	case 2:
 		return fmt.Sprintf("0x%x", r.Uint32()>>uint(r.IntN(32)))
 	case 3:

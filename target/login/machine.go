@@ -8,12 +8,12 @@ import (
 	"petal/target/serial"
 )
 
-// Config holds what a Machine needs to know, and the interfaces that decide for it.
+// Config configures a Machine.
 type Config struct {
 	Authority Authority
 	Sessions  Sessions
-	Random    io.Reader     // for challenges and identifiers; cryptographic, except in simulation
-	StatSN    serial.StatSN // of the first response
+	Random    io.Reader     // source of challenges and identifiers; must be cryptographic except in simulation
+	StatSN    serial.StatSN // StatSN of the first response
 	Window    uint32        // how many commands a new session may have in flight, at least 1
 }
 
@@ -28,13 +28,13 @@ type Result struct {
 	TSIH           uint16
 	CID            uint16
 	User           string // the CHAP user name of the initiator; empty without CHAP
-	Account        string // CHAP.Account of the credentials that it has used
-	// Reinstates says that a session of the same nexus existed when the login began (section 6.3.5).
-	// That session must end before the last response is sent. Another login in progress may have
-	// created one since.
+	Account        string // CHAP.Account of the credentials used
+	// Reinstates means that a session with the same nexus existed when the login began (section 6.3.5). That
+	// session must end before the final response is sent. Even if Reinstates is false, a concurrent login may
+	// have created such a session since.
 	Reinstates bool
-	CmdSN      serial.CmdSN  // of the first command: ExpCmdSN
-	StatSN     serial.StatSN // of the next response
+	CmdSN      serial.CmdSN  // CmdSN of the first command (ExpCmdSN)
+	StatSN     serial.StatSN // StatSN of the next response
 	Params     Params
 
 	// Proof is a hash of the CHAP user and secret that the initiator has used; zero without CHAP.
@@ -46,17 +46,16 @@ func (r *Result) Nexus() Nexus {
 	return Nexus{Initiator: r.Initiator, ISID: r.ISID, Target: r.Target}
 }
 
-// Verdict says what to do with an Output.
+// Verdict determines what the caller does with an Output.
 type Verdict uint8
 
 const (
-	// More: the caller sends the response and then reads the next request.
+	// More means that the caller sends the response and then reads the next request.
 	More Verdict = iota
-	// Done: the response ends the login phase (see Machine.Result). The caller ends the session that
-	// is reinstated, if any, sends the response, and continues in the full-feature phase with the
-	// negotiated digests.
+	// Done means that the response completes the login (see Machine.Result). The caller ends the reinstated
+	// session, if any, sends the response, and enters the full-feature phase with the negotiated digests.
 	Done
-	// Failed: the caller sends the response and then closes the connection.
+	// Failed means that the caller sends the response and then closes the connection.
 	Failed
 )
 
@@ -70,7 +69,7 @@ type Output struct {
 	Data    []byte
 	Verdict Verdict
 	Status  iscsi.LoginStatus
-	Why     string // why the login failed; it is for the log and is never sent
+	Why     string // why the login failed; logged but never sent
 }
 
 // state is the state of a Machine; see the package comment.
@@ -103,7 +102,7 @@ type Machine struct {
 	authorization Authorization
 	auth          authenticator
 	keys          negotiation
-	greeted       bool // the first answer, with the portal group tag, has been created
+	greeted       bool // the first response, which carries the portal group tag, has been created
 	result        Result
 }
 
@@ -123,19 +122,19 @@ func (m *Machine) Result() *Result {
 // Peer returns the name that the initiator has given, for logs. It is empty if there is none yet.
 func (m *Machine) Peer() string { return m.result.Initiator }
 
-// refusal ends a login.
+// refusal is the reason why a login fails or is redirected.
 type refusal struct {
 	status iscsi.LoginStatus
 	why    string
-	text   []iscsi.Pair // redirection
+	text   []iscsi.Pair // the keys of a redirection
 }
 
 func refuse(status iscsi.LoginStatus, format string, args ...any) *refusal {
 	return &refusal{status: status, why: fmt.Sprintf(format, args...)}
 }
 
-// Step takes a request with its data segment, and does not keep the data. It returns the
-// response. It must not be called again after Done or Failed.
+// Step processes a request and its data segment, and returns the response. It does not retain data. It must
+// not be called again after Done or Failed.
 func (m *Machine) Step(h *iscsi.BHS, data []byte) Output {
 	if m.state == done || m.state == failed {
 		panic("login: Step in state " + m.state.String())
@@ -163,7 +162,7 @@ func (m *Machine) Step(h *iscsi.BHS, data []byte) Output {
 	return m.respond(l, answers, m.mayLeave(l))
 }
 
-// admissible checks the rules for every request of a login phase, and reads its text.
+// admissible checks the rules that apply to every login request, and buffers the request's text.
 func (m *Machine) admissible(l iscsi.LoginRequest, data []byte) *refusal {
 	m.rounds++
 	m.bytes += len(data)
@@ -174,9 +173,9 @@ func (m *Machine) admissible(l iscsi.LoginRequest, data []byte) *refusal {
 	case l.Opcode() != iscsi.OpLoginRequest:
 		return refuse(iscsi.LoginInvalidRequest, "%v in the login phase", l.Opcode())
 	case l.VersionMin() > 0:
-		return refuse(iscsi.LoginUnsupportedVersion, "versions %d to %d; 0 is what we have", l.VersionMin(), l.VersionMax())
+		return refuse(iscsi.LoginUnsupportedVersion, "the initiator supports versions %d to %d, but the target only version 0", l.VersionMin(), l.VersionMax())
 	case m.rounds > iscsi.LoginRequests || m.bytes > iscsi.LoginBytes:
-		return refuse(iscsi.LoginInitiatorError, "login of more than %d requests or %d bytes", iscsi.LoginRequests, iscsi.LoginBytes)
+		return refuse(iscsi.LoginInitiatorError, "the login exceeds %d requests or %d bytes", iscsi.LoginRequests, iscsi.LoginBytes)
 	}
 	if f := m.first.LoginRequest(); l.ISID() != f.ISID() || l.TSIH() != f.TSIH() || l.CID() != f.CID() || l.VersionMax() != f.VersionMax() {
 		return refuse(iscsi.LoginInitiatorError, "ISID, TSIH, CID or version changed during login")
@@ -207,9 +206,9 @@ func (m *Machine) stageFits(l iscsi.LoginRequest) *refusal {
 	case !legal:
 		return refuse(iscsi.LoginInitiatorError, "request for %v in state %v", csg, m.state)
 	case l.Transit() && l.Continue():
-		return refuse(iscsi.LoginInitiatorError, "T and C both set")
+		return refuse(iscsi.LoginInitiatorError, "the T and C bits are both set")
 	case l.Transit() && (nsg <= csg || nsg == 2):
-		return refuse(iscsi.LoginInitiatorError, "transition from %v to %v", csg, nsg)
+		return refuse(iscsi.LoginInitiatorError, "invalid transition from %v to %v", csg, nsg)
 	}
 	return nil
 }
@@ -260,7 +259,7 @@ func (m *Machine) mayLeave(l iscsi.LoginRequest) bool {
 	return l.Transit() && (m.state != security || m.auth.passed())
 }
 
-// respond creates the response, and makes the transition if there is one.
+// respond creates the response and, if transit is set, moves to the next stage.
 func (m *Machine) respond(l iscsi.LoginRequest, answers []iscsi.Pair, transit bool) Output {
 	out := Output{Data: iscsi.AppendText(nil, answers)}
 	tsih := l.TSIH()
@@ -319,7 +318,7 @@ func (m *Machine) response(h *iscsi.BHS, l iscsi.LoginRequest) iscsi.LoginRespon
 	return r
 }
 
-// become makes a state transition. All of them go through it.
+// become performs every state transition, and panics on an illegal one.
 func (m *Machine) become(next state) {
 	legal := false
 	switch m.state {

@@ -80,11 +80,11 @@ func (n *negotiation) answerRow(i int, value string, now when) (string, *refusal
 	r := &rows[i]
 	switch {
 	case r.kind == received:
-		return "", refuse(iscsi.LoginInitiatorError, "%s is the target's to say", r.name)
+		return "", refuse(iscsi.LoginInitiatorError, "only the target may send %s", r.name)
 	case r.when&now == 0:
 		return "", refuse(iscsi.LoginInitiatorError, "%s in the wrong stage", r.name)
 	case len(value) > iscsi.MaxValue:
-		return "", refuse(iscsi.LoginInitiatorError, "%s with a value of %d bytes", r.name, len(value))
+		return "", refuse(iscsi.LoginInitiatorError, "the value of %s is too long (%d bytes)", r.name, len(value))
 	}
 	// Section 6.2: "neither the initiator nor the target should attempt to declare or negotiate a
 	// parameter more than once during login". Some initiators repeat the same value at each stage.
@@ -92,7 +92,7 @@ func (n *negotiation) answerRow(i int, value string, now when) (string, *refusal
 		if r.kind == declare && before == value {
 			return "", nil
 		}
-		return "", refuse(iscsi.LoginInitiatorError, "%s comes again", r.name)
+		return "", refuse(iscsi.LoginInitiatorError, "%s was sent twice", r.name)
 	}
 	n.seen[i] = value
 	switch value {
@@ -104,13 +104,14 @@ func (n *negotiation) answerRow(i int, value string, now when) (string, *refusal
 	}
 	a, ok := n.compute(r, value)
 	if !ok && r.kind == declare {
-		return "", refuse(iscsi.LoginInitiatorError, "%s=%s is out of its range", r.name, value) // a declaration has no answer that could refuse it
+		// A declaration gets no answer, so the only way to reject it is to fail the login.
+		return "", refuse(iscsi.LoginInitiatorError, "%s=%s is out of range", r.name, value)
 	}
 	return a, nil
 }
 
-// compute applies the rule of the key's kind: it sets the result and returns the answer. If the
-// value is not legal, the answer is Reject, the present value stays in force, and ok is false.
+// compute applies the rule for the key's kind, stores the result and returns the answer. If the value is
+// illegal, the answer is Reject, the current value stays in force, and ok is false.
 func (n *negotiation) compute(r *row, value string) (answer string, ok bool) {
 	result, ok := r.result(value)
 	if !ok {
@@ -136,8 +137,8 @@ func (r *row) result(value string) (string, bool) {
 		if value != "Yes" && value != "No" {
 			return "", false
 		}
-		// The answer is also the result. The target's value decides it, unless that value leaves the
-		// decision to the initiator.
+		// If the target's value is neutral (Yes for and, No for or), the initiator's value is the result.
+		// Otherwise the target's value is.
 		if (r.kind == and) == (r.ours == "Yes") {
 			return value, true
 		}

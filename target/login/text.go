@@ -6,7 +6,7 @@ import (
 	"petal/target/iscsi"
 )
 
-// Text is text negotiation in the full-feature phase (section 6.4; section 11.10): SendTargets,
+// Text negotiates text in the full-feature phase (section 6.4; section 11.10): SendTargets,
 // and a new MaxRecvDataSegmentLength of the initiator. There is one exchange at a time:
 //
 //	idle --request, C=1--> collecting --request, C=0--+
@@ -24,7 +24,7 @@ type Text struct {
 	result    *Result
 	keys      negotiation
 
-	tag    uint32 // of the exchange in progress, or of the last one
+	tag    uint32 // Target Transfer Tag of the current or last exchange
 	open   bool   // an exchange is in progress
 	itt    uint32 // its Initiator Task Tag
 	text   iscsi.TextBuffer
@@ -40,13 +40,13 @@ func NewText(a Authority, r *Result) *Text {
 	return t
 }
 
-// MaxSend returns the longest data segment that the initiator accepts. It applies from the
-// response that Step returned last.
+// MaxSend returns the longest data segment that the initiator accepts. The value applies from the most recent
+// response of Step on.
 func (t *Text) MaxSend() int { return t.keys.p.MaxSend }
 
-// Step takes a text request with its data, and does not keep the data. It returns the response,
-// without its StatSN and command window, and the response's data, which is valid until the next
-// Step. An error is a *iscsi.RejectError, and ends the exchange.
+// Step processes a text request and does not retain data. It returns the response header, without StatSN and
+// command window, and the response data, which is valid until the next Step. An error is an
+// *iscsi.RejectError and ends the exchange.
 func (t *Text) Step(h iscsi.TextRequest, data []byte) (iscsi.BHS, []byte, error) {
 	resp, out, err := t.step(h, data)
 	if err != nil {
@@ -64,7 +64,7 @@ func (t *Text) step(h iscsi.TextRequest, data []byte) (iscsi.BHS, []byte, error)
 	}
 	if t.answer != nil {
 		if len(data) > 0 || h.Continue() {
-			return iscsi.BHS{}, nil, protocolError("text in a request for the rest of an answer")
+			return iscsi.BHS{}, nil, protocolError("a request for the rest of a response must not contain text")
 		}
 		return t.send(h)
 	}
@@ -94,7 +94,7 @@ func (t *Text) belongs(h iscsi.TextRequest) error {
 		return nil
 	}
 	if !t.open || h.TTT() != t.tag || h.ITT() != t.itt {
-		return protocolError(fmt.Sprintf("text request with Target Transfer Tag 0x%08x, which is not under way", h.TTT()))
+		return protocolError(fmt.Sprintf("text request with Target Transfer Tag 0x%08x, which belongs to no exchange in progress", h.TTT()))
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func (t *Text) sendTargets(b []byte, which string) ([]byte, error) {
 	case which != "All":
 		name, err := iscsi.FoldName(which)
 		if err != nil || !t.result.Discovery && name != t.result.Target {
-			return b, nil // the initiator may see no target
+			return b, nil // no such target is visible to this session
 		}
 		which = name
 	}

@@ -17,7 +17,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "rewrite the transcripts in testdata with what the code does")
 
 // TestTranscripts plays the logins of testdata. A transcript is a list of
-// blocks, a command with its lines, "----", and what came of it:
+// blocks, a command with its lines, "----", and the expected output:
 //
 //	# a comment
 //	login T csg=0 nsg=1
@@ -29,16 +29,16 @@ var rewrite = flag.Bool("rewrite", false, "rewrite the transcripts in testdata w
 // Commands:
 //
 //	target [status=0x0203] [redirect=A] [tpg=N] [alias=A] [chap=USER:SECRET] [mutual=USER:SECRET] [algorithms=5,6]
-//	        what the Authority admits from now on; a new login begins
-//	session cid=N tsih=N   exists for whoever logs in; a new login begins
+//	        sets the Authority's decision; a new login begins
+//	session cid=N tsih=N   a session that exists for every initiator; a new login begins
 //	new                    a new login begins
 //	full                   no TSIH is free
 //	norandom               the random source fails
 //	login [T] [C] csg=N nsg=N [tsih=N] [cid=N] [cmdsn=N] [vmin=N] [op=N]
 //	        a request; $R(secret) in its text is the right CHAP_R, $C our challenge in hexadecimal
-//	result                 what was agreed upon
+//	result                 prints the negotiated result
 //	text [F] [C] [ttt=N] [itt=N]  a text request in full feature phase
-//	portals N              SendTargets tells of N portals
+//	portals N              SendTargets reports N portals
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -146,7 +146,7 @@ func (s *stage) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// play runs one block and returns what came of it.
+// play runs one block and returns its output.
 func (s *stage) play(block []string) string {
 	words := strings.Fields(block[0])
 	args := make(map[string]string)

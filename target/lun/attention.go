@@ -7,8 +7,8 @@ import (
 	"petal/target/scsi"
 )
 
-// attention is a kind of unit attention condition. The kinds are in the order in which they are
-// reported: SAM-5 5.14 puts resets first, the most severe one at the front.
+// attention is a kind of unit attention condition. The kinds are listed in the order in which they are
+// reported. SAM-5 5.14 puts resets first, starting with the most severe.
 type attention uint8
 
 const (
@@ -44,11 +44,11 @@ var attentionCodes = [attentionCount]scsi.Code{
 	attentionSoftThreshold:          scsi.CodeSoftThreshold,
 }
 
-// resets is the set of attentions that replace all pending ones of lower precedence: an initiator
-// that is told of a reset assumes that everything has changed.
+// resets is the set of reset attentions. Reporting one clears the other resets and a pending nexus loss,
+// because an initiator that learns of a reset assumes that everything has changed.
 const resets = 1<<attentionPowerOn | 1<<attentionHardReset | 1<<attentionLUReset
 
-// notices is the set of attentions that say nothing about the fate of commands, and so may be reported a little later.
+// notices is the set of attentions that do not report lost commands, and may therefore be delayed.
 const notices = 1<<attentionModeChanged | 1<<attentionALUAChanged | 1<<attentionCapacityChanged | 1<<attentionLUNsChanged |
 	1<<attentionSoftThreshold
 
@@ -56,7 +56,7 @@ const notices = 1<<attentionModeChanged | 1<<attentionALUAChanged | 1<<attention
 // concurrent use; the zero value is empty.
 type attentions struct {
 	bits atomic.Uint32
-	more atomic.Bool // the last command has ended with a condition, and further ones were pending
+	more atomic.Bool // the last command reported a condition, and more were pending
 }
 
 // establish adds a condition. A condition that is already pending is not repeated (SAM-5 5.14.1
@@ -67,10 +67,10 @@ func (a *attentions) clear(k attention) { a.bits.And(^uint32(1 << k)) }
 
 func (a *attentions) pending() bool { return a.bits.Load() != 0 }
 
-// spares reports whether a command may run although conditions are pending. That is so if the command before it
-// has ended with one, and only notices are left. Windows retries READ CAPACITY and MODE SENSE once and a write four
-// times, so an unbroken series of unit attentions would reach its applications as an error.
-func (a *attentions) spares() bool { return a.more.Swap(false) && a.bits.Load()&^notices == 0 }
+// mayDefer reports whether a command may run although conditions are pending. It may if the previous command
+// reported a condition and only notices remain. Windows retries READ CAPACITY and MODE SENSE once and a write
+// four times, so an unbroken series of unit attentions would reach its applications as an error.
+func (a *attentions) mayDefer() bool { return a.more.Swap(false) && a.bits.Load()&^notices == 0 }
 
 // take removes the condition of highest precedence and returns its sense data.
 func (a *attentions) take() (s scsi.Sense, ok bool) {

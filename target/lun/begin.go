@@ -8,45 +8,45 @@ import (
 
 // commandState is the device server's part of a Command. It is reset by Begin.
 type commandState struct {
-	nexus  *Nexus
-	path   *path
-	row    *scsi.Command
-	lba    uint64
-	off    uint64 // bytes
-	n      int    // bytes that Run moves to or from the disk
-	moved  int    // bytes that the pacer is told of
-	loan   any    // memory lent by the disk, or nil
-	fua    bool
-	writes bool              // it has yet to change the medium, which SWP may forbid by then
-	seen   *reservationState // the reservation state that allows it; nil: it conflicts, as far as this node knows
-	sure   bool              // that state is the one that all nodes have agreed on
+	nexus     *Nexus
+	path      *path
+	row       *scsi.Command
+	lba       uint64
+	off       uint64 // lba as a byte offset
+	n         int    // bytes that Run moves to or from the disk
+	moved     int    // bytes reported to the Pacer
+	loan      any    // buffers borrowed from the disk, or nil
+	fua       bool
+	writes    bool              // the command has yet to write, so SWP must be checked again
+	seen      *reservationState // the reservation state that allowed the command; nil if the local state shows a conflict
+	confirmed bool              // the local state was confirmed to be current
 
 	aborted atomic.Bool
-	job     atomic.Pointer[copyJob] // of a copy command, unless it goes on in the background
+	job     atomic.Pointer[copyJob] // the job of a copy command, unless it continues in the background
 
-	param []byte // parameter data-out, for commands that have some
+	param []byte // the parameter list, for commands that have one
 	one   [1][]byte
 	sense [scsi.SenseMax]byte
 
-	// They are made once for each Command, so that passing them allocates nothing.
+	// These callbacks are created once per Command, so that passing them does not allocate.
 	onRead   func(vec [][]byte, loan any, err error)
 	onWrite  func(err error)
 	onAnswer func()
 }
 
-// handler is what the device server does for a scsi.Kind.
+// handler implements one scsi.Kind of command.
 type handler struct {
 	// begin checks the CDB and requests data-out with lend or takeParam. It may end the command. It
 	// is nil if there is nothing to check.
 	begin func(*Command)
-	// run carries the command out and ends it with one of good, fail, finish and so on. It is nil if
-	// begin always ends the command.
+	// run executes the command and ends it, for example with finish or succeed. It is nil if begin always
+	// ends the command.
 	run func(*Command)
-	// unpaced says that the answer never waits for the Pacer, although the command uses the medium.
+	// unpaced means that the response never waits for the Pacer, although the command accesses the medium.
 	unpaced bool
 }
 
-// The status of a command between Begin and Done.
+// undecided is the status of a command that has no result yet.
 const undecided = scsi.Status(0xFF)
 
 // Begin starts a command: it finds the unit, reports a unit attention or a reservation conflict,
@@ -61,7 +61,8 @@ func (n *Nexus) Begin(c *Command) Verdict {
 		return Decided
 	}
 	if row != nil && row.Kind == scsi.KindWriteUsingToken {
-		// If it is refused before it has a job, Windows still asks for its result. It must not get an earlier one.
+		// Windows asks for the result even if the command is refused before it has a job. It must not get the
+		// result of an earlier command.
 		n.copies.forget(c.path, scsi.CDB(c.CDB).ListID())
 	}
 	if !c.precheck(code) {
@@ -77,7 +78,6 @@ func (n *Nexus) Begin(c *Command) Verdict {
 	return Wait
 }
 
-// reset makes the command ready for Begin.
 func (c *Command) reset(n *Nexus) {
 	if c.onRead == nil {
 		c.onRead, c.onWrite, c.onAnswer = c.readDone, c.writeDone, func() { c.Done(c) }
@@ -88,18 +88,17 @@ func (c *Command) reset(n *Nexus) {
 	c.Drop, c.InDoubt = false, false
 	c.nexus, c.path, c.row = n, nil, nil
 	c.lba, c.off, c.n, c.moved = 0, 0, 0, 0
-	c.loan, c.fua, c.writes, c.seen, c.sure, c.param = nil, false, false, nil, false, nil
+	c.loan, c.fua, c.writes, c.seen, c.confirmed, c.param = nil, false, false, nil, false, nil
 	c.aborted.Store(false)
 }
 
 func (c *Command) decided() bool { return c.Status != uint8(undecided) }
 
-// precheck makes the checks that come before the command's own: unit attention (SAM-5 5.14),
-// whether the command exists, NACA, and reservations. code says why there is no row. A command
-// that conflicts still goes on if this node's reservation state may be outdated. Run then
-// decides.
+// precheck makes the checks that are common to all commands: unit attention (SAM-5 5.14), whether the command
+// is supported, NACA, and reservations. If c.row is nil, code is the reason. A conflicting command passes if
+// this node's reservation state may be outdated; Run then decides.
 func (c *Command) precheck(code scsi.Code) bool {
-	if c.path.attention.pending() && !c.reportsAttention() && (c.asksReady() || !c.path.attention.spares()) {
+	if c.path.attention.pending() && !c.reportsAttention() && (c.asksReady() || !c.path.attention.mayDefer()) {
 		if s, ok := c.path.takeAttention(); ok {
 			c.check(s)
 			return false
@@ -119,8 +118,8 @@ func (c *Command) precheck(code scsi.Code) bool {
 	return !c.decided()
 }
 
-// reportsAttention reports whether the command is one that a unit attention does not end (SAM-5
-// 5.14.1): INQUIRY, REPORT LUNS, REQUEST SENSE.
+// reportsAttention reports whether the command runs despite a pending unit attention (SAM-5 5.14.1): INQUIRY,
+// REPORT LUNS and REQUEST SENSE.
 func (c *Command) reportsAttention() bool {
 	if c.row == nil {
 		return false
@@ -158,10 +157,10 @@ func (c *Command) beginAbsent() {
 // Run carries out a command whose Begin returned Wait. The session calls it when the data-out has
 // arrived. Run does not block, and may return before the command has ended; Done reports the end.
 func (n *Nexus) Run(c *Command) {
-	// When the command has ended, it belongs to the session again, including its path.
+	// Read the unit first: once the command has ended, the session may reuse c, including c.path.
 	unit := c.path.unit
-	phase := unit.judged.enter()
-	defer unit.judged.leave(phase)
+	phase := unit.gate.enter()
+	defer unit.gate.leave(phase)
 	switch {
 	case c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
@@ -171,27 +170,27 @@ func (n *Nexus) Run(c *Command) {
 			return
 		}
 		handlers[c.row.Kind].run(c)
-	case unit.reservations.state.Load().closed != nil:
-		unit.cfg.AfterFunc(dropPause, c.drop) // nobody knows who has reserved the unit
-	case c.sure || unit.reservations.isCurrent():
+	case unit.reservations.state.Load().unreadable != nil:
+		unit.cfg.AfterFunc(dropPause, c.drop) // the reservations are unreadable, so no command is safe
+	case c.confirmed || unit.reservations.isCurrent():
 		c.finish(scsi.StatusReservationConflict)
 	default:
-		// The unit may have been released through another node, and the initiator may have learnt of
-		// that before this node.
-		c.sure = true
+		// The reservation may have been released through another node, and the initiator may know that before
+		// this node does.
+		c.confirmed = true
 		c.whenCurrent(func() { n.Run(c) })
 	}
 }
 
-// stillAllowed checks the command again if reservations may have changed since the last check.
-// The caller is between enter and leave of Unit.judged.
+// stillAllowed checks the command again if the reservations may have changed since the last check. The caller
+// has entered Unit.gate.
 func (c *Command) stillAllowed() bool {
 	return c.seen == c.path.unit.reservations.state.Load() || c.reservationAllows()
 }
 
-// Abort asks a command between Run and Done to end soon. A command that consists of several steps
-// does not begin the next one. Done is called all the same, and until then the present step may
-// still take effect. Abort may be called at any time from Begin to Finish, from any goroutine.
+// Abort asks a running command to end soon. A command with several steps does not begin the next one. Done is
+// still called, and until then the current step may take effect. Abort may be called from any goroutine, at
+// any time between Begin and Finish.
 func (n *Nexus) Abort(c *Command) {
 	p := c.path
 	c.aborted.Store(true)
@@ -218,8 +217,8 @@ func (n *Nexus) Finish(c *Command) {
 	c.path, c.row, c.seen = nil, nil, nil
 }
 
-// These functions end a command. status, check, badField, badParam and answer only set the
-// result, and are for begin. finish also calls Done, and is for run.
+// The following methods end a command. status, check, badField, badParam and answer only set the result, and
+// are meant for begin handlers. finish also calls Done, and is meant for run handlers.
 
 // status sets a status without data.
 func (c *Command) status(s scsi.Status) {

@@ -229,7 +229,8 @@ func (r *rig) unmap(blocks ...scsi.UnmapBlock) result {
 func TestUnmap(t *testing.T) {
 	r := newRig(t, 512)
 	r.good(r.nexus, cdb16(scsi.OpWrite16, 0, 0, 64), fill(64*512, 1))
-	if res := r.unmap(scsi.UnmapBlock{LBA: 8, Blocks: 8}, scsi.UnmapBlock{LBA: 20, Blocks: 0}, scsi.UnmapBlock{LBA: 32, Blocks: 32}); res.status != scsi.StatusGood {
+	if res := r.unmap(scsi.UnmapBlock{LBA: 8, Blocks: 8}, scsi.UnmapBlock{LBA: 20, Blocks: 0},
+		scsi.UnmapBlock{LBA: 32, Blocks: 32}); res.status != scsi.StatusGood {
 		t.Fatal(res.status, res.sense)
 	}
 	if r.disk.Mapped() != 24*512 {
@@ -283,7 +284,8 @@ func TestGetLBAStatus(t *testing.T) {
 	r.check(r.nexus, cdb16(scsi.OpServiceActionIn16, scsi.SAGetLBAStatus, rigSize/512, 24), nil, scsi.KeyIllegalRequest, scsi.CodeLBAOutOfRange)
 }
 
-// TestFailedFlushIsNeverGood: there is no deferred error by which IMMED could report the failure later.
+// TestFailedFlushIsNeverGood checks that a flush fails even with IMMED, because there are no deferred errors
+// to report the failure later.
 func TestFailedFlushIsNeverGood(t *testing.T) {
 	r := newRig(t, 512)
 	r.disk.SetFail(func(string, uint64, int) error { return syscall.ENOSPC })

@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// storeTimeout limits one change of a unit's agreed state. It is longer than the slowest barrier,
-// which waits for a lease to end.
+// storeTimeout limits one change of a unit's stored state. It is longer than the slowest barrier, which waits
+// for a lease to expire.
 const storeTimeout = 10 * time.Second
 
-// change applies f to the unit's state and has all nodes agree on the result. It repeats that
-// until no other node has changed the state in between. If there is nothing to change, f returns
-// the state that it was given. change accepts that result only if that state includes everything
-// that was agreed on before the call. It returns the state that f was last given, and the result
-// of f. After an error the outcome is open: the state may be the new one, and earlier commands
-// may still have an effect. If the change is then repeated, at any node, there is nothing to
-// change, and change returns only when the store is sure that those commands have no effect any
-// more. It blocks.
+// change applies f to the unit's state and commits the result on all nodes, retrying if another node has
+// changed the state in between. It blocks, and returns the last argument and the last result of f.
+//
+// If there is nothing to change, f returns its argument. change accepts that only after confirming that the
+// state includes everything committed before the call.
+//
+// After an error the outcome is unknown: the new state may have been committed, and earlier commands may
+// still take effect. If the change is then retried on any node, f finds nothing to change, and change returns
+// only when the store guarantees that those commands can no longer take effect.
 func (r *reservations) change(f func(*reservationState) *reservationState) (old, next *reservationState, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), storeTimeout)
 	defer cancel()
@@ -48,7 +49,8 @@ func (r *reservations) change(f func(*reservationState) *reservationState) (old,
 		r.refresh()
 		_, reset := next.resetAttention()
 		if shared, ok := r.store.(Shared); ok && (reset || s.modes != next.modes) {
-			// Commands go by the mode parameters that their node knows, without asking the others.
+			// Commands use their node's copy of the mode parameters without asking other nodes, so all nodes
+			// must see the change now.
 			shared.Announce(ctx)
 		}
 		return s, next, nil
@@ -61,15 +63,14 @@ func (r *reservations) upgraded() bool {
 	return !ok || shared.Upgraded()
 }
 
-// isCurrent reports whether the state that this node knows is certainly the one that all nodes
-// have agreed on.
+// isCurrent reports whether this node's copy of the state is certain to be up to date.
 func (r *reservations) isCurrent() bool {
 	_, ok := r.store.(Syncer)
-	return !ok && r.state.Load().closed == nil
+	return !ok && r.state.Load().unreadable == nil
 }
 
-// whenCurrent calls f, on its own goroutine, when this node knows everything that was agreed on
-// before the call. If it can't learn that at present, the session is dropped.
+// whenCurrent calls f on a new goroutine once this node has seen every change committed before the call. If
+// that is impossible at present, it drops the session.
 func (c *Command) whenCurrent(f func()) {
 	r := &c.path.unit.reservations
 	store, ok := r.store.(Syncer)
@@ -77,14 +78,14 @@ func (c *Command) whenCurrent(f func()) {
 		go f()
 		return
 	}
-	// The store may report changes before Sync returns, and refresh then waits for the commands on
-	// their way to the disk. This command may be one of them.
+	// Sync needs a separate goroutine. The store may report changes before Sync returns, and refresh then
+	// waits for the commands inside Unit.gate, which may include this one.
 	go store.Sync(func(err error) {
 		if err != nil {
 			c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 			return
 		}
-		go func() { // refresh may call the commands that it waits for
+		go func() { // refresh waits for commands, and one of them may be the caller
 			r.refresh()
 			if c.path.unit.release() != nil {
 				c.drop()
@@ -95,7 +96,7 @@ func (c *Command) whenCurrent(f func()) {
 	})
 }
 
-// sync returns when Load includes everything that was agreed on before the call.
+// sync waits until Load includes every change committed before the call.
 func (r *reservations) sync(ctx context.Context) error {
 	s, ok := r.store.(Syncer)
 	if !ok {

@@ -20,18 +20,18 @@ func (p *path) accessUnder(s *reservationState) *access {
 	return a
 }
 
-// conflictMatrix says what a nexus may do that has no part in a reservation. Such a nexus is not
-// the holder and, under the Registrants Only and All Registrants types, not registered (SPC-4
-// tables 65 and 66, SBC-3 table 13; for RESERVE SPC-2 table 9).
+// conflictMatrix defines which commands (true) a nexus may run while it is excluded by a reservation. Such a
+// nexus is not the holder and, for the Registrants Only and All Registrants types, is not registered (SPC-4
+// tables 65 and 66, SBC-3 table 13; for RESERVE, SPC-2 table 9). The columns are:
 //
-//	Write Exclusive types | Exclusive Access types | RESERVE by another
+//	Write Exclusive types | Exclusive Access types | RESERVE by another nexus
 var conflictMatrix = [scsi.ConflictCount][3]bool{
 	scsi.ConflictNever:   {true, true, true},
 	scsi.ConflictLegacy:  {true, true, false},
 	scsi.ConflictRead:    {true, false, false},
 	scsi.ConflictWrite:   {false, false, false},
-	scsi.ConflictStart:   {false, false, false}, // or as startAllows says
-	scsi.ConflictPrevent: {false, false, false}, // or as preventAllows says
+	scsi.ConflictStart:   {false, false, false}, // see allowed for the exception
+	scsi.ConflictPrevent: {false, false, false}, // see allowed for the exception
 	scsi.ConflictAgreed:  {true, true, true},    // reservationState decides
 }
 
@@ -41,8 +41,8 @@ const (
 	underReserve
 )
 
-// reservationAllows reports whether the reservations let the nexus carry out the command. It
-// remembers the state that does.
+// reservationAllows reports whether the reservations allow the command, and records in c.seen the state that
+// does.
 func (c *Command) reservationAllows() bool {
 	s := c.path.unit.reservations.state.Load()
 	if !c.allowedBy(s) {
@@ -57,7 +57,7 @@ func (c *Command) allowedBy(s *reservationState) bool {
 	return !restricted || c.allowed(under)
 }
 
-// allows reports whether the present reservations let the path read (ConflictRead) or write
+// allows reports whether the current reservations allow the path to read (ConflictRead) or write
 // (ConflictWrite).
 func (p *path) allows(class scsi.Conflict) bool {
 	under, restricted := p.restriction(p.unit.reservations.state.Load())
@@ -67,7 +67,7 @@ func (p *path) allows(class scsi.Conflict) bool {
 // restriction returns the column of conflictMatrix that applies to the path, if any does.
 func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	switch {
-	case s.closed != nil:
+	case s.unreadable != nil:
 		return underExclusiveAccess, true
 	case s.reserved != (NexusID{}):
 		return underReserve, s.reserved != p.nexus.local
@@ -84,8 +84,8 @@ func (p *path) restriction(s *reservationState) (under int, restricted bool) {
 	return underWriteExclusive, true
 }
 
-// allowed looks the command up in the matrix. Two commands have a form that is allowed more
-// often: START STOP UNIT when it starts, and PREVENT ALLOW when it allows.
+// allowed looks the command up in conflictMatrix. There are two exceptions: START STOP UNIT that starts the
+// unit, and PREVENT ALLOW MEDIUM REMOVAL that allows removal.
 func (c *Command) allowed(under int) bool {
 	switch {
 	case c.row.Conflict == scsi.ConflictStart && under != underReserve && c.CDB[4]&0xF1 == 1,

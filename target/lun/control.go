@@ -57,7 +57,7 @@ func beginModeSelect(c *Command) {
 	const pf, sp = 0x10, 0x01
 	switch {
 	case c.CDB[1]&sp != 0:
-		c.badField(1, 0) // nothing is saved
+		c.badField(1, 0) // SP: saving pages is not supported
 	case c.CDB[1]&pf == 0:
 		c.badField(1, 4) // there are no vendor specific pages
 	default:
@@ -75,7 +75,7 @@ func beginLogSense(c *Command) {
 	}
 	switch first := firstLogParameter(c.CDB); {
 	case c.CDB[1]&1 != 0:
-		c.badField(1, 0) // SP: nothing is saved
+		c.badField(1, 0) // SP: saving parameters is not supported
 	case subpage != scsi.SubpageNone:
 		c.badField(3, -1)
 	case page != scsi.LogSupported && !slices.Contains(pages, page):
@@ -87,8 +87,8 @@ func beginLogSense(c *Command) {
 	}
 }
 
-// beginStartStop accepts the forms that leave a disk ready: start, and the power conditions that
-// mean being ready. Stop does nothing, because other hosts use the disk.
+// beginStartStop accepts start, stop, and the power conditions in which a disk is ready. Stop does nothing,
+// because other hosts may be using the disk.
 func beginStartStop(c *Command) {
 	const (
 		active    = 0x1
@@ -97,12 +97,11 @@ func beginStartStop(c *Command) {
 	)
 	switch power := c.CDB[4] >> 4; power {
 	case 0:
-		switch {
-		case c.CDB[4]&loej != 0:
+		if c.CDB[4]&loej != 0 {
 			c.badField(4, 1) // not removable
-		default:
-			c.status(scsi.StatusGood)
+			return
 		}
+		c.status(scsi.StatusGood)
 	case active, luControl:
 		c.status(scsi.StatusGood)
 	default:
@@ -123,8 +122,7 @@ func beginPreventAllow(c *Command) {
 // reassignMax is the longest REASSIGN BLOCKS parameter list that is accepted.
 const reassignMax = 64 << 10
 
-// beginReassign accepts a list of bad blocks and does nothing with it: bad blocks are repaired
-// without this command.
+// beginReassign accepts a list of bad blocks and ignores it, because petal repairs bad blocks automatically.
 func beginReassign(c *Command) {
 	if c.checkWritable() {
 		c.takeParam(uint32(min(c.Expected, reassignMax)), reassignMax)

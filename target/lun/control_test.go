@@ -126,7 +126,8 @@ func TestReadCapacity(t *testing.T) {
 	for block, exp := range map[int]uint8{512: 3, 4096: 0} {
 		r := newRig(t, block)
 		c, ok := scsi.ParseCapacity16(r.good(r.nexus, cdb16(scsi.OpServiceActionIn16, scsi.SAReadCapacity16, 0, 32), nil))
-		if want := (scsi.Capacity{Blocks: uint64(rigSize / block), BlockLength: uint32(block), PhysicalExp: exp, Provisioning: true, ReadsZeros: true}); !ok || c != want {
+		want := scsi.Capacity{Blocks: uint64(rigSize / block), BlockLength: uint32(block), PhysicalExp: exp, Provisioning: true, ReadsZeros: true}
+		if !ok || c != want {
 			t.Errorf("%+v, want %+v", c, want)
 		}
 		r.disk.SetSize(1 << 50)
@@ -155,7 +156,8 @@ func TestModeSense(t *testing.T) {
 		t.Errorf("pages % x", pages)
 	}
 	long := r.good(r.nexus, cdb("5a 10 3f 00 000000 00ff 00"), nil)
-	if int(binary.BigEndian.Uint16(long)) != len(long)-2 || long[7] != 16 || binary.BigEndian.Uint64(long[8:]) != rigSize/512 || binary.BigEndian.Uint32(long[20:]) != 512 {
+	if int(binary.BigEndian.Uint16(long)) != len(long)-2 || long[7] != 16 ||
+		binary.BigEndian.Uint64(long[8:]) != rigSize/512 || binary.BigEndian.Uint32(long[20:]) != 512 {
 		t.Errorf("MODE SENSE (10) with a long block descriptor: % x", long[:24])
 	}
 	if changeable := r.good(r.nexus, cdb("1a 08 4a 00 ff 00"), nil)[4:]; changeable[2] != 0x04 || changeable[4] != 0x08 || changeable[5] != 0x40 {
@@ -251,7 +253,8 @@ func TestSmallCommands(t *testing.T) {
 func TestTargetPortGroups(t *testing.T) {
 	r := newRig(t, 512)
 	state := func(down bool) *Ports {
-		return &Ports{Local: 9, Transition: 5500 * time.Millisecond, Groups: []Group{{ID: 9, Ports: []uint16{3, 4}}, {ID: 0x102, Ports: []uint16{0x102}, Down: down}}}
+		return &Ports{Local: 9, Transition: 5500 * time.Millisecond,
+			Groups: []Group{{ID: 9, Ports: []uint16{3, 4}}, {ID: 0x102, Ports: []uint16{0x102}, Down: down}}}
 	}
 	gone := r.attach("iqn.gone", 1)
 	gone.Detach(true)
@@ -276,7 +279,7 @@ func TestTargetPortGroups(t *testing.T) {
 	r.device.SetPorts(state(false))
 	r.check(r.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
 
-	// A nexus that was away during the change is told too.
+	// A nexus that was lost during the change is notified too.
 	again := r.device.Attach(NexusConfig{Initiator: "iqn.gone", ISID: [6]byte{5: 1}, TargetPort: 1, TPGT: 1})
 	r.check(again, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeNexusLoss)
 	r.check(again, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)

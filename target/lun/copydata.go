@@ -23,14 +23,14 @@ func (s span) clip(o span) span {
 	return span{from, max(from, min(s.end(), o.end())) - from}
 }
 
-// stream is ranges of a unit, taken as one sequence of bytes. It is the source or the destination
+// stream is a list of ranges of a unit, treated as one sequence of bytes. It is the source or the destination
 // of a copy.
 type stream struct {
 	path  *path
 	spans []span
 }
 
-// streamOf returns the stream of ranges of blocks. ok is false if one leaves the unit.
+// streamOf returns the stream for the given block ranges. ok is false if a range extends beyond the unit.
 func streamOf(p *path, ranges ...scsi.BlockRange) (s stream, ok bool) {
 	capacity := p.unit.blocks()
 	s.path = p
@@ -50,7 +50,7 @@ func (s stream) length() (n uint64) {
 	return n
 }
 
-// part returns the stream that is a part of s.
+// part returns the substream that covers the bytes of s given by of.
 func (s stream) part(of span) stream {
 	part, at := stream{path: s.path}, uint64(0)
 	for _, r := range s.spans {
@@ -77,7 +77,7 @@ func (s stream) overlaps(o stream) bool {
 	return false
 }
 
-// overlapsItself reports whether a stream has a block twice.
+// overlapsItself reports whether a stream contains a block twice.
 func (s stream) overlapsItself() bool {
 	for i := range s.spans {
 		if (stream{s.path, s.spans[:i]}).overlaps(stream{s.path, s.spans[i : i+1]}) {
@@ -87,9 +87,9 @@ func (s stream) overlapsItself() bool {
 	return false
 }
 
-// inPieces cuts whole at the multiples of copyPiece and calls do for the pieces, several at a
-// time. It begins none after a failure, and returns when all calls have. It adds to the job's bytes
-// what was done without a gap.
+// inPieces splits whole at multiples of copyPiece and calls do for the pieces, several concurrently. It
+// starts no piece after a failure, and returns when all calls have returned. It adds the length of the
+// contiguous completed prefix to j.bytes.
 func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure) {
 	type flight struct {
 		n     uint64
@@ -124,7 +124,7 @@ func (j *copyJob) inPieces(whole span, do func(piece span) *failure) (f *failure
 	return f.worse(refused)
 }
 
-// takeSlot waits until the node has room for one more piece. Copies get their turns in order.
+// takeSlot waits until the node has room for one more piece. Copies are served in order of arrival.
 func (j *copyJob) takeSlot() *failure {
 	for left := j.left(); left > 0; left = j.left() {
 		select {
@@ -138,14 +138,14 @@ func (j *copyJob) takeSlot() *failure {
 	return failedLate
 }
 
-// debt is reads or writes of a job that their unit's pacer has not counted yet.
+// debt is I/O of a job that has not been charged to its unit's Pacer yet.
 type debt struct {
 	pacer Pacer
 	bytes int
 }
 
-// pay waits for the pacers as the answers to READ and WRITE commands do, so that the limits of both
-// disks hold for copies too. The caller has no slot, because other copies need not wait.
+// pay waits for the pacers as READ and WRITE responses do, so that the limits of both disks also apply to
+// copies. The caller must not hold a slot, which would delay other copies.
 func (j *copyJob) pay() {
 	var debts []debt
 	j.update(func() { debts, j.debts = j.debts, nil })
@@ -162,8 +162,7 @@ func (j *copyJob) pay() {
 	}
 }
 
-// admit decides whether the job may begin a read (ConflictRead) or a write (ConflictWrite) by a
-// path at this moment.
+// admit checks whether the job may now start a read (ConflictRead) or a write (ConflictWrite) through a path.
 func (j *copyJob) admit(p *path, class scsi.Conflict) *failure {
 	switch {
 	case j.stopped.Err() != nil || !p.present() || !j.home.present():
@@ -178,14 +177,14 @@ func (j *copyJob) admit(p *path, class scsi.Conflict) *failure {
 	return nil
 }
 
-// batch is disk operations of one piece that are under way together, all reads or all writes.
+// batch is a group of concurrent disk operations for one piece, either all reads or all writes.
 type batch struct {
 	job   *copyJob
 	path  *path
 	class scsi.Conflict
 	ops   sync.WaitGroup
 	used  bool // an operation was started
-	moved int  // bytes
+	moved int  // bytes transferred
 
 	mu      sync.Mutex
 	failure *failure
@@ -199,11 +198,11 @@ func (b *batch) fail(f *failure) bool {
 	return b.failure != nil
 }
 
-// start hands an operation that moves n bytes to the disk, unless the batch has failed or the job
-// may not go on.
+// start issues a disk operation that transfers n bytes, unless the batch has failed or the job may not
+// continue.
 func (b *batch) start(n int, op func(done func(error))) bool {
-	judged := &b.path.unit.judged
-	defer judged.leave(judged.enter())
+	gate := &b.path.unit.gate
+	defer gate.leave(gate.enter())
 	if b.fail(b.job.admit(b.path, b.class)) {
 		return false
 	}
@@ -228,8 +227,8 @@ func (b *batch) wait() *failure {
 	return b.failure
 }
 
-// mapped returns the parts of r that are mapped, each as long as possible. The result means
-// nothing if the batch has failed.
+// mapped returns the mapped parts of r, with adjacent parts merged. The result is meaningless if the batch
+// has failed.
 func (b *batch) mapped(disk Disk, r span) (runs []span) {
 	for at := r.off; at < r.end() && !b.fail(b.job.admit(b.path, b.class)); {
 		mapped, n, err := disk.Provisioned(at, r.end()-at)
@@ -253,8 +252,8 @@ func join(list []span, s span) []span {
 	return append(list, s)
 }
 
-// contents is a piece of a source in memory: its mapped parts in ascending order. Everything
-// between them is a hole. The zero value is a hole without end.
+// contents holds the mapped parts of one piece of a source in memory, in ascending order. The gaps between
+// them are holes. The zero value is an infinite hole.
 type contents struct {
 	disk Disk
 	runs []*mappedRun
@@ -299,7 +298,7 @@ func (c contents) release() {
 	}
 }
 
-// digest returns a hash of the data and of where they lie.
+// digest returns a hash of the data and its offsets.
 func (c contents) digest(seed uint64) uint64 {
 	h := xxhash.NewWithSeed(seed)
 	var place [16]byte
@@ -314,7 +313,7 @@ func (c contents) digest(seed uint64) uint64 {
 	return h.Sum64()
 }
 
-// fill fills b with the bytes of the source from off on.
+// fill fills b with the source bytes that start at off.
 func (c contents) fill(b []byte, off uint64) {
 	want, filled := span{off, uint64(len(b))}, uint64(0)
 	for _, run := range c.runs {
@@ -334,8 +333,8 @@ func (c contents) fill(b []byte, off uint64) {
 	clear(b[filled:])
 }
 
-// write writes the bytes of the source from off on to all of a stream, and releases data. Holes
-// are unmapped, except in physical blocks of the destination that also get data.
+// write fills the whole stream with the source bytes that start at off, and releases data. Holes are
+// unmapped, except within physical blocks of the destination that also receive data.
 func (j *copyJob) write(to stream, data contents, off uint64) *failure {
 	b := &batch{job: j, path: to.path, class: scsi.ConflictWrite}
 	for _, r := range to.spans {
@@ -360,7 +359,7 @@ func (j *copyJob) write(to stream, data contents, off uint64) *failure {
 	return b.wait()
 }
 
-// write begins to write the bytes of the source from off on to w.
+// write starts writing the source bytes at off to w.
 func (b *batch) write(w span, data contents, off uint64) {
 	disk := b.path.unit.disk
 	vec, loan, err := disk.Reserve(w.off, int(w.n))
@@ -377,8 +376,8 @@ func (b *batch) write(w span, data contents, off uint64) {
 	}
 }
 
-// unmap begins to unmap r. If r is long, it first looks whether that is needed, because most copies
-// go to space that was never written, and looking costs no durable write.
+// unmap starts unmapping r. If r is long, it first checks whether anything is mapped there: most copies go to
+// space that was never written, and the check is cheaper than a durable write.
 func (b *batch) unmap(r span) {
 	if r.n == 0 || r.n > chunk && len(b.mapped(b.path.unit.disk, r)) == 0 {
 		return

@@ -13,41 +13,42 @@ import (
 
 // copyJob is the work of one EXTENDED COPY, POPULATE TOKEN or WRITE USING TOKEN.
 //
-//	Begin  makes it; its window opens
-//	Run    checks the list, names the job, and enters it at the nexuses whose paths it uses
-//	work   on a goroutine; the command waits for it, unless it asked for IMMED
-//	end    no operation of the job is under way any more; the result stays until it is replaced
+//	Begin  creates the job and starts its window (CopierConfig.Window)
+//	Run    checks the parameter list, assigns the list identifier, and registers the
+//	       job with the nexuses whose paths it uses
+//	work   runs on a goroutine; the command waits for it unless IMMED is set
+//	end    no operation is in flight any more; the result is kept until it is replaced
 type copyJob struct {
 	copier *Copier
-	home   *path // by which the command came
+	home   *path // the path on which the command arrived
 	action uint8 // the command's service action
 	id     uint32
-	paths  []*path // all that it uses, home included
+	paths  []*path // all paths that the job uses, including home
 
 	stopped context.Context // done when the job must not begin another operation
 	stop    func()
 
-	mu       sync.Mutex // guards all below
+	mu       sync.Mutex // guards the fields below
 	until    time.Time  // the end of the window
 	state    scsi.CopyState
-	bytes    uint64 // done without a gap
-	segments uint16 // done
+	bytes    uint64 // length of the contiguous completed prefix
+	segments uint16 // number of completed segments
 	debts    []debt
 	failure  *failure
 	token    *scsi.Token
 	waiters  []func() // called at the end
 }
 
-// failure is the reason why a copy ends early, as the initiator is told. Status BUSY means that
-// nothing is wrong with the copy but the moment. nil is success.
+// failure is the reason, as reported to the initiator, why a copy ends early. Status BUSY means that the
+// problem is temporary. A nil failure is success.
 type failure struct {
 	outcome
-	open bool // a write may still take effect, so the initiator must not get a status
+	inDoubt bool // a write may still take effect, so the initiator must not get a status
 }
 
 var (
 	failedLate    = &failure{outcome: outcome{status: scsi.StatusBusy}}
-	failedOpen    = &failure{outcome: outcome{status: scsi.StatusBusy}, open: true}
+	failedInDoubt = &failure{outcome: outcome{status: scsi.StatusBusy}, inDoubt: true}
 	failedStopped = copyAborted(scsi.CodeNone)
 )
 
@@ -63,18 +64,18 @@ func copyAborted(code scsi.Code) *failure {
 	return failed(scsi.Sense{Key: scsi.KeyCopyAborted, Code: code})
 }
 
-func (f *failure) passing() bool { return f != nil && !f.open && f.status == scsi.StatusBusy }
+func (f *failure) temporary() bool { return f != nil && !f.inDoubt && f.status == scsi.StatusBusy }
 
-// worse returns the failure to report if f came before g.
+// worse returns the failure to report when f is followed by g.
 func (f *failure) worse(g *failure) *failure {
-	if f == nil || g != nil && (g.open || f.passing()) {
+	if f == nil || g != nil && (g.inDoubt || f.temporary()) {
 		return g
 	}
 	return f
 }
 
-// failureAt turns an error of a path's unit into a failure. What is wrong with another unit than
-// the command's own is not reported as such, because the initiator would blame the wrong one.
+// failureAt converts an error from a path's unit into a failure. An error of a unit other than the command's
+// own is reported as a third-party failure, because the initiator would otherwise blame the wrong unit.
 func (j *copyJob) failureAt(p *path, err error) *failure {
 	if err == nil {
 		return nil
@@ -93,10 +94,10 @@ func (j *copyJob) failureAt(p *path, err error) *failure {
 	case errors.As(err, &busy) && busy.Busy():
 		return failedLate
 	}
-	return failedOpen
+	return failedInDoubt
 }
 
-// beginCopy is the begin handler of the commands that make a job.
+// beginCopy is the begin handler of the commands that create a job.
 func beginCopy(c *Command) {
 	cdb, copier := scsi.CDB(c.CDB), c.path.unit.cfg.Copier
 	j := &copyJob{copier: copier, home: c.path, action: cdb.ServiceAction(), paths: []*path{c.path},
@@ -106,8 +107,8 @@ func beginCopy(c *Command) {
 	c.takeParam(cdb.Length(), copyListMax)
 }
 
-// startCopy ends the command with f if that is not nil, and otherwise has work done. In the
-// background, the command ends at once.
+// startCopy ends the command with f if f is not nil, and otherwise runs work on a goroutine. If background is
+// set, the command completes immediately.
 func (c *Command) startCopy(f *failure, background bool, work func() *failure) {
 	j := c.job.Load()
 	if f == nil {
@@ -132,7 +133,7 @@ func (c *Command) endCopy(f *failure) {
 		c.finish(scsi.StatusGood)
 	case c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
-	case f.open:
+	case f.inDoubt:
 		c.path.unit.cfg.AfterFunc(dropPause, c.drop)
 	default:
 		c.finishOutcome(f.outcome)
@@ -145,14 +146,14 @@ func (j *copyJob) update(f func()) {
 	f()
 }
 
-// left returns how long the window is still open.
+// left returns the time that remains in the job's window.
 func (j *copyJob) left() time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return time.Until(j.until)
 }
 
-// enter makes the job known to all that may have to stop it.
+// enter registers the job with every nexus that may have to stop it.
 func (j *copyJob) enter() *failure {
 	for _, p := range j.paths {
 		if !p.nexus.copies.enter(j) {
@@ -162,12 +163,12 @@ func (j *copyJob) enter() *failure {
 	return nil
 }
 
-// unfinished returns the result of a job that has met no error, but could not do all of its work. The
-// caller holds mu.
+// unfinished returns the result of a job that had no error but could not do all its work. The caller holds
+// mu.
 //
-// Windows takes GOOD from WRITE USING TOKEN to mean that all blocks are written, so a part must be
-// reported as a data underrun, with its length. Token commands never get BUSY, because Windows resets the
-// bus if that persists. POPULATE TOKEN may succeed with a part: its token always comes with its length.
+// Windows takes GOOD from WRITE USING TOKEN to mean that all blocks were written, so a partial write must be
+// reported as a data underrun, with its length. Token commands never get BUSY, because Windows resets the bus
+// if BUSY persists. POPULATE TOKEN may succeed partially, because a token is always returned with its length.
 func (j *copyJob) unfinished() (scsi.CopyState, *failure) {
 	underrun := failed(scsi.Sense{Key: scsi.KeyCopyAborted, Code: scsi.CodeCopyUnderrun, HasInfo: true, Info: j.bytes / j.home.unit.block})
 	switch {
@@ -185,14 +186,14 @@ func (j *copyJob) unfinished() (scsi.CopyState, *failure) {
 
 // end records the result and returns the command's failure.
 func (j *copyJob) end(f *failure) *failure {
-	if f == failedOpen {
+	if f == failedInDoubt {
 		for _, p := range j.paths {
 			p.nexus.copies.inDoubt.Store(true)
 		}
 	}
 	j.mu.Lock()
 	switch {
-	case f.passing():
+	case f.temporary():
 		j.state, f = j.unfinished()
 	case f == nil:
 		j.state = scsi.CopyGood
@@ -233,10 +234,10 @@ func (j *copyJob) abort(done func()) {
 	done()
 }
 
-// copies holds the jobs that concern a nexus. It is safe for concurrent use; the zero value is
-// ready.
+// copies holds the copy jobs that involve a nexus. It is safe for concurrent use, and the zero value is ready
+// to use.
 type copies struct {
-	inDoubt atomic.Bool // a job that used the nexus has ended with an open outcome
+	inDoubt atomic.Bool // a job that used the nexus has ended with an unknown outcome
 
 	mu     sync.Mutex
 	using  []*copyJob // running jobs that use a path of the nexus, whichever nexus began them
@@ -272,7 +273,7 @@ func (cs *copies) abort(p *path, done func()) {
 	})
 }
 
-// close stops all jobs, lets no more enter, and calls done when all have ended. It does not block.
+// close stops all jobs, rejects new ones, and calls done when all have ended. It does not block.
 func (cs *copies) close(done func()) {
 	cs.mu.Lock()
 	cs.closed = true
@@ -280,8 +281,8 @@ func (cs *copies) close(done func()) {
 	cs.abort(nil, done)
 }
 
-// name gives a job its list identifier. The job replaces an earlier one of that identifier or,
-// if there are too many, the oldest that has ended.
+// name assigns a list identifier to a job. The job replaces a finished one with that identifier or, if there
+// are too many jobs, the oldest finished one.
 func (cs *copies) name(j *copyJob, id uint32) *failure {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -301,7 +302,7 @@ func (cs *copies) name(j *copyJob, id uint32) *failure {
 	return nil
 }
 
-// forget drops the result that has a list identifier, unless its job is still running.
+// forget drops the result with the given list identifier, unless its job is still running.
 func (cs *copies) forget(home *path, id uint32) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -310,7 +311,7 @@ func (cs *copies) forget(home *path, id uint32) {
 	}
 }
 
-// index returns the place of a job in named, or -1. The caller holds mu.
+// index returns the index of a job in named, or -1. The caller holds mu.
 func (cs *copies) index(home *path, id uint32) int {
 	return slices.IndexFunc(cs.named, func(j *copyJob) bool { return j.home == home && j.id == id })
 }
@@ -334,15 +335,15 @@ func runCopyAbort(c *Command) {
 		return
 	}
 	j.abort(func() {
-		if j.failure == failedOpen { // it does not change after the end
-			c.endCopy(failedOpen)
+		if j.failure == failedInDoubt { // safe without mu, because the job has ended
+			c.endCopy(failedInDoubt)
 			return
 		}
 		c.finish(scsi.StatusGood)
 	})
 }
 
-// pollMillis is after how long an initiator should ask again for a copy that is running.
+// pollMillis is how many milliseconds an initiator should wait before it polls a running copy again.
 const pollMillis = 50
 
 // runCopyResult answers RECEIVE COPY STATUS (LID1) and RECEIVE ROD TOKEN INFORMATION.
@@ -356,19 +357,19 @@ func runCopyResult(c *Command) {
 	}
 	data, ok := j.report()
 	if !ok {
-		c.endCopy(failedOpen)
+		c.endCopy(failedInDoubt)
 		return
 	}
 	c.answer(data, cdb.Length())
 	c.Done(c)
 }
 
-// report returns the parameter data that describes the job, unless its outcome is open. The
-// initiator has shown that it still waits, so the window of a job in the background opens anew.
+// report returns the parameter data that describes the job. ok is false if the outcome is unknown. The
+// request shows that the initiator is still waiting, so it restarts the window of a background job.
 func (j *copyJob) report() (data []byte, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.failure == failedOpen {
+	if j.failure == failedInDoubt {
 		return nil, false
 	}
 	if j.action == scsi.SAExtendedCopy {

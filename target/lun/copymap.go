@@ -2,41 +2,44 @@ package lun
 
 import "petal/target/scsi"
 
-// Mapper lets units copy by map: the destination gets a reference to an image of the source, and no data
-// move. Units are named by UnitConfig.UUID, and offsets and lengths are bytes. No method blocks, and each
-// done is called once, from any goroutine.
+// Mapper lets units copy by reference: the destination refers to an image (a frozen view) of the source, and
+// no data moves. Units are identified by UnitConfig.UUID. Offsets and lengths are in bytes. No method blocks,
+// and each done is called once, from any goroutine.
 type Mapper interface {
-	// Maps reports whether it is worth making an image of one unit for a copy to another, or to itself.
+	// Maps reports whether it is worth creating an image of from for a copy to the unit to, which may be the
+	// same unit.
 	Maps(from, to [16]byte) bool
 
-	// Freeze calls done with the name of an image that has in the ranges what the unit has now, or with an
-	// empty name. A name has at most 255 bytes, means the same at all nodes, and is never used again.
+	// Freeze creates an image with the current contents of the ranges, and calls done with its name, or with
+	// "" if there is no image. A name has at most 255 bytes, is valid on all nodes, and is never reused.
 	Freeze(unit [16]byte, ranges []Range, done func(image string))
 
-	// Image returns an image for reading, or nil if it is gone.
+	// Image returns an image for reading, or nil if it no longer exists.
 	Image(unit [16]byte, image string) Disk
 
-	// Refer has whole chunks of a unit read as an image does from off on. For reservations it counts as a
-	// write that is handed to the Disk. With done(true, nil) it is durable. With done(false, nil) the
-	// caller has to copy the data. After an error the outcome is open.
+	// Refer makes the range at, which consists of whole chunks, read as the image does from off on. For
+	// reservations it is equivalent to a write issued to the Disk. After done(true, nil) the change is
+	// durable. After done(false, nil) the caller must copy the data instead. After an error the outcome is
+	// unknown.
 	Refer(to [16]byte, at Range, from [16]byte, image string, off uint64, done func(ok bool, err error))
 }
 
 // Range is N bytes at Off.
 type Range struct{ Off, N uint64 }
 
-// leastByMap is the least length that goes by map. Less is copied as fast, and needs no image.
-const leastByMap = 1 << 20
+// minReferBytes is the shortest length that is copied by reference. Less data is copied just as fast without
+// an image.
+const minReferBytes = 1 << 20
 
-// mappable returns the parts of two equally long streams that are in one piece in both, and are whole
-// chunks of the destination and whole blocks of the source.
+// mappable returns the parts of two equally long streams that can be copied by reference. Such a part is
+// contiguous in both streams, and consists of whole chunks of the destination and whole blocks of the source.
 func mappable(from, to stream) (parts []span) {
 	at := uint64(0)
 	for _, r := range from.spans {
 		began := at
 		for _, w := range to.part(span{at, r.n}).spans {
 			first, end := (w.off+chunk-1)/chunk*chunk, w.end()/chunk*chunk
-			if off := at + first - w.off; end >= first+leastByMap && (r.off+off-began)%from.path.unit.block == 0 {
+			if off := at + first - w.off; end >= first+minReferBytes && (r.off+off-began)%from.path.unit.block == 0 {
 				parts = append(parts, span{off, end - first})
 			}
 			at += w.n
@@ -45,10 +48,11 @@ func mappable(from, to stream) (parts []span) {
 	return parts
 }
 
-// freeze returns the name of an image of a stream for a copy to a unit, or an empty one.
+// freeze creates an image of a stream for a copy to the given unit, and returns its name, or "" if there is
+// none.
 func (j *copyJob) freeze(from stream, to *Unit) string {
 	m, unit := j.copier.cfg.Mapper, from.path.unit.cfg.UUID
-	if m == nil || from.length() < leastByMap || !m.Maps(unit, to.cfg.UUID) || j.admit(from.path, scsi.ConflictRead) != nil {
+	if m == nil || from.length() < minReferBytes || !m.Maps(unit, to.cfg.UUID) || j.admit(from.path, scsi.ConflictRead) != nil {
 		return ""
 	}
 	var ranges []Range
@@ -67,8 +71,8 @@ func (j *copyJob) freeze(from stream, to *Unit) string {
 	}
 }
 
-// transfer copies a part of a stream to all of another one. What it can goes by map if the stream has an
-// image; byData gets the rest, in pieces of the stream.
+// transfer copies the span whole of from to all of to. If from has an image, transfer copies by reference
+// where possible. It calls byData for each remaining piece of from.
 func (j *copyJob) transfer(from stream, image string, whole span, to stream, byData func(piece span) *failure) *failure {
 	at := whole.off
 	if image != "" {
@@ -90,7 +94,7 @@ func (j *copyJob) transfer(from stream, image string, whole span, to stream, byD
 	return j.inPieces(span{at, whole.end() - at}, byData)
 }
 
-// refer copies one range to another by map, and reports whether that was possible.
+// refer copies one range to another by reference, and reports whether that was possible.
 func (j *copyJob) refer(from stream, image string, to stream) (ok bool, f *failure) {
 	if f := j.admit(from.path, scsi.ConflictRead); f != nil {
 		return false, f

@@ -10,7 +10,7 @@ import (
 	"petal/target/scsi"
 )
 
-// memoryMapper gives the effect of references by copying past the counters of its rigs.
+// memoryMapper simulates references by copying data without updating the counters of its rigs.
 type memoryMapper struct {
 	rigs     []*copyRig
 	images   map[string]*MemoryDisk
@@ -18,7 +18,7 @@ type memoryMapper struct {
 	referred uint64               // bytes
 }
 
-// withMapper has rigs of newCopyRigs copy by map.
+// withMapper makes rigs from newCopyRigs copy by reference.
 func withMapper(rigs []*copyRig) *memoryMapper {
 	m := &memoryMapper{rigs: rigs, images: map[string]*MemoryDisk{}, answer: func() (bool, error) { return true, nil }}
 	rigs[0].unit.cfg.Copier.cfg.Mapper = m
@@ -46,7 +46,7 @@ func (m *memoryMapper) Image(_ [16]byte, image string) Disk {
 }
 
 func (m *memoryMapper) Refer(to [16]byte, at Range, _ [16]byte, image string, off uint64, done func(bool, error)) {
-	if at.Off%chunk != 0 || at.N%chunk != 0 || at.N < leastByMap {
+	if at.Off%chunk != 0 || at.N%chunk != 0 || at.N < minReferBytes {
 		m.rig(to).t.Errorf("a reference of %d bytes at %d", at.N, at.Off)
 	}
 	ok, err := m.answer()
@@ -57,7 +57,7 @@ func (m *memoryMapper) Refer(to [16]byte, at Range, _ [16]byte, image string, of
 	done(ok, err)
 }
 
-// TestCopyByMapMovesOnlyEdges: data move only where the destination's chunks are not whole.
+// TestCopyByMapMovesOnlyEdges checks that data is moved only for partial chunks of the destination.
 func TestCopyByMapMovesOnlyEdges(t *testing.T) {
 	rigs := newCopyRigs(t, 512, 512)
 	from, to, m, data := rigs[0], rigs[1], withMapper(rigs), make([]byte, 4*mib)
@@ -72,7 +72,8 @@ func TestCopyByMapMovesOnlyEdges(t *testing.T) {
 	to.has(8*mib, data)
 }
 
-// TestSegmentsThatGoOnAreOneReference, unless one reads what the one before writes.
+// TestSegmentsThatGoOnAreOneReference checks that consecutive segments become one reference, unless one reads
+// what the previous one writes.
 func TestSegmentsThatGoOnAreOneReference(t *testing.T) {
 	rigs := newCopyRigs(t, 512)
 	r, m, data := rigs[0], withMapper(rigs), make([]byte, 3*mib)
@@ -93,7 +94,8 @@ func TestSegmentsThatGoOnAreOneReference(t *testing.T) {
 	}
 }
 
-// TestTokenOfAnImage: it gives the data that it was made of, by map or not, for as long as the image is there.
+// TestTokenOfAnImage checks that a token yields its original data, by reference or not, as long as the image
+// exists.
 func TestTokenOfAnImage(t *testing.T) {
 	rigs := newCopyRigs(t, 512, 512)
 	from, to, m, data := rigs[0], rigs[1], withMapper(rigs), make([]byte, 2*mib)
@@ -110,7 +112,8 @@ func TestTokenOfAnImage(t *testing.T) {
 	to.writeToken(2, to.onto(token, 0, len(data))).fails(t, scsi.KeyIllegalRequest, scsi.CodeTokenRevoked)
 }
 
-// TestReferenceWithAnOpenOutcome: the host gets no status, and the data are not copied either.
+// TestReferenceWithAnOpenOutcome checks that after a reference with an unknown outcome the host gets no
+// status and no data is copied.
 func TestReferenceWithAnOpenOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rigs := newCopyRigs(t, 512, 512)
@@ -119,7 +122,7 @@ func TestReferenceWithAnOpenOutcome(t *testing.T) {
 		withMapper(rigs).answer = func() (bool, error) { return false, errors.New("no quorum") }
 		c, ended := to.begin(xcopyOf(from, 0, to, 0, mib))
 		if <-ended; !c.Drop {
-			t.Errorf("status %v, and the session goes on", c.Status)
+			t.Errorf("status %v, and the session is not dropped", c.Status)
 		}
 		to.untouched()
 	})

@@ -36,7 +36,7 @@ func (d *slowDisk) Write(loan any, fua bool, done func(error)) {
 	time.AfterFunc(d.writes, func() { d.MemoryDisk.Write(loan, fua, done) })
 }
 
-// copyRig is a disk with a target of its own, to which copyHost is logged in.
+// copyRig is a disk with a separate target, to which copyHost is logged in.
 type copyRig struct {
 	*rig
 	slow    *slowDisk
@@ -48,7 +48,8 @@ type copyRig struct {
 func newCopyRigs(t testing.TB, blocks ...int) (rigs []*copyRig) {
 	copier := NewCopier(CopierConfig{})
 	for i, block := range blocks {
-		r := &copyRig{rig: &rig{t: t, disk: NewMemoryDisk(copyDiskSize, block), store: NewMemoryReservations()}, read: new(atomic.Int64), written: new(atomic.Int64)}
+		r := &copyRig{rig: &rig{t: t, disk: NewMemoryDisk(copyDiskSize, block), store: NewMemoryReservations()},
+			read: new(atomic.Int64), written: new(atomic.Int64)}
 		r.slow = &slowDisk{MemoryDisk: r.disk}
 		r.disk.SetFail(func(op string, _ uint64, n int) error {
 			switch op {
@@ -92,7 +93,7 @@ func (r *copyRig) login(name string, from Origin) *Nexus {
 	return r.quiet(r.device.Attach(NexusConfig{Initiator: name, TargetPort: 1, Host: from}))
 }
 
-// put and get go past the device server and the counters.
+// put and get bypass the device server and the counters.
 func (r *copyRig) put(off int, data []byte) {
 	r.disk.set(func() { r.disk.store(uint64(off), data) })
 }
@@ -207,7 +208,7 @@ func (res result) fails(t testing.TB, key scsi.SenseKey, code scsi.Code) {
 	}
 }
 
-// endsAfter checks that a token command has ended early, after so many blocks.
+// endsAfter checks that a token command has ended early, after the given number of blocks.
 func (res result) endsAfter(t testing.TB, blocks int) {
 	t.Helper()
 	res.fails(t, scsi.KeyCopyAborted, scsi.CodeCopyUnderrun)

@@ -10,21 +10,20 @@ import (
 // I_T nexuses that use them. It outlives sessions. It is safe for concurrent use.
 type Device struct {
 	name string
-	mu   sync.Mutex // guards changes of all below
+	mu   sync.Mutex // guards changes to the fields below
 	// units is replaced, never modified, so that commands read it without a lock.
 	units   atomic.Pointer[map[uint16]*Unit]
 	masks   Masks
 	nexuses map[*Nexus]struct{}
-	lost    map[NexusID]*Ports // nexuses that were lost and have not returned -> ports at that time
+	lost    map[NexusID]*Ports // lost nexuses that have not returned, each with the Ports at the time of its loss
 	ports   atomic.Pointer[Ports]
 }
 
-// lostMax limits how many lost nexuses a device remembers. A forgotten nexus is told POWER ON
-// OCCURRED instead of I_T NEXUS LOSS OCCURRED. That includes everything that the latter means.
+// lostMax limits how many lost nexuses a device remembers. A forgotten nexus gets POWER ON OCCURRED instead
+// of I_T NEXUS LOSS OCCURRED, which is safe because the former implies the latter.
 const lostMax = 1024
 
-// NewDevice makes a device without logical units. name is the iSCSI name of
-// the target.
+// NewDevice returns a device without logical units. name is the target's iSCSI name.
 func NewDevice(name string) *Device {
 	d := &Device{name: name, nexuses: map[*Nexus]struct{}{}, lost: map[NexusID]*Ports{}}
 	d.units.Store(&map[uint16]*Unit{})
@@ -38,9 +37,8 @@ func (d *Device) Name() string { return d.name }
 // unit there. All nexuses that see the LUN get the unit attention REPORTED LUNS DATA HAS CHANGED.
 func (d *Device) SetUnit(lun uint16, u *Unit) { d.changeUnits(lun, u) }
 
-// RemoveUnit removes the logical unit of lun. Commands that have already begun go on. Later ones
-// end with LOGICAL UNIT NOT SUPPORTED, which initiators take to mean that the disk is permanently
-// lost.
+// RemoveUnit removes the logical unit at lun. Commands that have already begun continue. Later commands fail
+// with LOGICAL UNIT NOT SUPPORTED, which initiators treat as the permanent loss of the disk.
 func (d *Device) RemoveUnit(lun uint16) { d.changeUnits(lun, nil) }
 
 func (d *Device) changeUnits(lun uint16, u *Unit) {

@@ -2,39 +2,34 @@ package lun
 
 import "context"
 
-// Disk is the sparse virtual disk behind a logical unit. Its consumer declares it here, with
-// types of the standard library only, so that the target side and the cluster side never import
-// each other. Package appliance connects them.
+// Disk is the sparse virtual disk behind a logical unit. It uses only standard library types, so that the
+// target and the cluster never import each other. Package appliance connects them.
 //
-// Offsets and lengths are bytes and multiples of BlockSize. All methods may be
-// called from any goroutine. The asynchronous ones (those with a done
-// argument) never block on a disk or a peer in the caller's goroutine; done is
-// called exactly once, from any goroutine, possibly before the method returns,
-// and must not block. Callers on a hot path keep one func value per command,
-// so that passing it allocates nothing.
+// Offsets and lengths are in bytes and are multiples of BlockSize. All methods may be called from any
+// goroutine. The asynchronous methods (those with a done argument) never block on a drive or a peer. They
+// call done exactly once, from any goroutine, possibly before they return; done must not block. Callers on a
+// hot path keep one func value per command, so that passing it does not allocate.
 //
-// Overlapping commands are ordered by admission, that is by the order of the calls. A read served
-// after a write's done(nil) sees that write. A write is atomic within each 64 KiB chunk that it
-// touches, but not across chunks: after a crash, after an error, and for concurrent readers, a
-// chunk has either all of the write's data or none.
+// Overlapping commands are ordered by admission, that is, by the order of the calls. A read served after a
+// write's done(nil) sees that write. A write is atomic within each 64 KiB chunk that it touches, but not
+// across chunks: after a crash, after an error, and for concurrent readers, a chunk has either all of the
+// write's data or none.
 //
-// Every error that a Disk returns is one of these, to be distinguished with errors.Is and
-// errors.As:
+// Every error from a Disk is one of the following. Use errors.Is and errors.As to distinguish them.
 //
 //	syscall.ENOSPC       an allocating write found no space; nothing was written
 //	syscall.EROFS        the disk is read-only
-//	syscall.EINVAL       the range is not aligned or leaves the disk
+//	syscall.EINVAL       the range is unaligned or extends beyond the disk
 //	context.Canceled     the command was cancelled and never takes effect
 //	MediumError          stored data failed its checksum and cannot be repaired
-//	Busy                 what was not done never will be, but soon may again; of a
-//	                     command that a Disk carries out in parts some may be done
-//	anything else        the data cannot be reached; never reported to the
-//	                     initiator as a final error (the session is dropped)
+//	Busy                 a temporary failure; parts of the command may have been done,
+//	                     but nothing more will be
+//	anything else        the data cannot be reached; the session is dropped, so that
+//	                     the initiator never sees a final error
 //
-// A Disk retries by itself for as long as a command may take. So callers do not repeat an
-// operation that failed.
+// A Disk retries internally for as long as a command may take, so callers do not retry a failed operation.
 type Disk interface {
-	// Size returns the disk's present size in bytes.
+	// Size returns the disk's current size in bytes.
 	Size() uint64
 
 	// BlockSize returns the logical block length in bytes, 512 or 4096. It never changes.
@@ -47,33 +42,32 @@ type Disk interface {
 	// ReadOnly reports whether writes are refused with syscall.EROFS.
 	ReadOnly() bool
 
-	// Read reads n > 0 bytes at off. On success vec holds the data in order. It is lent, and valid
-	// until Release(loan). On error vec and loan are nil.
+	// Read reads n > 0 bytes at off. On success, vec holds the data in order, in borrowed buffers that are
+	// valid until Release(loan). On error, vec and loan are nil.
 	Read(off uint64, n int, done func(vec [][]byte, loan any, err error))
 
-	// Reserve lends memory for a write of n > 0 bytes at off: the lengths of vec add up to n. The
-	// borrower fills it and gives it back with exactly one of Write or Release. Reserve never fails
-	// for lack of memory: the command windows of the users limit how much is lent. n is at most
-	// MaxTransfer.
+	// Reserve lends buffers for a write of n bytes at off, where 0 < n <= MaxTransfer. The lengths in vec add
+	// up to n. The caller fills the buffers and returns them with exactly one call of Write or Release.
+	// Reserve never fails for lack of memory, because the callers' command windows limit how much they
+	// borrow.
 	Reserve(off uint64, n int) (vec [][]byte, loan any, err error)
 
 	// Write writes the data in loan (from Reserve) and takes over the loan. On done(nil) the data is
 	// readable. If fua is set or WriteCache is false, it is also durable.
 	Write(loan any, fua bool, done func(error))
 
-	// Release gives back memory lent by Read or Reserve.
+	// Release returns buffers that were borrowed from Read or Reserve.
 	Release(loan any)
 
-	// CompareAndWrite compares len(compare) bytes at off with compare and, if
-	// they are equal, writes data (of the same length, inside one 4 KiB block), in
-	// one atomic step. miscompare is the offset of the first byte that differs,
-	// or -1 when all were equal and data is durable as for Write with fua.
-	// Disk keeps neither slice after done.
+	// CompareAndWrite atomically compares the bytes at off with compare and, if they are equal, writes data.
+	// Both slices have the same length, and the range lies within one 4 KiB block. miscompare is the offset
+	// of the first differing byte, or -1 if all were equal, in which case data is durable as after Write with
+	// fua. The Disk retains neither slice after done.
 	CompareAndWrite(off uint64, compare, data []byte, done func(miscompare int, err error))
 
-	// Zero makes n bytes at off read as zeros. With unmap set, it also gives back the space where it
-	// can (whole 4 KiB blocks), before it calls done. Without unmap it may still do so, because
-	// zeros need no space. It is as durable as Write.
+	// Zero makes n bytes at off read as zeros. If unmap is set, it also frees the space of whole 4 KiB blocks
+	// before it calls done. It may do so without unmap too, because zeros need no space. It is as durable as
+	// Write.
 	Zero(off uint64, n uint64, unmap bool, done func(error))
 
 	// Flush makes everything durable that was acknowledged before the call.
@@ -84,9 +78,9 @@ type Disk interface {
 	Provisioned(off, limit uint64) (mapped bool, run uint64, err error)
 }
 
-// MaxTransfer is the greatest length of one Read or Reserve, in bytes. The device server refuses
-// longer commands, and VPD page B0h tells initiators the limit. ESXi passes on the requests of
-// its guests, which are up to 32 MiB long.
+// MaxTransfer is the maximum length of one Read or Reserve, in bytes. The device server refuses longer
+// commands, and VPD page B0h reports the limit. ESXi passes on the requests of its guests, which are up to 32
+// MiB long.
 const MaxTransfer = 32 << 20
 
 // MediumError is an error that names the bytes that could not be read.
@@ -100,41 +94,40 @@ type MediumError interface {
 // versioned value, which the whole cluster agrees on and which survives every restart. Only
 // package lun encodes and decodes the value; the store just compares versions and swaps values.
 type Reservations interface {
-	// Load returns the present value and its version. Callers must not modify the value. If the unit
-	// never had reservations, the version is 0 and there is no value. Load does not block.
+	// Load returns the current value and its version. Callers must not modify the value. If the unit never
+	// had reservations, the version is 0 and the value is empty. Load does not block.
 	Load() (value []byte, version uint64)
 
-	// Store replaces the value if its version is still version. On return the new value is durable
-	// and known everywhere. revokes says that the new value takes rights away. If it does, or if an
-	// earlier one did and its Store failed, Store returns only when no command that was admitted
-	// under the older value can take effect anywhere any more. For that, each node calls its
-	// watcher. When the watcher has returned, the node waits for the commands that were handed to
-	// the disk under the older value, or refuses them. Store returns ErrStale if the version has
-	// changed. After any other error the outcome is open.
+	// Store replaces the value if its version still equals version, and otherwise returns ErrStale. On
+	// success the new value is durable and known to all nodes. After any other error the outcome is unknown.
+	//
+	// revokes means that the new value takes access away from a nexus. In that case, or if an earlier Store
+	// that revoked access has failed, Store returns only when no command admitted under the older value can
+	// take effect on any node. To ensure this, each node calls its watcher, and then waits for or refuses the
+	// commands that were issued to the disk under the older value.
 	Store(ctx context.Context, value []byte, version uint64, revokes bool) error
 
-	// Watch registers f. The store calls f after every change of the value, with no lock held, when
-	// Load returns the new value. When f has returned, the unit hands no more commands to the disk
-	// that the older value allows and the new one does not. There is one watcher per unit; nil
-	// removes it.
+	// Watch registers f. The store calls f after every change of the value, with no lock held, once Load
+	// returns the new value. After f has returned, the unit issues no more commands that only the older value
+	// allowed. There is one watcher per unit; nil removes it.
 	Watch(f func())
 }
 
-// Syncer is implemented by Reservations that other nodes may change. Without it, Load always
-// returns the present value.
+// Syncer is implemented by Reservations that other nodes may change. For other Reservations, Load always
+// returns the current value.
 type Syncer interface {
-	// Sync calls done, from any goroutine, when two things are true: Load includes everything that
-	// was agreed on before the call, and no command that only an older value allowed can take effect
-	// any more, even if the Store that took the right away has failed. If that can't be ensured at
-	// present, it calls done with the reason. Sync does not block.
+	// Sync calls done(nil), from any goroutine, when Load includes every change committed before the call,
+	// and no command that only an older value allowed can still take effect, even if the Store that revoked
+	// its access has failed. If that cannot be ensured at present, Sync calls done with the reason. It does
+	// not block.
 	Sync(done func(error))
 }
 
-// Shared is implemented by Reservations that several nodes serve, which may learn of a change at
-// different times and may run different releases.
+// Shared is implemented by Reservations that several nodes serve. The nodes may learn of a change at
+// different times and may run different versions of petal.
 type Shared interface {
-	// Announce returns when the watchers of all nodes that serve the unit have seen the present
-	// value, or when ctx ends. It does not wait long for a node that is silent.
+	// Announce returns when the watchers of all nodes that serve the unit have seen the current value, or
+	// when ctx is done. It does not wait long for an unresponsive node.
 	Announce(ctx context.Context)
 
 	// Upgraded reports whether all nodes can read every format of the value. It does not block.

@@ -12,17 +12,16 @@ import (
 // ErrStale is the error of Reservations.Store when the version has changed.
 var ErrStale = errors.New("reservations: stale version")
 
-// dropPause is how long the device server holds a command that failed with an error which must
-// not reach its initiator. By then the disk has retried for as long as it may: the command must
-// not take effect later, when the initiator may have sent it again on another path. So it is not
-// retried, and the session is dropped. Without the pause, an initiator that has only one path
-// would log in and repeat the command at once.
+// dropPause is how long the device server waits before it drops a session because of an error that must not
+// reach the initiator. Without the pause, a single-path initiator would log in and repeat the command
+// immediately. The command is not retried during the pause: the disk has already retried for as long as it
+// may, and a later attempt could take effect after the initiator has sent the command again on another path.
 const dropPause = time.Second
 
-// Busy is an error of a Disk whose method returns true. It says that the node is well but can't
-// reach the data at the moment, and that nothing more of the command will be done. The initiator
-// is told to try again on this path (status BUSY). Until it does, each block of a write that the
-// Disk has split may be old or new, as after every failed write (SBC-3).
+// Busy is an error from a Disk whose Busy method returns true. It means that the node is healthy but cannot
+// reach the data at the moment, and that no further part of the command will be executed. The initiator gets
+// status BUSY and retries on the same path. Until then, each block of a write that the Disk has split may be
+// old or new, as after any failed write (SBC-3).
 type Busy interface {
 	error
 	Busy() bool
@@ -56,11 +55,11 @@ func (c *Command) diskError(err error) {
 	c.InDoubt = !canceled && !final && (!errors.As(err, &busy) || !busy.Busy())
 	switch {
 	case c.InDoubt && c.aborted.Load():
-		c.drop() // an answer to the abort would promise that the command has no effect any more
+		c.drop() // a response to the abort would promise that the command can no longer take effect
 	case canceled || c.aborted.Load():
 		c.finish(scsi.StatusTaskAborted)
 	case final:
-		// Linux takes all blocks of a failed write for written that come before the one in INFORMATION.
+		// Linux assumes that a failed write has written all blocks before the one in INFORMATION.
 		s.HasInfo = s.HasInfo && !c.writes
 		c.finishCheck(s)
 	case c.InDoubt:

@@ -2,8 +2,8 @@ package lun
 
 import "petal/target/scsi"
 
-// handlers has one entry for each scsi.Kind. Function init fills it, because the handlers refer
-// to it through Run, so that a declaration with values would be a cycle.
+// handlers has one entry for each scsi.Kind. It is filled by init because the handlers refer to it through
+// Run, so an initializer would form a cycle.
 var handlers [scsi.KindCount]handler
 
 func init() {

@@ -6,25 +6,24 @@ import (
 	"petal/target/scsi"
 )
 
-// The limits in VPD page B0h that do not come from a Disk, in bytes.
+// These limits in VPD page B0h do not depend on the Disk. They are in bytes.
 const (
 	chunk       = 64 << 10 // the unit that a Disk writes atomically
 	physical    = 4 << 10  // physical block
 	prefetchMax = MaxTransfer
 )
 
-// unmapMax is the greatest length of one UNMAP, in bytes. Even if all these blocks are written,
-// the command must end within the 30 s that Linux gives it.
+// unmapMax is the maximum length of one UNMAP, in bytes. Even if all these blocks are mapped, the command
+// must complete within the 30 s that Linux allows.
 const unmapMax = 2 << 30
 
-// unmapBlocksTold limits the length of an UNMAP that initiators are told, in logical blocks:
-// libiscsi takes more for a mistake. Hosts that have logged in to an earlier release still send up
-// to unmapMax.
-const unmapBlocksTold = 1 << 20
+// unmapBlocksReported caps the UNMAP length that is reported to initiators, in logical blocks, because
+// libiscsi treats a larger value as an error. Hosts that logged in to an earlier version still send up to
+// unmapMax.
+const unmapBlocksReported = 1 << 20
 
-// writeSameBlocksMax is the greatest number of logical blocks of one WRITE SAME. If the pattern
-// is not zero, each of them is written, so the limit keeps the command well within an initiator's
-// timeout.
+// writeSameBlocksMax is the maximum number of logical blocks in one WRITE SAME. A nonzero pattern is written
+// to each block, so the limit keeps the command well within an initiator's timeout.
 const writeSameBlocksMax = 32768
 
 // unmapDescriptorsMax is how many block descriptors one UNMAP may have.
@@ -114,13 +113,13 @@ func (u *Unit) limits() scsi.BlockLimits {
 		MaxTransfer:         MaxTransfer / b,
 		OptimalTransfer:     0, // zero, because Linux would split every request to this length
 		MaxPrefetch:         prefetchMax / b,
-		MaxUnmap:            min(unmapMax/b, unmapBlocksTold),
+		MaxUnmap:            min(unmapMax/b, unmapBlocksReported),
 		MaxUnmapDescriptors: unmapDescriptorsMax,
-		UnmapGranularity:    chunk / b, // UNMAP of a whole chunk always gives space back
+		UnmapGranularity:    chunk / b, // UNMAP of a whole chunk always frees space
 		MaxWriteSame:        writeSameBlocksMax,
-		// A chunk is written atomically, but a write across two chunks is not. The page can't express
-		// that. Initiators whose atomic writes are aligned to their own length, such as Linux, never
-		// cross a chunk, and the command checks it (beginWriteAtomic).
+		// A chunk is written atomically, but a write that spans two chunks is not, and this page cannot
+		// express that. Initiators that align atomic writes to their length, such as Linux, never cross a
+		// chunk boundary. beginWriteAtomic refuses writes that do.
 		MaxAtomic:         chunk / b,
 		AtomicAlignment:   physical / b,
 		AtomicGranularity: physical / b,

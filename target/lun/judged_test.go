@@ -9,7 +9,7 @@ import (
 )
 
 func TestDrainWaitsForThoseInside(t *testing.T) {
-	var g judgedCommands
+	var g commandGate
 	first := g.enter()
 	var left atomic.Bool
 	drained := make(chan bool)

@@ -2,12 +2,12 @@ package lun
 
 import "petal/target/scsi"
 
-// RESERVE and RELEASE (SPC-2 7.21 and 7.17): the logical unit is reserved for one
-// I_T nexus, at all nodes, until that nexus releases it or is lost, or the unit is
-// reset. While a session is reinstated its nexus is not lost (RFC 7143 4.4.3.2).
+// This file implements RESERVE and RELEASE (SPC-2 7.21 and 7.17). The logical unit is reserved for one I_T
+// nexus, on all nodes, until that nexus releases it or is lost, or the unit is reset. Reinstating a session
+// does not lose its nexus (RFC 7143 4.4.3.2).
 //
-// If the holder can't release the unit, the nodes do. The node of the target port releases it if
-// it does not know the nexus. If that node is down, any node does.
+// If the holder is lost, the nodes release the unit. The node that owns the holder's target port does so when
+// the nexus has no session. If that node is down, any other node does.
 
 // reserveUnit carries out RESERVE.
 func (s *reservationState) reserveUnit(id NexusID) (*reservationState, outcome) {
@@ -17,8 +17,8 @@ func (s *reservationState) reserveUnit(id NexusID) (*reservationState, outcome) 
 	case s.reserved != id && s.reserved != (NexusID{}):
 		return s, conflict
 	}
-	// The state is a new one even if the nexus already has the unit. So a release in progress, for
-	// an earlier session of the nexus, finds another version and fails.
+	// Create a new state even if the nexus already holds the unit. A concurrent release on behalf of an
+	// earlier session of the nexus then finds a different version and fails.
 	next := s.changed(id, actionReserveUnit)
 	next.reserved = id
 	return next, good
@@ -73,7 +73,7 @@ func runReserve(c *Command) {
 			c.drop()
 			return
 		}
-		u.clearLost(c.nexus.local) // a reservation made after this is not one of an earlier session
+		u.clearLost(c.nexus.local) // a reservation made from here on belongs to this session
 		c.changeReservations((*reservationState).reserveUnit)
 	}()
 }
@@ -85,14 +85,14 @@ func (c *Command) changeReservations(f func(*reservationState, NexusID) (*reserv
 	var out outcome
 	_, _, err := c.path.unit.reservations.change(func(s *reservationState) (next *reservationState) {
 		id := c.nexus.local
-		if len(s.registrations) > 0 { // then only they count
+		if len(s.registrations) > 0 { // registrations identify a nexus by id, not by local
 			id = c.nexus.id
 		}
 		next, out = f(s, id)
 		return next
 	})
 	if err != nil {
-		c.drop() // the outcome is open: the initiator has to check
+		c.drop() // the outcome is unknown, so the initiator must check
 		return
 	}
 	c.finishOutcome(out)
@@ -110,7 +110,7 @@ func (u *Unit) releaseLost() {
 	}()
 }
 
-// release does the work of releaseLost and returns when it is done.
+// release is the blocking form of releaseLost.
 func (u *Unit) release() error {
 	if !u.holderLost(u.reservations.state.Load()) {
 		return nil
@@ -146,8 +146,8 @@ func (u *Unit) keptSession(id NexusID) bool {
 	return id != u.lost && u.hasSession(id)
 }
 
-// recordLost records that the nexus is lost, if it is lost and has reserved the unit. The nexus
-// may return before the unit is released. The caller holds mu.
+// recordLost records the loss of a nexus that has reserved the unit and has no session left. The record is
+// needed because the nexus may return before the unit is released. The caller holds mu.
 func (u *Unit) recordLost(id NexusID) {
 	if u.reservations.state.Load().reserved == id && !u.hasSession(id) {
 		u.lost = id
@@ -173,9 +173,9 @@ func (u *Unit) hasSession(id NexusID) bool {
 	return u.returning[id] > 0
 }
 
-// Reinstate announces that a session of the nexus is about to replace its present one, if any.
-// The nexus keeps what it holds by RESERVE. The caller then ends the old session, and calls done
-// when the new one is attached or when there will be none.
+// Reinstate announces that a new session of the nexus is about to replace its current one, if any, so that
+// the nexus keeps its RESERVE reservations. The caller then ends the old session, and calls done when the new
+// one is attached or has failed.
 func (d *Device) Reinstate(cfg NexusConfig) (done func()) {
 	units, id := *d.units.Load(), cfg.holder()
 	for _, u := range units {

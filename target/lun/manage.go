@@ -33,14 +33,13 @@ const (
 	FunctionRejected     Response = 255
 )
 
-// Manage carries out the part of a task management function that goes beyond the session's own
-// tasks. done is called once, from any goroutine, when no command that the function ends can have
-// an effect any more.
+// Manage carries out the part of a task management function that affects more than the session's own tasks.
+// It calls done once, from any goroutine, when none of the affected commands can take effect any more.
 //
-// LOGICAL UNIT RESET and the two target resets end the tasks of every nexus by its AbortAll, the
-// caller's included. The session itself carries out ABORT TASK, ABORT TASK SET and CLEAR TASK
-// SET, because each nexus has its own task set (TST 001b). For these, Manage answers whether the
-// unit exists, and the last two also end the copies that use the path.
+// LOGICAL UNIT RESET and the two target resets end the tasks of every nexus, including the caller, through
+// its AbortAll. The session itself carries out ABORT TASK, ABORT TASK SET and CLEAR TASK SET, because each
+// nexus has its own task set (TST 001b). For these functions Manage reports whether the unit exists, and for
+// the last two it also ends the copies that use the path.
 func (n *Nexus) Manage(f Function, lunField uint64, done func(Response)) {
 	switch f {
 	case TargetWarmReset, TargetColdReset:
@@ -74,9 +73,9 @@ func (n *Nexus) path(lunField uint64) *path {
 	return (*n.paths.Load())[lun]
 }
 
-// reset carries out a hard reset of every logical unit that by sees (SAM-5 6.3.2). A cold reset also
-// ends all sessions of the target at other nodes. The server of this node ends those here. So it is
-// refused to a nexus from which a mask hides a unit (RFC 7143 11.5.1).
+// reset performs a hard reset of every logical unit that the nexus by can see (SAM-5 6.3.2). A cold reset
+// also ends all sessions of the target: on other nodes through the stored state, and on this node through the
+// server. It is therefore refused if a mask hides a unit from the nexus (RFC 7143 11.5.1).
 func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	units := by.units()
 	if f == TargetColdReset && d.hidesFrom(by) {
@@ -102,8 +101,8 @@ func (d *Device) reset(by *Nexus, f Function, done func(Response)) {
 	})
 }
 
-// outcomeOf returns the response to a reset. If other nodes may not know of the reset, it is
-// rejected, and the initiator takes a stronger measure.
+// outcomeOf returns the response to a reset. If other nodes may have missed the reset, the function is
+// rejected, and the initiator escalates its error recovery.
 func outcomeOf(err error) Response {
 	if err != nil {
 		return FunctionRejected
@@ -111,21 +110,21 @@ func outcomeOf(err error) Response {
 	return FunctionComplete
 }
 
-// ResetElsewhere says that another node has reset the logical unit. The commands of this node end
-// too, and its nexuses are told of the reset. hard says that it was a reset of a whole target.
+// ResetElsewhere reports that another node has reset the logical unit. It aborts this node's commands and
+// establishes the unit attention for its nexuses. hard means that the whole target was reset.
 func (u *Unit) ResetElsewhere(hard bool) { u.resetHere(nil, hard, func() {}) }
 
-// reset aborts all commands of the unit and resets its mode pages, RESERVE and PREVENT (SAM-5
-// 6.3.3). Persistent reservations stay. by is the nexus that asks for it. After done(nil), no
-// earlier command of any node has an effect any more.
+// reset aborts all commands of the unit and resets its mode pages, RESERVE and PREVENT (SAM-5 6.3.3).
+// Persistent reservations are kept. by is the requesting nexus. After done(nil), no earlier command of any
+// node can take effect.
 func (u *Unit) reset(by *Nexus, f Function, done func(error)) {
 	hard, agreed := f != LogicalUnitReset, func() { u.resetState(by, f, done) }
 	if u.cfg.Reset == nil {
 		u.resetHere(by, hard, agreed)
 		return
 	}
-	// Both parts run at the same time, because a command that waits for its data may end only when
-	// the other nodes have been told to refuse it.
+	// Both parts run concurrently, because a command that is waiting for data may end only after the other
+	// nodes have been asked to refuse it.
 	var elsewhere error
 	whenAll(2, func() {
 		if elsewhere != nil {
@@ -139,7 +138,7 @@ func (u *Unit) reset(by *Nexus, f Function, done func(error)) {
 	})
 }
 
-// resetState resets the state that the nodes have agreed on. It does not block.
+// resetState resets the stored state that all nodes share. It does not block.
 func (u *Unit) resetState(by *Nexus, f Function, done func(error)) {
 	reset := func(s *reservationState) *reservationState {
 		if f != TargetColdReset && s.modes == (modes{}) && s.reserved == (NexusID{}) {
@@ -149,7 +148,7 @@ func (u *Unit) resetState(by *Nexus, f Function, done func(error)) {
 		next.modes, next.reserved = modes{}, NexusID{}
 		return next
 	}
-	if s := u.reservations.state.Load(); s.closed != nil || reset(s) == s {
+	if s := u.reservations.state.Load(); s.unreadable != nil || reset(s) == s {
 		done(nil)
 		return
 	}
@@ -169,10 +168,10 @@ func (s *reservationState) resetAttention() (k attention, reset bool) {
 	return attentionHardReset, s.action == actionWarmReset || s.action == actionColdReset
 }
 
-// tellReset tells the nexuses if a reset has led to the state. They were told when their commands
-// were aborted, but may have reserved the unit or set its mode pages again since then. After a
-// TARGET COLD RESET through another node, it ends the sessions of that target.
-func (u *Unit) tellReset(s *reservationState) {
+// notifyReset establishes a unit attention if the state results from a reset. The nexuses already got one
+// when their commands were aborted, but may have reserved the unit or set its mode pages again since then.
+// After a TARGET COLD RESET on another node, notifyReset also ends the sessions of that target.
+func (u *Unit) notifyReset(s *reservationState) {
 	if k, reset := s.resetAttention(); reset {
 		u.attend(k)
 	}
@@ -188,7 +187,7 @@ func (u *Unit) tellReset(s *reservationState) {
 
 // resetHere carries out this node's part of a reset.
 func (u *Unit) resetHere(by *Nexus, hard bool, done func()) {
-	paths, tell, k := u.allPaths(), u.modes().taskAborted(), attentionLUReset
+	paths, notify, k := u.allPaths(), u.modes().taskAborted(), attentionLUReset
 	if hard {
 		k = attentionHardReset
 	}
@@ -200,26 +199,27 @@ func (u *Unit) resetHere(by *Nexus, hard bool, done func()) {
 		done()
 	}, func(one func()) {
 		for _, p := range paths {
-			p.abortAll(tell && p.nexus != by, one)
+			p.abortAll(notify && p.nexus != by, one)
 		}
 	})
 }
 
-// abortAll ends all tasks of the path, and all copies that use it. If tell is set, the tasks end
-// with TASK ABORTED.
-func (p *path) abortAll(tell bool, done func()) {
-	// Copies stop at once. But until its end, a task may start another one in the background.
+// abortAll ends all tasks of the path and all copies that use it. If notify is set, the tasks end with TASK
+// ABORTED.
+func (p *path) abortAll(notify bool, done func()) {
+	// Stop the copies now, and again after the tasks have ended, because a task may still start a background
+	// copy.
 	p.nexus.copies.abort(p, func() {})
 	tasksEnded := func() { p.nexus.copies.abort(p, done) }
 	if p.nexus.cfg.AbortAll == nil {
 		tasksEnded()
 		return
 	}
-	p.nexus.cfg.AbortAll(p.lun, tell, tasksEnded)
+	p.nexus.cfg.AbortAll(p.lun, notify, tasksEnded)
 }
 
-// whenAll calls start with a function that must be called n times. The last of these calls calls
-// done. If n is 0, done is called at once.
+// whenAll calls start with a function that must be called n times, and calls done from the last of those
+// calls. If n is 0, it calls done immediately.
 func whenAll(n int, done func(), start func(one func())) {
 	if n == 0 {
 		done()

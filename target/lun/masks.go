@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Masks lists, for each LUN that not every initiator sees, the normalized names of those that do.
-// Nobody sees a LUN whose list is empty. To the others it is a LUN without a unit.
+// Masks maps each restricted LUN to the normalized names of the initiators that may see it. An empty list
+// hides the LUN from all initiators. A hidden LUN looks like a LUN without a unit.
 type Masks map[uint16][]string
 
-// SetMasks replaces the masks, and keeps the map. The caller sets a LUN's mask before its unit. A
-// nexus whose LUNs change gets the unit attention REPORTED LUNS DATA HAS CHANGED. Its tasks at a
-// LUN that it loses are aborted, so that a write can't wait for its data and land much later.
-// SetMasks does not wait for them.
+// SetMasks replaces the masks and retains the map. Set a LUN's mask before its unit. A nexus whose LUNs
+// change gets the unit attention REPORTED LUNS DATA HAS CHANGED. Its tasks on a LUN that it loses are
+// aborted, so that a write that is waiting for data cannot take effect much later. SetMasks does not wait for
+// these tasks.
 func (d *Device) SetMasks(masks Masks) {
 	for _, p := range d.setMasks(masks) {
 		p.abortAll(true, func() {})
@@ -59,7 +59,7 @@ func (d *Device) hidesFrom(n *Nexus) bool {
 	return len(*n.paths.Load()) < len(*d.units.Load())
 }
 
-// lunsChanged tells the initiator, at any LUN that it has, that its LUNs have changed.
+// lunsChanged establishes REPORTED LUNS DATA HAS CHANGED on every LUN of the nexus.
 func (n *Nexus) lunsChanged() {
 	for _, p := range *n.paths.Load() {
 		p.attention.establish(attentionLUNsChanged)
@@ -69,7 +69,7 @@ func (n *Nexus) lunsChanged() {
 // luns returns the LUNs that the nexus sees, ascending.
 func (n *Nexus) luns() []uint16 { return slices.Sorted(maps.Keys(*n.paths.Load())) }
 
-// units returns the units that the nexus sees. Nothing that it asks for may reach another one.
+// units returns the units that the nexus sees. Its requests must not affect any other unit.
 func (n *Nexus) units() (units []*Unit) {
 	for _, p := range *n.paths.Load() {
 		units = append(units, p.unit)

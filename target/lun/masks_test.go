@@ -7,8 +7,8 @@ import (
 	"petal/target/scsi"
 )
 
-// TestMasks checks that a masked LUN does not exist for other initiators, and that only those are
-// told of a change whose LUNs it changes.
+// TestMasks checks that a masked LUN does not exist for other initiators, and that a change is reported only
+// to initiators whose LUNs it affects.
 func TestMasks(t *testing.T) {
 	const one, two = "iqn.2026-11.example:host1", "iqn.2026-11.example:host2"
 	r, ready := newRig(t, 512), cdb("00 00 00 00 00 00")

@@ -7,18 +7,17 @@ import (
 	"syscall"
 )
 
-// MemoryDisk is a sparse Disk in memory, for tests of this package and of those above it. Its
-// data lasts as long as the process. It calls done in the caller's goroutine, and allocates
-// nothing to read or write mapped blocks.
+// MemoryDisk is a sparse in-memory Disk for tests. It calls done in the caller's goroutine, and does not
+// allocate when it reads or writes mapped blocks.
 type MemoryDisk struct {
 	size  uint64
 	block int
 
-	mu       sync.RWMutex // guards all below
+	mu       sync.RWMutex // guards the fields below
 	pages    map[uint64]*[memoryPage]byte
 	readOnly bool
 	wce      bool
-	limit    int // the greatest number of pages that may be mapped; 0 means no limit
+	limit    int // the maximum number of mapped pages; 0 means no limit
 	fail     func(op string, off uint64, n int) error
 	flushes  int
 
@@ -33,13 +32,11 @@ const memoryPage = 4096 // the unit of mapping, bytes
 
 var _ Disk = (*MemoryDisk)(nil)
 
-// NewMemoryDisk makes an empty disk of size bytes, a multiple of 4096, with
-// blocks of 512 or 4096 bytes.
+// NewMemoryDisk returns an empty disk of size bytes, a multiple of 4096, with blocks of 512 or 4096 bytes.
 func NewMemoryDisk(size uint64, block int) *MemoryDisk {
 	return &MemoryDisk{size: size, block: block, pages: map[uint64]*[memoryPage]byte{}}
 }
 
-// memoryLoan is memory lent by a MemoryDisk.
 type memoryLoan struct {
 	off  uint64
 	vec  [][]byte
@@ -47,7 +44,7 @@ type memoryLoan struct {
 	lent bool
 }
 
-// SetReadOnly makes writes fail with EROFS, or not.
+// SetReadOnly sets whether writes fail with EROFS.
 func (d *MemoryDisk) SetReadOnly(on bool) { d.set(func() { d.readOnly = on }) }
 
 // SetWriteCache sets the result of WriteCache.
@@ -177,7 +174,7 @@ func (d *MemoryDisk) Write(loan any, fua bool, done func(error)) {
 	done(err)
 }
 
-// store writes data, or nothing if space is short. The caller holds mu.
+// store writes all of data, or nothing if there is not enough space. The caller holds mu.
 func (d *MemoryDisk) store(off uint64, data []byte) error {
 	if d.readOnly {
 		return syscall.EROFS
@@ -208,7 +205,7 @@ func (d *MemoryDisk) Release(loan any) {
 	defer d.loanMu.Unlock()
 	l := loan.(*memoryLoan)
 	if !l.lent {
-		panic("lun: memory given back twice")
+		panic("lun: buffer released twice")
 	}
 	l.lent = false
 	d.outstanding--
@@ -318,7 +315,7 @@ func (d *MemoryDisk) Provisioned(off, limit uint64) (mapped bool, run uint64, er
 	return mapped, min(run, d.size-off), nil
 }
 
-// Space is a UnitConfig.Space. The pool is what SetSpace says, or else as large as the disk.
+// Space implements UnitConfig.Space. The pool's size is the limit from SetSpace, or else the disk's size.
 func (d *MemoryDisk) Space(done func(Space)) {
 	d.mu.RLock()
 	used, total := uint64(len(d.pages))*memoryPage, d.size
@@ -341,7 +338,7 @@ type MemoryReservations struct {
 
 var _ Reservations = (*MemoryReservations)(nil)
 
-// NewMemoryReservations makes an empty store.
+// NewMemoryReservations returns an empty store.
 func NewMemoryReservations() *MemoryReservations {
 	return &MemoryReservations{}
 }

@@ -6,12 +6,11 @@ import (
 	"petal/target/scsi"
 )
 
-// modes holds the mode parameters of a unit that can be changed. They are the same at all nodes
-// and for all I_T nexuses. They stay until they are changed or the unit is reset. The zero value
-// holds the defaults.
+// modes holds the changeable mode parameters of a unit. They are shared by all nodes and all I_T nexuses, and
+// persist until they are changed or the unit is reset. The zero value holds the defaults.
 type modes struct {
 	flags      modeFlags
-	thresholds scsi.Thresholds // zero stands for defaultThresholds
+	thresholds scsi.Thresholds // zero means defaultThresholds
 }
 
 // modeFlags are the parameters of the control mode page.
@@ -30,7 +29,7 @@ func (m *modes) taskAborted() bool     { return m.flags&modeTaskAborted != 0 }
 
 func (m *modes) thresholdValues() scsi.Thresholds { return cmp.Or(m.thresholds, defaultThresholds) }
 
-// modes returns the present mode parameters of the unit. Callers must not modify them.
+// modes returns the current mode parameters of the unit. Callers must not modify them.
 func (u *Unit) modes() *modes { return &u.reservations.state.Load().modes }
 
 func (m *modes) values(writeCache bool) scsi.ModeValues {
@@ -66,12 +65,12 @@ func runModeSelect(c *Command) {
 		return
 	}
 	go c.changeReservations(func(s *reservationState, _ NexusID) (*reservationState, outcome) {
-		// Parameters that the list does not contain stay as they are. Those that can't be changed are
-		// the same as above, so there is no error.
+		// Parameters that are not in the list keep their values. Parsing cannot fail here, because the
+		// unchangeable parameters are the same as in the check above.
 		values, _ := scsi.ParseModeSelect(c.param, long, s.modes.values(before.WriteCache), capacity)
 		m := modesOf(values)
 		switch {
-		case !c.allowedBy(s): // no barrier stops this command
+		case !c.allowedBy(s): // check again, because no barrier covers this command
 			return s, conflict
 		case m == s.modes:
 			return s, good
@@ -84,9 +83,9 @@ func runModeSelect(c *Command) {
 	})
 }
 
-// tellModes establishes the unit attention MODE PARAMETERS CHANGED for all nexuses except the one
-// that changed the parameters. After a reset, the unit attention for the reset includes that.
-func (u *Unit) tellModes(old, next *reservationState) {
+// notifyModes establishes the unit attention MODE PARAMETERS CHANGED for all nexuses except the one that
+// changed the parameters. It does nothing after a reset, whose unit attention implies the change.
+func (u *Unit) notifyModes(old, next *reservationState) {
 	if _, reset := next.resetAttention(); reset || old.modes == next.modes {
 		return
 	}

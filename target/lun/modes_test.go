@@ -10,7 +10,7 @@ import (
 
 var selectControl = cdb("15 10 00 00 10 00")
 
-// begin begins a command and gives it its data. The result runs it.
+// begin begins a command, supplies its data, and returns a function that runs it.
 func (r *rig) begin(cdb, out []byte) (run func() result) {
 	r.t.Helper()
 	ended := make(chan struct{})
@@ -28,7 +28,8 @@ func (r *rig) begin(cdb, out []byte) (run func() result) {
 	}
 }
 
-// TestNoWriteAfterProtection: a write that waits for its data does not land after SWP was set.
+// TestNoWriteAfterProtection checks that a write that is waiting for its data does not take effect after SWP
+// is set.
 func TestNoWriteAfterProtection(t *testing.T) {
 	for op, out := range map[scsi.Opcode][]byte{scsi.OpWrite16: fill(512, 1), scsi.OpWriteVerify16: fill(512, 1), scsi.OpWriteSame16: fill(512, 1),
 		scsi.OpOrWrite16: fill(512, 1), scsi.OpCompareAndWrite: append(make([]byte, 512), fill(512, 1)...)} {
@@ -42,7 +43,7 @@ func TestNoWriteAfterProtection(t *testing.T) {
 	}
 }
 
-// pausingDisk calls between before it says that a write has ended.
+// pausingDisk calls between before it completes a write.
 type pausingDisk struct {
 	Disk
 	between func()
@@ -52,7 +53,7 @@ func (d pausingDisk) Write(loan any, fua bool, done func(error)) {
 	d.Disk.Write(loan, fua, func(err error) { go func() { d.between(); done(err) }() })
 }
 
-// TestProtectionBetweenSteps: SWP stops a command before its next write, and not before a read.
+// TestProtectionBetweenSteps checks that SWP stops a command before its next write, but not before a read.
 func TestProtectionBetweenSteps(t *testing.T) {
 	for _, c := range []struct {
 		cdb    []byte
@@ -85,7 +86,8 @@ func (s *racingStore) Store(ctx context.Context, value []byte, version uint64, r
 	return s.Reservations.Store(ctx, value, version, revokes)
 }
 
-// TestNoModeSelectAfterFencing: a host that was shut out does not make the disk read-only afterwards.
+// TestNoModeSelectAfterFencing checks that a host that has been fenced cannot make the disk read-only
+// afterwards.
 func TestNoModeSelectAfterFencing(t *testing.T) {
 	ns := newNodes(t, 2)
 	a, b := ns.rigs[0], ns.rigs[1]
@@ -102,7 +104,8 @@ type switchingDisk struct {
 
 func (d *switchingDisk) WriteCache() bool { return d.cache }
 
-// TestModeSelectWhileCacheChanges: a list that was accepted is carried out.
+// TestModeSelectWhileCacheChanges checks that an accepted parameter list is applied even if WCE changes
+// meanwhile.
 func TestModeSelectWhileCacheChanges(t *testing.T) {
 	ns := newNodes(t, 2)
 	a, b := ns.rigs[0], ns.rigs[1]
@@ -114,8 +117,8 @@ func TestModeSelectWhileCacheChanges(t *testing.T) {
 	b.check(b.nexus, writeOne, make([]byte, 512), scsi.KeyDataProtect, scsi.CodeWriteProtected)
 }
 
-// TestReserveDuringReset: a host that reserves the unit as soon as it is told of a reset is told
-// again when the reset takes that away.
+// TestReserveDuringReset checks that a host that reserves the unit right after a reset's unit attention gets
+// another one when the reset removes that reservation.
 func TestReserveDuringReset(t *testing.T) {
 	for f, code := range map[Function]scsi.Code{LogicalUnitReset: scsi.CodeBusDeviceReset, TargetWarmReset: scsi.CodeBusReset} {
 		synctest.Test(t, func(t *testing.T) {

@@ -27,36 +27,37 @@ type NexusConfig struct {
 	TargetPort uint16 // relative target port identifier, unique in the cluster
 	TPGT       uint16 // target portal group tag
 
-	// Origin and LocalPort are zero unless the session has brought its target port from another node.
-	// Then they are that node's target port group, and this node's port through which it comes.
+	// Origin and LocalPort are zero unless the session was moved here and keeps the target port of another
+	// node. Origin is then that node's target port group, and LocalPort is the port of this node that the
+	// session uses.
 	Origin, LocalPort uint16
 
-	// Host decides whether copy commands may use the units of the initiator's other sessions.
-	// Without it they may not.
+	// Host determines whether copy commands may use the units of the initiator's other sessions. If it is
+	// zero, they may not.
 	Host Origin
 
-	// AbortAll is called by the device server when a task management function or a reservation
-	// command must end all tasks of this nexus on a logical unit (the 8-byte LUN field). It aborts
-	// them and calls done, from any goroutine, when none can have an effect any more. It must not
-	// block. If the command that caused it is one of this nexus, AbortAll must skip that command. If
-	// tell is set, the tasks end with status TASK ABORTED, otherwise without a status. tell is the
-	// TAS bit of the control mode page, which applies if another nexus caused the abort (SAM-5
-	// 5.3.1).
-	AbortAll func(lun uint64, tell bool, done func())
+	// AbortAll aborts all tasks of this nexus on a logical unit (the 8-byte LUN field), and calls done, from
+	// any goroutine, when none can take effect any more. The device server calls it for task management
+	// functions and reservation commands. It must not block, and must skip the command that caused the abort
+	// if that belongs to this nexus.
+	//
+	// If notify is set, the tasks end with status TASK ABORTED, and otherwise without a status. notify is the
+	// TAS bit of the control mode page, which applies when another nexus caused the abort (SAM-5 5.3.1).
+	AbortAll func(lun uint64, notify bool, done func())
 
 	// Drop ends the session after another node has carried out a TARGET COLD RESET. It must not
 	// block. It may be nil.
 	Drop func()
 
-	// Ending reports whether the session is being ended. From then on the nexus gets no further unit,
-	// because the initiator may have lost its rights. It must not block. It may be nil.
+	// Ending reports whether the session is closing. From then on the nexus gets no new units, because the
+	// initiator may have lost its access. It must not block. It may be nil.
 	Ending func() bool
 }
 
-// holder returns the name under which the nexus holds a unit by RESERVE. Its port is one of this
-// node, because the node of that port watches whether the holder is lost. A nexus that has brought
-// its port from another node must differ from one that has this node's own, so its initiator gets
-// a suffix that no name can have.
+// holder returns the identity under which the nexus holds a unit by RESERVE. The port is always one of this
+// node's, because the node that owns the port detects the loss of the holder. A moved nexus must remain
+// distinct from a nexus that really uses that port, so its initiator name gets a suffix that no real name can
+// have.
 func (c *NexusConfig) holder() NexusID {
 	if c.LocalPort == 0 {
 		return NexusID{Initiator: c.Initiator, ISID: c.ISID, Port: c.TargetPort}
@@ -85,7 +86,7 @@ type path struct {
 	attention attentions
 	access    atomic.Pointer[access]
 	prevented atomic.Bool // PREVENT ALLOW MEDIUM REMOVAL
-	threshold toldThresholds
+	threshold reportedThresholds
 }
 
 // setUnit replaces the path of lun. The caller holds device.mu.
@@ -117,7 +118,7 @@ func (p *path) takeAttention() (s scsi.Sense, ok bool) {
 	return s, ok
 }
 
-// knowsLUNs records that the nexus has been told that the LUNs have changed.
+// knowsLUNs clears REPORTED LUNS DATA HAS CHANGED on every LUN of the nexus.
 func (n *Nexus) knowsLUNs() {
 	for _, p := range *n.paths.Load() {
 		p.attention.clear(attentionLUNsChanged)
@@ -131,11 +132,12 @@ func (n *Nexus) ID() NexusID { return n.id }
 // It calls done, from any goroutine, when they have ended. It does not block.
 func (n *Nexus) EndCopies(done func()) { n.copies.close(done) }
 
-// Detach ends the nexus, after the session is over and its last command has ended. lost says that
-// the session ended without a logout. That is an I_T nexus loss event (SAM-5 6.3.4), and the
-// initiator is told of it when it returns. In either case, what the nexus held by RESERVE is
-// released. Detach first stops the copies that use the nexus, and waits for their end. It reports
-// whether the outcome of any such copy was left open, which no Command may have been there to say.
+// Detach ends the nexus. Call it after the session and its last command have ended. lost means that the
+// session ended without a logout, which is an I_T nexus loss event (SAM-5 6.3.4) and is reported when the
+// initiator returns. In either case the nexus' RESERVE reservations are released.
+//
+// Detach first stops the copies that use the nexus and waits for them. It reports whether any of them ended
+// with an unknown outcome, because a background copy has no Command through which to report that.
 func (n *Nexus) Detach(lost bool) (inDoubt bool) {
 	ended := make(chan struct{})
 	n.EndCopies(func() { close(ended) })

@@ -17,8 +17,8 @@ type agreement struct {
 	*MemoryReservations
 	mu      sync.Mutex
 	views   []*view
-	revoked int  // stores that have taken rights away
-	unsure  bool // nobody can tell whether commands of before have ended
+	revoked int  // number of stores that revoked access
+	unsure  bool // no node can confirm that earlier commands have ended
 	older   bool // some node runs an older release
 }
 
@@ -26,8 +26,8 @@ type agreement struct {
 type view struct {
 	*agreement
 	watcher func()
-	cut     bool // from the others
-	late    bool // hears of what others have agreed on when it asks
+	cut     bool // partitioned from the other nodes
+	late    bool // learns of committed changes only in Sync
 	value   []byte
 	version uint64
 }
@@ -58,7 +58,7 @@ func (v *view) Sync(done func(error)) {
 		done(errNoMajority)
 		return
 	}
-	v.catchUp() // whoever asks may be the one that tells of changes
+	v.catchUp() // the store may report changes from within Sync
 	if unsure {
 		done(errUnsure)
 		return
@@ -122,8 +122,8 @@ type nodes struct {
 	*agreement
 	rigs  []*rig
 	down  map[uint16]bool
-	later []func() // what is to be done later
-	soon  bool     // it is done at once
+	later []func() // deferred functions
+	soon  bool     // run them immediately instead
 }
 
 func newNodes(t *testing.T, n int) *nodes {
@@ -193,7 +193,7 @@ func TestReserveHoldsAtAllNodes(t *testing.T) {
 	}
 	a.good(a.nexus, reserve6, nil)
 	if ns.revoked != 1 {
-		t.Error("nothing waits for what was handed to the disk before")
+		t.Error("RESERVE did not wait for the writes that were already issued")
 	}
 	late.OutGot = copy(late.Out[0], fill(512, 1))
 	b.nexus.Run(late)
@@ -218,9 +218,8 @@ func TestReserveHoldsAtAllNodes(t *testing.T) {
 	a.good(a.nexus, reserve6, nil)
 }
 
-// TestOpenOutcomeIsMadeSure checks an initiator that repeats a command whose outcome was open, or
-// checks that outcome, through any node. It gets an answer only when earlier writes of other
-// initiators have certainly ended.
+// TestOpenOutcomeIsMadeSure checks an initiator that retries or queries a command with an unknown outcome,
+// through any node. It gets a response only when earlier writes of other initiators have certainly ended.
 func TestOpenOutcomeIsMadeSure(t *testing.T) {
 	exclusive := scsi.PersistentOut{Action: scsi.SAReserve, Key: 1, Type: scsi.ExclusiveAccess}
 	out := func(o scsi.PersistentOut) func(*rig) result {
@@ -248,7 +247,7 @@ func TestOpenOutcomeIsMadeSure(t *testing.T) {
 			ns.unsure, ns.soon = true, true
 			for i, res := range []result{c.first(r), c.then(r), c.then(other)} {
 				if !res.drop {
-					t.Errorf("%d: answered %v without being sure", i, res.status)
+					t.Errorf("%d: answered %v without confirming that earlier writes have ended", i, res.status)
 				}
 			}
 			ns.unsure = false
@@ -266,7 +265,8 @@ func TestConflictIsPresent(t *testing.T) {
 		name string
 		cdb  []byte
 		out  int
-	}{{"WRITE", writeOne, 512}, {"READ", readOne, 0}, {"TEST UNIT READY", testUnitReady, 0}, {"RESERVE", reserve6, 0}, {"MODE SENSE", cdb("1a 08 0a 00 ff 00"), 0}} {
+	}{{"WRITE", writeOne, 512}, {"READ", readOne, 0}, {"TEST UNIT READY", testUnitReady, 0},
+		{"RESERVE", reserve6, 0}, {"MODE SENSE", cdb("1a 08 0a 00 ff 00"), 0}} {
 		t.Run(c.name, func(t *testing.T) {
 			ns := newNodes(t, 2)
 			a, b := ns.rigs[0], ns.rigs[1]
@@ -310,7 +310,7 @@ func TestReserveEndsWithTheNexus(t *testing.T) {
 		}, false},
 		{"the LUN is unmapped", func(ns *nodes) { ns.rigs[0].device.RemoveUnit(0) }, false},
 		{"the node fails", func(ns *nodes) { ns.markDown(0, true) }, false},
-		{"the node starts anew", func(ns *nodes) { ns.rigs[0].unit.Close(); ns.start(0) }, false},
+		{"the node restarts", func(ns *nodes) { ns.rigs[0].unit.Close(); ns.start(0) }, false},
 		{"the node is cut off, and returns", func(ns *nodes) {
 			ns.views[0].cut = true
 			ns.rigs[0].nexus.Detach(true)
@@ -398,18 +398,18 @@ func TestColdResetDropsSessionsElsewhere(t *testing.T) {
 	}
 }
 
-// TestModePagesAreTheUnits checks that the unit has one set of mode pages, and that all nexuses
-// except the one that changed them are told.
+// TestModePagesAreTheUnits checks that the unit has one set of mode pages, and that a change is reported to
+// all nexuses except the one that made it.
 func TestModePagesAreTheUnits(t *testing.T) {
 	ns := newNodes(t, 2)
 	a, b := ns.rigs[0], ns.rigs[1]
 	sel, sense := cdb("15 10 00 00 10 00"), cdb("1a 08 0a 00 ff 00")
 	a.good(a.nexus, sel, control(true, true))
 	if got := a.attentionOf(a.nexus); got != scsi.CodeNone {
-		t.Errorf("who has changed it is told %v", got)
+		t.Errorf("the initiator that made the change gets %v", got)
 	}
 	if got := b.attentionOf(b.nexus); got != scsi.CodeModeParametersChanged {
-		t.Errorf("the other node's initiator is told %v", got)
+		t.Errorf("the other node's initiator gets %v", got)
 	}
 	if page := b.good(b.nexus, sense, nil)[4:]; page[2]&4 == 0 || page[4]&8 == 0 {
 		t.Errorf("control page at the other node: % x", page)
@@ -420,7 +420,7 @@ func TestModePagesAreTheUnits(t *testing.T) {
 	}
 	a.good(a.nexus, sel, control(true, true))
 	if got := b.attentionOf(b.nexus); got != scsi.CodeNone {
-		t.Errorf("nothing has changed, and the other is told %v", got)
+		t.Errorf("nothing has changed, but the other initiator gets %v", got)
 	}
 	b.manage(b.nexus, LogicalUnitReset)
 	a.check(a.nexus, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeBusDeviceReset)
@@ -428,12 +428,12 @@ func TestModePagesAreTheUnits(t *testing.T) {
 		t.Errorf("control page after a reset: % x", page)
 	}
 	if got := a.attentionOf(a.nexus); got != scsi.CodeNone {
-		t.Errorf("told of the reset's mode pages: %v", got)
+		t.Errorf("a reset also reports changed mode pages: %v", got)
 	}
 }
 
-// TestGuestReservesForItself: a session that has brought its port from another node is not the
-// same holder as one with the same ISID at this node's port.
+// TestGuestReservesForItself checks that a session that was moved here is a different holder from a session
+// with the same ISID on this node's port.
 func TestGuestReservesForItself(t *testing.T) {
 	ns := newNodes(t, 2)
 	r := ns.rigs[0]

@@ -6,21 +6,22 @@ import (
 	"petal/target/scsi"
 )
 
-// Pacer says when hosts are told that their commands have succeeded, and so how fast they can use a unit.
-// COMPARE AND WRITE, by which hosts keep their locks alive, SYNCHRONIZE CACHE and commands that leave the
-// medium alone are answered at once. No method blocks.
+// Pacer limits how fast hosts can use a unit by delaying the responses to successful commands. It does not
+// delay COMPARE AND WRITE (with which hosts keep their locks alive), SYNCHRONIZE CACHE, or commands that do
+// not access the medium. No method blocks.
 type Pacer interface {
-	// Begin and End enclose the time for which the disk works on a READ or WRITE of so many bytes.
+	// Begin and End bracket the time during which the disk works on a READ or WRITE of the given size.
 	Begin(bytes int)
 	End(bytes int)
 
-	// Hold calls answer once, from any goroutine, when the host may be told of a command that has moved so
-	// many bytes. It does so at once if aborted is set, and else when Aborted finds it set, at the latest.
+	// Hold calls answer once, from any goroutine, when the response to a command of the given size may be
+	// sent. If aborted is already set, it calls answer immediately. If aborted is set later, it does so no
+	// later than the next call of Aborted.
 	Hold(bytes int, aborted *atomic.Bool, answer func())
 	Aborted()
 }
 
-// unpaced is the Pacer of a unit without one.
+// unpaced is the default Pacer. It delays nothing.
 type unpaced struct{}
 
 func (unpaced) Begin(int)                                 {}
@@ -28,7 +29,7 @@ func (unpaced) End(int)                                   {}
 func (unpaced) Hold(_ int, _ *atomic.Bool, answer func()) { answer() }
 func (unpaced) Aborted()                                  {}
 
-// succeed ends a running command with GOOD, when the pacer says so.
+// succeed ends a running command with GOOD, after any delay that the Pacer imposes.
 func (c *Command) succeed(bytes int) {
 	c.Status = uint8(scsi.StatusGood)
 	if handlers[c.row.Kind].unpaced {

@@ -10,7 +10,7 @@ import (
 	"petal/target/scsi"
 )
 
-// notingPacer notes what it is told. With keep it answers only what is aborted.
+// notingPacer records its calls. If keep is set, it releases only aborted responses.
 type notingPacer struct {
 	notes   []string
 	keep    bool
@@ -34,10 +34,10 @@ func (p *notingPacer) Aborted() {
 	}
 }
 
-// unreadable is a disk whose reads fail.
-type unreadable struct{ Disk }
+// unreadableDisk is a disk whose reads fail.
+type unreadableDisk struct{ Disk }
 
-func (unreadable) Read(_ uint64, _ int, done func([][]byte, any, error)) {
+func (unreadableDisk) Read(_ uint64, _ int, done func([][]byte, any, error)) {
 	done(nil, nil, syscall.EINVAL)
 }
 
@@ -58,11 +58,11 @@ func TestWhatIsPaced(t *testing.T) {
 	want(cdb16(scsi.OpWriteSame16, 0, 0, 4096), fill(512, 1), "hold 2097152")
 	want(cdb16(scsi.OpWriteSame16, 0, 0, 4096), make([]byte, 512), "hold 0")
 	want(cdb16(scsi.OpVerify16, 0, 0, 8), nil, "hold 4096")
-	r.unit.disk = unreadable{r.disk}
+	r.unit.disk = unreadableDisk{r.disk}
 	want(cdb16(scsi.OpRead16, 0, 0, 8), nil, "begin 4096", "end 4096")
 }
 
-// TestAbortOfHeldAnswer: a reset or a preemption does not wait for a limit.
+// TestAbortOfHeldAnswer checks that a reset or a preemption does not wait for a rate limit.
 func TestAbortOfHeldAnswer(t *testing.T) {
 	r := newRig(t, 512)
 	r.unit.cfg.Pacer = &notingPacer{keep: true}

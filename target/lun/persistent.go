@@ -16,7 +16,7 @@ type reservations struct {
 	// state is never nil.
 	state atomic.Pointer[reservationState]
 
-	mu      sync.Mutex // one refresh at a time
+	mu      sync.Mutex // serializes refresh
 	version uint64
 }
 
@@ -25,7 +25,7 @@ func (r *reservations) open(u *Unit, store Reservations) {
 	value, version := store.Load()
 	s, err := decodeReservations(value)
 	if err != nil {
-		s = &reservationState{closed: err}
+		s = &reservationState{unreadable: err}
 	}
 	r.state.Store(s)
 	r.version = version
@@ -33,8 +33,8 @@ func (r *reservations) open(u *Unit, store Reservations) {
 	r.refresh() // in case the value changed before Watch
 }
 
-// refresh reads the stored state. If it has changed, refresh derives from the change which unit
-// attentions this node's nexuses get and which of their commands end.
+// refresh loads the stored state. If it has changed, refresh establishes the resulting unit attentions for
+// this node's nexuses and aborts the affected commands.
 func (r *reservations) refresh() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,12 +44,12 @@ func (r *reservations) refresh() {
 	}
 	next, err := decodeReservations(value)
 	if err != nil {
-		next = &reservationState{closed: err, modes: r.state.Load().modes}
+		next = &reservationState{unreadable: err, modes: r.state.Load().modes}
 	}
 	old := r.state.Load()
 	r.state.Store(next)
 	r.version = version
-	r.unit.judged.drain()
+	r.unit.gate.drain()
 	for _, n := range old.changes(next) {
 		for _, p := range r.unit.allPaths() {
 			if n.to.covers(p.nexus.id) && p.nexus.id != next.actor {
@@ -57,8 +57,8 @@ func (r *reservations) refresh() {
 			}
 		}
 	}
-	r.unit.tellModes(old, next)
-	r.unit.tellReset(next)
+	r.unit.notifyModes(old, next)
+	r.unit.notifyReset(next)
 	if next.action == scsi.SAPreemptAbort {
 		for _, p := range r.unit.pathsOf(old.removed(next)) {
 			p.abortAll(next.modes.taskAborted(), func() {})
@@ -112,7 +112,7 @@ func runPersistentOut(c *Command) {
 	go c.persistentOut(o)
 }
 
-// persistentOut applies the request to the agreed state.
+// persistentOut applies the request to the stored state.
 func (c *Command) persistentOut(o scsi.PersistentOut) {
 	var out outcome
 	s, next, err := c.path.unit.reservations.change(func(s *reservationState) (next *reservationState) {
@@ -121,7 +121,7 @@ func (c *Command) persistentOut(o scsi.PersistentOut) {
 	})
 	switch {
 	case err != nil:
-		c.drop() // the outcome is open: the initiator has to check
+		c.drop() // the outcome is unknown, so the initiator must check
 	case next != s && next.action == scsi.SAPreemptAbort:
 		c.endPreempted(s, next)
 	default:
@@ -159,8 +159,8 @@ func (c *Command) paramError(e *scsi.ParamError, inCDB bool) {
 	}
 }
 
-// beginPersistentIn answers from this node's state. If the store is a Syncer, it first makes sure
-// that this state is the present one.
+// beginPersistentIn answers immediately if this node's state is certain to be current. Otherwise
+// runPersistentIn answers after synchronizing.
 func beginPersistentIn(c *Command) {
 	if c.path.unit.reservations.isCurrent() {
 		c.answerPersistentIn()
@@ -177,7 +177,7 @@ func runPersistentIn(c *Command) {
 func (c *Command) answerPersistentIn() {
 	s := c.path.unit.reservations.state.Load()
 	switch {
-	case s.closed != nil:
+	case s.unreadable != nil:
 		c.Drop = true
 		c.status(scsi.StatusBusy)
 		return

@@ -213,11 +213,11 @@ func TestUnreadableReservationsAllowNothing(t *testing.T) {
 	r.unit.cfg.AfterFunc = func(_ time.Duration, f func()) { f() }
 	for _, c := range [][]byte{readOne, writeOne} { // a conflict would be final
 		if res := r.do(r.nexus, c, make([]byte, 512)); !res.drop {
-			t.Errorf("% x of what may be another's: %v", c, res.status)
+			t.Errorf("% x while the reservations are unreadable: %v", c, res.status)
 		}
 	}
 	if res := r.do(r.nexus, cdb("5e 00 00 00 00 00 00 0100 00"), nil); !res.drop {
-		t.Error("READ KEYS of what can't be read:", res.status)
+		t.Error("READ KEYS while the reservations are unreadable:", res.status)
 	}
 	u, err := NewUnit(UnitConfig{Disk: r.disk, Reservations: r.store, AfterFunc: r.unit.cfg.AfterFunc})
 	if err != nil || !errors.Is(u.Trouble(), errReservationsNewer) {
@@ -385,7 +385,7 @@ func TestPersistentInIsPresent(t *testing.T) {
 		}
 		store.err = errors.New("no quorum")
 		if res := r.do(r.nexus, keys, nil); !res.drop {
-			t.Errorf("without knowing: %v % x", res.status, res.data)
+			t.Errorf("without a quorum: %v % x", res.status, res.data)
 		}
 	})
 }

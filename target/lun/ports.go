@@ -8,33 +8,33 @@ import (
 	"petal/target/scsi"
 )
 
-// Ports describes the target ports of all nodes. What an initiator is told of them depends only on
-// its name, which is all that is the same on each of its paths. A Ports is never modified.
+// Ports describes the target ports of all nodes. The states reported to an initiator depend only on its name,
+// because nothing else is the same on all its paths. A Ports is never modified.
 type Ports struct {
 	Local      uint16        // the group of this node
-	Groups     []Group       // of all nodes, ascending
-	Transition time.Duration // the longest that a failover takes; it is reported in seconds, 255 at most
+	Groups     []Group       // the groups of all nodes, in ascending order
+	Transition time.Duration // the longest time that a failover takes; reported in seconds, at most 255
 }
 
 // Group is the target port group of one node.
 type Group struct {
 	ID        uint16
 	Ports     []uint16 // relative target port identifiers
-	Down      bool     // it is unavailable
+	Down      bool     // the node is unavailable
 	StepsBack bool     // other groups should be used if there are any
-	// Hosts are the names of the initiators that are near to the node. One that ends with * stands for
-	// all that begin like it.
+	// Hosts lists the names of the initiators that are near the node. A name that ends with * matches every
+	// name with that prefix.
 	Hosts []string
 }
 
-// Equal reports whether p and o say the same. o may be nil.
+// Equal reports whether p and o describe the same ports. o may be nil.
 func (p *Ports) Equal(o *Ports) bool {
 	return o != nil && p.Local == o.Local && p.Transition == o.Transition && slices.EqualFunc(p.Groups, o.Groups, func(x, y Group) bool {
 		return x.ID == y.ID && x.Down == y.Down && x.StepsBack == y.StepsBack && slices.Equal(x.Ports, y.Ports) && slices.Equal(x.Hosts, y.Hosts)
 	})
 }
 
-// The ranks of a group for an initiator, the best first.
+// These are the ranks of a group for an initiator, best first.
 const (
 	rankNear = iota
 	rankFar
@@ -61,12 +61,11 @@ func (g *Group) rank(initiator string) int {
 	return rankFar
 }
 
-// seenBy returns the groups as a nexus is told them. Those of the best rank that there is are
-// active/optimized, and the others that are up active/non-optimized.
+// seenBy returns the groups as they are reported to a nexus. The groups with the best rank are
+// active/optimized, and the other groups that are up are active/non-optimized.
 //
-// To a nexus that has brought its port from another node, that port's group is in the state of
-// this node's. Initiators remember the group of a path, and fail all its commands while they find
-// that group unavailable.
+// A nexus that was moved here sees the group of its original port in the state of this node's group.
+// Initiators remember the group of a path, and fail all commands on the path while that group is unavailable.
 func (p *Ports) seenBy(n *NexusConfig) []scsi.PortGroup {
 	if p == nil {
 		return []scsi.PortGroup{{State: scsi.ALUAActiveOptimized, Group: p.groupOf(n), Ports: []uint16{n.TargetPort}}}
@@ -111,12 +110,12 @@ func (p *Ports) groupOf(n *NexusConfig) uint16 {
 	return p.Local
 }
 
-// differ reports whether a nexus is told other groups by p than by o. Either may be nil.
+// differ reports whether p and o report different groups to a nexus. Either may be nil.
 func (p *Ports) differ(o *Ports, n *NexusConfig) bool {
 	return p != o && !slices.EqualFunc(p.seenBy(n), o.seenBy(n), scsi.PortGroup.Equal)
 }
 
-// transitionSeconds returns the implicit transition time; 0 says that there is none. p may be nil.
+// transitionSeconds returns the implicit transition time, or 0 if there is none. p may be nil.
 func (p *Ports) transitionSeconds() uint8 {
 	if p == nil {
 		return 0
@@ -124,10 +123,9 @@ func (p *Ports) transitionSeconds() uint8 {
 	return uint8(min((p.Transition+time.Second-1)/time.Second, 255))
 }
 
-// SetPorts sets the target port groups of all nodes, which REPORT TARGET PORT GROUPS reports. The
-// nexuses for which that changes get the unit attention ASYMMETRIC ACCESS STATE CHANGED; those that
-// were lost before get it when they return. Until SetPorts is called, there is only group 1, with
-// just the port of the nexus that asks.
+// SetPorts sets the target port groups of all nodes, for REPORT TARGET PORT GROUPS. Each nexus whose view
+// changes gets the unit attention ASYMMETRIC ACCESS STATE CHANGED; a lost nexus gets it when it returns.
+// Until SetPorts is called, a nexus sees only group 1, which contains only its own port.
 func (d *Device) SetPorts(p *Ports) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"petal/target/scsi"
 )
 
-// portsOf makes the groups 1, 2, ... of words: a site, which is a letter, and then - if the node
-// steps back, or ! if it is down. The hosts of site a are iqn.a and iqn.a-*.
+// portsOf creates the groups 1, 2, ... from words. Each word is a letter for the site, followed by - if the
+// node steps back or ! if it is down. The hosts of site a are iqn.a and iqn.a-*.
 func portsOf(local uint16, words string) *Ports {
 	p := &Ports{Local: local}
 	for i, w := range strings.Fields(words) {
@@ -46,8 +46,9 @@ func TestAccessStates(t *testing.T) {
 	}
 }
 
-// TestOnlyWhoSeesAChangeIsTold: a far node that steps back was non-optimized already.
-func TestOnlyWhoSeesAChangeIsTold(t *testing.T) {
+// TestOnlyAffectedNexusIsNotified checks that a host is not notified when a far node steps back, because that
+// node was already non-optimized.
+func TestOnlyAffectedNexusIsNotified(t *testing.T) {
 	r := newRig(t, 512)
 	r.device.SetPorts(portsOf(1, "a b b"))
 	a, b := r.attach("iqn.a", 1), r.attach("iqn.b", 1)
@@ -56,7 +57,7 @@ func TestOnlyWhoSeesAChangeIsTold(t *testing.T) {
 	r.check(b, testUnitReady, nil, scsi.KeyUnitAttention, scsi.CodeALUAStateChanged)
 }
 
-// TestPortOfAnotherNode: a nexus has brought port 1 to node 2, and node 1 is down.
+// TestPortOfAnotherNode checks a nexus that was moved to node 2 with port 1, while node 1 is down.
 func TestPortOfAnotherNode(t *testing.T) {
 	r := newRig(t, 512)
 	r.unit.cfg.Ports = func(port uint16) (here, down bool) { return port == 2, port == 1 }
@@ -68,7 +69,7 @@ func TestPortOfAnotherNode(t *testing.T) {
 	}
 	for n, want := range map[*Nexus]string{guest: "00", other: "30"} {
 		if _, groups := n.portGroups(); states(groups) != want {
-			t.Errorf("%v is told %s, want %s", n.ID(), states(groups), want)
+			t.Errorf("%v sees %s, want %s", n.ID(), states(groups), want)
 		}
 	}
 	removed := &Ports{Local: 2, Groups: portsOf(2, "a a").Groups[1:]}

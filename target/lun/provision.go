@@ -28,7 +28,7 @@ func beginWriteSame(c *Command) {
 	default:
 		c.takeData(int(c.path.unit.block))
 	}
-	// n is not used, because the range may be longer than a transfer.
+	// c.n is not set, because the range may be longer than MaxTransfer.
 }
 
 // runWriteSame zeroes the range if the pattern is all zeros. That allocates no space, with or
@@ -164,12 +164,11 @@ func beginPrefetch(c *Command) {
 	}
 }
 
-// lbaStatusMax is the greatest number of descriptors that GET LBA STATUS returns.
+// lbaStatusMax is the maximum number of descriptors that GET LBA STATUS returns.
 const lbaStatusMax = 64
 
-// lbaStatusWalk is the greatest number of mapped bytes that one GET LBA STATUS examines. The
-// limit exists because a disk must examine each piece of them. The initiator asks again for the
-// rest.
+// lbaStatusWalk limits the mapped bytes that one GET LBA STATUS examines, because the disk must look up each
+// piece of them. The initiator asks again for the rest.
 const lbaStatusWalk = 32 << 20
 
 func beginGetLBAStatus(c *Command) {
@@ -198,8 +197,8 @@ func runGetLBAStatus(c *Command) {
 	}()
 }
 
-// lbaStatus describes the disk from off in at most most descriptors. It merges adjoining ranges
-// of the same status, but the last range may continue beyond its descriptor.
+// lbaStatus describes the disk starting at off, with the number of descriptors limited to most. It merges
+// adjacent ranges of the same status, but the last range may continue beyond its descriptor.
 func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error) {
 	walked := uint64(0)
 	for size := u.disk.Size(); len(list) < most && off < size && walked < lbaStatusWalk; {
@@ -229,9 +228,9 @@ func (u *Unit) lbaStatus(off uint64, most int) (list []scsi.LBAStatus, err error
 	return list, nil
 }
 
-// inWholeChunks rounds a run that begins with a chunk to whole chunks. A chunk is mapped if any of its blocks
-// is. Windows rounds each descriptor up to the unmap granularity, so it would take a chunk that merely begins
-// with a hole for an empty one.
+// inWholeChunks rounds a run that starts at a chunk boundary to whole chunks. A chunk is mapped if any of its
+// blocks is. Windows rounds each descriptor up to the unmap granularity, so it would otherwise treat a chunk
+// that only begins with a hole as empty.
 func inWholeChunks(mapped bool, run uint64) (bool, uint64) {
 	if !mapped && run >= chunk {
 		return false, run / chunk * chunk

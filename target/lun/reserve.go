@@ -6,17 +6,17 @@ import (
 	"petal/target/scsi"
 )
 
-// Persistent reservations (SPC-4 5.12) as a pure state machine:
+// This file implements persistent reservations (SPC-4 5.12) as a pure state machine:
 //
 //	next, outcome := state.apply(nexus, request, known)
 //	attentions    := changes(state, next)
 //
-// A state is never modified, and commands use a pointer to it. It also contains everything else
-// about a unit that is the same at every node: which nexus has reserved it by RESERVE
-// (legacy.go), and its mode parameters (modes.go).
+// A state is immutable, so commands can share a pointer to it. It also contains the other properties of a
+// unit that all nodes share: the holder of a RESERVE reservation (legacy.go) and the mode parameters
+// (modes.go).
 //
-// ALL_TG_PT makes one registration that covers every target port, present and future. It is
-// removed as a whole.
+// ALL_TG_PT creates one registration that covers every target port, including future ones. It is removed as a
+// whole.
 
 // registrationsMax limits the registrations of a unit. It is four times what 64 nodes with 4
 // paths need.
@@ -36,32 +36,29 @@ func (r *registration) covers(id NexusID) bool {
 		(r.allPorts || r.nexus.Port == id.Port)
 }
 
-// reservationState holds the reservations and mode parameters of a unit.
-//
-// Invariant: typ is none, or there are registrations; unless typ is an All
-// Registrants type or none, holder is covered by one of them. Keys are not
-// zero. No nexus is covered twice. There are no registrations while the unit is
-// reserved by RESERVE.
+// reservationState holds the reservations and mode parameters of a unit. Its invariants are:
+//   - If there is a reservation (typ), there is at least one registration.
+//   - The holder of a reservation other than All Registrants is covered by a registration.
+//   - No key is zero, and no nexus is covered by two registrations.
+//   - There are no registrations while the unit is reserved by RESERVE.
 type reservationState struct {
 	generation    uint32 // PRgeneration
 	aptpl         bool
 	registrations []registration // in the order in which they were made
 	typ           scsi.ReservationType
-	holder        NexusID // of types other than All Registrants
+	holder        NexusID // zero for the All Registrants types
 
 	reserved NexusID // the nexus that has reserved the unit by RESERVE (SPC-2), or none
 	modes    modes
 
-	// action, with actor, is the change that led to this state. From it every node derives unit
-	// attentions and aborts. It is a service action of PERSISTENT RESERVE OUT, or one of those
-	// below.
+	// action and actor describe the change that led to this state. Every node derives its unit attentions and
+	// aborts from them. action is a service action of PERSISTENT RESERVE OUT or one of the constants below.
 	action uint8
 	actor  NexusID
 
-	// closed is the reason why the stored state can't be read, or nil. In that case nobody knows who
-	// has reserved the unit. The unit keeps its LUN, but an initiator that uses it loses its
-	// session.
-	closed error
+	// unreadable is the error from decoding the stored state, or nil. If it is set, the holder of any
+	// reservation is unknown. The unit keeps its LUN, but an initiator that uses it loses its session.
+	unreadable error
 }
 
 // These changes are not service actions of PERSISTENT RESERVE OUT.
@@ -69,8 +66,8 @@ const (
 	actionReserveUnit uint8 = 0x80 + iota // RESERVE
 	actionReleaseUnit                     // RELEASE, or the loss of the nexus
 	actionModeSelect
-	actionReset     // of the logical unit
-	actionColdReset // of the target that actor.Initiator names, through actor.Port
+	actionReset     // LOGICAL UNIT RESET
+	actionColdReset // cold reset of the target named by actor.Initiator, received on actor.Port
 	actionWarmReset
 )
 
@@ -260,8 +257,7 @@ func (s *reservationState) add(id NexusID, o scsi.PersistentOut, known func(stri
 	return good
 }
 
-// remove drops registrations. If the last holder goes, so does the reservation (SPC-4
-// 5.12.11.2.2).
+// remove drops registrations. Removing the last holder also releases the reservation (SPC-4 5.12.11.2.2).
 func (s *reservationState) remove(drop func(i int) bool) {
 	kept := s.registrations[:0:0]
 	for i, r := range s.registrations {
@@ -372,8 +368,8 @@ func (s *reservationState) move(id NexusID, o scsi.PersistentOut) (*reservationS
 	return next, good
 }
 
-// revokes reports whether the step from s to next takes rights away from a nexus. If so, no
-// command that s allowed may take effect after the step.
+// revokes reports whether the change from s to next takes access away from a nexus. If so, no command that
+// only s allowed may take effect after the change.
 func (s *reservationState) revokes(next *reservationState) bool {
 	switch next.action {
 	case scsi.SAReserve, scsi.SAPreempt, scsi.SAPreemptAbort, scsi.SARegisterMove, scsi.SAClear:
@@ -417,7 +413,7 @@ func (s *reservationState) changes(next *reservationState) (list []notice) {
 			list = append(list, notice{r, attentionRegistrationsPreempted})
 		}
 	}
-	// RESERVATIONS RELEASED goes to the registrants that had access by a reservation that has ended
+	// RESERVATIONS RELEASED is sent to the registrants that had access through a reservation that has ended
 	// or changed its type.
 	ended := s.typ.Registrants() && next.typ == scsi.NoReservation && next.action != scsi.SAClear
 	retyped := preempted && s.typ != scsi.NoReservation && next.typ != scsi.NoReservation && s.typ != next.typ

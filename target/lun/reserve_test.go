@@ -527,8 +527,8 @@ func TestDecodeReservations(t *testing.T) {
 	}
 }
 
-// TestFirstFormat checks that values stored by the first release are read correctly, and that the
-// first release can read present values that use no newer feature.
+// TestFirstFormat checks that values stored by petal 0.1 are read correctly, and that 0.1 can read current
+// values that use no newer feature.
 func TestFirstFormat(t *testing.T) {
 	stored := []byte("\x01\x01\x00\x00\x00\x03\x05\x01" +
 		"\x05iqn.a\x01\x00\x00\x00\x00\x00\x00\x01" + "\x05iqn.a\x01\x00\x00\x00\x00\x00\x00\x01" + "\x00\x02" +
@@ -543,7 +543,7 @@ func TestFirstFormat(t *testing.T) {
 	if again := got.encode(); !bytes.Equal(again, stored) {
 		t.Errorf("written again: %x", again)
 	}
-	got.modes.flags = modeSoftwareProtect // in bits that the first release passes over
+	got.modes.flags = modeSoftwareProtect // in bits that 0.1 ignores
 	if again := got.encode(); again[0] != formatFirst || again[1] != 1|4 || !bytes.Equal(again[2:], stored[2:]) {
 		t.Errorf("with SWP: %x", again)
 	}

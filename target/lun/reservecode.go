@@ -25,30 +25,28 @@ import (
 //	        5      each of the four thresholds: enabled (1), count (4)
 //
 // A nexus is the length of the iSCSI name (1), the name, the ISID (6) and the
-// relative target port identifier (2). No value at all is the empty state.
+// relative target port identifier (2). An empty value is the empty state.
 
-// The versions of the format. A value is written in the lowest version that can express it. A
-// node that knows only version 1 lets nobody use a unit whose value has version 2. For all
-// nexuses but one, that is just what RESERVE means. Such a node does not read the mode parameters
-// of that value.
+// These are the versions of the format. A value is written in the lowest version that can express it. A node
+// that knows only version 1 refuses all access to a unit whose value has version 2, which is what RESERVE
+// requires for every nexus but the holder. Such a node does not read the mode parameters in that value.
 //
-//	1  the first
-//	2  RESERVE
-//	3  thresholds other than the default ones; written only when all nodes know it
+//	1  the original format
+//	2  adds RESERVE
+//	3  adds non-default thresholds; written only when all nodes support it
 const (
 	formatFirst      = 1
 	formatReserve    = 2
 	formatThresholds = 3
 )
 
-// Errors of decoding. They differ because a newer version needs a newer petal, and a corrupt
-// value needs an operator.
+// These decoding errors are distinct because their fixes differ: a newer format needs an upgrade of petal,
+// and a corrupt value needs an administrator.
 var (
 	errReservationsNewer   = errors.New("reservations: written by a newer version")
 	errReservationsCorrupt = errors.New("reservations: stored value is corrupt")
 )
 
-// encode returns the stored form.
 func (s *reservationState) encode() []byte {
 	b := make([]byte, 0, 64+len(s.registrations)*64)
 	flags := uint8(s.modes.flags) << 1
@@ -81,7 +79,7 @@ func (s *reservationState) encode() []byte {
 		b = appendNexus(b, s.reserved)
 	}
 	if format >= formatThresholds {
-		b, _ = binary.Append(b, binary.BigEndian, &s.modes.thresholds) // its size is fixed
+		b, _ = binary.Append(b, binary.BigEndian, &s.modes.thresholds) // cannot fail for a fixed-size value
 	}
 	return b
 }
@@ -150,7 +148,7 @@ func decodeReservations(value []byte) (*reservationState, error) {
 		s.reserved = r.nexus()
 	}
 	if t := &s.modes.thresholds; value[0] >= formatThresholds {
-		binary.Decode(r.take(binary.Size(t)), binary.BigEndian, t) // it is long enough
+		binary.Decode(r.take(binary.Size(t)), binary.BigEndian, t) // cannot fail, because take returns the full size
 	}
 	if r.bad || len(r.b) != 0 || value[0] == 0 {
 		return nil, errReservationsCorrupt
@@ -173,10 +171,10 @@ func (s *reservationState) validate() error {
 	for _, r := range s.registrations {
 		p := port{r.nexus.Initiator, r.nexus.ISID}
 		if r.key == 0 {
-			return errors.New("a registration without key")
+			return errors.New("a registration has no key")
 		}
 		if r.allPorts && r.nexus.Port != 0 {
-			return errors.New("a registration of all ports names one")
+			return errors.New("a registration for all ports names a specific port")
 		}
 		if wide[p] || narrow[r.nexus] || r.allPorts && ports[p] {
 			return errors.New("a nexus is registered twice")
@@ -189,20 +187,20 @@ func (s *reservationState) validate() error {
 		}
 	}
 	if s.reserved != (NexusID{}) && len(s.registrations) > 0 {
-		return errors.New("reserved by RESERVE beside registrations")
+		return errors.New("the unit has both a RESERVE reservation and registrations")
 	}
 	switch {
 	case s.typ == scsi.NoReservation:
 		if s.holder != (NexusID{}) {
-			return errors.New("a holder without reservation")
+			return errors.New("there is a holder but no reservation")
 		}
 	case !s.typ.Valid():
 		return fmt.Errorf("unknown type %d", s.typ)
 	case len(s.registrations) == 0:
-		return errors.New("a reservation without registrations")
+		return errors.New("there is a reservation but no registration")
 	case s.typ.AllRegistrants():
 		if s.holder != (NexusID{}) {
-			return errors.New("one holder of an All Registrants reservation")
+			return errors.New("an All Registrants reservation has a single holder")
 		}
 	case s.find(s.holder) < 0:
 		return errors.New("the holder is not registered")

@@ -58,8 +58,8 @@ func lengthField(cdbLen uint8) int {
 	}
 }
 
-// checkWritable refuses writes to a read-only disk, or under SWP. Run and once check such a command
-// again, between enter and leave of Unit.judged.
+// checkWritable refuses a write if the disk is read-only or SWP is set. Run and Command.once repeat the check
+// inside Unit.gate.
 func (c *Command) checkWritable() bool {
 	if c.writes = true; c.path.unit.writeProtected() {
 		c.check(scsi.Sense{Key: scsi.KeyDataProtect, Code: scsi.CodeWriteProtected})
@@ -90,14 +90,14 @@ func runRead(c *Command) {
 	c.path.unit.disk.Read(c.off, n, c.onRead)
 }
 
-// wanted returns how many bytes a READ borrows. These are whole blocks, but no more than the
-// initiator has room for, because the session has reserved just that much of its budget.
+// wanted returns how many bytes a READ borrows: the initiator's expected length rounded up to whole blocks,
+// but no more than the CDB requests. The session has charged only the expected length to its budget.
 func (c *Command) wanted() int {
 	block := int(c.path.unit.block)
 	return min(c.n, (c.ExpectedIn+block-1)/block*block)
 }
 
-// readDone handles the disk's answer to runRead. The session gets the vectors without a copy.
+// readDone completes runRead. The session gets the disk's buffers without a copy.
 func (c *Command) readDone(vec [][]byte, loan any, err error) {
 	c.path.unit.cfg.Pacer.End(c.moved)
 	if err != nil {
@@ -164,7 +164,7 @@ func runWrite(c *Command) {
 	c.path.unit.disk.Write(loan, c.fua, c.onWrite)
 }
 
-// gotAll ends the command unless all data-out that it requested has arrived.
+// gotAll reports whether all requested data-out has arrived. If not, it ends the command.
 func (c *Command) gotAll() bool {
 	want := 0
 	for _, v := range c.Out {

@@ -7,13 +7,13 @@ import (
 	"petal/target/scsi"
 )
 
-// Thin provisioning as initiators see it: log page 0Ch, and a unit attention for each threshold
-// of mode page 1Ch/02h that is reached (SBC-4 4.7.3.7).
+// This file reports thin provisioning to initiators: log page 0Ch, and a unit attention for each threshold of
+// mode page 1Ch/02h that is reached (SBC-4 4.7.3.7).
 
-// Space says how much space a disk takes and how much is left for it.
+// Space describes how much space a disk uses and how much is available to it.
 type Space struct {
 	Used      uint64 // bytes
-	Available uint64 // bytes that can still be written to new places
+	Available uint64 // bytes that can still be allocated
 	Percent   uint8  // how much of the pool is available, 0 to 100
 }
 
@@ -25,19 +25,19 @@ var defaultThresholds = func() (t scsi.Thresholds) {
 	return t
 }()
 
-// toldThresholds is what a nexus has been told of the thresholds of a unit.
-type toldThresholds struct {
-	// reached has each threshold as it was set when the nexus was told of it, until it is clear
-	// again. Unit.mu guards it.
+// reportedThresholds records which thresholds of a unit have been reported to a nexus.
+type reportedThresholds struct {
+	// reached holds the setting of each threshold at the time it was reported, until the threshold clears. It
+	// is guarded by Unit.mu.
 	reached [len(defaultThresholds.Of)]scsi.Threshold
 	offset  atomic.Uint32 // INFORMATION of the pending unit attention
 }
 
-// level says where the space is in relation to a threshold.
+// level is the position of the space relative to a threshold.
 type level uint8
 
 const (
-	levelNear  level = iota // or not known: nothing changes
+	levelNear  level = iota // near the threshold, or unknown: nothing changes
 	levelClear              // the threshold is armed again
 	levelReached
 )
@@ -45,10 +45,10 @@ const (
 // levels has the level of each threshold.
 type levels [len(defaultThresholds.Of)]level
 
-// WatchSpace tells each nexus once of each threshold that is reached. The caller calls it about
-// once a second. full is the percentage of the pool that is known to be in use. It must not waver
-// around 80 or 95. UnitConfig.Space is asked only if an initiator has set a threshold of its own.
-// WatchSpace does not block.
+// WatchSpace reports each threshold that is reached to each nexus, once. Call it about once a second. full is
+// the percentage of the pool that is known to be in use; the caller must keep it from oscillating around 80
+// or 95. WatchSpace calls UnitConfig.Space only if an initiator has enabled a threshold for used or available
+// space. It does not block.
 func (u *Unit) WatchSpace(full int) {
 	t := u.modes().thresholdValues()
 	var l levels
@@ -58,7 +58,7 @@ func (u *Unit) WatchSpace(full int) {
 		}
 	}
 	used, available := t.Of[scsi.ThresholdUsed], t.Of[scsi.ThresholdAvailable]
-	if !u.tellThresholds(t, l) || !used.Enabled && !available.Enabled || u.cfg.Space == nil || u.measuring.Swap(true) {
+	if !u.notifyThresholds(t, l) || !used.Enabled && !available.Enabled || u.cfg.Space == nil || u.measuring.Swap(true) {
 		return
 	}
 	u.cfg.Space(func(s Space) {
@@ -67,12 +67,12 @@ func (u *Unit) WatchSpace(full int) {
 		c := u.counts(s)
 		l[scsi.ThresholdUsed] = levelOf(int64(used.Count)-int64(c.Used), used)
 		l[scsi.ThresholdAvailable] = levelOf(int64(c.Available)-int64(available.Count), available)
-		u.tellThresholds(t, l)
+		u.notifyThresholds(t, l)
 	})
 }
 
-// levelOf returns the level of a threshold that is so many threshold sets away. A threshold is
-// clear only at some distance, so that space which wavers around it causes one unit attention.
+// levelOf returns the level of a threshold that is left threshold sets away. A threshold clears only at some
+// distance, so that usage which oscillates around it causes only one unit attention.
 func levelOf(left int64, t scsi.Threshold) level {
 	switch {
 	case left <= 0:
@@ -83,20 +83,20 @@ func levelOf(left int64, t scsi.Threshold) level {
 	return levelNear
 }
 
-// tellThresholds establishes the unit attention for the nexuses that do not know yet of a threshold
-// that is reached. If there are several, it names the most severe one. It reports whether the unit
-// has a nexus.
-func (u *Unit) tellThresholds(t scsi.Thresholds, l levels) bool {
+// notifyThresholds establishes a unit attention for each nexus to which a reached threshold has not been
+// reported yet. If there are several, it names the most severe one. It reports whether the unit has any
+// nexus.
+func (u *Unit) notifyThresholds(t scsi.Thresholds, l levels) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for p := range u.paths {
 		offset := 0
 		for k, now := range t.Of {
-			switch told := &p.threshold.reached[k]; {
+			switch reported := &p.threshold.reached[k]; {
 			case !t.Report || !now.Enabled || l[k] == levelClear:
-				*told = scsi.Threshold{}
-			case l[k] == levelReached && *told != now:
-				*told, offset = now, scsi.ThresholdKind(k).Offset()
+				*reported = scsi.Threshold{}
+			case l[k] == levelReached && *reported != now:
+				*reported, offset = now, scsi.ThresholdKind(k).Offset()
 			}
 		}
 		if offset != 0 {

@@ -55,7 +55,7 @@ func TestThresholdPage(t *testing.T) {
 	}
 }
 
-// TestPoolThresholds checks that each nexus is told once of 80 % and once of 95 %.
+// TestPoolThresholds checks that each nexus is notified once at 80 % and once at 95 %.
 func TestPoolThresholds(t *testing.T) {
 	r := newRig(t, 512)
 	r.unit.cfg.Space = func(func(Space)) { t.Error("the default thresholds ask for the space") }

@@ -11,19 +11,19 @@ import (
 	"petal/target/scsi"
 )
 
-// A token stands for the data that its ranges had when it was made. No node keeps anything for
-// it, and no write has to look for tokens. Instead, POPULATE TOKEN reads the data and puts a digest
-// of each piece into the token. WRITE USING TOKEN reads a piece again and writes it only if it
-// still has that digest. So a token works at every node, and notices a change through any node.
+// A token represents the data that its ranges held when it was created. Nodes keep no state for tokens, and
+// writes do not have to check for them. Instead, POPULATE TOKEN reads the data and stores a digest of each
+// piece in the token. WRITE USING TOKEN reads each piece again and writes it only if the digest still
+// matches. A token is therefore valid on every node, and detects a change made through any node.
 //
-// Where the unit copies by map, a token names an image instead, and holds as long as that is there.
+// If the unit can copy by reference, the token names an image instead, and is valid while that image exists.
 //
-// The private part of a token:
+// The private part of a token has this layout:
 //
 //	136  length of the image's name, or 0 (1 byte); expiry, Unix milliseconds (7 bytes)
 //	144  tokenRanges times: offset (8 bytes) and length (4 bytes) of a range, in bytes
 //	240  tokenPieces digests of 8 bytes, or the image's name
-//	496  HMAC-SHA-256 of all bytes before, truncated
+//	496  HMAC-SHA-256 of all preceding bytes, truncated
 const (
 	tokenRanges = 8
 	tokenPieces = 32
@@ -35,12 +35,13 @@ const (
 	tokenMACLen    = len(scsi.Token{}) - tokenMACAt
 )
 
-// rod is what a token represents. Without a path it is zeros without end.
+// rod (representation of data) is the data that a token represents. If its path is nil, it is an infinite run
+// of zeros.
 type rod struct {
 	stream
-	seed    uint64 // of the digests; it is the token's identifier
+	seed    uint64 // seed of the digests, and the token's identifier
 	digests [tokenPieces]uint64
-	image   string // in place of digests
+	image   string // if set, replaces digests
 }
 
 func (c *Copier) mac(t *scsi.Token) []byte {
@@ -50,7 +51,7 @@ func (c *Copier) mac(t *scsi.Token) []byte {
 	return h.Sum(nil)[:tokenMACLen]
 }
 
-// issue makes the token of r.
+// issue creates the token for r.
 func (c *Copier) issue(r *rod, expiry time.Time) *scsi.Token {
 	u, be := r.path.unit, binary.BigEndian
 	t := scsi.NewToken(scsi.RODChangeVulnerable, r.seed, scsi.CopyDevice{NAA: u.naa, BlockLength: uint32(u.block)}, r.length())
@@ -67,8 +68,8 @@ func (c *Copier) issue(r *rod, expiry time.Time) *scsi.Token {
 	return t
 }
 
-// redeem returns what a token represents, and makes the path to its source one of the job's.
-// Having a token gives no rights: the initiator must be able to read the source itself.
+// redeem returns the data that a token represents, and adds the path to its source to the job. A token grants
+// no access: the initiator must be allowed to read the source itself.
 func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 	be := binary.BigEndian
 	switch {
@@ -97,8 +98,8 @@ func (j *copyJob) redeem(t *scsi.Token) (*rod, *failure) {
 	return r, j.admit(r.path, scsi.ConflictRead)
 }
 
-// nameByCDB gives the job of a token command its list identifier. It returns the failure of that,
-// or that of a parameter list which was refused with code.
+// nameByCDB assigns the CDB's list identifier to the job of a token command. If that succeeds but code
+// reports a bad parameter list, it returns the failure for code.
 func (c *Command) nameByCDB(code scsi.Code) *failure {
 	f := c.nexus.copies.name(c.job.Load(), scsi.CDB(c.CDB).ListID())
 	if f == nil && code != scsi.CodeNone {
@@ -148,7 +149,7 @@ func (j *copyJob) planPopulate(list scsi.PopulateToken) (stream, *failure) {
 	return from, copyRefused(scsi.CodeInvalidFieldInParams)
 }
 
-// populate makes a token of as much of a stream as it can read in the job's window.
+// populate creates a token for as much of a stream as it can read within the job's window.
 func (j *copyJob) populate(from stream, life time.Duration) (f *failure) {
 	r := &rod{seed: rand.Uint64(), image: j.freeze(from, from.path.unit)}
 	if r.image != "" {
@@ -189,7 +190,7 @@ func runWriteUsingToken(c *Command) {
 	c.startCopy(f, list.Immediate, func() *failure {
 		f := j.transfer(w.from.stream, w.from.image, w.used, w.to, func(piece span) *failure { return j.writePiece(w, piece) })
 		if f == nil && w.used.n < w.to.length() {
-			return failedLate // the token has less than was asked for, so the job ends as a short one
+			return failedLate // the token has less data than requested, so the job ends as a partial copy
 		}
 		return f
 	})
@@ -228,16 +229,17 @@ func (j *copyJob) writePiece(w tokenWrite, piece span) *failure {
 	return j.write(w.to.part(span{piece.off - w.used.off, piece.n}), data, piece.off)
 }
 
-// readToken reads a piece of a token's data, if they are still to be had. A digest covers a whole piece,
-// so that is read even if only a part of it is asked for.
+// readToken reads a piece of a token's data, and fails if the data has changed or is gone. A digest covers a
+// whole piece, so the whole piece is read even if only a part is requested.
 func (j *copyJob) readToken(r *rod, piece span) (contents, *failure) {
 	switch {
 	case r.path == nil:
 		return contents{}, nil
 	case r.image != "":
-		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical // the source's blocks may be longer
+		// Round to physical blocks, because the source may have larger blocks than the destination.
+		first, end := piece.off/physical*physical, (piece.end()+physical-1)/physical*physical
 		if image := j.copier.cfg.Mapper.Image(r.path.unit.cfg.UUID, r.image); image != nil {
-			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedOpen { // else it has gone meanwhile
+			if data, f := j.read(r.stream, image, span{first, end - first}); f != failedInDoubt { // otherwise the image has just been deleted
 				return data, f
 			}
 		}

@@ -53,7 +53,8 @@ func TestTokenExpires(t *testing.T) {
 	})
 }
 
-// TestTokenNeverGivesChangedData changes the source past the device server, as another node does.
+// TestTokenNeverGivesChangedData checks that a token is revoked when its source is changed behind the device
+// server, as by another node.
 func TestTokenNeverGivesChangedData(t *testing.T) {
 	unmap := func(r *copyRig) { r.disk.Zero(mib, 4096, true, func(error) {}) }
 	for name, change := range map[string]func(*copyRig){
@@ -140,7 +141,8 @@ func TestLargestToken(t *testing.T) {
 	r.has(128*mib-4096, fill(4096, 1))
 }
 
-// TestSlowTokenCommandsEndShort: Windows gives these commands 4 s, and goes on from where they end.
+// TestSlowTokenCommandsEndShort checks that slow token commands end with a partial result. Windows allows
+// them 4 s, and continues from where they end.
 func TestSlowTokenCommandsEndShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		from, to, token := slowCopy(t)
@@ -169,7 +171,8 @@ func TestSlowTokenCommandsEndShort(t *testing.T) {
 	})
 }
 
-// TestTokenCommandsAreNeverBusy: Windows resets the bus if BUSY persists, but copies by itself after a count of 0.
+// TestTokenCommandsAreNeverBusy checks that token commands report a count of 0 instead of BUSY. Windows then
+// copies the data itself, whereas persistent BUSY makes it reset the bus.
 func TestTokenCommandsAreNeverBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		from, to, token := slowCopy(t)
@@ -189,8 +192,8 @@ func TestTokenCommandsAreNeverBusy(t *testing.T) {
 	})
 }
 
-// TestRefusedTokenCommandHasNoResult: Windows asks for the result of a WRITE USING TOKEN that has failed, and
-// believes the count in it. So it must not find the result of an earlier command with the same list identifier.
+// TestRefusedTokenCommandHasNoResult checks that a refused WRITE USING TOKEN does not leave the result of an
+// earlier command with the same list identifier. Windows asks for the result and trusts its count.
 func TestRefusedTokenCommandHasNoResult(t *testing.T) {
 	r := newCopyRigs(t, 512)[0]
 	w := r.onto(r.token(r.blocksAt(0, 4096)), mib, 4096)

@@ -23,9 +23,9 @@ type UnitConfig struct {
 	Product  string
 	Revision string // product revision level, at most 4 bytes; default "1"
 
-	// Reset ensures that after done(nil) no command has an effect any more that any node gave to the
-	// disk before the call. It is needed because a reset affects the nexuses of all nodes. They
-	// call ResetElsewhere with hard. It does not block. It may be nil if this node is the only one.
+	// Reset is called when the unit is reset, which affects the nexuses of all nodes. After done(nil), no
+	// command that any node issued to the disk before the call can take effect. The other nodes call
+	// ResetElsewhere with hard. Reset must not block. It may be nil if this is the only node.
 	Reset func(hard bool, done func(error))
 
 	// Ports reports whether a target port belongs to this node, and whether all nodes agree that the
@@ -33,7 +33,7 @@ type UnitConfig struct {
 	// until all nodes have agreed that it is up. nil means that all ports belong to this node.
 	Ports func(port uint16) (here, down bool)
 
-	// Pacer may hold answers back. nil means that none is.
+	// Pacer may delay responses. If it is nil, none is delayed.
 	Pacer Pacer
 
 	// Copier is shared by the units between which initiators may copy. If it is nil, they can copy
@@ -44,7 +44,7 @@ type UnitConfig struct {
 	// same figures. It does not block. If it is nil, the unit has no log page 0Ch.
 	Space func(done func(Space))
 
-	// AfterFunc starts timers. The default is that of package time.
+	// AfterFunc starts timers. The default is time.AfterFunc.
 	AfterFunc func(time.Duration, func())
 }
 
@@ -62,18 +62,18 @@ type Unit struct {
 	inquiry scsi.Inquiry
 
 	reservations reservations
-	judged       judgedCommands // counts the commands on their way to the disk
+	gate         commandGate // counts the commands that have been checked but not yet issued to the disk
 	closed       atomic.Bool
 	measuring    atomic.Bool // WatchSpace waits for UnitConfig.Space
 
-	mu        sync.Mutex // guards all below
+	mu        sync.Mutex // guards the fields below
 	paths     map[*path]struct{}
 	returning map[NexusID]int // sessions that are about to replace another one
-	lost      NexusID         // had reserved the unit by RESERVE when its last session here ended
+	lost      NexusID         // the holder of a RESERVE reservation whose last session here has ended
 }
 
-// NewUnit makes a logical unit. It fails if the disk's block length is neither
-// 512 nor 4096, or its size is not a positive multiple of it.
+// NewUnit returns a logical unit. It fails if the disk's block length is neither 512 nor 4096, or if its size
+// is not a positive multiple of the block length.
 func NewUnit(cfg UnitConfig) (*Unit, error) {
 	bs := cfg.Disk.BlockSize()
 	if bs != 512 && bs != 4096 {
@@ -111,7 +111,7 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 	}
 	u.inquiry = scsi.Inquiry{Vendor: Vendor, Product: cfg.Product, Revision: cfg.Revision, ThirdPty: true}
 	u.reservations.open(u, cfg.Reservations)
-	u.releaseLost() // for sessions of an earlier process
+	u.releaseLost() // the holder may be a session of an earlier process
 	cfg.Copier.units.Store(u.naa, u)
 	return u, nil
 }
@@ -134,10 +134,10 @@ func (u *Unit) NAA() [16]byte { return u.naa }
 // Serial returns the unit serial number, 32 hexadecimal digits.
 func (u *Unit) Serial() string { return u.serial }
 
-// Trouble returns the reason why nobody can use the unit at present, or nil. The reason is that
-// its stored reservations can't be read, so that serving it could violate one. The unit keeps its
-// LUN, because initiators consider a disk whose LUN is gone as lost for ever.
-func (u *Unit) Trouble() error { return u.reservations.state.Load().closed }
+// Trouble returns the error that makes the unit unusable, or nil. A unit is unusable if its stored
+// reservations cannot be read, because serving it could violate one. The unit keeps its LUN, because
+// initiators treat a disk whose LUN disappears as permanently lost.
+func (u *Unit) Trouble() error { return u.reservations.state.Load().unreadable }
 
 // Close stops the unit from watching its reservations, and other units from naming it in copies.
 func (u *Unit) Close() {
@@ -146,7 +146,7 @@ func (u *Unit) Close() {
 	u.cfg.Reservations.Watch(nil)
 }
 
-// PortsChanged says that the result of UnitConfig.Ports may have changed. It does not block.
+// PortsChanged notifies the unit that the result of UnitConfig.Ports may have changed. It does not block.
 func (u *Unit) PortsChanged() { u.releaseLost() }
 
 // CapacityChanged establishes the unit attention CAPACITY DATA HAS CHANGED for every nexus. The
@@ -164,7 +164,6 @@ func (u *Unit) attend(k attention) {
 	}
 }
 
-// newPath makes the path of a nexus to a unit.
 func newPath(n *Nexus, u *Unit, lun uint16) *path {
 	return &path{nexus: n, unit: u, lun: scsi.EncodeLUN(lun)}
 }
@@ -175,7 +174,7 @@ func (u *Unit) remember(p *path) {
 	u.paths[p] = struct{}{}
 }
 
-// forget removes a path. What its nexus holds by RESERVE is released.
+// forget removes a path, and releases its nexus' RESERVE reservation if the nexus is lost.
 func (u *Unit) forget(p *path) {
 	u.mu.Lock()
 	delete(u.paths, p)

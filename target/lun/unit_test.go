@@ -241,7 +241,8 @@ func TestResetReachesAllNodes(t *testing.T) {
 		f    Function
 		err  error
 		want Response
-	}{{LogicalUnitReset, nil, FunctionComplete}, {TargetWarmReset, nil, FunctionComplete}, {LogicalUnitReset, errors.New("no quorum"), FunctionRejected}, {TargetColdReset, errors.New("no quorum"), FunctionRejected}} {
+	}{{LogicalUnitReset, nil, FunctionComplete}, {TargetWarmReset, nil, FunctionComplete},
+		{LogicalUnitReset, errors.New("no quorum"), FunctionRejected}, {TargetColdReset, errors.New("no quorum"), FunctionRejected}} {
 		answer := Response(99)
 		fails = c.err
 		asks.Manage(c.f, 0, func(got Response) { answer = got })
@@ -261,7 +262,7 @@ func TestResetReachesAllNodes(t *testing.T) {
 		here()
 		for _, n := range []*Nexus{asks, r.nexus} {
 			if got := r.attentionOf(n); got != want {
-				t.Errorf("%s is told %v of a reset by another node, want %v", n.ID(), got, want)
+				t.Errorf("%s gets %v after a reset by another node, want %v", n.ID(), got, want)
 			}
 		}
 	}
@@ -336,7 +337,8 @@ func failing(op string, err error) func(string, uint64, int) error {
 // status, when the disk has retried in vain.
 func TestUnreachableDataIsDropped(t *testing.T) {
 	lost := errors.New("no link")
-	for op, cdb := range map[string][]byte{"read": readOne, "write": writeOne, "zero": cdb("41 00 00000000 00 0001 00"), "flush": cdb("35 00 00000000 00 0000 00")} {
+	for op, cdb := range map[string][]byte{"read": readOne, "write": writeOne,
+		"zero": cdb("41 00 00000000 00 0001 00"), "flush": cdb("35 00 00000000 00 0000 00")} {
 		t.Run(op, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t, 512)
@@ -370,8 +372,7 @@ type busy struct{}
 func (busy) Error() string { return "the link is being opened" }
 func (busy) Busy() bool    { return true }
 
-// TestBusy checks that an error after which certainly nothing was done leads to a status on the
-// same path.
+// TestBusy checks that a Busy error leads to status BUSY instead of dropping the session.
 func TestBusy(t *testing.T) {
 	for op, cdb := range map[string][]byte{"read": readOne, "write": writeOne, "reserve": writeOne, "zero": cdb("41 00 00000000 00 0001 00"),
 		"flush": cdb("35 00 00000000 00 0000 00"), "compare": cdb16(scsi.OpCompareAndWrite, 0, 0, 1)} {

@@ -33,20 +33,14 @@ func beginVerify(c *Command) {
 	}
 }
 
-// takeData requests data-out that is not written as it is and therefore needs separate memory.
-// All of it must arrive, because the command can't be carried out with a part.
+// takeData requests data-out into a private buffer, for commands that do not write it to the disk unchanged.
+// The initiator must send exactly n bytes, because the command cannot run on partial data.
 func (c *Command) takeData(n int) {
 	if c.Expected != n {
 		c.illegal(scsi.CodeInvalidFieldInIU)
 		return
 	}
-	c.OutLen = n
-	if n == 0 {
-		return
-	}
-	c.param = make([]byte, n)
-	c.one[0] = c.param
-	c.Out = c.one[:1]
+	c.takeParam(uint32(n), n)
 }
 
 func runVerify(c *Command) {
@@ -168,8 +162,8 @@ func beginCompareAndWrite(c *Command) {
 	c.takeData(2 * length)
 }
 
-// runCompareAndWrite uses one operation of the disk, which is atomic on every node. It never
-// repeats the operation, because the first attempt may have taken effect.
+// runCompareAndWrite uses one disk operation, which is atomic across all nodes. It never retries, because the
+// first attempt may have taken effect.
 func runCompareAndWrite(c *Command) {
 	if !c.gotAll() {
 		return
@@ -196,8 +190,8 @@ func beginOrWrite(c *Command) {
 	c.takeData(length)
 }
 
-// runOrWrite ors data-out into the medium (SBC-3 5.6), one physical block after another, each in
-// one atomic step. If the medium has changed between the read and the write, it repeats the step.
+// runOrWrite ORs data-out into the medium (SBC-3 5.6), one physical block at a time, each atomically. It
+// repeats a block if the medium has changed between the read and the write.
 func runOrWrite(c *Command) {
 	if !c.gotAll() {
 		return
@@ -255,7 +249,7 @@ func beginWriteAtomic(c *Command) {
 	case length > 0 && (c.lba%uint64(l.AtomicAlignment) != 0 || c.off/chunk != (c.off+uint64(length)-1)/chunk):
 		c.badField(2, -1) // not aligned, or beyond a chunk's end
 	case c.Expected < length:
-		c.illegal(scsi.CodeInvalidFieldInIU) // a part of the write would not be atomic
+		c.illegal(scsi.CodeInvalidFieldInIU) // a partial write would not be atomic
 	default:
 		c.lend(length)
 	}

@@ -8,10 +8,10 @@ import (
 	"petal/target/scsi"
 )
 
-// Commands that consist of several disk operations run on a goroutine of their own and wait for
-// each operation. They use these functions.
+// Commands that need several disk operations run on a separate goroutine, and use the functions in this file
+// to wait for each operation.
 
-// pieceMax is the most data of the medium that such a command holds at a time, in bytes.
+// pieceMax is the most data, in bytes, that such a command holds in memory at a time.
 const pieceMax = 1 << 20
 
 // wait carries out one disk operation, unless Abort was called before it.
@@ -22,15 +22,14 @@ func (c *Command) wait(op func(done func(error))) error {
 	return c.once(op)
 }
 
-// errConflict ends a command whose nexus has lost its rights while the command ran.
+// errConflict ends a command whose nexus lost its access while the command was running.
 var errConflict = errors.New("reservation conflict")
 
-// once hands one operation to the disk, if reservations and SWP still allow it, and waits until
-// it has ended.
+// once issues one disk operation, if reservations and SWP still allow it, and waits for it to complete.
 func (c *Command) once(op func(done func(error))) error {
 	ended := make(chan error, 1)
 	unit := c.path.unit
-	phase := unit.judged.enter()
+	phase := unit.gate.enter()
 	switch {
 	case !c.stillAllowed():
 		ended <- errConflict
@@ -39,7 +38,7 @@ func (c *Command) once(op func(done func(error))) error {
 	default:
 		op(func(err error) { ended <- err })
 	}
-	unit.judged.leave(phase)
+	unit.gate.leave(phase)
 	return <-ended
 }
 
@@ -58,7 +57,7 @@ func (c *Command) read(off uint64, n int, use func(vec [][]byte)) error {
 	})
 }
 
-// write writes n bytes at off, which fill puts into the vectors.
+// write calls fill to fill the buffers for n bytes, and writes them at off.
 func (c *Command) write(off uint64, n int, fua bool, fill func(vec [][]byte)) error {
 	disk := c.path.unit.disk
 	c.moved += n
@@ -87,8 +86,8 @@ func (c *Command) end(err error) {
 	c.succeed(c.moved)
 }
 
-// pieces calls f for the parts of n bytes at off. Each part lies within one aligned section of
-// size bytes. at counts from the start of the range.
+// pieces splits the n bytes at off at multiples of size, and calls f for each part. at is the part's offset
+// from the start of the range.
 func pieces(off, n, size uint64, f func(off uint64, n int, at uint64) error) error {
 	for at := uint64(0); at < n; {
 		k := min(n-at, size-(off+at)%size)

@@ -10,10 +10,10 @@ import (
 // segment is one copy of an EXTENDED COPY. Its streams are equally long.
 type segment struct {
 	from, to stream
-	count    uint16 // of the list's segments that it stands for
+	count    uint16 // number of segments of the parameter list that were merged into this one
 }
 
-// joined returns segments with those made one that go on where the one before ends. A reference costs the
+// joined merges each segment that continues the previous one. This pays off because a reference costs the
 // same whatever its length.
 func joined(all []segment) (out []segment) {
 	for _, s := range all {
@@ -28,14 +28,13 @@ func joined(all []segment) (out []segment) {
 	return out
 }
 
-// leadsTo reports whether one stream of a single range ends where another begins.
+// leadsTo reports whether s ends where next begins. Both streams have a single range.
 func (s stream) leadsTo(next stream) bool {
 	return s.path == next.path && s.spans[0].end() == next.spans[0].off
 }
 
-// runExtendedCopy checks all segments before it copies the first, so that an initiator whose list
-// is refused finds the disks as they were. Segments are copied one after the other, because one
-// may read what an earlier one writes.
+// runExtendedCopy checks all segments before it copies the first, so that a refused list leaves the disks
+// unchanged. Segments are copied sequentially, because one may read what an earlier one writes.
 func runExtendedCopy(c *Command) {
 	if !c.gotAll() {
 		return
@@ -76,7 +75,7 @@ func (j *copyJob) planSegments(param []byte) ([]segment, *failure) {
 		if segments[i], f = planSegment(d, from, to); f != nil {
 			return nil, f
 		}
-		// Nor may it write what an earlier one reads, for the reason that planSegment gives.
+		// A segment must not overwrite the source of an earlier one either; see planSegment.
 		if slices.ContainsFunc(segments[:i], func(s segment) bool { return s.from.overlaps(segments[i].to) }) {
 			return nil, copyRefused(scsi.CodeInvalidFieldInParams)
 		}
@@ -84,8 +83,8 @@ func (j *copyJob) planSegments(param []byte) ([]segment, *failure) {
 	return segments, nil
 }
 
-// use returns the path to the unit that a segment names, and makes it one of the job's. A unit that
-// the initiator may not use is refused like one that does not exist.
+// use returns the path to the unit that a segment names, and adds the path to the job. A unit that the
+// initiator may not use is reported as nonexistent.
 func (j *copyJob) use(devices []scsi.CopyDevice, index uint16, class scsi.Conflict) (*path, *failure) {
 	if int(index) >= len(devices) {
 		return nil, copyAborted(scsi.CodeUnreachableCopyTarget)
@@ -102,8 +101,8 @@ func (j *copyJob) use(devices []scsi.CopyDevice, index uint16, class scsi.Confli
 	return p, j.admit(p, class)
 }
 
-// planSegment checks the ranges of a segment. It refuses ranges that overlap: an initiator sends a
-// command again when its path fails, and the second attempt would copy what the first has moved.
+// planSegment checks the ranges of a segment. It refuses overlapping ranges, because an initiator retries a
+// command when its path fails, and the retry would read data that the first attempt has overwritten.
 func planSegment(d scsi.CopySegment, from, to *path) (segment, *failure) {
 	n := uint64(d.Blocks) * from.unit.block
 	if d.CountsTo {

@@ -108,7 +108,8 @@ func TestSegmentsAreCopiedInOrder(t *testing.T) {
 	})
 }
 
-// TestRefusedCopyWritesNothing gives each list a good first segment.
+// TestRefusedCopyWritesNothing checks that a refused list writes nothing, even though its first segment is
+// valid.
 func TestRefusedCopyWritesNothing(t *testing.T) {
 	rigs := newCopyRigs(t, 512, 4096)
 	from, to := rigs[0], rigs[1]
@@ -219,9 +220,8 @@ func TestCopyAndReservations(t *testing.T) {
 	closed.populate(1, scsi.PopulateToken{Ranges: []scsi.BlockRange{{Blocks: 1}}}).is(t, scsi.StatusReservationConflict)
 }
 
-// TestStoppedCopyDoesNotWriteLate ends a copy in each way while its first writes are under way.
-// Those may land, but where the answer promises it they do so before the answer, and no others
-// follow.
+// TestStoppedCopyDoesNotWriteLate stops a copy in every possible way while its first writes are in flight.
+// Those writes may take effect, before the response if it promises that, but no others follow.
 func TestStoppedCopyDoesNotWriteLate(t *testing.T) {
 	for name, c := range map[string]struct {
 		stop  func(from, to *copyRig)
@@ -280,8 +280,8 @@ func (r *copyRig) inBackground(id uint32, token scsi.Token) {
 	r.writeToken(id, w).good(r.t)
 }
 
-// wroteFirstPieces checks that the first copyWidth pieces of a slowCopy are all that is ever
-// written and, if already is set, that they are written by now.
+// wroteFirstPieces checks that only the first copyWidth pieces of a slowCopy are ever written and, if already
+// is set, that they have been written by now.
 func (r *copyRig) wroteFirstPieces(already bool) {
 	r.t.Helper()
 	before := r.written.Load()
@@ -322,7 +322,7 @@ func TestCopiesAreThrottled(t *testing.T) {
 		list := xcopyOf(from, 0, to, 0, slowLength)
 		var all sync.WaitGroup
 		for range copySlots / copyWidth {
-			// The window closes after the first pieces, and to send it again would only take as long.
+			// The window closes after the first pieces, and a retry would take just as long.
 			all.Go(func() {
 				if res := to.xcopy(list); res.sense.Key != scsi.KeyCopyAborted {
 					t.Errorf("%v, %v", res.status, res.sense)
@@ -338,7 +338,7 @@ func TestCopiesAreThrottled(t *testing.T) {
 		}
 		to.xcopy(list).is(t, scsi.StatusBusy)
 		if n := to.disk.Outstanding(); n != copySlots || time.Since(start) != 3*time.Second {
-			t.Errorf("%d writes are under way, and the copy has waited for %v", n, time.Since(start))
+			t.Errorf("%d writes are in flight, and the copy has waited for %v", n, time.Since(start))
 		}
 		all.Wait()
 	})
@@ -376,8 +376,8 @@ func TestCopyBeginsNoWriteAfterItsWindow(t *testing.T) {
 	})
 }
 
-// TestCopyWithAnOpenOutcome: a write that may still land allows no status, although an earlier
-// piece has failed for good.
+// TestCopyWithAnOpenOutcome checks that no status is sent while a write may still take effect, even if an
+// earlier piece has failed permanently.
 func TestCopyWithAnOpenOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		from, to, token := slowCopy(t)
@@ -401,8 +401,8 @@ func TestCopyWithAnOpenOutcome(t *testing.T) {
 	})
 }
 
-// TestCopyDoesNotOverwriteAnEarlierSource: if the host sent this list again, the first segment would
-// copy what the second has written.
+// TestCopyDoesNotOverwriteAnEarlierSource checks that a list is refused if, on a retry, its first segment
+// would copy what the second has written.
 func TestCopyDoesNotOverwriteAnEarlierSource(t *testing.T) {
 	r := newCopyRigs(t, 512)[0]
 	r.put(0, fill(2*mib, 1))

@@ -20,7 +20,6 @@ type PortGroup struct {
 	Ports []uint16 // relative target port identifiers
 }
 
-// Equal reports whether two descriptors are equal.
 func (g PortGroup) Equal(o PortGroup) bool {
 	return g.State == o.State && g.Group == o.Group && slices.Equal(g.Ports, o.Ports)
 }

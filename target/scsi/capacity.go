@@ -49,8 +49,7 @@ func ParseCapacity16(d []byte) (c Capacity, ok bool) {
 	return c, true
 }
 
-// Provisioning is the PROVISIONING STATUS of an LBA status descriptor
-// (SBC-3 5.4.3).
+// Provisioning is the PROVISIONING STATUS of an LBA status descriptor (SBC-3 5.4.3).
 type Provisioning uint8
 
 const (

@@ -9,8 +9,7 @@ type CDB []byte
 // Opcode is the OPERATION CODE, byte 0.
 func (c CDB) Opcode() Opcode { return Opcode(c[0]) }
 
-// ServiceAction is the SERVICE ACTION field, byte 1 bits 4 to 0, of the
-// commands that have one.
+// ServiceAction is the SERVICE ACTION field, byte 1 bits 4 to 0, of the commands that have one.
 func (c CDB) ServiceAction() uint8 { return c[1] & 0x1F }
 
 // Control is the CONTROL byte, the last one. length is the CDB's length.
@@ -81,6 +80,5 @@ func (c CDB) Protect() uint8 { return c[1] >> 5 }
 // FUA is the bit that requires access to the medium, not only to a volatile cache.
 func (c CDB) FUA() bool { return c[1]&0x08 != 0 }
 
-// Bytchk is the BYTCHK field of VERIFY and WRITE AND VERIFY, byte 1 bits 2
-// and 1.
+// Bytchk is the BYTCHK field of VERIFY and WRITE AND VERIFY, byte 1 bits 2 and 1.
 func (c CDB) Bytchk() uint8 { return c[1] >> 1 & 3 }

@@ -1,6 +1,10 @@
 package scsi
 
-import "fmt"
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+)
 
 // Opcode is a SCSI operation code.
 type Opcode uint8
@@ -165,9 +169,9 @@ const (
 	ConflictLegacy                  // allowed under persistent reservations, but not under RESERVE by another nexus
 	ConflictRead                    // reads the medium or the unit's state
 	ConflictWrite                   // changes the medium or the unit's state
-	ConflictStart                   // START STOP UNIT: allowed if it starts, otherwise treated as a write
-	ConflictPrevent                 // PREVENT ALLOW: allowed if it allows, otherwise treated as a write
-	ConflictAgreed                  // reservation commands: the state that all nodes have agreed on decides
+	ConflictStart                   // START STOP UNIT: allowed if it starts the unit, otherwise treated as a write
+	ConflictPrevent                 // PREVENT ALLOW: allowed if it allows removal, otherwise treated as a write
+	ConflictAgreed                  // reservation commands, which are checked against the stored state
 	ConflictCount
 )
 
@@ -192,26 +196,9 @@ type Command struct {
 	Usage []byte
 }
 
-// usage parses the hexadecimal usage data of a row. The table is checked by a test.
-func usage(hex string) []byte {
-	b := make([]byte, 0, len(hex)/2)
-	var hi byte
-	half := false
-	for _, r := range []byte(hex) {
-		var v byte
-		switch {
-		case r >= '0' && r <= '9':
-			v = r - '0'
-		case r >= 'a' && r <= 'f':
-			v = r - 'a' + 10
-		default:
-			continue
-		}
-		if half {
-			b = append(b, hi<<4|v)
-		}
-		hi, half = v, !half
-	}
+// usage parses the hexadecimal usage data of a row. A test checks the table, so errors are ignored here.
+func usage(text string) []byte {
+	b, _ := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
 	return b
 }
 
@@ -251,25 +238,31 @@ var Commands = []Command{
 	{OpModeSense10, noSA, "MODE SENSE (10)", 10, DirIn, KindModeSense, ConflictRead, 10, usage("5a 18 ff ff 00 00 00 ff ff 04")},
 	{OpPersistentIn, 0x00, "PERSISTENT RESERVE IN, READ KEYS", 10, DirIn, KindPersistentIn, ConflictAgreed, 10, usage("5e 00 00 00 00 00 00 ff ff 04")},
 	{OpPersistentIn, 0x01, "PERSISTENT RESERVE IN, READ RESERVATION", 10, DirIn, KindPersistentIn, ConflictAgreed, 10, usage("5e 01 00 00 00 00 00 ff ff 04")},
-	{OpPersistentIn, 0x02, "PERSISTENT RESERVE IN, REPORT CAPABILITIES", 10, DirIn, KindPersistentIn, ConflictAgreed, 10, usage("5e 02 00 00 00 00 00 ff ff 04")},
+	{OpPersistentIn, 0x02, "PERSISTENT RESERVE IN, REPORT CAPABILITIES", 10, DirIn, KindPersistentIn, ConflictAgreed, 10,
+		usage("5e 02 00 00 00 00 00 ff ff 04")},
 	{OpPersistentIn, 0x03, "PERSISTENT RESERVE IN, READ FULL STATUS", 10, DirIn, KindPersistentIn, ConflictAgreed, 10, usage("5e 03 00 00 00 00 00 ff ff 04")},
 	{OpPersistentOut, 0x00, "PERSISTENT RESERVE OUT, REGISTER", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 00 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x01, "PERSISTENT RESERVE OUT, RESERVE", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 01 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x02, "PERSISTENT RESERVE OUT, RELEASE", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 02 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x03, "PERSISTENT RESERVE OUT, CLEAR", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 03 ff 00 00 ff ff ff ff 04")},
 	{OpPersistentOut, 0x04, "PERSISTENT RESERVE OUT, PREEMPT", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 04 ff 00 00 ff ff ff ff 04")},
-	{OpPersistentOut, 0x05, "PERSISTENT RESERVE OUT, PREEMPT AND ABORT", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 05 ff 00 00 ff ff ff ff 04")},
-	{OpPersistentOut, 0x06, "PERSISTENT RESERVE OUT, REGISTER AND IGNORE EXISTING KEY", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 06 ff 00 00 ff ff ff ff 04")},
-	{OpPersistentOut, 0x07, "PERSISTENT RESERVE OUT, REGISTER AND MOVE", 10, DirOut, KindPersistentOut, ConflictAgreed, 30, usage("5f 07 ff 00 00 ff ff ff ff 04")},
+	{OpPersistentOut, 0x05, "PERSISTENT RESERVE OUT, PREEMPT AND ABORT", 10, DirOut, KindPersistentOut, ConflictAgreed, 30,
+		usage("5f 05 ff 00 00 ff ff ff ff 04")},
+	{OpPersistentOut, 0x06, "PERSISTENT RESERVE OUT, REGISTER AND IGNORE EXISTING KEY", 10, DirOut, KindPersistentOut, ConflictAgreed, 30,
+		usage("5f 06 ff 00 00 ff ff ff ff 04")},
+	{OpPersistentOut, 0x07, "PERSISTENT RESERVE OUT, REGISTER AND MOVE", 10, DirOut, KindPersistentOut, ConflictAgreed, 30,
+		usage("5f 07 ff 00 00 ff ff ff ff 04")},
 	{OpCopyOut, 0x00, "EXTENDED COPY (LID1)", 16, DirOut, KindExtendedCopy, ConflictWrite, 30, usage("83 00 00 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
 	{OpCopyOut, 0x10, "POPULATE TOKEN", 16, DirOut, KindPopulateToken, ConflictRead, 30, usage("83 10 00 00 00 00 ff ff ff ff ff ff ff ff 00 04")},
 	{OpCopyOut, 0x11, "WRITE USING TOKEN", 16, DirOut, KindWriteUsingToken, ConflictWrite, 30, usage("83 11 00 00 00 00 ff ff ff ff ff ff ff ff 00 04")},
 	{OpCopyOut, 0x1C, "COPY OPERATION ABORT", 16, DirNone, KindCopyAbort, ConflictNever, 30, usage("83 1c ff ff ff ff 00 00 00 00 00 00 00 00 00 04")},
 	{OpCopyIn, 0x00, "RECEIVE COPY STATUS (LID1)", 16, DirIn, KindCopyResult, ConflictRead, 10, usage("84 00 ff 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
-	{OpCopyIn, 0x03, "RECEIVE COPY OPERATING PARAMETERS", 16, DirIn, KindCopyParameters, ConflictRead, 10, usage("84 03 00 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
+	{OpCopyIn, 0x03, "RECEIVE COPY OPERATING PARAMETERS", 16, DirIn, KindCopyParameters, ConflictRead, 10,
+		usage("84 03 00 00 00 00 00 00 00 00 ff ff ff ff 00 04")},
 	{OpCopyIn, 0x07, "RECEIVE ROD TOKEN INFORMATION", 16, DirIn, KindCopyResult, ConflictRead, 10, usage("84 07 ff ff ff ff 00 00 00 00 ff ff ff ff 00 04")},
 	{OpRead16, noSA, "READ (16)", 16, DirIn, KindRead, ConflictRead, 30, usage("88 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
-	{OpCompareAndWrite, noSA, "COMPARE AND WRITE", 16, DirOut, KindCompareAndWrite, ConflictWrite, 30, usage("89 18 ff ff ff ff ff ff ff ff 00 00 00 ff 00 04")},
+	{OpCompareAndWrite, noSA, "COMPARE AND WRITE", 16, DirOut, KindCompareAndWrite, ConflictWrite, 30,
+		usage("89 18 ff ff ff ff ff ff ff ff 00 00 00 ff 00 04")},
 	{OpWrite16, noSA, "WRITE (16)", 16, DirOut, KindWrite, ConflictWrite, 30, usage("8a 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpOrWrite16, noSA, "ORWRITE (16)", 16, DirOut, KindOrWrite, ConflictWrite, 60, usage("8b 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpWriteVerify16, noSA, "WRITE AND VERIFY (16)", 16, DirOut, KindWriteVerify, ConflictWrite, 60, usage("8e 16 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
@@ -278,12 +271,14 @@ var Commands = []Command{
 	{OpSyncCache16, noSA, "SYNCHRONIZE CACHE (16)", 16, DirNone, KindSyncCache, ConflictWrite, 60, usage("91 02 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpWriteSame16, noSA, "WRITE SAME (16)", 16, DirOut, KindWriteSame, ConflictWrite, 120, usage("93 19 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpWriteAtomic16, noSA, "WRITE ATOMIC (16)", 16, DirOut, KindWriteAtomic, ConflictWrite, 30, usage("9c 18 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
-	{OpServiceActionIn16, 0x10, "READ CAPACITY (16)", 16, DirIn, KindReadCapacity16, ConflictNever, 10, usage("9e 10 ff ff ff ff ff ff ff ff ff ff ff ff 01 04")},
+	{OpServiceActionIn16, 0x10, "READ CAPACITY (16)", 16, DirIn, KindReadCapacity16, ConflictNever, 10,
+		usage("9e 10 ff ff ff ff ff ff ff ff ff ff ff ff 01 04")},
 	{OpServiceActionIn16, 0x12, "GET LBA STATUS", 16, DirIn, KindGetLBAStatus, ConflictRead, 30, usage("9e 12 ff ff ff ff ff ff ff ff ff ff ff ff 00 04")},
 	{OpReportLUNs, noSA, "REPORT LUNS", 12, DirIn, KindReportLUNs, ConflictNever, 10, usage("a0 00 ff 00 00 00 ff ff ff ff 00 04")},
 	{OpMaintenanceIn, 0x0A, "REPORT TARGET PORT GROUPS", 12, DirIn, KindReportTPG, ConflictNever, 10, usage("a3 ea 00 00 00 00 ff ff ff ff 00 04")},
 	{OpMaintenanceIn, 0x0C, "REPORT SUPPORTED OPERATION CODES", 12, DirIn, KindReportOpcodes, ConflictLegacy, 10, usage("a3 0c 87 ff ff ff ff ff ff ff 00 04")},
-	{OpMaintenanceIn, 0x0D, "REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS", 12, DirIn, KindReportTMFs, ConflictLegacy, 10, usage("a3 0d 80 00 00 00 ff ff ff ff 00 04")},
+	{OpMaintenanceIn, 0x0D, "REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS", 12, DirIn, KindReportTMFs, ConflictLegacy, 10,
+		usage("a3 0d 80 00 00 00 ff ff ff ff 00 04")},
 	{OpMaintenanceOut, 0x0A, "SET TARGET PORT GROUPS", 12, DirOut, KindSetTPG, ConflictWrite, 10, usage("a4 0a 00 00 00 00 ff ff ff ff 00 04")},
 	{OpRead12, noSA, "READ (12)", 12, DirIn, KindRead, ConflictRead, 30, usage("a8 18 ff ff ff ff ff ff ff ff 00 04")},
 	{OpWrite12, noSA, "WRITE (12)", 12, DirOut, KindWrite, ConflictWrite, 30, usage("aa 18 ff ff ff ff ff ff ff ff 00 04")},

@@ -24,7 +24,7 @@ type CopyLimits struct {
 
 	Ranges         int    // range descriptors of POPULATE TOKEN and WRITE USING TOKEN
 	TokenBytes     uint64 // data that one token represents
-	TimeoutDefault uint32 // life of a token, seconds
+	TimeoutDefault uint32 // lifetime of a token, in seconds
 	TimeoutMax     uint32
 }
 
@@ -40,8 +40,8 @@ type CopyList struct {
 
 // CopyDevice is an identification CSCD descriptor, which names a source or destination.
 type CopyDevice struct {
-	NAA         [16]byte // zero if the descriptor names anything but a disk by a 16-byte NAA identifier
-	BlockLength uint32   // bytes, as the initiator believes; 0 if it does not say
+	NAA         [16]byte // zero unless the descriptor names a disk by a 16-byte NAA identifier
+	BlockLength uint32   // block length in bytes that the initiator assumes; 0 if unspecified
 }
 
 // CopySegment is a segment descriptor that copies from a block device to a block device.
@@ -159,7 +159,7 @@ type CopyState uint8
 const (
 	CopyGood       CopyState = 0x01
 	CopyFailed     CopyState = 0x02
-	CopyShort      CopyState = 0x03 // a part was transferred, and the initiator may go on with the rest
+	CopyShort      CopyState = 0x03 // partially transferred; the initiator may continue with the rest
 	CopyForeground CopyState = 0x11
 	CopyBackground CopyState = 0x12
 	CopyTerminated CopyState = 0x60 // by COPY OPERATION ABORT, a reset or a preemption
@@ -202,9 +202,8 @@ func (l CopyLimits) putCounts(d []byte) {
 	binary.BigEndian.PutUint32(d[4:], uint32(l.descriptorBytes()))
 }
 
-// AppendVPD appends page 8Fh (SPC-4 7.8.17, SBC-3 6.5.6). blockExp is the logical block length as
-// a power of two. The offsets below count from the beginning of each descriptor, as the standards'
-// do.
+// AppendVPD appends page 8Fh (SPC-4 7.8.17, SBC-3 6.5.6). blockExp is the logical block length as a power of
+// two. As in the standards, the offsets below are relative to the start of each descriptor.
 func (l CopyLimits) AppendVPD(b []byte, blockExp uint8) []byte {
 	be := binary.BigEndian
 	start := len(b)

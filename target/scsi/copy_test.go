@@ -16,7 +16,7 @@ var (
 	testWrite    = WriteUsingToken{Offset: 9, Token: *NewToken(RODZero, 3, CopyDevice{}, 0), Ranges: []BlockRange{{5, 6}}}
 )
 
-// with returns a copy of b in which the bytes from at on are others.
+// with returns a copy of b with the bytes at offset at replaced by others.
 func with(b []byte, at int, others ...byte) []byte {
 	b = bytes.Clone(b)
 	copy(b[at:], others)

@@ -5,9 +5,9 @@
 // and the copy commands. References are to SPC-4 (revision 37), SBC-3 (revision 36), SAM-5
 // and, for WRITE ATOMIC, SBC-4.
 //
-// It keeps no state, does no I/O and decides nothing about a logical unit; package lun does that.
-// It parses all data from initiators, and checks the length first. A parser never panics, and
-// never allocates memory by a length field before it has compared that field with the length of
+// The package has no state and does no I/O. Package lun makes all decisions about a logical unit.
+// All data from initiators is parsed here, after a check of its length. A parser never panics, and
+// never allocates memory for a length field before it has compared that field with the length of
 // the data.
 //
 //	 initiator                   this package                     package lun

@@ -66,9 +66,9 @@ func (q Inquiry) Append(b []byte) []byte {
 	return append(b, d[:]...)
 }
 
-// AppendInquiryAbsent appends standard INQUIRY data of a LUN that has no logical unit (SPC-4
-// 6.4.1). first says that the LUN is 0. Initiators ask LUN 0 for the other LUNs, and Windows does
-// not continue if the data says that no unit can exist there.
+// AppendInquiryAbsent appends the standard INQUIRY data of a LUN that has no logical unit (SPC-4 6.4.1).
+// first means LUN 0, which is reported as vacant instead of absent: initiators ask LUN 0 for the other LUNs,
+// and Windows stops scanning if no unit can exist there.
 func AppendInquiryAbsent(b []byte, first bool) []byte {
 	var d [36]byte
 	d[0] = PeripheralAbsent
@@ -80,8 +80,7 @@ func AppendInquiryAbsent(b []byte, first bool) []byte {
 	return append(b, d[:]...)
 }
 
-// ascii fills a left-aligned field of graphic codes, padded with spaces
-// (SPC-4 4.3.1).
+// ascii fills a left-aligned field of graphic codes, padded with spaces (SPC-4 4.3.1).
 func ascii(field []byte, s string) {
 	for i := range field {
 		field[i] = ' '
@@ -137,7 +136,7 @@ const (
 	designRTPI   = 0x04
 	designTPG    = 0x05
 	designSCSI   = 0x08
-	identityLong = 256 // bound of one designator
+	identityLong = 256 // limit on the length of one designator
 )
 
 // AppendVPDIdentification appends page 83h. It contains no SCSI name string of association 0,
@@ -235,7 +234,7 @@ func (l BlockLimits) Append(b []byte) []byte {
 	return closePage(b, start)
 }
 
-// AppendVPDBlockCharacteristics appends page B1h, which says that the medium does not rotate.
+// AppendVPDBlockCharacteristics appends page B1h, which reports a non-rotating medium.
 func AppendVPDBlockCharacteristics(b []byte) []byte {
 	start := len(b)
 	b = append(vpd(b, VPDBlockChars), make([]byte, 60)...)
@@ -243,7 +242,7 @@ func AppendVPDBlockCharacteristics(b []byte) []byte {
 	return closePage(b, start)
 }
 
-// AppendVPDProvisioning appends page B2h. It says that the unit is thin provisioned, that UNMAP
+// AppendVPDProvisioning appends page B2h. It reports that the unit is thin provisioned, that UNMAP
 // and WRITE SAME with UNMAP are supported, and that unmapped blocks read as zeros. thresholdExp
 // is the threshold set size as a power of two of blocks; 0 means no thresholds.
 func AppendVPDProvisioning(b []byte, thresholdExp uint8) []byte {

@@ -22,20 +22,20 @@ const (
 	LogProvisioningLast = logPercent // the greatest parameter code
 )
 
-// The scope of a resource count says which units share the resource.
+// The scope of a resource count indicates which units share the resource.
 const (
 	scopeDedicated = 0x01
 	scopeShared    = 0x02
 )
 
-// Resources are the figures of log page 0Ch. Counts are in threshold sets (VPD page B2h). The
-// available space is shared with other units; the used space is this unit's own.
+// Resources holds the values of log page 0Ch. Counts are in threshold sets (VPD page B2h). The available
+// space is shared with other units, and the used space belongs to this unit.
 type Resources struct {
 	Available, Used uint32
-	Percent         uint8 // that are available
+	Percent         uint8 // percentage of the resources that is available
 }
 
-// AppendLogProvisioning appends log page 0Ch, with the parameters from first on.
+// AppendLogProvisioning appends log page 0Ch, with the parameters whose code is at least first.
 func AppendLogProvisioning(b []byte, first uint16, r Resources) []byte {
 	start := len(b)
 	b = append(b, LogProvisioning, 0, 0, 0)

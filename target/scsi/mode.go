@@ -49,7 +49,7 @@ type modePage struct {
 	take          func(page []byte, v *ModeValues) // reads the values that can be changed; nil if there are none
 }
 
-// modePages is in ascending order, in which all pages must be returned (SPC-4 6.11.1).
+// modePages is sorted, because pages must be returned in ascending order (SPC-4 6.11.1).
 var modePages = []modePage{
 	{ModeErrorRecovery, SubpageNone, errorRecoveryPage, []byte{7: modeLBPERE, 11: 0}, takeErrorRecovery},
 	{ModeCaching, SubpageNone, cachingPage, []byte{19: 0}, nil},
@@ -178,8 +178,7 @@ func AppendModeHeader(b []byte, long bool, specific uint8, descriptor int, capac
 	return b
 }
 
-// CloseMode fills in MODE DATA LENGTH of parameter data that begins with a
-// header.
+// CloseMode fills in MODE DATA LENGTH of parameter data that begins with a header.
 func CloseMode(b []byte, long bool) {
 	if long {
 		binary.BigEndian.PutUint16(b, uint16(len(b)-2))
@@ -188,7 +187,7 @@ func CloseMode(b []byte, long bool) {
 	}
 }
 
-// ParamError says where a parameter list is wrong. For truncated lists, Length is set.
+// ParamError locates an error in a parameter list. For a truncated list, Length is set.
 type ParamError struct {
 	Length bool // PARAMETER LIST LENGTH ERROR, otherwise INVALID FIELD IN PARAMETER LIST
 	Byte   int
@@ -265,8 +264,7 @@ func checkDescriptor(d []byte, at int, longLBA bool, c Capacity) *ParamError {
 	return nil
 }
 
-// selectPage applies one page of the list to v and returns its length. at is
-// its offset in the list.
+// selectPage applies one page of the list to v and returns its length. at is its offset in the list.
 func selectPage(d []byte, at int, cur ModeValues, v *ModeValues) (int, *ParamError) {
 	head := pageHeader(d[0])
 	if len(d) < head {
@@ -283,7 +281,7 @@ func selectPage(d []byte, at int, cur ModeValues, v *ModeValues) (int, *ParamErr
 	}
 	p := &modePages[i]
 	now := p.make(cur)
-	if length := head / 2; !slices.Equal(d[length:head], now[length:head]) { // the second half of the header
+	if length := head / 2; !slices.Equal(d[length:head], now[length:head]) { // compare the PAGE LENGTH field
 		return 0, &ParamError{Byte: at + length, Bit: -1}
 	}
 	if len(d) < len(now) {

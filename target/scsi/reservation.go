@@ -92,8 +92,8 @@ type PersistentOut struct {
 	MoveTo     TransportID
 }
 
-// ParsePersistentOut reads the CDB fields and parameter list of PERSISTENT RESERVE OUT (SPC-4
-// 6.14). If the error is in the CDB, it has InCDB set.
+// ParsePersistentOut reads the CDB fields and the parameter list of PERSISTENT RESERVE OUT (SPC-4 6.14).
+// inCDB reports whether the error is in the CDB.
 func ParsePersistentOut(cdb CDB, list []byte) (o PersistentOut, inCDB bool, e *ParamError) {
 	o.Action = cdb.ServiceAction()
 	o.Type = ReservationType(cdb[2] & 0xF)
@@ -252,14 +252,13 @@ func AppendReportCapabilities(b []byte, ptplActivated bool) []byte {
 type FullStatus struct {
 	Key        uint64
 	Holder     bool
-	Type       ReservationType // of the holder
+	Type       ReservationType // only if Holder is set
 	AllPorts   bool
 	TargetPort uint16 // only if AllPorts is not set
 	Initiator  TransportID
 }
 
-// AppendReadFullStatus appends the parameter data of READ FULL STATUS
-// (SPC-4 6.13.5).
+// AppendReadFullStatus appends the parameter data of READ FULL STATUS (SPC-4 6.13.5).
 func AppendReadFullStatus(b []byte, generation uint32, list []FullStatus) []byte {
 	start := len(b)
 	b = binary.BigEndian.AppendUint32(b, generation)

@@ -43,8 +43,7 @@ func (k SenseKey) String() string {
 	return fmt.Sprintf("sense key %Xh", uint8(k))
 }
 
-// Code is an additional sense code (high byte) with its qualifier (low byte),
-// SPC-4 annex F.
+// Code is an additional sense code (high byte) with its qualifier (low byte), SPC-4 annex F.
 type Code uint16
 
 const (
@@ -143,7 +142,7 @@ func (s Sense) String() string {
 	return fmt.Sprintf("%v %v", s.Key, s.Code)
 }
 
-// SenseMax is the greatest length that Sense.Append adds.
+// SenseMax is the most bytes that Sense.Append adds.
 const SenseMax = 8 + 12 + 8
 
 // Append appends the sense data of a current error to b: in descriptor format

@@ -6,21 +6,21 @@ import "encoding/binary"
 //
 //	offset  bytes
 //	0       4      page header with SPF
-//	4       1      SITUA; always 0, so every nexus is told
+//	4       1      SITUA; always 0, so every nexus is notified
 //	16      8      each descriptor: ENABLED, type and arming (1), resource (1), reserved (2), count (4)
 
-// ThresholdKind names a descriptor of the page by its position. The more severe kinds come last.
+// ThresholdKind identifies a descriptor of the page by its position. The more severe kinds come last.
 type ThresholdKind uint8
 
 const (
-	ThresholdUsed      ThresholdKind = iota // the unit's space rises to so many threshold sets
-	ThresholdAvailable                      // the available space falls to so many threshold sets
-	ThresholdWarning                        // it falls to so many percent; the count can't be changed
-	ThresholdCritical                       // likewise
+	ThresholdUsed      ThresholdKind = iota // the unit's used space rises to Count threshold sets
+	ThresholdAvailable                      // the available space falls to Count threshold sets
+	ThresholdWarning                        // the available space falls to Count percent; Count cannot be changed
+	ThresholdCritical                       // like ThresholdWarning, with a lower Count
 	thresholdKinds
 )
 
-// Threshold is what an initiator may change in a descriptor.
+// Threshold holds the fields of a descriptor that an initiator may change.
 type Threshold struct {
 	Enabled bool
 	Count   uint32
@@ -41,7 +41,7 @@ const (
 	thresholdRising  = 0x01 // THRESHOLD ARMING 001b
 )
 
-// thresholdForms says what each descriptor means. A resource is a parameter of log page 0Ch.
+// thresholdForms defines each descriptor. A resource is a parameter code of log page 0Ch.
 var thresholdForms = [thresholdKinds]struct{ flags, resource uint8 }{
 	ThresholdUsed:      {thresholdRising, logUsed},
 	ThresholdAvailable: {0, logAvailable},

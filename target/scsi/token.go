@@ -2,18 +2,17 @@ package scsi
 
 import "encoding/binary"
 
-// This file has the formats of copies by token, which Windows calls ODX: POPULATE TOKEN (SBC-3
-// 5.7), WRITE USING TOKEN (SBC-3 5.46) and RECEIVE ROD TOKEN INFORMATION. A ROD is a
-// representation of data, and a token stands for one.
+// This file has the formats of token-based copies, which Windows calls ODX: POPULATE TOKEN (SBC-3 5.7), WRITE
+// USING TOKEN (SBC-3 5.46) and RECEIVE ROD TOKEN INFORMATION. ROD means representation of data.
 
-// RODType says what a token promises about its data.
+// RODType is the guarantee that a token gives about its data.
 type RODType uint32
 
 const (
 	RODPointInTime      RODType = 0x00800000 // in a request: the copy manager's default kind
 	RODChangeVulnerable RODType = 0x00800001 // the data at the token's creation, or an error if it has changed
 	RODPointInTimeAny   RODType = 0x0080FFFF // in a request: any kind
-	RODZero             RODType = 0xFFFF0001 // zeros without end; initiators make this token themselves
+	RODZero             RODType = 0xFFFF0001 // an infinite run of zeros; initiators create this token themselves
 )
 
 // Token is a ROD token.
@@ -24,7 +23,7 @@ const (
 //	128  target device descriptor, empty; from TokenPrivate on, the copy manager's own data
 type Token [512]byte
 
-// TokenPrivate is the offset of the part of a token that only its maker understands.
+// TokenPrivate is the offset of the part of a token that only the issuing copy manager understands.
 const TokenPrivate = 136
 
 // NewToken returns a token whose private part is zero.
@@ -42,13 +41,13 @@ func NewToken(typ RODType, id uint64, source CopyDevice, bytes uint64) *Token {
 // Type returns the ROD type.
 func (t *Token) Type() RODType { return RODType(binary.BigEndian.Uint32(t[0:])) }
 
-// LengthValid reports whether the token says that it has 512 bytes.
+// LengthValid reports whether the token's length field specifies 512 bytes.
 func (t *Token) LengthValid() bool { return int(binary.BigEndian.Uint16(t[6:])) == len(t)-8 }
 
 // Source returns the NAA identifier of the unit that has the data.
 func (t *Token) Source() [16]byte { return [16]byte(t[24:]) }
 
-// ID returns the identifier that the token's maker has given it.
+// ID returns the identifier that the issuing copy manager assigned.
 func (t *Token) ID() uint64 { return binary.BigEndian.Uint64(t[8:]) }
 
 // BlockRange is a block device range descriptor, which has the format of UNMAP's descriptors.
@@ -56,7 +55,7 @@ type BlockRange = UnmapBlock
 
 // PopulateToken is the parameter list of POPULATE TOKEN.
 type PopulateToken struct {
-	Immediate bool    // the command ends at once, and the work goes on in the background
+	Immediate bool    // the command completes immediately, and the work continues in the background
 	Timeout   uint32  // seconds; 0 selects the default
 	Type      RODType // 0 if the initiator leaves it to the copy manager
 	Ranges    []BlockRange
@@ -98,8 +97,8 @@ func ParseWriteUsingToken(b []byte, limits CopyLimits) (w WriteUsingToken, code 
 	return w, CodeNone
 }
 
-// parseRanges checks the lengths of a list whose range descriptors begin at offset at, and returns
-// these. An incomplete last descriptor is ignored.
+// parseRanges checks the lengths of a parameter list, and returns its range descriptors, which begin at
+// offset at. An incomplete last descriptor is ignored.
 func parseRanges(b []byte, at, most int) (list []BlockRange, code Code) {
 	be := binary.BigEndian
 	if len(b) < at {
@@ -149,12 +148,12 @@ func appendRanges(b, header []byte, immediate bool, ranges []BlockRange) []byte 
 
 // TokenInfo is the parameter data of RECEIVE ROD TOKEN INFORMATION.
 type TokenInfo struct {
-	Action     uint8 // the service action that it is about
+	Action     uint8 // service action of the command that started the copy
 	State      CopyState
-	PollMillis uint32 // when to ask again
+	PollMillis uint32 // suggested delay before the next poll
 	Status     Status // of a copy that has ended
 	Sense      []byte // at most 252 bytes
-	Blocks     uint64 // transferred without a gap, from the beginning
+	Blocks     uint64 // length of the contiguous prefix that was transferred
 	Token      *Token // made by POPULATE TOKEN, or nil
 }
 

@@ -51,8 +51,7 @@ func (t TransportID) Append(b []byte) []byte {
 	return b
 }
 
-// ParseTransportID reads one TransportID and returns its length. If e is not nil, it says at
-// which offset of b the error is.
+// ParseTransportID reads one TransportID and returns its length. The offset in an error is relative to b.
 func ParseTransportID(b []byte) (t TransportID, n int, e *ParamError) {
 	if len(b) < 4 {
 		return t, 0, &ParamError{Length: true}

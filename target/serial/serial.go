@@ -13,9 +13,8 @@
 //	     a + 2^31      neither before nor after a
 package serial
 
-// Number is a serial number of one kind. Numbers of different kinds do not
-// mix: a CmdSN cannot be compared with a StatSN. The operators < and > are
-// meaningless on it; use Before and After.
+// Number is a serial number of one kind. Numbers of different kinds do not mix: a CmdSN cannot be compared
+// with a StatSN. Use Before and After to compare numbers, because < and > ignore wrapping.
 type Number[kind any] uint32
 
 // The kinds are distinct types without values.

@@ -9,8 +9,8 @@ import (
 	"petal/target/serial"
 )
 
-// answer sends the result of a task. The data goes in Data-In PDUs. The status goes with the last
-// of them or in a SCSI Response.
+// answer sends the result of a task: the data in Data-In PDUs, and the status either in the last of them or
+// in a SCSI Response.
 func (s *Session) answer(t *task) {
 	s.forget(t)
 	n := 0
@@ -19,11 +19,11 @@ func (s *Session) answer(t *task) {
 	}
 	residual := t.residual()
 	// Section 11.4.2: a Data-In PDU may carry only the status GOOD, and never sense data.
-	rides := n > 0 && t.Status == uint8(scsi.StatusGood) && len(t.Sense) == 0
+	piggyback := n > 0 && t.Status == uint8(scsi.StatusGood) && len(t.Sense) == 0
 	if n > 0 {
-		s.dataIn(t, n, rides, residual)
+		s.dataIn(t, n, piggyback, residual)
 	}
-	if !rides {
+	if !piggyback {
 		s.response(t, residual)
 	}
 	s.bytesOut.Add(uint64(n))
@@ -74,7 +74,7 @@ func (s *Session) response(t *task, residual iscsi.Residual) {
 	r.SetCode(iscsi.CommandCompleted)
 	r.SetStatus(t.Status)
 	r.SetITT(t.itt)
-	if t.flagged == readData { // it is 0 without Data-In
+	if t.flagged == readData { // the field must be 0 for a command without Data-In
 		r.SetExpDataSN(serial.DataSN(t.reply))
 	}
 	r.SetResidual(residual)
@@ -100,8 +100,8 @@ func (s *Session) response(t *task, residual iscsi.Residual) {
 //	W       OutLen         underflow                overflow
 //	none    either         -                        overflow
 //
-// A command that ended before its transfer has transferred nothing. If a flag is set, only the
-// transfer in its direction counts.
+// A command that failed before its data phase has transferred nothing. If a flag is set, only the
+// transfer in that direction is considered.
 func (t *task) residual() iscsi.Residual {
 	moved := 0
 	switch t.flagged {

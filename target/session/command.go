@@ -1,6 +1,8 @@
 package session
 
 import (
+	"slices"
+
 	"petal/target/iscsi"
 	"petal/target/lun"
 	"petal/target/scsi"
@@ -9,13 +11,13 @@ import (
 // command handles a SCSI Command PDU (RFC 7143, section 11.3).
 func (s *Session) command(c iscsi.SCSICommand) error {
 	if s.leave >= quiescing {
-		return s.receive(nil) // the session ends before the command could be answered
+		return s.receive(nil) // the session is closing, so discard the command
 	}
 	if s.tasks.get(c.ITT()) != nil || c.ITT() == iscsi.ReservedTag {
 		return rejectf(iscsi.RejectTaskInProgress, "initiator task tag %#x is in use", c.ITT())
 	}
 	if c.Immediate() && (s.immediate >= maxImmediate || !s.fits(charge(int(c.ExpectedLength())))) {
-		return rejectf(iscsi.RejectTooManyImmediate, "%d in flight, %d bytes lent", s.immediate, s.lent)
+		return rejectf(iscsi.RejectTooManyImmediate, "%d immediate commands in flight, %d bytes of buffers in use", s.immediate, s.lent)
 	}
 	if err := s.checkData(c); err != nil {
 		return err
@@ -35,8 +37,8 @@ func (s *Session) command(c iscsi.SCSICommand) error {
 	return s.take(t, s.in.DataLength())
 }
 
-// checkData checks the data lengths that a command announces and the immediate data that it
-// brings (sections 11.3.1.1 and 13.10 to 13.14).
+// checkData checks a command's announced data lengths and its immediate data (sections 11.3.1.1 and 13.10 to
+// 13.14).
 func (s *Session) checkData(c iscsi.SCSICommand) error {
 	n, expected := s.in.DataLength(), int(c.ExpectedLength())
 	switch {
@@ -45,9 +47,10 @@ func (s *Session) checkData(c iscsi.SCSICommand) error {
 	case n > 0 && !s.par.ImmediateData:
 		return protocolError("immediate data, but ImmediateData=No (section 13.11)")
 	case n > expected || n > s.par.FirstBurst:
-		return protocolError("%d bytes of immediate data; FirstBurstLength is %d, expected are %d (section 13.14)", n, s.par.FirstBurst, expected)
+		return protocolError("%d bytes of immediate data, but FirstBurstLength is %d and the expected length is %d (section 13.14)",
+			n, s.par.FirstBurst, expected)
 	case !c.Final() && !c.Write():
-		return protocolError("command without F bit that does not write (section 11.3.1.1)")
+		return protocolError("the F bit is clear in a command that does not write (section 11.3.1.1)")
 	case !c.Final() && s.par.InitialR2T:
 		return protocolError("unsolicited data announced, but InitialR2T=Yes (section 13.10)")
 	}
@@ -97,8 +100,8 @@ func attributeOf(a iscsi.TaskAttribute) attribute {
 	return simple // untagged tasks too (section 11.3.1.2)
 }
 
-// This is sense data for commands that never reach the device server, in fixed format (SPC-4,
-// section 4.5.3).
+// This sense data is for commands that never reach the device server. It has the fixed format (SPC-4, section
+// 4.5.3).
 var (
 	senseMessageError = scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeInvalidMessage}.Append(nil, false)
 	senseInvalidField = scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeInvalidFieldInCDB}.Append(nil, false)
@@ -118,7 +121,8 @@ func refusal(c iscsi.SCSICommand) []byte {
 	return nil
 }
 
-// start puts a task into its task set, at once or when the budget for borrowed memory allows it.
+// start begins a task, or holds it until the memory budget allows it to begin. If refused is not nil, the
+// task fails with that sense data.
 func (s *Session) start(t *task, refused []byte) {
 	if refused != nil {
 		t.phase, t.decided, t.since = collecting, true, s.now
@@ -134,24 +138,24 @@ func (s *Session) start(t *task, refused []byte) {
 	s.begin(t)
 }
 
-// affords reports whether t may borrow its memory at present. One task always may, so that every
-// task gets its turn.
+// affords reports whether t may borrow its memory now. A task always may if nothing is borrowed, so that no
+// task starves.
 func (s *Session) affords(t *task) bool {
 	return len(s.heldTasks) == 0 && s.fits(t.charge)
 }
 
 func (s *Session) fits(charge int) bool {
-	return charge == 0 || s.lent == 0 || s.lent+charge <= s.cfg.Budget && s.part.room(s.lent+charge)
+	return charge == 0 || s.lent == 0 || s.lent+charge <= s.cfg.Budget && s.share.room(s.lent+charge)
 }
 
-// charge returns how many bytes a command may borrow at most if it expects to move n bytes.
+// charge returns the most memory, in bytes, that a command with a transfer of n bytes can borrow.
 func charge(n int) int { return min(n, lun.MaxTransfer) }
 
 // begin gives t to the device server.
 func (s *Session) begin(t *task) {
 	t.phase, t.begun, t.since = collecting, true, s.now
 	s.lent += t.charge
-	s.part.set(s.lent)
+	s.share.set(s.lent)
 	s.setOf(t.LUN).enter(t)
 	if s.nexus.Begin(&t.Command) == lun.Decided {
 		t.decided = true
@@ -168,7 +172,7 @@ func (s *Session) startable() bool {
 	return len(s.heldTasks) > 0 && !s.dead && !s.heldTasks[0].filling && s.fits(s.heldTasks[0].charge)
 }
 
-// startHeld begins the held tasks that the budget allows by this time.
+// startHeld begins as many held tasks as the budget allows.
 func (s *Session) startHeld() {
 	for s.startable() {
 		t := s.heldTasks[0]
@@ -182,8 +186,8 @@ func (s *Session) startHeld() {
 	}
 }
 
-// setOf returns the task set of a LUN. Initiators use few of them, and mostly the same one as
-// before.
+// setOf returns the task set of a LUN. A linear search with the last match in front is fast enough, because
+// initiators use few LUNs and usually the same one repeatedly.
 func (s *Session) setOf(lu uint64) *taskSet {
 	for i, set := range s.sets {
 		if set.lun == lu {
@@ -193,24 +197,11 @@ func (s *Session) setOf(lu uint64) *taskSet {
 	}
 	set := &taskSet{lun: lu}
 	if len(s.sets) >= maxSets {
-		s.sets = dropEmpty(s.sets)
+		// The peer can send 2^64 different LUN fields. Keep only the sets that have a task in flight.
+		s.sets = slices.DeleteFunc(s.sets, func(set *taskSet) bool { return set.first == nil })
 	}
 	s.sets = append(s.sets, set)
 	return set
-}
-
-// dropEmpty drops task sets without tasks. It is needed because the peer chooses the LUN fields,
-// and there are 2^64 of them. The number of remaining sets is at most the number of tasks in
-// flight.
-func dropEmpty(sets []*taskSet) []*taskSet {
-	kept := sets[:0]
-	for _, set := range sets {
-		if set.first != nil {
-			kept = append(kept, set)
-		}
-	}
-	clear(sets[len(kept):])
-	return kept
 }
 
 // advance moves a task forward as far as its data allows.
@@ -239,13 +230,13 @@ func (s *Session) launch(t *task) {
 	}
 }
 
-// complete handles the end of a task in the device server.
+// complete handles a task that the device server has completed.
 func (s *Session) complete(t *task) {
 	if t.Drop || t.InDoubt {
 		s.inDoubt.Store(true)
 	}
 	switch {
-	case t.Drop: // also if it was aborted: it may still take effect, so the abort gets no answer
+	case t.Drop: // even if aborted: the task may still take effect, so the abort must get no response
 		s.fail(ErrUnreachable)
 		s.end(t)
 	case t.aborted || s.dead:
@@ -274,18 +265,18 @@ func (s *Session) forget(t *task) {
 	}
 }
 
-// release gives back what t borrowed, and then t itself.
+// release returns the memory that t borrowed, and frees t.
 func (s *Session) release(t *task) {
 	if t.begun {
 		s.nexus.Finish(&t.Command)
 		s.lent -= t.charge
-		s.part.set(s.lent)
+		s.share.set(s.lent)
 	}
 	s.freeTask(t)
 }
 
-// stamp fills in the sequence numbers that every PDU of a target has. status says that the PDU
-// uses up a StatSN.
+// stamp fills in the sequence numbers that every PDU from a target has. If status is true, the PDU consumes a
+// StatSN.
 func (s *Session) stamp(r iscsi.Response, status bool) {
 	r.SetStatSN(s.statSN)
 	if status {
@@ -293,23 +284,23 @@ func (s *Session) stamp(r iscsi.Response, status bool) {
 	}
 	s.openWindow()
 	r.SetWindow(s.window.CmdWindow)
-	s.window.told = s.window.Last
+	s.window.announced = s.window.Last
 }
 
-// openWindow admits as many commands as there are free slots, unless the budget is short.
+// openWindow admits as many commands as there are free slots, unless the memory budget is exhausted.
 func (s *Session) openWindow() {
 	if s.lent < s.cfg.Budget && len(s.heldTasks) == 0 && s.leave < quiescing {
 		s.window.open(s.tasks.count - s.immediate)
 	}
 }
 
-// reopen tells an initiator that believes the window to be closed that it is open. That is needed
-// only if no response will tell it.
+// reopen sends a NOP-In if the command window has reopened and no pending response will report that to the
+// initiator.
 func (s *Session) reopen() {
-	if s.dead || s.nexus == nil || s.tasks.count > 0 || s.window.told+1 != s.window.First {
+	if s.dead || s.nexus == nil || s.tasks.count > 0 || s.window.announced+1 != s.window.First {
 		return
 	}
-	if s.openWindow(); s.window.closed() {
+	if s.openWindow(); s.window.reopened() {
 		s.nopIn(iscsi.ReservedTag, iscsi.ReservedTag, 0, nil)
 	}
 }

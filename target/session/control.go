@@ -12,7 +12,7 @@ import (
 func (s *Session) nopOut(n iscsi.NOPOut) error {
 	if n.ITT() == iscsi.ReservedTag {
 		if !n.Immediate() {
-			return protocolError("NOP-Out without a tag that is not immediate (section 11.18)")
+			return protocolError("a NOP-Out without a task tag must be immediate (section 11.18)")
 		}
 		return s.receive(nil) // any PDU shows that the peer is alive
 	}
@@ -25,8 +25,7 @@ func (s *Session) nopOut(n iscsi.NOPOut) error {
 	return nil
 }
 
-// nopIn sends a NOP-In (section 11.19). Only the answer to a ping takes a
-// StatSN.
+// nopIn sends a NOP-In (section 11.19). Only the response to a ping consumes a StatSN.
 func (s *Session) nopIn(itt, ttt uint32, lu uint64, data []byte) {
 	n := s.out.begin(iscsi.OpNOPIn).NOPIn()
 	n.SetLUN(lu)
@@ -58,7 +57,7 @@ func (s *Session) logout(l iscsi.LogoutRequest) error {
 	}
 	s.log.Debug("logout", "reason", reason.String())
 	s.leave = loggingOut
-	// Section 11.14: tasks in flight are ended, and the logout does not wait for their responses.
+	// Section 11.14: a logout terminates the tasks in flight, which get no response.
 	s.abortAll(func(*task) bool { return true }, false, func() {
 		s.lost = false
 		answer := func() {
@@ -114,8 +113,8 @@ func (s *Session) RequestNegotiation(within time.Duration) {
 	})
 }
 
-// Drop ends the session. It first tells the initiator so, and when it may come back. why is what
-// Serve returns.
+// Drop ends the session after sending an asynchronous message with Time2Wait (wait) and Time2Retain (retain).
+// Serve then returns why.
 func (s *Session) Drop(why error, wait, retain time.Duration) {
 	s.post(func() {
 		if s.dead || s.leave == sendingLast {
@@ -135,7 +134,7 @@ func (s *Session) askLogout(within time.Duration) {
 	s.async(iscsi.AsyncLogoutRequest, 0, 0, seconds(within))
 }
 
-// quiesce accepts no more commands and ends the session when none is in flight.
+// quiesce stops accepting commands. The session ends when no command is in flight.
 func (s *Session) quiesce() {
 	if s.dead || s.leave >= quiescing {
 		return

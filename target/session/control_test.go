@@ -164,10 +164,10 @@ func TestProtocolError(t *testing.T) {
 			h.SetFinal(false)
 			r.send(h, nil)
 		}, "F bit"},
-		"CmdSN left out": {nil, func(r *rig) {
+		"CmdSN skipped": {nil, func(r *rig) {
 			r.cmdSN++
 			r.send(r.command(0x28, 10, 10), nil)
-		}, "left out"},
+		}, "was skipped"},
 		"login": {nil, func(r *rig) { r.send(r.immediate(iscsi.OpLoginRequest), nil) }, "Login Request"},
 		"data segment too long": {nil, func(r *rig) {
 			h := r.command(0x2a, 9000, 9000)
@@ -210,7 +210,7 @@ func TestProtocolError(t *testing.T) {
 			h := r.request(iscsi.OpNOPOut)
 			h.SetITT(iscsi.ReservedTag)
 			r.send(h, nil)
-		}, "not immediate"},
+		}, "must be immediate"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, c.change, func(r *rig) {
@@ -352,7 +352,8 @@ func TestLogout(t *testing.T) {
 	})
 }
 
-// TestLogoutWaitsForCopies: a copy in the background is no task, but must not write after the answer.
+// TestLogoutWaitsForCopies checks that a background copy, although it is not a task, does not write after the
+// Logout Response.
 func TestLogoutWaitsForCopies(t *testing.T) {
 	inBubble(t, nil, func(r *rig) {
 		r.nexus.copies = make(chan func(), 1)
@@ -366,8 +367,8 @@ func TestLogoutWaitsForCopies(t *testing.T) {
 	})
 }
 
-// TestLogoutHungUp checks that a host which closes the connection first, as hosts do, has logged out all
-// the same.
+// TestLogoutHungUp checks that a logout is successful even if the host closes the connection first, as hosts
+// do.
 func TestLogoutHungUp(t *testing.T) {
 	inBubble(t, nil, func(r *rig) {
 		r.send(r.request(iscsi.OpLogoutReq), nil)
@@ -398,7 +399,7 @@ func TestLogoutRefused(t *testing.T) {
 	})
 }
 
-// authority of text requests.
+// authority answers text requests.
 type authority struct{}
 
 func (authority) Authorize(string, string) login.Authorization { return login.Authorization{} }
@@ -482,7 +483,7 @@ func TestUnreachable(t *testing.T) {
 	})
 }
 
-// TestDrop checks that the initiator is told of the end, and when it may come back.
+// TestDrop checks that the initiator is notified of the end of the session, and of when it may log in again.
 func TestDrop(t *testing.T) {
 	inBubble(t, nil, func(r *rig) {
 		why := errors.New("why")

@@ -1,14 +1,14 @@
 package session
 
-// cursor walks through scattered memory from front to end. DataPDUInOrder and DataSequenceInOrder
-// are always Yes for this target, so it never has to go back.
+// cursor walks through a scatter list from front to back. It never has to go back, because this target always
+// negotiates DataPDUInOrder=Yes and DataSequenceInOrder=Yes.
 type cursor struct {
 	vec [][]byte
-	at  int // bytes of vec[0] already passed
+	at  int // offset within vec[0]
 }
 
-// next moves forward by up to n contiguous bytes and returns them. It returns fewer at the end of
-// a vector, and none only if the memory is used up or n is 0.
+// next advances by up to n contiguous bytes and returns them. It returns fewer at the end of a buffer, and
+// none only if the list is exhausted or n is 0.
 func (c *cursor) next(n int) []byte {
 	for len(c.vec) > 0 && c.at == len(c.vec[0]) {
 		c.vec, c.at = c.vec[1:], 0
@@ -24,7 +24,7 @@ func (c *cursor) next(n int) []byte {
 	return p
 }
 
-// fill copies p into the memory and returns how many bytes had room.
+// fill copies p into the buffers and returns the number of bytes that fit.
 func (c *cursor) fill(p []byte) int {
 	done := 0
 	for done < len(p) {

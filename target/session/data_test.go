@@ -20,9 +20,9 @@ func TestWrite(t *testing.T) {
 		{500, 3000, 1000, 2000},  // the same, unsolicited
 		{2000, 1000, 0, 0},       // overflow
 		{9000, 20000, 500, 500},  // underflow beyond the first burst
-		{0, 600, 600, 0},         // nothing is of use
+		{0, 600, 600, 0},         // no data can be used
 		{20000, 20000, 0, 1},     // the smallest unsolicited burst
-		{20001, 20001, 1001, 99}, // nothing divides
+		{20001, 20001, 1001, 99}, // sizes that are not multiples of any limit
 	} {
 		for _, digest := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%+v/digest=%v", c, digest), func(t *testing.T) {
@@ -153,8 +153,7 @@ func (r *rig) wantData(command *iscsi.BHS, want []byte) iscsi.DataIn {
 	}
 }
 
-// TestSense checks that sense data is never sent with Data-In, and that its length stands before
-// it.
+// TestSense checks that sense data is never sent with Data-In, and that it is preceded by its length.
 func TestSense(t *testing.T) {
 	inBubble(t, nil, func(r *rig) {
 		r.nexus.sense = []byte{0x70, 0, 5, 0, 0, 0, 0, 10, 0, 0, 0, 0, 0x24, 0, 0, 0, 0, 0}
@@ -267,7 +266,7 @@ func TestBudget(t *testing.T) {
 		for i := range 4 {
 			h := r.command(0x2a, 3000, 3000)
 			h.SCSICommand().CDB()[1] = byte(i)
-			h.SetFinal(i != 2) // the third sends the rest unasked
+			h.SetFinal(i != 2) // the third sends the rest as unsolicited data
 			r.send(h, pattern(3000)[:2000])
 			hs = append(hs, h)
 		}
@@ -327,9 +326,9 @@ func TestShared(t *testing.T) {
 	shared := NewShared(4 * sharedUnit)
 	inBubble(t, func(cfg *Config) { cfg.Shared = shared }, func(r *rig) {
 		r.nexus.hold = true
-		other := part{of: shared}
+		other := share{of: shared}
 		for _, c := range []struct{ theirs, want int }{{0, 3}, {2 * sharedUnit, 3}, {3 * sharedUnit, 1}, {4 * sharedUnit, 1}, {100 * sharedUnit, 1}} {
-			synctest.Wait() // a session keeps its part until its last command is done
+			synctest.Wait() // a session keeps its share until its last command is done
 			other.set(c.theirs)
 			before := r.nexus.saw().began
 			var hs []*iscsi.BHS

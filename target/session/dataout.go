@@ -8,9 +8,8 @@ import (
 	"petal/target/serial"
 )
 
-// dataOut handles a SCSI Data-Out PDU (RFC 7143, section 11.7). It discards data for a task that
-// has ended, and data for an R2T of an aborted task: that data may have been on its way when the
-// task ended.
+// dataOut handles a SCSI Data-Out PDU (RFC 7143, section 11.7). It silently discards data for a task that has
+// ended or was aborted, because the initiator may have sent the data before it learned that.
 func (s *Session) dataOut(d iscsi.DataOut) error {
 	t := s.tasks.get(d.ITT())
 	if t == nil || t.aborted {
@@ -36,7 +35,7 @@ func (s *Session) unsolicitedData(t *task, d iscsi.DataOut) error {
 	if !t.unsolicited {
 		return protocolError("unsolicited data after the F bit (section 11.7.1)")
 	}
-	if t.came+n > min(s.par.FirstBurst, t.expected) {
+	if t.received+n > min(s.par.FirstBurst, t.expected) {
 		return protocolError("unsolicited data beyond FirstBurstLength or the expected length (section 13.14)")
 	}
 	if err := s.checkSequence(t, d, t.dataSN); err != nil {
@@ -55,12 +54,12 @@ func (s *Session) solicitedData(t *task, d iscsi.DataOut) error {
 	if err := s.checkSequence(t, d, r.nextDataSN); err != nil {
 		return err
 	}
-	end := t.came + n
+	end := t.received + n
 	if end > r.end || end == r.end && !d.Final() && !t.dataLost {
-		return protocolError("Data-Out sequence goes on at %d, the R2T ends at %d (section 11.8)", end, r.end)
+		return protocolError("the Data-Out sequence continues at offset %d, but the R2T ends at %d (section 11.8)", end, r.end)
 	}
 	if d.Final() && end < r.end && !t.dataLost {
-		s.failData(t, "less than the R2T asked for", senseWrongAmount)
+		s.failData(t, "less data than the R2T requested", senseWrongAmount)
 	}
 	r.nextDataSN++
 	if d.Final() {
@@ -70,7 +69,7 @@ func (s *Session) solicitedData(t *task, d iscsi.DataOut) error {
 	return s.take(t, n)
 }
 
-// take receives the n bytes that the present PDU has for t, and then advances t.
+// take receives the current PDU's n bytes of data for t, and then advances t.
 func (s *Session) take(t *task, n int) error {
 	err := s.place(t, n)
 	if t.phase == answered {
@@ -93,25 +92,24 @@ func (s *Session) checkSequence(t *task, d iscsi.DataOut, dataSN serial.DataSN) 
 	if d.DataSN() != dataSN && !t.dataLost {
 		s.failData(t, "DataSN", senseDataLost)
 	}
-	if int(d.BufferOffset()) != t.came && !t.dataLost {
-		return protocolError("buffer offset %d, want %d (section 11.7.6)", d.BufferOffset(), t.came)
+	if int(d.BufferOffset()) != t.received && !t.dataLost {
+		return protocolError("buffer offset %d, want %d (section 11.7.6)", d.BufferOffset(), t.received)
 	}
 	return nil
 }
 
-// failData makes a task fail because data is missing. Causes are a digest error, a digest error
-// implied by DataSN (section 7.9), or that less data arrived than was requested (section
-// 11.4.7.2). Section 7.8 requires "CHECK CONDITION [...] protocol service CRC error", but "the
-// target MUST wait to receive all the data (signaled by a data PDU with the Final bit set for all
-// outstanding R2Ts)". No further R2T is sent.
+// failData fails a task because data is missing. The cause is a digest error, a digest error implied by
+// DataSN (section 7.9), or less data than was requested (section 11.4.7.2). Section 7.8 requires "CHECK
+// CONDITION [...] protocol service CRC error", but "the target MUST wait to receive all the data (signaled by
+// a data PDU with the Final bit set for all outstanding R2Ts)". No further R2T is sent.
 func (s *Session) failData(t *task, why string, sense []byte) {
-	s.log.Info("data of a command lost", "why", why, "itt", t.itt, "lun", t.LUN)
+	s.log.Info("command failed because its data did not arrive intact", "why", why, "itt", t.itt, "lun", t.LUN)
 	t.dataLost, t.decided, t.want = true, true, 0
 	t.Status, t.Sense = uint8(scsi.StatusCheckCondition), sense
 }
 
-// place receives n bytes, the whole present data segment, into the memory that was lent for t. It
-// discards data that the command can't use. If t was aborted meanwhile, it ends here.
+// place receives the current data segment, n bytes, into t's buffers. It discards data that the command
+// cannot use. If t was aborted in the meantime, place ends it.
 func (s *Session) place(t *task, n int) error {
 	if n == 0 {
 		return nil
@@ -121,13 +119,13 @@ func (s *Session) place(t *task, n int) error {
 	if t.phase == held {
 		at := len(t.kept)
 		t.kept = append(t.kept, make([]byte, n)...)
-		s.one1[0] = t.kept[at:]
-		err = s.receive(s.one1[:])
+		s.oneBuffer[0] = t.kept[at:]
+		err = s.receive(s.oneBuffer[:])
 	} else {
-		err = s.receive(pieces(&s.placing, &t.in, min(n, max(0, t.want-t.came))))
+		err = s.receive(pieces(&s.placing, &t.in, min(n, max(0, t.want-t.received))))
 	}
 	t.filling = false
-	t.came += n
+	t.received += n
 	s.dataAt = s.now
 	s.bytesIn.Add(uint64(n))
 	if t.aborted && t.phase != running {
@@ -136,7 +134,7 @@ func (s *Session) place(t *task, n int) error {
 	return err
 }
 
-// pieces returns the next n bytes of c as a vector, which uses the memory of vec.
+// pieces returns the next n bytes of c as a scatter list, reusing the storage of *vec.
 func pieces(vec *[][]byte, c *cursor, n int) [][]byte {
 	clear(*vec)
 	*vec = (*vec)[:0]
@@ -152,7 +150,7 @@ func pieces(vec *[][]byte, c *cursor, n int) [][]byte {
 // MaxOutstandingR2T of them are outstanding.
 func (s *Session) solicit(t *task) {
 	if t.r2tSN == 0 {
-		t.asked = t.came
+		t.asked = t.received
 	}
 	for t.r2ts < min(s.par.MaxOutstandingR2T, len(t.r2t)) && t.asked < t.want {
 		n := min(s.par.MaxBurst, t.want-t.asked)

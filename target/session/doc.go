@@ -1,23 +1,22 @@
-// Package session is the full-feature phase of one iSCSI session (RFC 7143) over its one
-// connection (ErrorRecoveryLevel 0): the command window, data in both directions, SCSI task
-// ordering and task management (SAM-5), text, NOP, logout. It neither listens nor logs in. Of
-// SCSI commands it knows only where their data flows; package lun carries them out.
+// Package session implements the full-feature phase of one iSCSI session (RFC 7143) with a single connection
+// and ErrorRecoveryLevel 0. It handles the command window, data transfer in both directions, SCSI task
+// ordering and task management (SAM-5), text requests, NOP and logout. It does not listen or log in, and it
+// only transfers the data of SCSI commands: package lun, the device server, executes them.
 //
-// Three kinds of goroutine work in a session. Only one at a time, the holder of the session lock,
-// changes the session's state:
+// Three kinds of goroutine work on a session. Only the one that holds the session lock changes its state:
 //
-//	reader   one per session. Takes as many PDUs as one recv brought, runs each
-//	         command at once, and sends all answers with one writev when the
-//	         input holds no further whole PDU.
-//	Done     any goroutine (journal, disks) that ends a command. It leaves the
-//	         task on a lock-free stack. If it was the only command in flight it
-//	         answers there and then, with one attempt that cannot block; else
-//	         it wakes the pump, which then collects the whole bunch.
-//	pump     one per session. Answers what Done left, and runs what others ask
-//	         for (resets, pings). It never waits for the connection: what a
-//	         socket does not take at once is sent by a goroutine of its own.
+//	reader   One per session. It handles all PDUs that one recv returned, starts
+//	         each command immediately, and sends all responses with one writev
+//	         when the input buffer holds no further complete PDU.
+//	Done     Any goroutine (journal, disks) that completes a command. It pushes
+//	         the task on a lock-free stack. If that was the only command in
+//	         flight, it also responds, with one non-blocking write. Otherwise it
+//	         wakes the pump, which responds to all completed tasks in one batch.
+//	pump     One per session. It responds to the tasks that Done has pushed, and
+//	         runs posted calls (resets, pings). It never blocks on the connection:
+//	         a separate goroutine sends what the socket does not accept right away.
 //
-// The life of a task:
+// A task goes through these phases:
 //
 //	SCSI Command
 //	    |                 no budget
@@ -26,17 +25,16 @@
 //	collecting <--------------------------'
 //	    |  immediate, unsolicited, solicited data
 //	    v
-//	  ready      waits while the task set's order says so (order.go)
+//	  ready      waits for earlier tasks if ordering requires it (order.go)
 //	    v Run
-//	 running     the device server has it
+//	 running     the device server executes it
 //	    v Done
-//	answered     Data-In, status; Finish when the memory lent is on the wire
+//	answered     Data-In, status; Finish once the borrowed buffers have been sent
 //
-// A command that Begin has decided goes from collecting to answered when all unsolicited data of
-// the initiator has arrived and been discarded. An aborted task leaves any state without an
-// answer, but it leaves running only by Done: a task management function is answered when none of
-// its tasks can have an effect any more.
+// If Begin already decides the result of a command, the task goes from collecting to answered once all its
+// unsolicited data has been received and discarded. An aborted task leaves any phase without a response,
+// except that a running task must first reach Done. A task management function is answered only when none of
+// its tasks can take effect any more.
 //
-// An error has the smallest possible effect: a RejectError rejects one PDU, and any other error
-// closes the connection.
+// A RejectError rejects one PDU. Any other error closes the connection.
 package session

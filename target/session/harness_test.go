@@ -190,7 +190,7 @@ type rig struct {
 	cmdSN  serial.CmdSN
 	itt    uint32
 	result chan error
-	doomed bool // the session may close the connection before it has taken all
+	doomed bool // the session may close the connection before it has read everything
 }
 
 // testParams are small, so that little data meets every limit.
@@ -241,8 +241,8 @@ func inBubble(t *testing.T, change func(*Config), test func(*rig)) {
 		if saw := r.nexus.saw(); saw.began != saw.finished {
 			t.Errorf("%d commands began and %d were finished", saw.began, saw.finished)
 		}
-		if r.s.part.bytes != 0 {
-			t.Errorf("%d bytes of the shared budget are left taken", r.s.part.bytes)
+		if r.s.share.bytes != 0 {
+			t.Errorf("%d bytes of the shared budget are left taken", r.s.share.bytes)
 		}
 		if r.s.lent != 0 || r.s.tasks.count != 0 || r.s.inFlight.Load() != 0 {
 			t.Errorf("left: %d bytes lent, %d tasks, %d in flight", r.s.lent, r.s.tasks.count, r.s.inFlight.Load())

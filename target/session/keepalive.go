@@ -6,10 +6,10 @@ import (
 	"petal/target/iscsi"
 )
 
-// keepalive finds out whether the peer is still alive. If no byte arrives for the time Ping, it
-// sends a NOP-In. If none arrives for PingTimeout after that, the session is lost. Each session
-// has one timer, which is set once per interval and never by a command. A peer that takes long to
-// read a large response counts as alive too, because a ping can't overtake the response.
+// keepalive detects a dead peer. If nothing arrives for Config.Ping, it sends a NOP-In. If nothing arrives
+// for PingTimeout after that, the session fails. Each session has one timer, which is reset once per
+// interval, not per command. A peer that is slowly reading a large response also counts as alive, because a
+// ping cannot overtake that response.
 //
 //	     heard            heard
 //	   .-------.        .-------.
@@ -18,8 +18,8 @@ import (
 //	      silent Ping     silent PingTimeout
 type keepalive struct {
 	timer  *time.Timer
-	bursts uint32 // Session.heard when the timer was set
-	taken  uint32 // Session.taken then
+	bursts uint32 // Session.bursts when the timer was set
+	taken  uint32 // Session.taken when the timer was set
 	pinged bool
 }
 
@@ -59,7 +59,7 @@ func (l *keepalive) tick(s *Session) {
 	s.now = s.clock()
 	heard, taken := s.bursts.Load(), s.taken.Load()
 	if taken != l.taken {
-		s.dataAt = s.now // an R2T may wait behind what is being sent
+		s.dataAt = s.now // an R2T may be queued behind the data being sent
 	}
 	switch {
 	case s.starved():
@@ -77,9 +77,9 @@ func (l *keepalive) tick(s *Session) {
 	l.timer.Reset(l.interval(s))
 }
 
-// starved reports whether the initiator owes data for a command and has sent none at all for
-// dataTimeout. The command's memory must not stay lent for ever. A working initiator would have
-// aborted the command by then.
+// starved reports whether a command is waiting for data and no data at all has arrived for dataTimeout. A
+// working initiator would have aborted the command by then, and its buffers must not stay in use
+// indefinitely.
 func (s *Session) starved() bool {
 	late := s.now - int64(dataTimeout)
 	if s.dataAt > late {

@@ -11,16 +11,16 @@ const (
 	// DefaultBudget is how many bytes of data the commands in flight of one session may borrow from
 	// the device server. One command may always borrow lun.MaxTransfer.
 	DefaultBudget = 64 << 20
-	// maxImmediate limits the immediate commands (SCSI, task management) in flight, which the window
-	// does not count.
+	// maxImmediate limits the immediate commands (SCSI and task management) in flight, which are not subject
+	// to the command window.
 	maxImmediate = 64
-	// backlogMax is how many bytes of responses may wait for a socket that accepts none before the
-	// session stops reading.
+	// backlogMax is how many bytes of responses may queue behind a full socket before the session stops
+	// reading.
 	backlogMax = 1 << 20
 	// maxSets is how many task sets a session keeps before it drops the empty ones.
 	maxSets = 64
-	// burstFlush is how many bytes of responses a burst of requests may collect. Beyond that they
-	// are sent before the burst ends.
+	// burstFlush is how many bytes of responses may accumulate during a burst of requests before they are
+	// sent early.
 	burstFlush = 256 << 10
 	// tasksKept is how many idle tasks a session keeps for reuse.
 	tasksKept = DefaultDepth
@@ -29,8 +29,8 @@ const (
 	// DefaultPingTimeout is how long after the ping the connection is closed.
 	DefaultPing        = 5 * time.Second
 	DefaultPingTimeout = 10 * time.Second
-	// dataTimeout is how long commands may wait for Data-Out while none arrives. SCSI timeouts of
-	// initiators are shorter.
+	// dataTimeout is how long commands may wait for Data-Out while none arrives. It exceeds the SCSI timeouts
+	// of initiators.
 	dataTimeout = 90 * time.Second
 	// sendTimeout is how long the last PDUs of a session (the answer to a logout, a Reject) may take
 	// to be sent.

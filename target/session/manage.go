@@ -1,6 +1,8 @@
 package session
 
 import (
+	"slices"
+
 	"petal/target/iscsi"
 	"petal/target/lun"
 	"petal/target/scsi"
@@ -9,9 +11,8 @@ import (
 // maxManaging limits the task management functions in progress.
 const maxManaging = 64
 
-// manage handles a Task Management Function Request (RFC 7143, section 11.5). Requests arrive in
-// CmdSN order on the one connection. An immediate request arrives after every task that it may
-// refer to.
+// manage handles a Task Management Function Request (RFC 7143, section 11.5). With a single connection,
+// requests arrive in CmdSN order, so even an immediate request arrives after every task that it may refer to.
 func (s *Session) manage(r iscsi.TaskRequest) error {
 	if err := s.receive(nil); err != nil {
 		return err
@@ -31,8 +32,8 @@ func (s *Session) manage(r iscsi.TaskRequest) error {
 	case iscsi.AbortTaskSet, iscsi.ClearTaskSet:
 		s.abortAll(onLUN(lu), false, func() { s.nexus.Manage(lun.Function(f), lu, reply) })
 	case iscsi.LogicalUnitReset, iscsi.TargetWarmReset, iscsi.TargetColdReset:
-		// The device server ends the tasks of this session too, by AbortAll. It does not know tasks for
-		// a unit that does not exist; those end without an effect.
+		// The device server also aborts this session's tasks, through AbortAll. It does not know about tasks
+		// for a nonexistent logical unit, but those have no effect.
 		s.nexus.Manage(lun.Function(f), lu, reply)
 	case iscsi.TaskReassign:
 		s.taskReply(itt, f, iscsi.TaskReassignNotSupported)
@@ -90,20 +91,20 @@ func (s *Session) abortTask(r iscsi.TaskRequest, reply func(lun.Response)) {
 	})
 }
 
-// abort ends a task. If tell is set, the task is answered with TASK ABORTED, otherwise not at
-// all. w is notified when the task can have no effect any more.
-func (s *Session) abort(t *task, tell bool, w *waiter) {
+// abort ends a task. If notify is set, the task is answered with TASK ABORTED; otherwise it gets no response.
+// w is counted down when the task can no longer take effect.
+func (s *Session) abort(t *task, notify bool, w *waiter) {
 	w.tasks++
 	t.waiters = append(t.waiters, w)
 	if t.aborted {
 		return
 	}
-	t.aborted, t.tell = true, tell
+	t.aborted, t.notify = true, notify
 	switch {
 	case t.phase == running:
-		s.nexus.Abort(&t.Command) // Done ends it
+		s.nexus.Abort(&t.Command) // the task ends in Done
 	case t.filling:
-		// The reader ends it when it no longer writes to the lent memory.
+		// The reader ends the task when it has finished writing to the task's buffers.
 	default:
 		s.end(t)
 	}
@@ -111,24 +112,24 @@ func (s *Session) abort(t *task, tell bool, w *waiter) {
 
 // abortAll aborts all tasks that match, and calls done when none of them can have an effect any
 // more.
-func (s *Session) abortAll(match func(*task) bool, tell bool, done func()) {
+func (s *Session) abortAll(match func(*task) bool, notify bool, done func()) {
 	w := &waiter{tasks: 1, done: done}
 	s.tasks.each(func(t *task) {
 		if match(t) {
-			s.abort(t, tell, w)
+			s.abort(t, notify, w)
 		}
 	})
 	s.countDown(w)
 }
 
-// end ends an aborted task. Data for it that is still on its way will be discarded, because its
-// target transfer tags are never used again.
+// end finishes an aborted task. Data that still arrives for it is discarded, because its target transfer tags
+// are not reused.
 func (s *Session) end(t *task) {
 	if t.phase == held {
-		s.unhold(t)
+		s.heldTasks = slices.DeleteFunc(s.heldTasks, func(h *task) bool { return h == t })
 	}
 	waiters := t.waiters
-	if t.tell && !s.dead {
+	if t.notify && !s.dead {
 		t.Status, t.Sense, t.InLen, t.OutLen = uint8(scsi.StatusTaskAborted), nil, 0, 0
 		s.answer(t)
 	} else {
@@ -137,15 +138,6 @@ func (s *Session) end(t *task) {
 	}
 	for _, w := range waiters {
 		s.countDown(w)
-	}
-}
-
-func (s *Session) unhold(t *task) {
-	for i, h := range s.heldTasks {
-		if h == t {
-			s.heldTasks = append(s.heldTasks[:i], s.heldTasks[i+1:]...)
-			return
-		}
 	}
 }
 
@@ -177,8 +169,6 @@ func sameLUN(a, b uint64) bool {
 func resetMatch(lu uint64) func(*task) bool {
 	on := onLUN(lu)
 	return func(t *task) bool {
-		return on(t) && !(t.phase == running && t.cdb[0] == persistentReserveOut)
+		return on(t) && !(t.phase == running && scsi.Opcode(t.cdb[0]) == scsi.OpPersistentOut)
 	}
 }
-
-const persistentReserveOut = 0x5f

@@ -185,8 +185,8 @@ func TestPreemptOfOneself(t *testing.T) {
 	})
 }
 
-// TestTaskAborted checks that tasks that another nexus ends with TAS are answered with TASK
-// ABORTED, whatever their state, before that nexus is told that they have ended.
+// TestTaskAborted checks that tasks that another nexus aborts with TAS get TASK ABORTED in every phase,
+// before that nexus learns that they have ended.
 func TestTaskAborted(t *testing.T) {
 	inBubble(t, func(cfg *Config) { cfg.Budget = 5000 }, func(r *rig) {
 		r.nexus.hold, r.nexus.stubborn = true, true
@@ -222,7 +222,7 @@ func TestTaskAborted(t *testing.T) {
 		if len(done) != 1 {
 			t.Error("not done")
 		}
-		r.sendBurst(waiting, q.R2T().TTT(), 0, pattern(4000)) // on its way all the time
+		r.sendBurst(waiting, q.R2T().TTT(), 0, pattern(4000)) // this data was already in transit
 		r.wantNothing()
 		if n := len(r.nexus.saw().written); n > 0 {
 			t.Errorf("%d writes took effect", n)

@@ -1,19 +1,18 @@
 package session
 
-// Task attributes (SAM-5, section 8.6). ACA is not among them: this target never establishes an
-// ACA condition, so it refuses commands with that attribute.
+// attribute is a task attribute (SAM-5, section 8.6). ACA is omitted: this target never establishes an ACA
+// condition, so it refuses commands with that attribute.
 type attribute uint8
 
 const (
 	simple attribute = iota
 	ordered
 	headOfQueue
-	attributes // how many there are
+	attributes // the number of attributes
 )
 
-// mustWait is the ordering of one task set as a matrix (SAM-5, section 8.7):
-// a new task with the attribute of the row stays dormant while an earlier,
-// unfinished one with the attribute of the column is in the set.
+// mustWait defines the ordering within a task set (SAM-5, section 8.7). A new task (row) stays dormant while
+// the set contains an earlier, unfinished task (column) whose cell is true.
 var mustWait = [attributes][attributes]bool{
 	//            simple ordered headOfQueue    <- earlier, unfinished
 	simple:      {false, true, true},
@@ -49,7 +48,7 @@ func (s *taskSet) enter(t *task) {
 	}
 }
 
-// leave removes t and appends to ready the tasks that are enabled by its end.
+// leave removes t, and appends the tasks that this enables to ready.
 func (s *taskSet) leave(t *task, ready []*task) []*task {
 	if t.before != nil {
 		t.before.after = t.after

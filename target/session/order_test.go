@@ -86,15 +86,15 @@ func TestCompletions(t *testing.T) {
 	for p := range pushers {
 		go func() {
 			for i := range each {
-				c.push(&task{itt: uint32(p), came: i})
+				c.push(&task{itt: uint32(p), received: i})
 			}
 		}()
 	}
 	next := [pushers]int{}
 	for got := 0; got < each*pushers; {
 		for n := c.take(); n != nil; n = n.next {
-			if n.came != next[n.itt] {
-				t.Fatalf("pusher %d: %d after %d", n.itt, n.came, next[n.itt]-1)
+			if n.received != next[n.itt] {
+				t.Fatalf("pusher %d: %d after %d", n.itt, n.received, next[n.itt]-1)
 			}
 			next[n.itt]++
 			got++
@@ -131,7 +131,7 @@ func TestWindowWraps(t *testing.T) {
 	}
 	w.open(4)
 	if w.Last != 2 || w.accept(3) != outside || w.accept(1) != outside {
-		t.Error("went back")
+		t.Error("MaxCmdSN decreased")
 	}
 }
 

@@ -19,12 +19,11 @@ type output struct {
 	sending bool
 	try     *iscsi.TryFlusher // nil if the connection has no descriptor (net.Pipe)
 	header  iscsi.BHS
-	// last is set when the session's last PDUs are queued, and limited when the time for sending
-	// them runs.
+	// last is set when the session's final PDUs are queued, and limited once their write deadline is set.
 	last, limited bool
 }
 
-// batch is a set of PDUs to be sent, with the tasks whose lent memory they refer to.
+// batch is a set of PDUs to send, with the tasks whose buffers they refer to.
 type batch struct {
 	iscsi.Writer
 	tasks []*task
@@ -41,16 +40,15 @@ func (o *output) init(s *Session) {
 	}
 }
 
-// begin returns a cleared header. The caller fills it in and passes it to add.
+// begin returns a cleared header. The caller fills it in and appends it to the filling batch.
 func (o *output) begin(op iscsi.Opcode) *iscsi.BHS {
 	o.header.Reset(op)
 	o.header.SetFinal(true)
 	return &o.header
 }
 
-// flush sends the PDUs that were added. If a goroutine is already sending, that one will send
-// them too. flush does not wait for the connection. It releases the session lock while a batch is
-// being sent.
+// flush sends the queued PDUs, unless another goroutine is already sending and will pick them up. flush does
+// not block on the connection. It releases the session lock while it sends a batch.
 func (o *output) flush() {
 	s := o.s
 	for !o.sending && o.filling.Pending() > 0 && !s.dead {
@@ -69,9 +67,9 @@ func (o *output) idle() bool {
 	return o.sending || o.filling.Pending() == 0 || o.s.dead
 }
 
-// send sends b. It writes what the connection accepts at once, and leaves the rest to a new
-// goroutine. So an initiator that does not read can't keep others from ending its tasks or its
-// session. The session lock is held before and after the write, but not during it.
+// send writes as much of b as the connection accepts without blocking, and leaves the rest to a new
+// goroutine. An initiator that stops reading therefore cannot prevent its tasks or its session from being
+// ended. The session lock is released during the write.
 func (o *output) send(b *batch) {
 	s := o.s
 	s.busy.Store(false)
@@ -86,7 +84,7 @@ func (o *output) send(b *batch) {
 	o.sent(b, err)
 }
 
-// attempt writes what the connection accepts without waiting.
+// attempt writes as much of b as the connection accepts without blocking.
 func (o *output) attempt(b *batch) (all bool, err error) {
 	defer o.s.recoverCall(&err)
 	if o.try == nil {
@@ -95,7 +93,7 @@ func (o *output) attempt(b *batch) (all bool, err error) {
 	return o.try.Flush(&b.Writer)
 }
 
-// sendRest writes what the connection did not accept at once.
+// sendRest writes the part of b that attempt left over.
 func (o *output) sendRest(b *batch) {
 	s := o.s
 	defer s.recoverSession(false)
@@ -148,18 +146,18 @@ func (o *output) recycle(b *batch) {
 	b.tasks = b.tasks[:0]
 }
 
-// discard releases what was never sent, after the end of the session.
+// discard releases the unsent batch after the session has ended.
 func (o *output) discard() {
 	o.recycle(o.filling)
 }
 
-// backlogged reports whether the initiator does not read the responses.
+// backlogged reports whether too many responses are queued because the initiator is not reading.
 func (o *output) backlogged() bool {
 	return o.sending && o.filling.Pending() > backlogMax
 }
 
-// deadline limits how long the last PDUs may take. The time begins when the connection does not
-// accept them at once. So a process that was paused for a moment still sends them.
+// deadline limits how long the final PDUs may take to send. The timeout starts only when the connection
+// blocks, so that a process that was paused briefly still sends them.
 func (o *output) deadline() {
 	o.last = true
 	if o.sending {
@@ -167,7 +165,7 @@ func (o *output) deadline() {
 	}
 }
 
-// limit starts the time for the last PDUs.
+// limit starts the timeout for the final PDUs.
 func (o *output) limit() {
 	if o.last && !o.limited {
 		o.limited = true

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 )
 
-// TestBug checks that a panic in either goroutine ends only the session, and that everybody who
-// waits for its tasks is told.
+// TestBug checks that a panic in either goroutine ends only the session, and that callers waiting for its
+// tasks are released.
 func TestBug(t *testing.T) {
 	for name, act := range map[string]func(*rig){
 		"reader": func(r *rig) { r.nexus.panics = true; r.send(r.command(0x28, 10, 10), nil) },

@@ -39,7 +39,7 @@ func (c *completions) take() *task {
 
 func (c *completions) empty() bool { return c.top.Load() == nil }
 
-// calls holds the functions that others want the session to run. They are rare: a reset by
+// calls holds the functions that other goroutines have posted to the session. They are rare: a reset by
 // another nexus, a timer, a drain.
 type calls struct {
 	mu      sync.Mutex

@@ -38,7 +38,7 @@ func (s *Session) read() error {
 // burst handles a PDU and all further PDUs that are completely in the input buffer.
 func (s *Session) burst(h *iscsi.BHS) error {
 	for {
-		if err := s.one(h); err != nil || s.dead || !s.in.Buffered() {
+		if err := s.handleOrReject(h); err != nil || s.dead || !s.in.Buffered() {
 			return err
 		}
 		if s.out.filling.Pending() > burstFlush {
@@ -52,8 +52,9 @@ func (s *Session) burst(h *iscsi.BHS) error {
 	}
 }
 
-// one handles one PDU. If it returns an error, the connection is closed.
-func (s *Session) one(h *iscsi.BHS) error {
+// handleOrReject handles one PDU and turns a RejectError into a Reject. If it returns an error, the
+// connection is closed.
+func (s *Session) handleOrReject(h *iscsi.BHS) error {
 	s.header = h
 	err := s.handle(h)
 	if err == nil {
@@ -69,20 +70,20 @@ func (s *Session) one(h *iscsi.BHS) error {
 	s.reject(h, reject.Reason)
 	s.log.Info("PDU rejected", "opcode", h.Opcode().String(), "reason", reject.Error())
 	if reject.Reason == iscsi.RejectDataDigest || reject.Reason == iscsi.RejectProtocolError {
-		// Section 7.8 allows a target without error recovery to close the connection. The initiator
-		// then repeats the whole command on another one.
+		// Section 7.8 allows a target without error recovery to close the connection. The initiator then
+		// retries the whole command on a new connection.
 		return err
 	}
 	return nil
 }
 
-// handle carries out what the PDU asks for.
+// handle checks the PDU's CmdSN and dispatches it by opcode.
 func (s *Session) handle(h *iscsi.BHS) error {
 	switch h.Opcode() {
 	case iscsi.OpDataOut:
 		return s.dataOut(h.DataOut())
 	case iscsi.OpSNACK:
-		// Section 11.16: with ErrorRecoveryLevel 0 nothing can be sent again.
+		// Section 11.16: ErrorRecoveryLevel 0 does not support retransmission.
 		return rejectf(iscsi.RejectSNACK, "SNACK with ErrorRecoveryLevel 0")
 	case iscsi.OpSCSICommand, iscsi.OpTaskRequest, iscsi.OpTextRequest, iscsi.OpLogoutReq, iscsi.OpNOPOut:
 	case iscsi.OpLoginRequest:
@@ -97,9 +98,9 @@ func (s *Session) handle(h *iscsi.BHS) error {
 			// non-immediate command outside of this range".
 			return s.receive(nil)
 		case gap:
-			// One connection carries the PDUs in order, and without error recovery none is sent again. So
-			// a missing PDU will never arrive.
-			return protocolError("CmdSN %d left out (section 4.2.2.1)", s.window.First)
+			// A single connection delivers PDUs in order, and without error recovery none is retransmitted,
+			// so the missing PDU will never arrive.
+			return protocolError("CmdSN %d was skipped (section 4.2.2.1)", s.window.First)
 		}
 	}
 	if s.nexus == nil && h.Opcode() != iscsi.OpTextRequest && h.Opcode() != iscsi.OpLogoutReq {
@@ -119,8 +120,8 @@ func (s *Session) handle(h *iscsi.BHS) error {
 	return s.nopOut(h.NOPOut())
 }
 
-// receive reads the present data segment into vec and discards what does not fit. It releases the
-// session lock meanwhile, unless the data is already in the input buffer.
+// receive reads the current data segment into vec and discards what does not fit. It releases the session
+// lock while it waits, unless the data is already in the input buffer.
 func (s *Session) receive(vec [][]byte) error {
 	if s.in.DataLength() == 0 {
 		return nil
@@ -138,7 +139,7 @@ func (s *Session) next() (h *iscsi.BHS, err error) {
 	return s.in.Next()
 }
 
-// readSegment reads the rest of the present data segment.
+// readSegment reads the rest of the current data segment.
 func (s *Session) readSegment(vec [][]byte) (err error) {
 	defer s.recoverCall(&err)
 	if len(vec) > 0 {
@@ -153,8 +154,8 @@ func (s *Session) readSegment(vec [][]byte) (err error) {
 // limit bytes, which is below MaxRecvDataSegmentLength.
 func (s *Session) receiveCopy(limit int) ([]byte, error) {
 	b := make([]byte, min(s.in.DataLength(), limit))
-	s.one1[0] = b
-	return b, s.receive(s.one1[:])
+	s.oneBuffer[0] = b
+	return b, s.receive(s.oneBuffer[:])
 }
 
 // sendError waits until queued PDUs that report an error have been sent.

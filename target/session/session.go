@@ -63,9 +63,9 @@ type Config struct {
 	PingTimeout time.Duration // zero selects DefaultPingTimeout
 }
 
-// Stats counts what a session has done since it began.
+// Stats holds the counters of a session since its start.
 type Stats struct {
-	Commands, BytesIn, BytesOut uint64 // bytes written by and read by the initiator
+	Commands, BytesIn, BytesOut uint64 // BytesIn is written by the initiator, BytesOut is read by it
 	InFlight                    int
 }
 
@@ -82,8 +82,8 @@ type Session struct {
 
 	completed completions
 	calls     calls
-	// busy means that the holder of the session lock will look at completed and calls once more
-	// before it rests, so no goroutine needs to be woken.
+	// busy means that the holder of the session lock will check completed and calls again before it unlocks,
+	// so no goroutine needs to be woken.
 	busy     atomic.Bool
 	inFlight atomic.Int32
 	woken    atomic.Bool
@@ -92,10 +92,10 @@ type Session struct {
 	bytesIn  atomic.Uint64
 	bytesOut atomic.Uint64
 	bursts   atomic.Uint32 // bursts received
-	taken    atomic.Uint32 // counts whenever a connection whose buffer was full takes more
+	taken    atomic.Uint32 // incremented whenever a full connection accepts more data
 	broken   atomic.Bool   // after a panic the state can't be trusted
 	inDoubt  atomic.Bool   // see InDoubt
-	closing  atomic.Bool   // Close has been called
+	closing  atomic.Bool   // see Closing
 	ended    chan struct{}
 	endOnce  sync.Once
 
@@ -107,32 +107,32 @@ type Session struct {
 	tasks     taskTable
 	immediate int // number of immediate tasks, which the window does not count
 	heldTasks []*task
-	lent      int  // bytes of the budget that are in use
-	part      part // this session's part of Shared
+	lent      int   // bytes of the budget that are in use
+	share     share // this session's share of Shared
 	sets      []*taskSet
 	idle      []*task
 	enabled   []*task    // scratch space for leave
-	vec       [][]byte   // of the PDU being built
-	placing   [][]byte   // the destination of the data being received; it belongs to the reader, which receives without the session lock
-	one1      [1][]byte  // also the reader's
-	header    *iscsi.BHS // the header of the present PDU
+	vec       [][]byte   // scatter list of the PDU being built
+	placing   [][]byte   // destination of the data being received; the reader uses it without the session lock
+	oneBuffer [1][]byte  // like placing, for a single buffer
+	header    *iscsi.BHS // header of the current PDU
 	managing  int        // task management functions in progress
 	nextTTT   uint32
 	now       int64
-	dataAt    int64 // when the last Data-Out came
+	dataAt    int64 // when the last Data-Out arrived
 
 	out       output
 	keepalive keepalive
 
 	dead  bool  // nothing is sent or accepted any more
-	err   error // the reason
-	why   error // the value that err gets after the last PDUs are sent
+	err   error // why the session is dead
+	why   error // the value that err gets once the final PDUs are sent
 	reset bool  // cfg.Reset must be called
 	lost  bool  // the session ended without a logout, so the nexus was lost
 	leave leaving
 }
 
-// leaving is how far the orderly end of a session has come.
+// leaving is the progress of an orderly shutdown of a session.
 type leaving uint8
 
 const (
@@ -167,20 +167,20 @@ func New(cfg Config) *Session {
 		statSN: cfg.StatSN, lost: true,
 	}
 	s.progress = sync.NewCond(&s.sessionLock)
-	s.part.of = cfg.Shared
+	s.share.of = cfg.Shared
 	last := cfg.ExpCmdSN + serial.CmdSN(cfg.Depth) - 1
-	s.window = window{CmdWindow: serial.CmdWindow{First: cfg.ExpCmdSN, Last: last}, depth: cfg.Depth, told: last}
+	s.window = window{CmdWindow: serial.CmdWindow{First: cfg.ExpCmdSN, Last: last}, depth: cfg.Depth, announced: last}
 	s.in.MaxData = s.par.MaxRecv
 	s.in.HeaderDigest, s.in.DataDigest = s.par.HeaderDigest, s.par.DataDigest
 	s.out.init(s)
 	return s
 }
 
-// SetNexus sets the device server before Serve. The session and the nexus need each other (the
-// nexus is attached with s.AbortAll), so it can't be an argument of New.
+// SetNexus sets the device server. It must be called before Serve. It is separate from New because attaching
+// the nexus requires the session's AbortAll method.
 func (s *Session) SetNexus(n Nexus) { s.nexus = n }
 
-// SetObserver sets the observer of commands before Serve.
+// SetObserver sets the observer of commands. It must be called before Serve.
 func (s *Session) SetObserver(o Observer) { s.cfg.Observer = o }
 
 // Serve runs the session until it has ended and none of its tasks can have an effect any more. It
@@ -203,8 +203,8 @@ func (s *Session) Serve() (err error) {
 // Done returns a channel that is closed when Serve is about to return.
 func (s *Session) Done() <-chan struct{} { return s.ended }
 
-// InDoubt reports whether a task has ended whose outcome is open, so that it may yet take effect.
-// That can be so whatever has ended the session, even a logout. It is safe for concurrent use.
+// InDoubt reports whether a task has ended with an unknown outcome, so that it may still take effect. This
+// can happen however the session ended, even by a logout. It is safe for concurrent use.
 func (s *Session) InDoubt() bool { return s.inDoubt.Load() || s.broken.Load() }
 
 // Stats returns the counters.
@@ -215,8 +215,8 @@ func (s *Session) Stats() Stats {
 	}
 }
 
-// Close ends the session. why is what Serve returns. Close does not wait: the channel Done is
-// closed when the last task has ended.
+// Close ends the session, and Serve then returns why. Close does not wait. The Done channel is closed when
+// the last task has ended.
 func (s *Session) Close(why error) {
 	s.closing.Store(true)
 	s.post(func() { s.fail(why) })
@@ -226,17 +226,18 @@ func (s *Session) Close(why error) {
 // begin the commands that it has received. It is safe for concurrent use.
 func (s *Session) Closing() bool { return s.closing.Load() }
 
-// AbortAll ends all tasks of the session on a logical unit. The device server calls it for a
-// reset or a preemption by another nexus. It calls done when none of the tasks can have an effect
-// any more. If tell is set, they are answered with status TASK ABORTED.
-func (s *Session) AbortAll(lu uint64, tell bool, done func()) {
-	if !s.post(func() { s.abortAll(resetMatch(lu), tell, done) }) {
+// AbortAll ends all tasks of the session on a logical unit. The device server calls it for a reset or a
+// preemption by another nexus. It calls done when none of the tasks can take effect any more. If notify is
+// set, the tasks are answered with status TASK ABORTED.
+func (s *Session) AbortAll(lu uint64, notify bool, done func()) {
+	if !s.post(func() { s.abortAll(resetMatch(lu), notify, done) }) {
 		done()
 	}
 }
 
-// Drain asks the initiator to log out, and waits until the session has ended. If ctx ends first,
-// the session accepts no more commands, answers those in flight, and then closes the connection.
+// Drain asks the initiator to log out and waits until the session has ended. After grace, the session stops
+// accepting commands, completes those in flight, and closes the connection. When ctx is done, Drain closes
+// the session without completing them.
 func (s *Session) Drain(ctx context.Context, grace time.Duration) {
 	if !s.post(func() { s.askLogout(grace) }) {
 		<-s.ended
@@ -257,11 +258,11 @@ func (s *Session) Drain(ctx context.Context, grace time.Duration) {
 	}
 }
 
-// These errors are returned by Serve, besides errors of the connection and of package iscsi.
+// Serve returns these errors, in addition to errors from the connection and from package iscsi.
 var (
 	ErrDrained     = errors.New("session: drained")
 	ErrDeadPeer    = errors.New("session: the initiator does not answer pings")
-	ErrNoData      = errors.New("session: the initiator does not send the data of its commands")
+	ErrNoData      = errors.New("session: the initiator has stopped sending the data for its commands")
 	ErrReset       = errors.New("session: TARGET COLD RESET")
 	ErrUnreachable = errors.New("session: the data cannot be reached")
 	errLoggedOut   = errors.New("session: logged out")
@@ -276,10 +277,10 @@ func (s *Session) post(f func()) bool {
 	return true
 }
 
-// poke makes the holder of the session lock look at completed and calls.
+// poke makes sure that a holder of the session lock will check completed and calls.
 func (s *Session) poke() {
 	if !s.busy.Load() && s.woken.CompareAndSwap(false, true) {
-		s.wake <- struct{}{} // this never blocks: woken says that the channel is empty
+		s.wake <- struct{}{} // never blocks: woken was false, so the channel is empty
 	}
 }
 
@@ -297,14 +298,13 @@ func (s *Session) done(t *task) {
 	s.poke()
 }
 
-// lock takes the session lock.
 func (s *Session) lock() {
 	s.sessionLock.Lock()
 	s.busy.Store(true)
 }
 
-// unlock runs the work that others have left, sends the pending PDUs, and releases the session
-// lock. It does not wait for the connection.
+// unlock runs the work that other goroutines have queued, sends the pending PDUs, and releases the session
+// lock. It does not block on the connection.
 func (s *Session) unlock() {
 	for {
 		s.run()
@@ -371,7 +371,7 @@ func (s *Session) fail(why error) {
 	s.progress.Broadcast()
 }
 
-// finish ends the session after the reader has ended. It aborts every task and waits for its end.
+// finish ends the session after the reader has stopped. It aborts all tasks and waits for them.
 func (s *Session) finish(err error) {
 	s.lock()
 	s.fail(err)
@@ -390,7 +390,7 @@ func (s *Session) finish(err error) {
 	if s.nexus != nil && s.nexus.Detach(s.lost) {
 		s.inDoubt.Store(true)
 	}
-	if !s.lost { // the host may have closed the connection before this side did
+	if !s.lost { // after a logout it is no error if the host closed the connection first
 		s.err = nil
 	}
 	s.endOnce.Do(func() { close(s.ended) })

@@ -2,11 +2,11 @@ package session
 
 import "sync/atomic"
 
-// Shared is the memory that the commands of many sessions may borrow together. One command of
-// each session is always allowed and not counted.
+// Shared is a memory budget for the commands of many sessions. Each session may always run one command, even
+// if the budget is exhausted.
 //
-// A session takes its part in units of sharedUnit, so that small commands seldom touch the
-// counter that all sessions share. The zero Shared has no limit.
+// A session takes its share in units of sharedUnit, so that small commands seldom touch the shared counter.
+// The zero Shared has no limit.
 type Shared struct {
 	limit int64
 	taken atomic.Int64 // bytes
@@ -17,22 +17,21 @@ func NewShared(limit int) *Shared { return &Shared{limit: int64(limit)} }
 
 const sharedUnit = 1 << 20
 
-// part is a session's part of a Shared, which may be nil. It belongs to the
-// holder of the session lock.
-type part struct {
+// share is one session's share of a Shared, which may be nil. It is guarded by the session lock.
+type share struct {
 	of    *Shared
-	bytes int // taken
+	bytes int // taken from the Shared
 }
 
-// room reports whether the session may lend n bytes in total.
-func (p *part) room(n int) bool {
+// room reports whether the session may borrow n bytes in total.
+func (p *share) room(n int) bool {
 	return p.of == nil || n <= p.bytes || p.of.limit == 0 ||
 		p.of.taken.Load()+int64(units(n)-p.bytes) <= p.of.limit
 }
 
-// set adjusts the part to n lent bytes. A part that is slightly too large is kept until nothing
-// is lent.
-func (p *part) set(n int) {
+// set adjusts the share to n borrowed bytes. A share that is slightly too large is kept until nothing is
+// borrowed.
+func (p *share) set(n int) {
 	want := units(n)
 	if p.of == nil || want == p.bytes || want < p.bytes && n > 0 && p.bytes-want <= 4*sharedUnit {
 		return

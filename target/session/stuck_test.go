@@ -32,7 +32,7 @@ func (r *rig) ended() error {
 	case err := <-r.result:
 		return err
 	default:
-		r.t.Fatal("the session goes on")
+		r.t.Fatal("the session has not ended")
 		return nil
 	}
 }

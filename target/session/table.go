@@ -1,8 +1,8 @@
 package session
 
-// taskTable finds a task by its initiator task tag. It is a hash table whose chains run through
-// the tasks themselves, so that it never allocates. Initiators count tags up or use the index of
-// a command slot. In both cases the low bits are well distributed.
+// taskTable finds a task by its initiator task tag. It is a hash table whose chains run through the tasks
+// themselves, so it never allocates. Initiators use either consecutive tags or the index of a command slot,
+// so the low bits are well distributed.
 type taskTable struct {
 	chains [tableChains]*task
 	count  int

@@ -26,37 +26,37 @@ type task struct {
 	// immediate tasks take no slot of the command window.
 	immediate bool
 	begun     bool // Begin was called, so Finish must be called too
-	decided   bool // Begin has ended the command
+	decided   bool // Begin has already decided the result
 	dataLost  bool // data was lost: the task fails when all requested data has arrived
-	aborted   bool // ends without an answer
-	tell      bool // if aborted: ends with TASK ABORTED instead
-	filling   bool // the reader is reading into lent memory without the session lock
+	aborted   bool // ends without a response
+	notify    bool // if aborted: responds with TASK ABORTED after all
+	filling   bool // the reader is writing to the task's buffers without the session lock
 
-	flagged  direction // the direction that the initiator's flags give
+	flagged  direction // the direction according to the initiator's flags
 	expected int       // ExpectedDataTransferLength
 	began    int64     // when the command arrived, in nanoseconds of the session's clock
 	since    int64     // when it began to wait for data
 	cdb      [16]byte
 	charge   int    // bytes of the session's budget that it uses
-	kept     []byte // data of a held task
+	kept     []byte // data received while the task is held
 	reply    uint32 // number of Data-In and R2T PDUs sent
 	sense    [2]byte
 
-	// These fields are for Data-Out. want is how much of the expected data the command can use. came
-	// is how much has arrived, in order, whether used or not.
-	in          cursor
-	want, came  int
-	unsolicited bool // more unsolicited data will come, until the F bit
-	asked       int  // the offset up to which data was requested or came unsolicited
-	dataSN      serial.DataSN
-	r2t         [iscsi.MaxOutstandingR2T]r2t // outstanding, oldest first
-	r2ts        int
-	r2tSN       serial.R2TSN
+	// These fields are for Data-Out. want is how much of the expected data the command can use. received is
+	// how much has arrived, including discarded data.
+	in             cursor
+	want, received int
+	unsolicited    bool // more unsolicited data will follow, until the F bit
+	asked          int  // the offset up to which data was requested or came unsolicited
+	dataSN         serial.DataSN
+	r2t            [iscsi.MaxOutstandingR2T]r2t // outstanding, oldest first
+	r2ts           int
+	r2tSN          serial.R2TSN
 
-	waiters []*waiter // they wait for the end of an aborted task
+	waiters []*waiter // notified when the aborted task ends
 
-	chain, next   *task    // taskTable, completions
-	set           *taskSet // the task set that contains it, and its place there
+	chain, next   *task    // links for taskTable and completions
+	set           *taskSet // the task set that contains the task; before and after link its members
 	before, after *task
 	attr          attribute
 	enabled       bool
@@ -79,14 +79,14 @@ type r2t struct {
 	nextDataSN serial.DataSN
 }
 
-// waiter counts the aborted tasks that have not ended yet, and then notifies its caller.
+// waiter counts aborted tasks that have not ended yet, and calls done when the count reaches zero.
 type waiter struct {
 	tasks int
 	done  func()
 }
 
 // collected reports whether all data that the command needs has arrived.
-func (t *task) collected() bool { return !t.unsolicited && t.came >= t.want }
+func (t *task) collected() bool { return !t.unsolicited && t.received >= t.want }
 
 // newTask takes a task from the pool.
 func (s *Session) newTask() *task {
@@ -105,9 +105,9 @@ func (s *Session) freeTask(t *task) {
 	if len(s.idle) >= tasksKept {
 		return
 	}
-	t.immediate, t.begun, t.decided, t.dataLost, t.aborted, t.tell, t.filling = false, false, false, false, false, false, false
+	t.immediate, t.begun, t.decided, t.dataLost, t.aborted, t.notify, t.filling = false, false, false, false, false, false, false
 	t.kept, t.waiters, t.in = nil, nil, cursor{}
-	t.want, t.came, t.asked, t.charge = 0, 0, 0, 0
+	t.want, t.received, t.asked, t.charge = 0, 0, 0, 0
 	t.r2ts, t.r2tSN, t.dataSN, t.reply = 0, 0, 0, 0
 	s.idle = append(s.idle, t)
 }

@@ -8,8 +8,8 @@ import "petal/target/serial"
 // Invariant: MaxCmdSN never decreases, because initiators ignore a lower value.
 type window struct {
 	serial.CmdWindow              // ExpCmdSN, MaxCmdSN
-	depth            int          // the greatest number of commands in flight
-	told             serial.CmdSN // the MaxCmdSN that the initiator knows
+	depth            int          // the maximum number of commands in flight
+	announced        serial.CmdSN // the last MaxCmdSN sent to the initiator
 }
 
 // open raises MaxCmdSN as far as free slots allow.
@@ -30,7 +30,8 @@ const (
 	gap           // in the window, but earlier requests are missing
 )
 
-// accept classifies a request that is not immediate. If it is the next one, accept counts it.
+// accept classifies a request that is not immediate. If it is the next one in order, accept advances
+// ExpCmdSN.
 func (w *window) accept(n serial.CmdSN) order {
 	switch {
 	case !w.Contains(n):
@@ -42,7 +43,7 @@ func (w *window) accept(n serial.CmdSN) order {
 	return inOrder
 }
 
-// closed reports whether the initiator believes that the window is closed, although it is open.
-func (w *window) closed() bool {
-	return w.told+1 == w.First && w.Last != w.told
+// reopened reports whether the window is open although the initiator last saw it closed.
+func (w *window) reopened() bool {
+	return w.announced+1 == w.First && w.Last != w.announced
 }
