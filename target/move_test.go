@@ -15,7 +15,7 @@ import (
 
 // nodes are servers that move sessions to each other. Node n has one portal, whose tag is n.
 type nodes struct {
-	t        *testing.T
+	t       *testing.T
 	timeout time.Duration
 
 	mu      sync.Mutex

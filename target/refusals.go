@@ -2,6 +2,7 @@ package target
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -87,11 +88,7 @@ func (r *refusals) wait(who string, now time.Time) (pause time.Duration, ok bool
 
 // forget drops the entries whose pause is over, and all entries if too many are left.
 func (r *refusals) forget(now time.Time) {
-	for who, at := range r.next {
-		if at.Before(now) {
-			delete(r.next, who)
-		}
-	}
+	maps.DeleteFunc(r.next, func(_ string, at time.Time) bool { return at.Before(now) })
 	if len(r.next) >= maxRefusals {
 		clear(r.next)
 	}

@@ -2,6 +2,7 @@ package target
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -132,10 +133,7 @@ func (r *registry) addDiscovery(e *entry) *entry {
 	for _, o := range r.discovery {
 		count[o.source]++
 	}
-	most := 0
-	for _, n := range count {
-		most = max(most, n)
-	}
+	most := slices.Max(slices.Collect(maps.Values(count)))
 	i := slices.IndexFunc(r.discovery, func(o *entry) bool { return count[o.source] == most })
 	out := r.discovery[i]
 	r.discovery = slices.Delete(r.discovery, i, i+1)

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -146,16 +147,10 @@ func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	if cfg.LoginTimeout == 0 {
-		cfg.LoginTimeout = DefaultLoginTimeout
-	}
-	if cfg.Depth == 0 {
-		cfg.Depth = session.DefaultDepth
-	}
+	cfg.LoginTimeout = cmp.Or(cfg.LoginTimeout, DefaultLoginTimeout)
+	cfg.Depth = cmp.Or(cfg.Depth, session.DefaultDepth)
 	cfg.Depth = min(cfg.Depth, session.MaxDepth)
-	if cfg.TotalBudget == 0 {
-		cfg.TotalBudget = DefaultTotalBudget
-	}
+	cfg.TotalBudget = cmp.Or(cfg.TotalBudget, DefaultTotalBudget)
 	s := &Server{cfg: cfg, log: cfg.Log, targets: map[string]*served{}, shared: session.NewShared(cfg.TotalBudget)}
 	s.sessions.init()
 	s.halfOpen.limit = maxHalfOpen
@@ -204,13 +199,8 @@ func (s *Server) Serve(l net.Listener, p Portal) {
 
 // add does the work of Serve. The caller holds mu, and the server must not have been stopped.
 func (s *Server) add(l net.Listener, p Portal) {
-	if p.Port == 0 {
-		p.Port = p.TPGT
-	}
-	v := &portal{Portal: p, address: p.Advertise, bound: l.Addr().String()}
-	if v.address == "" {
-		v.address = l.Addr().String()
-	}
+	p.Port = cmp.Or(p.Port, p.TPGT)
+	v := &portal{Portal: p, address: cmp.Or(p.Advertise, l.Addr().String()), bound: l.Addr().String()}
 	s.portals = append(s.portals, v)
 	if s.suspended {
 		l.Close()

@@ -322,9 +322,7 @@ func (r *Reader) fill(n int) error {
 	if r.tail-r.head >= n {
 		return nil
 	}
-	if len(r.buf) < n {
-		r.Grow(n)
-	}
+	r.Grow(n)
 	if r.head == r.tail {
 		r.head, r.tail = 0, 0
 	} else if r.head+n > len(r.buf) {

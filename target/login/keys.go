@@ -33,14 +33,6 @@ const (
 	received             // declared by the target: an initiator must not send it
 )
 
-// scope is what the value of a key applies to (section 13).
-type scope uint8
-
-const (
-	ofSession scope = iota
-	ofConnection
-)
-
 // when is a set of the phases in which a key may arrive.
 type when uint8
 
@@ -56,7 +48,6 @@ const (
 // row describes one text key.
 type row struct {
 	name      string
-	scope     scope
 	when      when
 	discovery bool // the key applies to discovery sessions; otherwise they get the answer Irrelevant
 	def       string
@@ -85,11 +76,11 @@ var rows = []row{
 	{name: "TargetAddress", when: anywhere, discovery: true, kind: received},
 	{name: "TargetPortalGroupTag", when: anywhere, discovery: true, kind: received},
 
-	{name: "HeaderDigest", scope: ofConnection, when: inOperational, discovery: true, def: "None", kind: list, choices: digestNames,
+	{name: "HeaderDigest", when: inOperational, discovery: true, def: "None", kind: list, choices: digestNames,
 		set: func(p *Params, v string) { p.HeaderDigest = v == "CRC32C" }},
-	{name: "DataDigest", scope: ofConnection, when: inOperational, discovery: true, def: "None", kind: list, choices: digestNames,
+	{name: "DataDigest", when: inOperational, discovery: true, def: "None", kind: list, choices: digestNames,
 		set: func(p *Params, v string) { p.DataDigest = v == "CRC32C" }},
-	{name: "MaxRecvDataSegmentLength", scope: ofConnection, when: anywhere, discovery: true, def: "8192", kind: declare, lo: 512, hi: digitsMax24,
+	{name: "MaxRecvDataSegmentLength", when: anywhere, discovery: true, def: "8192", kind: declare, lo: 512, hi: digitsMax24,
 		set: func(p *Params, v string) { p.MaxSend = number(v) }},
 	{name: "MaxConnections", when: inOperational, def: "1", kind: minimum, lo: 1, hi: 65535, ours: "1"},
 	{name: "InitialR2T", when: inOperational, def: "Yes", kind: or, ours: "No",

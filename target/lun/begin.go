@@ -60,7 +60,7 @@ func (n *Nexus) Begin(c *Command) Verdict {
 		c.beginAbsent()
 		return Decided
 	}
-	if row != nil && row.Kind == scsi.KindWriteUsingToken {
+	if c.is(scsi.KindWriteUsingToken) {
 		// Windows asks for the result even if the command is refused before it has a job. It must not get the
 		// result of an earlier command.
 		n.copies.forget(c.path, scsi.CDB(c.CDB).ListID())
@@ -121,37 +121,28 @@ func (c *Command) precheck(code scsi.Code) bool {
 // reportsAttention reports whether the command runs despite a pending unit attention (SAM-5 5.14.1): INQUIRY,
 // REPORT LUNS and REQUEST SENSE.
 func (c *Command) reportsAttention() bool {
-	if c.row == nil {
-		return false
-	}
-	switch c.row.Kind {
-	case scsi.KindInquiry, scsi.KindReportLUNs, scsi.KindRequestSense:
-		return true
-	}
-	return false
+	return c.is(scsi.KindInquiry) || c.is(scsi.KindReportLUNs) || c.is(scsi.KindRequestSense)
 }
 
+func (c *Command) is(k scsi.Kind) bool { return c.row != nil && c.row.Kind == k }
+
 // asksReady reports whether the command is TEST UNIT READY, which initiators repeat to collect all unit attentions.
-func (c *Command) asksReady() bool { return c.row != nil && c.row.Kind == scsi.KindTestUnitReady }
+func (c *Command) asksReady() bool { return c.is(scsi.KindTestUnitReady) }
 
 // beginAbsent answers a command to a LUN that has no unit (SPC-4 6.4.1,
 // 6.33, 6.39).
 func (c *Command) beginAbsent() {
 	gone := scsi.Sense{Key: scsi.KeyIllegalRequest, Code: scsi.CodeLUNotSupported}
-	if c.row != nil {
-		switch c.row.Kind {
-		case scsi.KindInquiry:
-			beginInquiryAbsent(c)
-			return
-		case scsi.KindReportLUNs:
-			beginReportLUNs(c)
-			return
-		case scsi.KindRequestSense:
-			c.answer(gone.Append(nil, c.CDB[1]&1 != 0), uint32(c.CDB[4]))
-			return
-		}
+	switch {
+	case c.is(scsi.KindInquiry):
+		beginInquiryAbsent(c)
+	case c.is(scsi.KindReportLUNs):
+		beginReportLUNs(c)
+	case c.is(scsi.KindRequestSense):
+		c.answer(gone.Append(nil, c.CDB[1]&1 != 0), uint32(c.CDB[4]))
+	default:
+		c.check(gone)
 	}
-	c.check(gone)
 }
 
 // Run carries out a command whose Begin returned Wait. The session calls it when the data-out has
@@ -225,10 +216,9 @@ func (c *Command) status(s scsi.Status) {
 	c.Status = uint8(s)
 	c.Out = nil
 	c.In, c.InLen = nil, 0
-	if s == scsi.StatusCheckCondition {
-		return
+	if s != scsi.StatusCheckCondition {
+		c.Sense = nil
 	}
-	c.Sense = nil
 }
 
 // check sets CHECK CONDITION with sense data.

@@ -3,6 +3,7 @@ package lun
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -69,24 +70,15 @@ func (r *reservations) refresh() {
 
 // pathsOf returns the paths of this node that the registrations cover.
 func (u *Unit) pathsOf(list []registration) []*path {
-	var paths []*path
-	for _, p := range u.allPaths() {
-		for i := range list {
-			if list[i].covers(p.nexus.id) {
-				paths = append(paths, p)
-				break
-			}
-		}
-	}
-	return paths
+	return slices.DeleteFunc(u.allPaths(), func(p *path) bool {
+		return !slices.ContainsFunc(list, func(r registration) bool { return r.covers(p.nexus.id) })
+	})
 }
 
 // known returns the ISIDs with which an initiator has a nexus to the unit at this node.
 func (u *Unit) known(initiator string) (isids [][6]byte) {
-	seen := map[[6]byte]bool{}
 	for _, p := range u.allPaths() {
-		if id := p.nexus.id; id.Initiator == initiator && !seen[id.ISID] {
-			seen[id.ISID] = true
+		if id := p.nexus.id; id.Initiator == initiator && !slices.Contains(isids, id.ISID) {
 			isids = append(isids, id.ISID)
 		}
 	}

@@ -1,6 +1,8 @@
 package lun
 
 import (
+	"slices"
+
 	"petal/target/scsi"
 )
 
@@ -55,14 +57,7 @@ func (c *Command) zero(off, n uint64, unmap bool) error {
 	return c.wait(func(done func(error)) { c.path.unit.disk.Zero(off, n, unmap, done) })
 }
 
-func allZero(b []byte) bool {
-	for _, v := range b {
-		if v != 0 {
-			return false
-		}
-	}
-	return true
-}
+func allZero(b []byte) bool { return !slices.ContainsFunc(b, func(v byte) bool { return v != 0 }) }
 
 // fillPattern fills vectors with a pattern that repeats across them.
 func fillPattern(vec [][]byte, pattern []byte) {

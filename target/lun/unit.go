@@ -1,6 +1,7 @@
 package lun
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"sync"
@@ -103,12 +104,8 @@ func NewUnit(cfg UnitConfig) (*Unit, error) {
 		paths:     map[*path]struct{}{},
 		returning: map[NexusID]int{},
 	}
-	if cfg.Product == "" {
-		cfg.Product = "VDISK-" + u.serial[:10]
-	}
-	if cfg.Revision == "" {
-		cfg.Revision = "1"
-	}
+	cfg.Product = cmp.Or(cfg.Product, "VDISK-"+u.serial[:10])
+	cfg.Revision = cmp.Or(cfg.Revision, "1")
 	u.inquiry = scsi.Inquiry{Vendor: Vendor, Product: cfg.Product, Revision: cfg.Revision, ThirdPty: true}
 	u.reservations.open(u, cfg.Reservations)
 	u.releaseLost() // the holder may be a session of an earlier process

@@ -100,10 +100,5 @@ func ParseTransportID(b []byte) (t TransportID, n int, e *ParamError) {
 // graphic reports whether a name has no control characters. iSCSI names are UTF-8, so bytes above
 // 7Fh are allowed. Spaces should not occur, but hypervisors send them.
 func graphic(s string) bool {
-	for i := range len(s) {
-		if s[i] < ' ' || s[i] == 0x7F {
-			return false
-		}
-	}
-	return true
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7F })
 }

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -145,19 +146,11 @@ const (
 
 // New creates a session. The caller must then call Serve.
 func New(cfg Config) *Session {
-	if cfg.Depth == 0 {
-		cfg.Depth = DefaultDepth
-	}
+	cfg.Depth = cmp.Or(cfg.Depth, DefaultDepth)
 	cfg.Depth = min(cfg.Depth, MaxDepth)
-	if cfg.Budget == 0 {
-		cfg.Budget = DefaultBudget
-	}
-	if cfg.Ping == 0 {
-		cfg.Ping = DefaultPing
-	}
-	if cfg.PingTimeout == 0 {
-		cfg.PingTimeout = DefaultPingTimeout
-	}
+	cfg.Budget = cmp.Or(cfg.Budget, DefaultBudget)
+	cfg.Ping = cmp.Or(cfg.Ping, DefaultPing)
+	cfg.PingTimeout = cmp.Or(cfg.PingTimeout, DefaultPingTimeout)
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
