@@ -41,11 +41,8 @@ func (a groups) ChangeGroup(ctx context.Context, name string, c api.GroupChange)
 	if err != nil {
 		return api.Group{}, err
 	}
-	if err := a.publish(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove})); err != nil {
-		return api.Group{}, err
-	}
-	a.log.Info("group changed", "group", name)
-	return describeGroup(a.node.State(), name), nil
+	err = a.commit(ctx, a.node.Submit(ctx, &metapb.ChangeGroup{Name: name, Add: add, Remove: remove}), "group changed", "group", name)
+	return describeGroup(a.node.State(), name), err
 }
 
 func (a groups) DeleteGroup(ctx context.Context, name string) error {

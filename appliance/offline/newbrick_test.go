@@ -13,8 +13,8 @@ import (
 
 // TestUnmounted checks that a directory at or below an unmounted entry of fstab is detected.
 func TestUnmounted(t *testing.T) {
-	const fstab = "# <file system> <mount point>\nUUID=1 / ext4\nUUID=2 /srv/a xfs defaults 0 2\nUUID=3 /srv/b\\040c ext4\nUUID=4 none " +
-		"swap\n#UUID=5 /srv/d ext4\n"
+	const fstab = "# <file system> <mount point>\nUUID=1 / ext4\nUUID=2 /srv/a xfs defaults 0 2\nUUID=3 /srv/b\\040c ext4\n" +
+		"UUID=4 none swap\n#UUID=5 /srv/d ext4\n"
 	const mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n30 22 8:2 / /srv/a rw - xfs /dev/sdb rw\n"
 	for path, want := range map[string]string{"/srv/a": "", "/srv/a/x": "", "/srv/b c/petal": "/srv/b c", "/srv/b": "", "/srv/d": "", "/srv": ""} {
 		if got := unmounted(path, fstab, mounts); got != want {

@@ -55,8 +55,8 @@ func ExplainOpen(err error) error {
 	case errors.As(err, &path) && path.Op == "mkdir" && errors.Is(err, fs.ErrPermission):
 		return config.WithHint(err, fmt.Sprintf("as root, with the user that runs petal: `install -d -o petal -g petal -m 700 %s`", path.Path))
 	case errors.Is(err, fs.ErrPermission):
-		return config.WithHint(err, "the user that runs petal must own the directory and its contents: as root, run `chown -R petal: "+
-			"DIR` (under systemd, see `petal config check`, too)")
+		return config.WithHint(err, "the user that runs petal must own the directory and its contents: "+
+			"as root, run `chown -R petal: DIR` (under systemd, see `petal config check`, too)")
 	}
 	return err
 }

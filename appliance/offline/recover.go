@@ -190,20 +190,16 @@ func describeOutlook(d cluster.Outlook) (out RecoverDisk, next []string) {
 	out = RecoverDisk{Name: d.Disk, Left: word[d.Parts[0].Copy]}
 	share := map[cluster.SurvivingCopy]int{}
 	since := map[cluster.SurvivingCopy]time.Time{}
-	var members []string
 	links := map[string][]string{} // links to force, by node
 	for _, p := range d.Parts {
 		share[p.Copy] += p.Buckets
 		since[p.Copy] = health.Earlier(since[p.Copy], p.Since)
 		if p.Copy == cluster.StaleCopy || p.Copy == cluster.PartialCopy {
-			if links[p.Server] == nil {
-				members = append(members, p.Server)
-			}
 			links[p.Server] = append(links[p.Server], p.Link.String())
 		}
 	}
-	for _, server := range members {
-		next = append(next, fmt.Sprintf("petal link force %s --node %s --accept-loss", strings.Join(links[server], " "), server))
+	for node, ids := range links { // PlanRecovery sorts the commands
+		next = append(next, fmt.Sprintf("petal link force %s --node %s --accept-loss", strings.Join(ids, " "), node))
 	}
 	var text []string
 	for _, left := range []cluster.SurvivingCopy{cluster.WholeCopy, cluster.AbsentCopy, cluster.PartialCopy, cluster.StaleCopy, cluster.NoCopy} {
