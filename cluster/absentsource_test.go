@@ -20,7 +20,7 @@ func absentSourceIsNotLost(t *testing.T) {
 	d.used(0, 1)
 	state := d.propose(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: 512, Links: modelledLinks})
 	family := state.Family(state.Disk("data").Family)
-	var onBrick [2]int // an offset that lies on each brick
+	var onBrick [2]int // one offset on each brick
 	for off := 0; off < size; off += mebi {
 		link := state.GMap(family.GMap).LinkOf(placement.BucketOf(family.ID, placement.Chunk(off/placement.ChunkSize)))
 		onBrick[state.BrickOf(link, 1)] = off

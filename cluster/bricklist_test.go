@@ -19,7 +19,7 @@ import (
 	"petal/placement"
 )
 
-// add gives a running server one more disk.
+// add gives a running node another brick.
 func (c *memCluster) add(i int, path string, d memDisk) {
 	s := c.nodes[i]
 	s.opt.Bricks = append(s.opt.Bricks, BrickOptions{Path: path, Journal: 16 << 20, Capacity: 256 << 20})
@@ -27,7 +27,7 @@ func (c *memCluster) add(i int, path string, d memDisk) {
 	s.addBricks(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
 }
 
-// used waits until a server serves a brick.
+// used waits until a node serves a brick.
 func (c *memCluster) used(i int, brick uint32) {
 	c.t.Helper()
 	s := c.nodes[i]
@@ -37,8 +37,8 @@ func (c *memCluster) used(i int, brick uint32) {
 	})
 }
 
-// A running server gets a disk, which new virtual disks use, and lets go of it. No start
-// opens it again, and the next one has a number of its own.
+// TestBrickComesAndGoes checks that a running node can add a brick, which new disks then use, and remove it.
+// A restart does not open the removed brick, and the next brick gets a new number.
 func TestBrickComesAndGoes(t *testing.T) { virtual(t, brickComesAndGoes) }
 
 func brickComesAndGoes(t *testing.T) {
@@ -74,7 +74,8 @@ func brickComesAndGoes(t *testing.T) {
 	c.used(0, 2)
 }
 
-// A disk that is named again while it is still being closed is there when it is closed.
+// TestBrickComesBackAtOnce checks that a brick that is configured again while it is closing is reopened
+// afterwards.
 func TestBrickComesBackAtOnce(t *testing.T) { virtual(t, brickComesBackAtOnce) }
 
 func brickComesBackAtOnce(t *testing.T) {
@@ -87,19 +88,19 @@ func brickComesBackAtOnce(t *testing.T) {
 		if err := s.Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: number + 1}); err != nil {
 			t.Fatal(err)
 		}
-		for number == 1 && len(s.storage.Load().bricks) > 1 { // until it has left the others, and is about to be closed
+		for number == 1 && len(s.storage.Load().bricks) > 1 { // wait until the brick is about to be closed
 			<-time.After(time.Millisecond)
 		}
 	}
-	c.add(0, "/second", d) // and then it is named no more
+	c.add(0, "/second", d) // the configuration then omits it again
 	s.addBricks(s.opt.Bricks[:1], nil)
 	for len(s.Status().Bricks) > 1 {
 		<-time.After(time.Second)
 	}
 }
 
-// A disk that was drained and removed is a new one when it is added again, though marks of
-// links that it had are left: they go with the next that are written, and none may come.
+// TestRemovedBrickComesBack checks that a drained and removed brick counts as new when it is added again,
+// although its superblock still had the versions of its former links.
 func TestRemovedBrickComesBack(t *testing.T) { virtual(t, removedBrickComesBack) }
 
 func removedBrickComesBack(t *testing.T) {
@@ -111,7 +112,7 @@ func removedBrickComesBack(t *testing.T) {
 	c.moved(func(state *meta.State) bool { return len(state.LinksOn(1, 1)) == 0 })
 	b := s.storage.Load().bricks[1]
 	for len(b.Links()) > 0 {
-		<-time.After(time.Second) // of virtual time: they are discarded behind
+		<-time.After(time.Second) // links are discarded in the background
 	}
 	<-time.After(time.Second)
 	if err := b.UpdateSuper(func(sb *brick.Super) error {
@@ -130,11 +131,11 @@ func removedBrickComesBack(t *testing.T) {
 	c.add(0, "/second", d)
 	c.used(0, 2)
 	if n := c.served(3); n != c.chunks {
-		t.Errorf("%d of %d chunks are there", n, c.chunks)
+		t.Errorf("%d of %d chunks are readable", n, c.chunks)
 	}
 }
 
-// Who waits for a disk that is slow to open finds in the log which one it is.
+// TestSlowBrickIsNamed checks that the log names a brick that is slow to open.
 func TestSlowBrickIsNamed(t *testing.T) { virtual(t, slowBrickIsNamed) }
 
 func slowBrickIsNamed(t *testing.T) {
@@ -144,18 +145,18 @@ func slowBrickIsNamed(t *testing.T) {
 	d.disk.OnOp(func(vfs.Op) {
 		select {
 		case <-said:
-			said <- "" // from here on it is quick
+			said <- "" // the brick is fast from here on
 		case <-time.After(time.Second):
 		}
 	})
 	c.add(0, "/second", d)
 	c.used(0, 1)
 	if len(said) == 0 {
-		t.Error("nothing was said of it")
+		t.Error("the log does not name the slow brick")
 	}
 }
 
-// lateBricks hears which bricks take long to open.
+// lateBricks is a log handler that collects the bricks that are slow to open.
 type lateBricks struct {
 	slog.Handler
 	said chan string
@@ -175,10 +176,10 @@ func (h lateBricks) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// A disk that could not be opened is there when it is asked for again.
-func TestBrickIsThereAfterAll(t *testing.T) { virtual(t, brickIsThereAfterAll) }
+// TestFailedBrickIsRetried checks that AddBricks opens a brick that could not be opened before.
+func TestFailedBrickIsRetried(t *testing.T) { virtual(t, failedBrickIsRetried) }
 
-func brickIsThereAfterAll(t *testing.T) {
+func failedBrickIsRetried(t *testing.T) {
 	c := newScattered(t)
 	s := c.nodes[0]
 	c.kill(0)
@@ -198,12 +199,11 @@ func brickIsThereAfterAll(t *testing.T) {
 	s.addBricks(s.opt.Bricks, func(o *BrickOptions) BrickEnv { return BrickEnv{FS: d.disk, MapFS: d.maps, Path: o.Path} })
 	c.used(0, 1)
 	if n := c.served(2); n != c.chunks {
-		t.Errorf("%d of %d chunks are there again", n, c.chunks)
+		t.Errorf("%d of %d chunks are readable again", n, c.chunks)
 	}
 }
 
-// ends checks that what lies on the second brick alone is refused with an error, and not
-// put off for ever.
+// ends checks that commands for data that only the second brick holds fail instead of waiting forever.
 func (c *scattered) ends() {
 	c.t.Helper()
 	bad := new(volume.MediumError)
@@ -223,8 +223,8 @@ func (c *scattered) ends() {
 	}
 }
 
-// A disk is lost, and another one of the node is mounted where it was: what it held is known
-// to be missing, so that it can be made anew elsewhere.
+// TestAnotherBrickInItsPlace checks that a lost brick is recognized as missing, so that its data can be
+// recreated, even if another brick of the node is mounted at its path.
 func TestAnotherBrickInItsPlace(t *testing.T) { virtual(t, anotherBrickInItsPlace) }
 
 func anotherBrickInItsPlace(t *testing.T) {

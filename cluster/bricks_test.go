@@ -16,13 +16,12 @@ import (
 	"petal/placement"
 )
 
-// secondBrick gives each server of a memCluster one more brick.
+// secondBrick gives each node of a memCluster a second brick.
 func secondBrick(_ int, o *Options) {
 	o.Bricks = append(o.Bricks, BrickOptions{Path: "/second", Journal: 16 << 20, Capacity: 256 << 20})
 }
 
-// inSyncOn counts the links on one of a server's bricks, and those of them in which it is
-// in sync.
+// inSyncOn counts the links on a brick, and those in which the brick is in sync.
 func inSyncOn(s *meta.State, node placement.NodeID, brick uint32) (all, inSync int) {
 	for _, id := range s.LinksOn(node, brick) {
 		m, _ := s.MemberOf(id, node)
@@ -33,8 +32,8 @@ func inSyncOn(s *meta.State, node placement.NodeID, brick uint32) (all, inSync i
 	return all, inSync
 }
 
-// A disk lies on all bricks, evenly. Whoever is killed comes back with both of its own, and
-// so do all when the power was gone everywhere.
+// TestTwoBricks checks that a disk is spread evenly over all bricks, and that nodes return with both bricks
+// after a crash and after a power failure of the whole cluster.
 func TestTwoBricks(t *testing.T) { virtual(t, twoBricks) }
 
 func twoBricks(t *testing.T) {
@@ -43,14 +42,14 @@ func twoBricks(t *testing.T) {
 	for _, s := range c.nodes {
 		for brick := range uint32(2) {
 			if all, _ := inSyncOn(c.nodes[0].State(), s.id, brick); all < 40 || all > 45 {
-				t.Errorf("%d of 128 links are on brick %d of server %d", all, brick, s.id)
+				t.Errorf("%d of 128 links are on brick %d of node %d", all, brick, s.id)
 			}
 		}
 	}
 	l.during(func() { l.some(); c.kill(2); c.without(2) })
-	l.check("one is dead")
+	l.check("one node is dead")
 	l.during(func() { l.some(); c.start(2); c.whole(0) })
-	l.check("it is back")
+	l.check("the node is back")
 	for i := range c.nodes {
 		c.kill(i)
 	}
@@ -70,8 +69,8 @@ func twoBricks(t *testing.T) {
 	}
 }
 
-// A disk that fails takes its links out of sync, and nothing else: its server goes on with
-// the other, and hosts notice nothing.
+// TestOneOfTwoBricksFails checks that a failed drive affects only its own links. The node continues with its
+// other brick, and hosts notice nothing.
 func TestOneOfTwoBricksFails(t *testing.T) { virtual(t, oneOfTwoBricksFails) }
 
 func oneOfTwoBricksFails(t *testing.T) {
@@ -85,48 +84,48 @@ func oneOfTwoBricksFails(t *testing.T) {
 	})
 	l.during(func() {
 		l.some()
-		c.nodes[2].more[0].disk.Stop(errors.New("the disk is gone"))
+		c.nodes[2].more[0].disk.Stop(errors.New("the drive has failed"))
 		eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
 			_, in := inSyncOn(s, 3, 1)
 			return in == 0 && !s.Node(3).Brick(1).Failed.IsZero()
 		})
 		l.some()
 	})
-	l.check("a disk is gone")
+	l.check("a drive has failed")
 	if all, in := inSyncOn(c.nodes[0].State(), 3, 0); in != all || lost > 0 {
-		t.Errorf("%d of %d links of the other disk are in sync; the lease was lost %d times", in, all, lost)
+		t.Errorf("%d of %d links of the other brick are in sync; the lease was lost %d times", in, all, lost)
 	}
 	c.kill(2)
 	c.start(2)
 	c.whole(0)
-	l.check("the disk is back")
+	l.check("the drive is back")
 }
 
-// standstill is what happens to a disk that does not answer for a while.
-type standstill struct{ over atomic.Pointer[chan struct{}] }
+// stall makes a drive stall.
+type stall struct{ over atomic.Pointer[chan struct{}] }
 
-func (s *standstill) wait(vfs.Op) {
+func (s *stall) wait(vfs.Op) {
 	if over := s.over.Load(); over != nil {
 		<-*over
 	}
 }
 
-// begin has all changes of the disk wait until answer is called.
-func (s *standstill) begin() (answer func()) {
+// begin blocks all changes to the drive until answer is called.
+func (s *stall) begin() (answer func()) {
 	over := make(chan struct{})
 	s.over.Store(&over)
 	return func() { s.over.Store(nil); close(over) }
 }
 
-// A disk that stands still takes its links out of sync, too: its server keeps its lease for
-// the others, and has the links again when the disk answers.
-func TestOneOfTwoBricksStandsStill(t *testing.T) { virtual(t, oneOfTwoBricksStandsStill) }
+// TestOneOfTwoBricksStalls checks that a stalled drive takes only its own links out of sync. The node
+// keeps its lease, and the links return when the drive answers again.
+func TestOneOfTwoBricksStalls(t *testing.T) { virtual(t, oneOfTwoBricksStalls) }
 
-func oneOfTwoBricksStandsStill(t *testing.T) {
+func oneOfTwoBricksStalls(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)
 	l := newLoad(c)
 	c.kill(2)
-	var disk standstill
+	var disk stall
 	c.nodes[2].more[0].disk.OnOp(disk.wait)
 	c.start(2)
 	c.whole(0)
@@ -145,27 +144,28 @@ func oneOfTwoBricksStandsStill(t *testing.T) {
 		})
 		l.some()
 		if all, in := inSyncOn(c.nodes[0].State(), 3, 0); in != all {
-			t.Errorf("%d of %d links of the other disk are in sync", in, all)
+			t.Errorf("%d of %d links of the other brick are in sync", in, all)
 		}
 		answer()
 		c.whole(0)
 	})
-	l.check("the disk answers again")
+	l.check("the drive answers again")
 	if lost > 0 {
 		t.Errorf("the lease was lost %d times", lost)
 	}
 }
 
-// Without the log of what is agreed a server has no lease, whatever its bricks do.
-func TestLogStandsStill(t *testing.T) { virtual(t, logStandsStill) }
+// TestLogStalls checks that a node loses its lease when its raft log stalls, even though its bricks
+// work.
+func TestLogStalls(t *testing.T) { virtual(t, logStalls) }
 
-func logStandsStill(t *testing.T) {
+func logStalls(t *testing.T) {
 	c := newMemClusterWith(t, 3, 1, secondBrick)
 	if _, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 1 << 20, BlockSize: 512}); err != nil {
 		t.Fatal(err)
 	}
 	c.kill(2)
-	var disk standstill
+	var disk stall
 	c.nodes[2].dir.OnOp(func(op vfs.Op) {
 		if strings.HasPrefix(op.Name, "meta/") {
 			disk.wait(op)
@@ -179,14 +179,13 @@ func logStandsStill(t *testing.T) {
 	}
 	c.without(2)
 	if c.nodes[2].Leased() {
-		t.Error("it has a lease")
+		t.Error("the node still has a lease")
 	}
 	answer()
 	c.whole(0)
 }
 
-// scattered is a disk with one copy on a server with two bricks, a block written in each
-// of its chunks.
+// scattered is a disk without redundancy on a node with two bricks. One block of each chunk is written.
 type scattered struct {
 	*memCluster
 	chunks uint64
@@ -206,7 +205,7 @@ func newScattered(t *testing.T) *scattered {
 	return c
 }
 
-// served reads all that there should be if the first so many bricks are there, and counts it.
+// served verifies and counts the chunks that should be readable with the first bricks bricks.
 func (c *scattered) served(bricks uint32) (n uint64) {
 	c.t.Helper()
 	state, v := c.nodes[0].State(), c.volume(0, "data")
@@ -219,14 +218,14 @@ func (c *scattered) served(bricks uint32) (n uint64) {
 			c.t.Errorf("chunk %d on brick %d: %v", i, on, got.Err)
 		case got.Err == nil:
 			if n++; !bytes.Equal(got.Data, volumetest.Pattern(i, placement.BlockSize)) {
-				c.t.Errorf("chunk %d holds something else", i)
+				c.t.Errorf("chunk %d holds wrong data", i)
 			}
 		}
 	}
 	return n
 }
 
-// third gives the server a third brick, with what was on a second.
+// third gives the node a third brick that uses the drive d.
 func (c *scattered) third(d memDisk) {
 	c.t.Helper()
 	if _, err := pebblefs.Clone(d.maps, d.maps, "/second", "/third", pebblefs.CloneSync); err != nil {
@@ -237,8 +236,8 @@ func (c *scattered) third(d memDisk) {
 	s.more = append(s.more, d)
 }
 
-// What only a missing disk has can't be used; all else can, and nothing takes its place
-// unasked. When it is back, so is its data.
+// TestBrickIsMissing checks that only the data of a missing brick is unavailable, that the brick is not
+// replaced automatically, and that its data returns with it.
 func TestBrickIsMissing(t *testing.T) { virtual(t, brickIsMissing) }
 
 func brickIsMissing(t *testing.T) {
@@ -258,12 +257,12 @@ func brickIsMissing(t *testing.T) {
 	s.more[0] = there
 	c.start(0)
 	if n := c.served(2); n != c.chunks {
-		t.Errorf("%d of %d chunks are there again", n, c.chunks)
+		t.Errorf("%d of %d chunks are readable again", n, c.chunks)
 	}
 }
 
-// A further brick does not become the first, not even where a loss is accepted: what it
-// holds would be thrown away as that of other links.
+// TestFurtherBrickIsNotTheFirst checks that a further brick is refused as the first, even if a loss is
+// accepted, because its data would be discarded.
 func TestFurtherBrickIsNotTheFirst(t *testing.T) { virtual(t, furtherBrickIsNotTheFirst) }
 
 func furtherBrickIsNotTheFirst(t *testing.T) {
@@ -278,7 +277,7 @@ func furtherBrickIsNotTheFirst(t *testing.T) {
 	swap()
 	s.opt.AcceptLoss = true
 	if _, err := OpenWith(s.opt, c.env(s)); !errors.Is(err, meta.ErrInUse) {
-		t.Fatalf("it started: %v", err)
+		t.Fatalf("the node started: %v", err)
 	}
 	swap()
 	s.opt.AcceptLoss = false
@@ -288,24 +287,24 @@ func furtherBrickIsNotTheFirst(t *testing.T) {
 	}
 }
 
-// What a disk held that has failed for good is made anew on the others, those of its own
-// server among them.
-func TestLostBrickIsMadeUpFor(t *testing.T) { virtual(t, lostBrickIsMadeUpFor) }
+// TestLostBrickIsReplaced checks that the data of a failed drive is recreated on other bricks, including
+// those of its node.
+func TestLostBrickIsReplaced(t *testing.T) { virtual(t, lostBrickIsReplaced) }
 
-func lostBrickIsMadeUpFor(t *testing.T) {
+func lostBrickIsReplaced(t *testing.T) {
 	c := newMemClusterWith(t, 3, 0.1, secondBrick)
 	l := newLoad(c)
 	l.during(l.some)
-	c.nodes[2].more[0].disk.Stop(errors.New("the disk is gone"))
+	c.nodes[2].more[0].disk.Stop(errors.New("the drive has failed"))
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
 		left, _ := inSyncOn(s, 3, 1)
 		return left == 0 && whole(s)
 	})
-	l.check("the other disk has it all")
+	l.check("the other brick has all data")
 }
 
-// A brick whose place another has taken has data that nobody goes by any more. It is not
-// wiped to be used as a new one, unless the loss is accepted: it may be all there is.
+// TestReplacedBrickIsNotWiped checks that a brick that was replaced is not erased for reuse unless the loss
+// is accepted. It may hold the only copy of its data.
 func TestReplacedBrickIsNotWiped(t *testing.T) { virtual(t, replacedBrickIsNotWiped) }
 
 func replacedBrickIsNotWiped(t *testing.T) {
@@ -325,8 +324,8 @@ func replacedBrickIsNotWiped(t *testing.T) {
 	}
 }
 
-// Of two directories that hold the same brick, as after a move to another disk, one serves.
-// The other would bear witness of starts, and then pass for the one that has all writes.
+// TestCopyOfABrick checks that only one of two directories with the same brick serves. Otherwise the other
+// would record starts too, and appear to have all writes.
 func TestCopyOfABrick(t *testing.T) { virtual(t, copyOfABrick) }
 
 func copyOfABrick(t *testing.T) {

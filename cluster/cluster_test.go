@@ -15,11 +15,11 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// testCluster is several nodes in this process, over TCP and TLS.
+// testCluster runs several nodes in this process, connected by TCP and TLS.
 type testCluster struct {
 	t     *testing.T
 	opts  []Options
-	nodes []*Node // nil: down
+	nodes []*Node // nil for a node that is down
 }
 
 // listen returns a listener for node i.
@@ -29,7 +29,7 @@ func listen(t *testing.T, i int) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { l.Close() }) // the node has closed it, unless it never began
+	t.Cleanup(func() { l.Close() }) // in case the node never started
 	return l
 }
 
@@ -39,7 +39,8 @@ func newTestCluster(t *testing.T, n int) *testCluster {
 	dir := t.TempDir()
 	for i := range n {
 		name := fmt.Sprintf("n%d", i+1)
-		c.opts = append(c.opts, Options{Dir: filepath.Join(dir, name), Name: name, Version: []string{"v1.0-5-gabc", ""}[i%2], CacheBytes: 4 << 20, MemoryBytes: 64 << 20, Listener: listen(t, i), Times: patient(),
+		c.opts = append(c.opts, Options{Dir: filepath.Join(dir, name), Name: name, Version: []string{"v1.0-5-gabc", ""}[i%2],
+			CacheBytes: 4 << 20, MemoryBytes: 64 << 20, Listener: listen(t, i), Times: longTimes(),
 			Bricks: []BrickOptions{{Path: filepath.Join(dir, name+"-brick"), Journal: 64 << 20, Capacity: 256 << 20}},
 			brick:  func(o *brick.Options) { o.SegmentBytes = 4 << 20 }})
 	}
@@ -59,7 +60,7 @@ func newTestCluster(t *testing.T, n int) *testCluster {
 	}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithCancel(context.Background())
-		cancel() // nobody is left to hand over to
+		cancel() // no node remains to hand over to
 		for i := range c.nodes {
 			if c.nodes[i] != nil {
 				c.nodes[i].Close(ctx)
@@ -89,7 +90,7 @@ func (c *testCluster) start(i int) {
 	}
 }
 
-// volume is the disk of that name at node i, once that node knows of it.
+// volume waits until node i knows the named disk, and returns its volume.
 func (c *testCluster) volume(i int, name string) *volume.Volume {
 	c.t.Helper()
 	n := c.nodes[i]
@@ -101,7 +102,7 @@ func (c *testCluster) volume(i int, name string) *volume.Volume {
 	return v
 }
 
-// Four nodes: what one writes the others read, and a disk is on all of them.
+// TestFourNodes checks that each node reads what the others write, and that a disk is spread over all nodes.
 func TestFourNodes(t *testing.T) {
 	c := newTestCluster(t, 4)
 	if _, err := c.nodes[2].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 64 << 20, BlockSize: 512}); err != nil {
@@ -118,7 +119,7 @@ func TestFourNodes(t *testing.T) {
 	for i := range c.nodes {
 		for j := range c.nodes {
 			if got := readAt(t, c.volume(i, "data"), uint64(j)*part, part); !bytes.Equal(got, volumetest.Pattern(uint64(j), part)) {
-				t.Errorf("node %d reads what node %d wrote wrongly", i+1, j+1)
+				t.Errorf("node %d does not read what node %d wrote", i+1, j+1)
 			}
 		}
 	}

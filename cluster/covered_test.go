@@ -5,15 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 	"petal/cluster/volume/volumetest"
 	"petal/placement"
 )
 
-// TestDeletedSnapshotsTakeNothing: a disk takes as much space as one that never had snapshots when all
-// of them are deleted, and its chunks were written again in large part. With a clone that is so when
-// both have been written over.
+// TestDeletedSnapshotsTakeNothing checks that a largely overwritten disk whose snapshots were deleted takes
+// no more space than a disk that never had any. With a clone, this holds once both have been overwritten.
 func TestDeletedSnapshotsTakeNothing(t *testing.T) { virtual(t, deletedSnapshotsTakeNothing) }
 
 func deletedSnapshotsTakeNothing(t *testing.T) {
@@ -74,11 +72,12 @@ func deletedSnapshotsTakeNothing(t *testing.T) {
 	takes("plain", 2*size) // it has two copies
 	takes("data", 2*size)
 	if r := <-volumetest.Read(c.volume(2, "data"), 0, size); r.Err != nil || !bytes.Equal(r.Data, want) {
-		t.Fatalf("the disk is not as it was written: %v", r.Err)
+		t.Fatalf("the disk does not hold what was written: %v", r.Err)
 	}
 
 	snapshot("three")
-	if _, err := n.Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: "three"})); err != nil {
+	clone := &metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: "three"}
+	if err := n.Submit(t.Context(), clone); err != nil {
 		t.Fatal(err)
 	}
 	remove("three")

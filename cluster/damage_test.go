@@ -21,26 +21,24 @@ import (
 	"petal/journal/vfs"
 )
 
-// damageTable has every kind of file that a node keeps. Whatever happens to one
-// while the node is stopped, afterwards every acknowledged write reads back as it
-// was or answers an error, or the node refuses to start; it never waits for ever,
-// and it names the file and a way on. What else is known of a kind is said here.
+// damageTable lists every kind of file that a node keeps. After any damage to a file of a stopped node, every
+// acknowledged write must read back correctly or return an error, or the node must refuse to start. The node
+// must never hang, and must name the file and a remedy. The fields add the expectations for each kind.
 var damageTable = []struct {
 	files string // pattern
-	as    string // what else an error may call the file; a change of its content may make it another's
-	older string // what an error calls it if it is a copy from an earlier life of the node
-	// harmless: the node does without its content, and the disk check finds nothing.
+	as    string // another name that an error may use, because changed content can make the file look like another node's
+	older string // the name that an error uses for a copy from an earlier run of the node
+	// harmless means that the node does not need the content, and the brick check finds nothing.
 	harmless bool
-	// told: data is served, and the log names the file.
+	// told means that data is served and the log names the file.
 	told bool
-	// younger is why a copy of the file may pass for it that was made in the life in
-	// which the node was killed, or at the stop before, so that what was written since
-	// is forgotten; empty: none does.
+	// younger, if set, is the reason why a copy of the file from the last run or the stop before it may go
+	// undetected, so that later writes are lost.
 	younger string
 }{
 	{files: "brick/super", as: "super", older: "the bricks of node n1"},
 	{files: "brick/data/*", as: "data"},
-	{files: "brick/journal/*", younger: "until the map has been flushed, every half minute, nothing else says how far the journal went"},
+	{files: "brick/journal/*", younger: "until the map has been flushed, every half minute, nothing else records the end of the journal"},
 	{files: "brick/map/*.sst", as: "map"},
 	{files: "brick/map/MANIFEST-*", as: "map"},
 	{files: "brick/map/OPTIONS-*"},
@@ -49,8 +47,8 @@ var damageTable = []struct {
 	{files: "brick/map/LOCK", harmless: true},
 	{files: "brick/lock", harmless: true},
 	{files: "brick/ballast", harmless: true},
-	{files: "brick/state.*", harmless: true},          // each start writes the copy of the agreed state again
-	{files: "node/server.json", as: "certificate in"}, // one letter less makes it another cluster's, which the certificate is not of
+	{files: "brick/state.*", harmless: true},          // each start rewrites the copy of the cluster state
+	{files: "node/server.json", as: "certificate in"}, // one changed letter names another cluster than the certificate does
 	{files: "node/seal.key", told: true},
 	{files: "node/meta/snapshot"},
 	{files: "node/meta/raft/*", as: "meta/raft"},
@@ -59,7 +57,7 @@ var damageTable = []struct {
 	{files: "node/tls/*", as: "certificate in"},
 }
 
-// damageRig is what a node has left in its directory, at several times.
+// damageRig holds the files of a node at several points in time.
 type damageRig struct {
 	left map[string]map[string][]byte // when -> file -> content
 	want map[int][]byte               // block -> content
@@ -71,14 +69,14 @@ const (
 )
 
 func damageOptions(t *testing.T, dir string, log *bytes.Buffer) Options {
-	return Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 1 << 20, MemoryBytes: 32 << 20, Times: patient(), Listener: listen(t, 0), Log: slog.New(slog.NewTextHandler(log, nil)),
+	return Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 1 << 20, MemoryBytes: 32 << 20, Times: longTimes(),
+		Listener: listen(t, 0), Log: slog.New(slog.NewTextHandler(log, nil)),
 		Bricks: []BrickOptions{{Path: filepath.Join(dir, "brick"), Journal: 8 << 20, Capacity: 64 << 20}},
 		brick:  func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Hour }}
 }
 
-// newDamageRig runs a node three times, and notes what it leaves: after the second
-// stop, in the midst of the third life, when it is killed then, and when it is stopped
-// instead.
+// newDamageRig runs a node three times. It records the files after the second stop, during the third run, and
+// after that run is killed or stopped.
 func newDamageRig(t *testing.T) *damageRig {
 	r := &damageRig{left: map[string]map[string][]byte{}, want: map[int][]byte{}}
 	dir := t.TempDir()
@@ -119,7 +117,7 @@ func newDamageRig(t *testing.T) *damageRig {
 	open()
 	write(3000, 8, 1)
 	r.left["younger"] = readTree(t, dir)
-	write(4000, 32, 16) // whole chunks are not in the journal, but in extents that it names
+	write(4000, 32, 16) // the journal only refers to the extents of whole chunks
 	write(5000, 8, 1)
 	testDisk(t, n, "late", damageSize)
 	n.awaitVouched()
@@ -131,8 +129,7 @@ func newDamageRig(t *testing.T) *damageRig {
 	return r
 }
 
-// awaitVouched returns when the brick and the log of the agreed state have said of
-// their last records that they were durable.
+// awaitVouched waits until the brick and the raft log have recorded that their last records are durable.
 func (n *Node) awaitVouched() {
 	look := time.NewTicker(time.Millisecond)
 	defer look.Stop()
@@ -173,7 +170,7 @@ func writeTree(t *testing.T, dir string, files map[string][]byte) {
 	}
 }
 
-// damages returns what may become of a file: what was done, and the content, nil for none.
+// damages maps each kind of damage to the resulting content of a file, which is nil if the file is deleted.
 func (r *damageRig) damages(when, name string) map[string][]byte {
 	content := r.left[when][name]
 	used := len(bytes.TrimRight(content, "\x00"))
@@ -199,7 +196,7 @@ func (r *damageRig) damages(when, name string) map[string][]byte {
 	return all
 }
 
-// remains are the files of a moment after one was damaged.
+// remains returns the files of a point in time, with one of them damaged.
 func (r *damageRig) remains(when, name, what string, content []byte) map[string][]byte {
 	files := map[string][]byte{}
 	for n, c := range r.left[when] {
@@ -226,11 +223,11 @@ func TestDamagedFiles(t *testing.T) {
 				}
 			}
 			if row < 0 {
-				t.Errorf("%s is of a kind that the table does not know", name)
+				t.Errorf("%s is missing from damageTable", name)
 				continue
 			}
 			if when == "stopped" && strings.HasPrefix(name, "node/") && !strings.HasPrefix(name, "node/meta/raft") {
-				continue // a stop changes nothing in them
+				continue // a stop does not change these files
 			}
 			for what, content := range r.damages(when, name) {
 				if what == "directory deleted" {
@@ -253,7 +250,7 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// judge opens what is left.
+// judge starts a node on the damaged files and checks the outcome.
 func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 	kind := damageTable[row]
 	found, checkErr := checkBrick(dir)
@@ -269,7 +266,8 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 		if kind.harmless && what != "directory deleted" || !names(err.Error()) || meta.HintOf(err) == "" {
 			t.Errorf("refused: %v (hint %q)", err, meta.HintOf(err))
 		}
-		if strings.HasPrefix(name, "brick/") && len(found) == 0 && checkErr == nil && what != "copy: before" { // which may be sound in itself
+		// an old copy may be consistent in itself
+		if strings.HasPrefix(name, "brick/") && len(found) == 0 && checkErr == nil && what != "copy: before" {
 			t.Error("the check finds nothing wrong with a brick that can't be opened")
 		}
 		return
@@ -280,7 +278,7 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 	passes := kind.younger != "" && (what == "copy: younger" || what == "copy: before" && strings.Contains(t.Name(), "/killed/"))
 	switch {
 	case wrong > 0 && !passes:
-		t.Errorf("%d blocks, or what was agreed on, are as they were before", wrong)
+		t.Errorf("%d blocks, or the cluster state, have reverted to older content", wrong)
 	case bad > 0 && len(found) == 0:
 		t.Errorf("the check finds nothing wrong with a brick of which %d blocks can't be read", bad)
 	case bad == 0 && kind.harmless && (len(found) > 0 || checkErr != nil):
@@ -290,8 +288,7 @@ func (r *damageRig) judge(t *testing.T, dir, name, what string, row int) {
 	}
 }
 
-// compare reads every block, and returns how many are not what was written last,
-// and how many answer errors.
+// compare reads every block, and counts those with wrong content and those that return errors.
 func (r *damageRig) compare(t *testing.T, n *Node) (wrong, bad int) {
 	if n.State().Disk("late") == nil {
 		wrong++
@@ -326,7 +323,7 @@ func (r *damageRig) compare(t *testing.T, n *Node) (wrong, bad int) {
 	return wrong, bad
 }
 
-// checkBrick is what `petal brick check` does.
+// checkBrick does the work of `petal brick check`.
 func checkBrick(dir string) (found []brick.Problem, err error) {
 	dir = filepath.Join(dir, "brick")
 	osfs, err := vfs.NewOS(dir)

@@ -23,10 +23,10 @@ func (d *modelled) deleteSnapshots(names ...string) {
 	}
 }
 
-// hasEpochNodes waits until the disk's family has so many nodes, which means that the others are merged and freed.
-func (d *modelled) hasEpochNodes(n int) {
+// hasEpochs waits until the disk's family has n epochs, which means that the others are merged and freed.
+func (d *modelled) hasEpochs(n int) {
 	d.t.Helper()
-	d.reaches("epoch nodes, summed over the servers", n*len(d.up()), func(s *memServer) int { return len(s.State().Family(d.family).Epochs) })
+	d.reaches("epochs, summed over the nodes", n*len(d.up()), func(s *memMachine) int { return len(s.State().Family(d.family).Epochs) })
 }
 
 // TestDeletedSnapshotsDoNotCount creates and deletes more snapshots than a disk may have while one of three nodes
@@ -39,7 +39,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.snapshot("first")
 	first := slices.Clone(d.want)
 	d.write(0, size)
-	d.snapshot("0") // the node that will be down has data of this one
+	d.snapshot("0") // the node that will be down holds data of this snapshot
 	d.takes(3*2*size, 0)
 	d.kill(2)
 	d.without(2)
@@ -53,7 +53,7 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	if s := d.nodes[0].State(); s.SnapshotsLeft(s.Family(d.family)) != meta.MaxEpochs-3 {
 		t.Errorf("with two snapshots, %d more are possible", s.SnapshotsLeft(s.Family(d.family)))
 	}
-	d.hasEpochNodes(3)
+	d.hasEpochs(3)
 	d.holds("data", d.want)
 	d.propose(&metapb.CreateDisk{Id: make([]byte, 16), Name: "clone", FromDisk: "data", FromSnapshot: fmt.Sprint(meta.MaxEpochs + 19)})
 	_, err := d.nodes[0].Snapshots().Take(t.Context(), []CutDisk{{Disk: "data", BackTo: "first"}}, nil)
@@ -68,8 +68,8 @@ func deletedSnapshotsDoNotCount(t *testing.T) {
 	d.takes(3*size, 0)
 }
 
-// TestMissedDropIsFreed cuts a node off while a snapshot is deleted, until the others have forgotten its epoch
-// node. The node frees the space without a restart.
+// TestMissedDropIsFreed partitions a node while a snapshot is deleted, until the others have forgotten its
+// epoch. The node must free the space without a restart.
 func TestMissedDropIsFreed(t *testing.T) { virtual(t, missedDropIsFreed) }
 
 func missedDropIsFreed(t *testing.T) {

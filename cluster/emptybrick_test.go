@@ -8,8 +8,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// empty drains a disk of server 1, and waits until no more than so many links are left on
-// it. The other disk takes them.
+// empty drains a brick of node 1 to its other brick, and waits until at most left links remain.
 func (c *memCluster) empty(brick uint32, left int) {
 	c.t.Helper()
 	n := c.nodes[0].Node
@@ -23,29 +22,29 @@ func (c *memCluster) empty(brick uint32, left int) {
 	eventually(c.t, n, func(s *meta.State) bool { return len(s.LinksOn(1, brick)) <= left })
 }
 
-// A disk of a lone server, or of one of two, is emptied under load, and can be taken away
-// then. The process may end while all is on its way.
+// TestBrickIsEmptied checks that a brick can be drained under load and then removed, in clusters of one and
+// two nodes, even if the process dies meanwhile.
 func TestBrickIsEmptied(t *testing.T) {
-	for _, servers := range []int{1, 2} {
-		t.Run(fmt.Sprint(servers), func(t *testing.T) { virtual(t, func(t *testing.T) { brickIsEmptied(t, servers) }) })
+	for _, nodes := range []int{1, 2} {
+		t.Run(fmt.Sprint(nodes), func(t *testing.T) { virtual(t, func(t *testing.T) { brickIsEmptied(t, nodes) }) })
 	}
 }
 
-func brickIsEmptied(t *testing.T, servers int) {
-	c := newMemClusterWith(t, servers, 1, secondBrick)
+func brickIsEmptied(t *testing.T, nodes int) {
+	c := newMemClusterWith(t, nodes, 1, secondBrick)
 	l := newLoad(c)
 	l.during(func() { l.some(); c.empty(1, 0) })
-	l.check("the second disk is empty")
+	l.check("the second brick is empty")
 	l.during(func() { c.empty(0, len(c.nodes[0].State().LinksOn(1, 0))/2) })
 	c.kill(0)
 	c.start(0)
 	c.empty(0, 0)
-	l.check("the first one is, though the process had ended meanwhile")
+	l.check("the first brick is empty despite a crash")
 	c.empty(1, 0)
 	s := c.nodes[0]
 	c.kill(0)
 	s.opt.Bricks, s.more = s.opt.Bricks[:1], nil
 	c.start(0)
 	eventually(t, s.Node, whole)
-	l.check("the second disk is gone")
+	l.check("the second brick is removed")
 }

@@ -181,7 +181,7 @@ func (d *modelled) lacksOnly(disk string, off int) {
 // reportsLost waits until scrubs report so many lost blocks, without asking for one.
 func (d *modelled) reportsLost(blocks int) {
 	d.t.Helper()
-	d.reaches("lost blocks, summed over the servers", blocks*len(d.up()), func(s *memServer) (sum int) {
+	d.reaches("lost blocks, summed over the servers", blocks*len(d.up()), func(s *memMachine) (sum int) {
 		for _, id := range s.State().Links() {
 			sum += int(s.State().Scrubbed(id).Lost)
 		}
@@ -204,14 +204,14 @@ func lossMovesWithTheBlock(t *testing.T) {
 	d.takes(3*3*size, 0)
 	d.rot(2, 7)
 	d.deleteSnapshots("two")
-	d.hasEpochNodes(3)
+	d.hasEpochs(3)
 	d.lacksOnly("data", bad)
 	d.reportsLost(1)
 
 	d.kill(2) // it misses the second merge
 	d.without(2)
 	d.deleteSnapshots("one")
-	d.hasEpochNodes(2)
+	d.hasEpochs(2)
 	d.start(2)
 	d.whole(0)
 	d.takes(3*size, 0)
@@ -220,7 +220,7 @@ func lossMovesWithTheBlock(t *testing.T) {
 	copied := func(c *metapb.CreateDisk) {
 		c.FromDisk, c.Copy = "data", true
 		d.propose(c)
-		d.reaches("copies under way", 0, func(s *memServer) int { return len(s.State().Copies()) })
+		d.reaches("copies under way", 0, func(s *memMachine) int { return len(s.State().Copies()) })
 	}
 	copied(&metapb.CreateDisk{Id: []byte{15: 2}, Name: "copy"})
 	d.lacksOnly("copy", bad)
@@ -234,7 +234,7 @@ func lossMovesWithTheBlock(t *testing.T) {
 	d.seal()
 	d.takes(0, size*3/2)
 	d.lacksOnly("data", bad)
-	d.reaches("families", 3, func(s *memServer) int { return len(s.State().Families()) })
+	d.reaches("families", 3, func(s *memMachine) int { return len(s.State().Families()) })
 	d.reportsLost(1)
 
 	d.write(bad, placement.BlockSize)
@@ -263,7 +263,7 @@ func overwrittenLossIsForgotten(t *testing.T) {
 	d.takes(size+placement.BlockSize, 0)
 	d.holds("data", d.want)
 	d.reportsLost(0)
-	d.reaches("bricks without damage", 1, func(s *memServer) int { return map[bool]int{true: 1}[s.Status().Bricks[0].DamageOver] })
+	d.reaches("bricks without damage", 1, func(s *memMachine) int { return map[bool]int{true: 1}[s.Status().Bricks[0].DamageOver] })
 }
 
 // TestMergeWaitsForAGoodCopy checks that a block is not given up while the node with its last good copy is down.
@@ -281,7 +281,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.without(2)
 	d.rot(0, 7)
 	d.deleteSnapshots("one")
-	troubles := func(s *memServer) int {
+	troubles := func(s *memMachine) int {
 		return len(slices.DeleteFunc(s.State().Troubles(meta.MergeTrouble), func(t *meta.Trouble) bool {
 			return !strings.HasPrefix(t.Text, "the merge of deleted snapshots of disk data is failing: a block cannot be read") || !strings.HasSuffix(t.Advice, "cluster")
 		}))
@@ -289,7 +289,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.reaches("troubles", 2, troubles)
 	d.takes(2*(size+placement.ChunkSize), 0)
 	d.start(2)
-	d.hasEpochNodes(2)
+	d.hasEpochs(2)
 	d.holds("data", d.want)
 	d.reaches("troubles", 0, troubles)
 	if !slices.ContainsFunc(d.nodes[0].State().Events(), func(e *meta.Event) bool {
@@ -332,7 +332,7 @@ func mergeWithAFullMember(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d.reaches("free bytes", 0, func(s *memServer) int { return int(s.Status().Bricks[0].Available) })
+	d.reaches("free bytes", 0, func(s *memMachine) int { return int(s.Status().Bricks[0].Available) })
 	gmap := d.nodes[0].State().Family(d.family).GMap
 	before := d.nodes[0].State().Versions(gmap)
 	d.deleteSnapshots("one")

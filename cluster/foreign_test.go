@@ -11,8 +11,8 @@ import (
 	"petal/journal/vfs"
 )
 
-// R14: a brick of another server of the same cluster, and one of this server that
-// is not the one it had, are refused, and as they were when the right one is back.
+// TestOpenRefusesOthersBricks checks that a node refuses another node's brick and a different brick with its
+// own number, and that it starts unharmed with the right one (R14).
 func TestOpenRefusesOthersBricks(t *testing.T) { virtual(t, openRefusesOthersBricks) }
 
 func openRefusesOthersBricks(t *testing.T) {
@@ -42,13 +42,13 @@ func openRefusesOthersBricks(t *testing.T) {
 	if err := brick.Create(o, brick.Identity{Cluster: s.ClusterID(), Server: uint32(a.id), Brick: [16]byte{7}}); err != nil {
 		t.Fatal(err)
 	}
-	refused("another brick of its own", 1, meta.ErrInvalid)
+	refused("a different brick of the same node", 1, meta.ErrInvalid)
 	a.disk, a.maps = own, maps
 	c.kill(2)
 	swap()
-	refused("another server's brick", 1, meta.ErrInUse)
+	refused("another node's brick", 1, meta.ErrInUse)
 	swap()
 	c.start(1)
 	c.start(2)
-	l.check("with the right ones")
+	l.check("with the right bricks")
 }

@@ -7,7 +7,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// FuzzIdentity: a damaged file is told from none and from a good one.
+// FuzzIdentity checks that a damaged identity file is never mistaken for a missing or a valid one.
 func FuzzIdentity(f *testing.F) {
 	fsys := vfs.NewMemory(1 << 20)
 	id := &identity{Cluster: hexID{1, 2}, Node: 3, Peers: []Peer{{Node: 1, Name: "a", Addresses: []string{"h:1"}}}}
@@ -28,7 +28,7 @@ func FuzzIdentity(f *testing.F) {
 		}
 		got, err := readIdentity(fsys)
 		if err == nil && (got == nil || got.Node == 0 || got.Cluster == (hexID{})) {
-			t.Errorf("%q is taken for %+v", b, got)
+			t.Errorf("%q is read as %+v", b, got)
 		}
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestStoredGuard: a disk that is in no target keeps its rules through a change of the cluster's key, and
-// their portable form admits nobody whom the rules do not admit.
+// TestStoredGuard checks that a disk without a target keeps its rules when the cluster's key changes, and
+// that their portable form admits no additional initiator.
 func TestStoredGuard(t *testing.T) { virtual(t, storedGuard) }
 
 func storedGuard(t *testing.T) {

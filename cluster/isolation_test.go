@@ -10,10 +10,9 @@ import (
 	"petal/placement"
 )
 
-// What only a server can do that lives and is out of this node's reach ends its
-// session, so that another node is asked. Here, of two that share no link, the one
-// can't reach the other. Both hear the leader, and any other node serves what the one
-// then can't.
+// TestCutOffNodes checks that a command that needs a live but unreachable node ends its session, so that the
+// initiator tries another node. Two nodes that share no link are partitioned from each other, while both
+// reach the leader.
 func TestCutOffNodes(t *testing.T) { virtual(t, cutOffNodes) }
 
 func cutOffNodes(t *testing.T) {
@@ -50,7 +49,7 @@ func cutOffNodes(t *testing.T) {
 	}
 	c.net.cut(2, 4, true)
 	if err := <-volumetest.Write(v, at, volumetest.Pattern(2, 4096), false); err == nil || !strings.Contains(err.Error(), "are in service") {
-		t.Errorf("n2 can't reach n4, which lives: %v", err)
+		t.Errorf("n2 can't reach n4, which is up: %v", err)
 	}
 	for _, i := range []int{0, 2, 3} {
 		writeAt(t, c.volume(i, "data"), at, volumetest.Pattern(3, 4096))

@@ -9,15 +9,15 @@ import (
 	"petal/placement"
 )
 
-// A node that does not reach another one is cut off only where a third does, by the
-// leader's word; it is so no longer when there is none, or when that other one may
-// be dead. Whoever listens hears of each change, and of nothing else.
-func TestCutOffWhereThereIsABetter(t *testing.T) { virtual(t, cutOffWhereThereIsABetter) }
+// TestIsolatedOnlyIfAnotherReachesMore checks that a node counts as isolated only while the leader reports that
+// another node reaches more, and the unreachable node has a lease. Watchers are notified of exactly these
+// changes.
+func TestIsolatedOnlyIfAnotherReachesMore(t *testing.T) { virtual(t, isolatedOnlyIfAnotherReachesMore) }
 
-func cutOffWhereThereIsABetter(t *testing.T) {
+func isolatedOnlyIfAnotherReachesMore(t *testing.T) {
 	c := newMemCluster(t, 2, 1)
 	n := c.nodes[0].Node
-	n.Close(context.Background()) // nobody else tells it anything
+	n.Close(context.Background()) // so that only the test reports leases
 	c.nodes[0].Node = nil
 	told, all := 0, []placement.NodeID{1, 2}
 	n.Isolation.Watch(func() { told++ })
@@ -30,25 +30,25 @@ func cutOffWhereThereIsABetter(t *testing.T) {
 		want   []string
 		told   int
 	}{
-		{"it is reached", 0, all, true, nil, 0},
-		{"for a moment", n.opt.Times.Lease + n.opt.Times.Renewal, all, true, nil, 0},
-		{"nobody is better", time.Minute, all, false, nil, 0},
+		{"n2 is reachable", 0, all, true, nil, 0},
+		{"n2 is briefly unreachable", n.opt.Times.Lease + n.opt.Times.Renewal, all, true, nil, 0},
+		{"no node is better", time.Minute, all, false, nil, 0},
 		{"another is better", 0, all, true, []string{"n2"}, 1},
-		{"and still is", time.Minute, all, true, []string{"n2"}, 1},
+		{"another is still better", time.Minute, all, true, []string{"n2"}, 1},
 		{"none is better any more", time.Minute, all, false, nil, 2},
-		{"one is again", time.Minute, all, true, []string{"n2"}, 3},
-		{"it may be dead", time.Minute, all[:1], true, nil, 4},
+		{"another is better again", time.Minute, all, true, []string{"n2"}, 3},
+		{"n2 may be dead", time.Minute, all[:1], true, nil, 4},
 	} {
 		<-time.After(step.after)
 		n.Isolation.leasesChanged(step.live, step.better)
 		if got := n.Isolation.From(); !slices.Equal(got, step.want) || told != step.told {
-			t.Errorf("%s: cut off from %v, told %d times; want %v, %d", step.what, got, told, step.want, step.told)
+			t.Errorf("%s: cut off from %v, notified %d times; want %v, %d", step.what, got, told, step.want, step.told)
 		}
 		if step.after == 0 {
 			n.coord.Down(2)
 		}
 	}
-	n.opt.Witness = true // has no portals
+	n.opt.Witness = true // a witness has no portals
 	n.Isolation.leasesChanged(all, true)
 	<-time.After(time.Minute)
 	n.Isolation.leasesChanged(all, true)

@@ -15,8 +15,8 @@ import (
 	"petal/placement"
 )
 
-// TestVersions: servers hear of each other what their programs call themselves. One that
-// says its release only, as the first release does, is known by that.
+// TestVersions checks that nodes learn each other's versions, also if a node announces only its release as
+// petal 0.1 does.
 func TestVersions(t *testing.T) {
 	c := newTestCluster(t, 2)
 	want := map[placement.NodeID]string{1: "v1.0-5-gabc", 2: ""}
@@ -27,8 +27,7 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestJoinWithoutQuorum: a server that hears from no majority can't tell whether a token
-// is good, and does not say that it is not.
+// TestJoinWithoutQuorum checks that a node without a majority does not report a token as unknown.
 func TestJoinWithoutQuorum(t *testing.T) {
 	c := newTestCluster(t, 2)
 	key, err := pki.NewKey()
@@ -49,17 +48,17 @@ func TestJoinWithoutQuorum(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	c.nodes[0].Close(ctx) // the only one that votes
+	c.nodes[0].Close(ctx) // the only voter
 	c.nodes[0] = nil
-	ctx, cancel = context.WithTimeout(t.Context(), time.Second) // by itself it gives up after a lease, which is long here
+	ctx, cancel = context.WithTimeout(t.Context(), time.Second) // the join would otherwise wait for a lease, which is long here
 	defer cancel()
 	if err := join(ctx); !errors.Is(err, peer.ErrNotReady) {
 		t.Errorf("without a majority: %v", err)
 	}
 }
 
-// TestJoinWaits: who joins a cluster that has just been started waits until it can let
-// somebody in. If that takes too long, the token is not what is blamed.
+// TestJoinWaits checks that a join waits for a cluster that has just started, and that a timeout does not
+// blame the token.
 func TestJoinWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := slog.New(slog.DiscardHandler)
@@ -84,9 +83,10 @@ func TestJoinWaits(t *testing.T) {
 			return nil, ctx.Err()
 		})
 		if !errors.Is(err, meta.ErrNotYet) || errors.Is(err, context.DeadlineExceeded) || meta.HintOf(err) == "" {
-			t.Errorf("the cluster never let anybody in: %v", err)
+			t.Errorf("the cluster never became ready: %v", err)
 		}
-		if _, err = askToJoin(t.Context(), log, func(context.Context) (*peer.JoinAnswer, error) { return nil, peer.ErrTokenUsed }); !errors.Is(err, peer.ErrTokenUsed) {
+		used := func(context.Context) (*peer.JoinAnswer, error) { return nil, peer.ErrTokenUsed }
+		if _, err = askToJoin(t.Context(), log, used); !errors.Is(err, peer.ErrTokenUsed) {
 			t.Errorf("a used token: %v", err)
 		}
 	})

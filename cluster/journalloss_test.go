@@ -12,9 +12,8 @@ import (
 	"petal/placement"
 )
 
-// What a journal has lost comes back from another member, if one is in sync
-// whose records of that bucket they were. Everything else stops the start, unless
-// the operator accepts the loss.
+// TestJournalLoss checks that lost journal records are tolerated only if another member has them, or if the
+// administrator accepts the loss.
 func TestJournalLoss(t *testing.T) { virtual(t, journalLoss) }
 
 func journalLoss(t *testing.T) {
@@ -40,17 +39,17 @@ func journalLoss(t *testing.T) {
 		accept bool
 		ok     bool
 	}{
-		{"another has it", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}}}, false, true},
-		{"only this server had it", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}, {Link: alone[0].Link}}}, false, false},
-		{"a link that is no more", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: placement.LinkID{GMap: 99}}}}, false, false},
-		{"nobody knows what it was", brick.Recovery{Lost: lost, LostUnknown: 1}, false, false},
-		{"and that is accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true, true},
+		{"another node has the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}}}, false, true},
+		{"only this node had the records", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: both}, {Link: alone[0].Link}}}, false, false},
+		{"a link that no longer exists", brick.Recovery{Lost: lost, Gaps: []brick.Gap{{Link: placement.LinkID{GMap: 99}}}}, false, false},
+		{"unknown records", brick.Recovery{Lost: lost, LostUnknown: 1}, false, false},
+		{"unknown records, loss accepted", brick.Recovery{Lost: lost, LostUnknown: 1}, true, true},
 	} {
 		n.bricks.all()[0].AcceptLoss = x.accept
 		if err := n.checkJournalLoss(n.bricks.all()[0], 0, &x.rec); (err == nil) != x.ok {
 			t.Errorf("%s: %v", x.name, err)
 		}
-		var given []brick.GivenUp // others have what is lost of the rest
+		var given []brick.GivenUp // other nodes have the lost records of the remaining links
 		if x.accept {
 			given = alone
 		}
@@ -68,8 +67,8 @@ func journalLoss(t *testing.T) {
 	}
 }
 
-// A start that is refused for lost records leaves the rest of the journal as it
-// is: when the disk can be read again after all, nothing is missing.
+// TestRefusedStartUndoesNothing checks that a start that is refused for lost records does not change the
+// journal, so that nothing is missing if the drive becomes readable again.
 func TestRefusedStartUndoesNothing(t *testing.T) { virtual(t, refusedStartUndoesNothing) }
 
 func refusedStartUndoesNothing(t *testing.T) {
@@ -77,16 +76,16 @@ func refusedStartUndoesNothing(t *testing.T) {
 	l := newLoad(c)
 	s := c.nodes[0]
 	c.kill(0)
-	s.opt.brick = func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Hour } // all stays in the journal
+	s.opt.brick = func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Hour } // all records stay in the journal
 	c.start(0)
 	c.whole(0)
 	c.kill(2)
-	c.without(2) // server 1 goes on alone with one link
+	c.without(2) // node 1 continues alone with one link
 	l.during(l.some)
 	l.check("before")
 	c.kill(0)
 
-	// Groups of this life, and none at the end, which would count as torn.
+	// Damage groups of this run, but none at the end, where damage would count as a torn write.
 	type group struct {
 		opening, first uint64
 		flip           func()
@@ -116,7 +115,7 @@ func refusedStartUndoesNothing(t *testing.T) {
 		c.open(0)
 		<-s.Ready()
 		if err := s.Failed(); err == nil || !strings.Contains(err.Error(), "rotted") {
-			t.Fatalf("it starts: %v", err)
+			t.Fatalf("the node starts: %v", err)
 		}
 		c.kill(0)
 	}
@@ -124,5 +123,5 @@ func refusedStartUndoesNothing(t *testing.T) {
 		g.flip()
 	}
 	c.start(0)
-	l.check("the disk can be read again")
+	l.check("the drive can be read again")
 }

@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// A node that is cut off ends what it has in flight when its lease does, and not
-// when the commands are too old; those whose fate is open hold nobody up later.
+// TestLapseInACluster checks that a partitioned node fails its commands in flight when its lease ends,
+// without waiting for their timeout, and that commands with an unknown outcome block nothing later.
 func TestLapseInACluster(t *testing.T) { virtual(t, lapseInACluster) }
 
 func lapseInACluster(t *testing.T) {
@@ -43,7 +43,7 @@ func lapseInACluster(t *testing.T) {
 	select {
 	case lapse = <-told:
 	case <-time.After(10 * time.Second):
-		t.Fatal("it keeps its lease")
+		t.Fatal("the node keeps its lease")
 	}
 	open := 0
 	for range cap(ends) {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestLeasedNoLaterThanTheLease: a node that stood still, and notices an hour later that
-// its lease is over, does not write down that it took part in that hour.
+// TestLeasedNoLaterThanTheLease checks that a node that notices the end of its lease an hour late records the
+// real end.
 func TestLeasedNoLaterThanTheLease(t *testing.T) { virtual(t, leasedNoLaterThanTheLease) }
 
 func leasedNoLaterThanTheLease(t *testing.T) {

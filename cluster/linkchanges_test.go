@@ -8,11 +8,11 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestManyLinksFewWords: what a server's death and return change in its many links takes
-// few commands, and one event for each thing that happens.
-func TestManyLinksFewWords(t *testing.T) { virtual(t, manyLinksFewWords) }
+// TestManyLinksFewCommands checks that the death and return of a node with many links take few commands and
+// three events.
+func TestManyLinksFewCommands(t *testing.T) { virtual(t, manyLinksFewCommands) }
 
-func manyLinksFewWords(t *testing.T) {
+func manyLinksFewCommands(t *testing.T) {
 	c := newMemCluster(t, 4, 1)
 	l := newLoad(c)
 	before := c.nodes[0].State()
@@ -21,7 +21,7 @@ func manyLinksFewWords(t *testing.T) {
 	l.during(l.some)
 	c.start(3)
 	c.whole(0)
-	l.check("it is back")
+	l.check("the node is back")
 	s := c.nodes[0].State()
 	links := len(s.LinksOf(4))
 	if took := s.Index() - before.Index(); links < 50 || took > uint64(links)/2 {
@@ -33,7 +33,7 @@ func manyLinksFewWords(t *testing.T) {
 			told = append(told, e.Text)
 		}
 	}
-	want := []string{"links go on without node n4", "node n4 takes part again", "node n4 has copied all that it missed"}
+	want := []string{"taken over the data of node n4", "node n4 is copying", "node n4 has copied"}
 	if !slices.EqualFunc(told, want, strings.Contains) {
 		t.Errorf("%q, want %q", told, want)
 	}

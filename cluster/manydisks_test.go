@@ -7,8 +7,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestManyDisks: what a node does about a change grows with what has changed, not with
-// the disks that there are.
+// TestManyDisks checks that the work for a new state grows with the size of the change, not with the number
+// of disks.
 func TestManyDisks(t *testing.T) { virtual(t, manyDisks) }
 
 func manyDisks(t *testing.T) {
@@ -31,14 +31,14 @@ func manyDisks(t *testing.T) {
 	before := n.State()
 	create("another")
 	s := n.State()
-	made := testing.AllocsPerRun(10, func() { // one for each volume that is told
+	made := testing.AllocsPerRun(10, func() { // one allocation for each volume that is notified
 		n.coord.Apply(before)
 		n.coord.Apply(s)
 	})
-	if made > disks/5 { // a comparison tells a few that are the same
-		t.Errorf("that there is one disk more or less takes %v allocations", made)
+	if made > disks/5 { // the comparison also reports a few unchanged disks
+		t.Errorf("adding or deleting one disk takes %v allocations", made)
 	}
 	if made = testing.AllocsPerRun(10, func() { n.applyState(s) }); made > disks/2 {
-		t.Errorf("a state with nothing new of %d disks takes %v allocations", disks, made)
+		t.Errorf("an unchanged state with %d disks takes %v allocations", disks, made)
 	}
 }

@@ -23,27 +23,26 @@ import (
 	"petal/placement"
 )
 
-// memCluster is several real nodes on disks of memory and a network of memory,
-// so that they can be killed at any moment.
+// memCluster runs real nodes on drives and a network in memory, so that they can be killed at any moment.
 type memCluster struct {
 	t     *testing.T
 	net   *memNet
 	began time.Time
-	nodes []*memServer
+	nodes []*memMachine
 }
 
-// memServer is a server of a memCluster; it outlives its processes.
-type memServer struct {
-	*Node // nil: down
+// memMachine is a machine of a memCluster. It outlives the processes of its node.
+type memMachine struct {
+	*Node // nil while the node is down
 	id    placement.NodeID
 	opt   Options
 	dir   *vfs.Memory
 	disk  *vfs.Memory
 	maps  *pebblefs.MemFS
-	more  []memDisk // of its further bricks
+	more  []memDisk // drives of the further bricks
 	rng   *rand.Rand
 	tell  atomic.Pointer[func(kind vfs.Kind, bytes int)] // see spy
-	ahead atomic.Int64                                   // how far its wall clock is wrong, in ns
+	ahead atomic.Int64                                   // error of the wall clock, in nanoseconds
 	mu    sync.Mutex
 }
 
@@ -59,13 +58,13 @@ func newMemCluster(t *testing.T, n int, scale float64) *memCluster {
 	return newMemClusterWith(t, n, scale, func(int, *Options) {})
 }
 
-// newMemClusterWith lets the caller change the options of server i+1.
+// newMemClusterWith lets the caller change the options of node i+1.
 func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o *Options)) *memCluster {
 	t.Helper()
 	c := &memCluster{t: t, net: newMemNet(), began: time.Now().Add(-time.Hour)}
 	for i := range n {
 		name := fmt.Sprintf("n%d", i+1)
-		c.nodes = append(c.nodes, &memServer{id: placement.NodeID(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
+		c.nodes = append(c.nodes, &memMachine{id: placement.NodeID(i + 1), dir: vfs.NewMemory(1 << 30), disk: vfs.NewMemory(1 << 30),
 			maps: pebblefs.NewCrashableMem(), rng: rand.New(rand.NewPCG(uint64(i), 41)), opt: Options{
 				Name: name, CacheBytes: 1 << 20, MemoryBytes: 64 << 20, Times: times.Default().Scale(scale),
 				Bricks: []BrickOptions{{Path: "/brick", Journal: 16 << 20, Capacity: 256 << 20}},
@@ -107,7 +106,7 @@ func newMemClusterWith(t *testing.T, n int, scale float64, change func(i int, o 
 	return c
 }
 
-func (c *memCluster) env(s *memServer) Env {
+func (c *memCluster) env(s *memMachine) Env {
 	bricks := []BrickEnv{{FS: spyFS{s.disk, &s.tell}, MapFS: s.maps, Path: s.opt.Bricks[0].Path}}
 	for i, d := range s.more {
 		bricks = append(bricks, BrickEnv{FS: d.disk, MapFS: d.maps, Path: s.opt.Bricks[i+1].Path})
@@ -126,7 +125,7 @@ func (c *memCluster) env(s *memServer) Env {
 		}}
 }
 
-// open starts a process without waiting for more than that.
+// open starts a process and does not wait for it to serve.
 func (c *memCluster) open(i int) {
 	c.t.Helper()
 	s := c.nodes[i]
@@ -159,8 +158,7 @@ func (c *memCluster) leased(i int) {
 	}
 }
 
-// kill ends a process as kill -9 and a power cut would: nothing that it has not
-// made durable is left, nothing more is said to anybody.
+// kill ends a process as a power failure would. Only durable data remains, and no further message is sent.
 func (c *memCluster) kill(i int) {
 	s := c.nodes[i]
 	dead := errors.New("the process is dead")
@@ -174,7 +172,7 @@ func (c *memCluster) kill(i int) {
 	s.Node = nil
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	n.Close(ctx) // gives back memory; the disks are out of its reach
+	n.Close(ctx) // frees memory; the drives are already detached
 	seed := s.rng.Uint64()
 	s.disk, s.dir = s.disk.Crash(seed), s.dir.Crash(seed)
 	s.maps = s.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: s.rng.IntN(101), RNG: s.rng})
@@ -183,8 +181,8 @@ func (c *memCluster) kill(i int) {
 	}
 }
 
-// settled waits until all servers know who votes, and that those alone do: before
-// that the loss of one who used to vote alone may stop everything.
+// settled waits until all nodes know the final set of voters. Before that, losing the first voter may stop
+// the cluster.
 func (c *memCluster) settled() {
 	c.t.Helper()
 	want := []int{0, 1, 1, 3, 3, 5}[min(5, len(c.nodes))]
@@ -229,7 +227,7 @@ func (c *memCluster) whole(i int) {
 					}
 				}
 			}
-			c.t.Error("the copies are never whole again")
+			c.t.Error("the copies never become complete")
 			return
 		}
 	}
@@ -245,11 +243,10 @@ func whole(s *meta.State) bool {
 	return true
 }
 
-// writePause is between two writes of a steadyWriter. Without it virtual time would
-// stand still while one writes.
+// writePause separates the writes of a steadyWriter. Without it, virtual time would not advance.
 const writePause = 100 * time.Microsecond
 
-// steadyWriter writes to blocks of its own and knows what they may hold.
+// steadyWriter writes to a separate range of blocks and tracks the values that each may hold.
 type steadyWriter struct {
 	first, n int
 	allowed  [][]uint64
@@ -300,7 +297,7 @@ func (w *steadyWriter) run(v *volume.Volume, r *rand.Rand, stop <-chan struct{})
 	}
 }
 
-// check reads everything and compares.
+// check reads all blocks and compares them with the allowed values.
 func (w *steadyWriter) check(v *volume.Volume) error {
 	for i := range w.n {
 		got := <-volumetest.Read(v, uint64(w.first+i)*placement.BlockSize, placement.BlockSize)
@@ -311,12 +308,12 @@ func (w *steadyWriter) check(v *volume.Volume) error {
 		if !ok || !slices.Contains(w.allowed[i], value) {
 			return fmt.Errorf("block %d holds %#x (torn: %t), want one of %#x", w.first+i, value, !ok, w.allowed[i])
 		}
-		w.allowed[i] = []uint64{value} // what has been seen stays
+		w.allowed[i] = []uint64{value} // a value that has been read must stay
 	}
 	return nil
 }
 
-// load is writers on a disk of a memCluster, at its first two servers.
+// load is a set of writers on one disk, at the first two nodes of a memCluster.
 type load struct {
 	c       *memCluster
 	writers []*steadyWriter
@@ -324,11 +321,11 @@ type load struct {
 
 func newLoad(c *memCluster) *load { return newLoadOn(c, c.nodes[0].State().NewLinks()) }
 
-// newLoadOn is newLoad on a disk with so many links.
+// newLoadOn is newLoad on a disk with the given number of links.
 func newLoadOn(c *memCluster, links uint32) *load {
 	c.t.Helper()
 	const blocks = 512
-	if _, err := c.nodes[0].Propose(c.t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 16 << 20, BlockSize: 4096, Links: links})); err != nil {
+	if err := c.nodes[0].Submit(c.t.Context(), &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 16 << 20, BlockSize: 4096, Links: links}); err != nil {
 		c.t.Fatal(err)
 	}
 	l := &load{c: c}
@@ -338,7 +335,7 @@ func newLoadOn(c *memCluster, links uint32) *load {
 	return l
 }
 
-// during writes while something happens.
+// during runs the writers while it calls what.
 func (l *load) during(what func()) {
 	l.c.t.Helper()
 	stop := make(chan struct{})
@@ -352,7 +349,7 @@ func (l *load) during(what func()) {
 	wg.Wait()
 }
 
-// check reads everything at every server that is up.
+// check verifies the data at every node that is up.
 func (l *load) check(when string) {
 	t := l.c.t
 	t.Helper()
@@ -362,12 +359,12 @@ func (l *load) check(when string) {
 		}
 		for _, w := range l.writers {
 			if err := w.check(l.c.volume(i, "data")); err != nil {
-				t.Errorf("%s, at server %d: %v", when, i+1, err)
+				t.Errorf("%s, at node %d: %v", when, i+1, err)
 			}
 		}
 	}
 	for i, w := range l.writers {
-		t.Logf("%s: writer %d: %d writes, longest %v, %d busy, %d of open outcome", when, i+1, w.tag, w.longest, w.busy, len(w.refused))
+		t.Logf("%s: writer %d: %d writes, longest %v, %d busy, %d with unknown outcome", when, i+1, w.tag, w.longest, w.busy, len(w.refused))
 		if len(w.refused)+w.busy > 0 {
 			t.Errorf("%s: writer %d noticed: %v", when, i+1, w.refused)
 			w.refused, w.busy = nil, 0
@@ -376,7 +373,7 @@ func (l *load) check(when string) {
 	}
 }
 
-// without waits until no link counts on a server.
+// without waits until node i is in sync in no link.
 func (c *memCluster) without(i int) {
 	c.t.Helper()
 	id := c.nodes[i].id
@@ -390,27 +387,26 @@ func (c *memCluster) without(i int) {
 	})
 }
 
-// A server is killed under writers at the others, is started again, and when all
-// is whole its neighbour is killed, so that what it has caught up with counts.
-// No acknowledged write is lost, and the writers notice nothing but a pause.
+// TestKillAndRestart kills a node under load and restarts it. It then kills its neighbour, so that the data
+// it has copied is needed. No acknowledged write may be lost, and the writers may notice only a pause.
 func TestKillAndRestart(t *testing.T) { virtual(t, killAndRestart) }
 
 func killAndRestart(t *testing.T) {
 	c := newMemCluster(t, 4, 1)
 	l := newLoad(c)
 	l.during(func() { l.some(); c.kill(3); c.without(3) })
-	l.check("one is dead")
+	l.check("one node is dead")
 	l.during(func() { l.some(); c.start(3); c.whole(0) })
-	l.check("it is back")
+	l.check("the node is back")
 	l.during(func() { l.some(); c.kill(2); c.without(2) })
 	l.check("its neighbour is dead")
 	c.start(2)
 	c.whole(0)
-	l.check("whole again")
+	l.check("all copies are complete again")
 }
 
-// A server that is killed and back at once is not excluded: what both journals
-// have counts (R10), and nothing is copied.
+// TestBackAtOnce checks that a node that restarts immediately is not excluded: the union of the journals
+// applies (R10), and nothing is copied.
 func TestBackAtOnce(t *testing.T) { virtual(t, backAtOnce) }
 
 func backAtOnce(t *testing.T) {
@@ -420,10 +416,10 @@ func backAtOnce(t *testing.T) {
 		l.during(func() { l.some(); c.kill(3); c.start(3); l.some() })
 		for _, w := range l.writers {
 			if w.longest > c.nodes[0].opt.Times.Lease {
-				t.Errorf("a write took %v, as if the server had stayed away", w.longest)
+				t.Errorf("a write took %v, as if the node had stayed away", w.longest)
 			}
 		}
-		l.check("it is back")
+		l.check("the node is back")
 	}
 	for _, s := range c.nodes[3].Links() {
 		if s.Missing+s.Copied > 0 {
@@ -432,8 +428,8 @@ func backAtOnce(t *testing.T) {
 	}
 }
 
-// A node that is stopped in order holds up the others for no longer than it
-// takes to agree on that.
+// TestCleanStopIsShort checks that an orderly stop delays the other nodes only for as long as a command takes
+// to commit.
 func TestCleanStopIsShort(t *testing.T) { virtual(t, cleanStopIsShort) }
 
 func cleanStopIsShort(t *testing.T) {
@@ -471,14 +467,13 @@ func cleanStopIsShort(t *testing.T) {
 	}
 	close(stop)
 	if most := <-longest; most > c.nodes[0].opt.Times.Lease/4 {
-		t.Errorf("a write took %v, as if nobody had said a word", most)
+		t.Errorf("a write took %v, as if the node had not announced its stop", most)
 	} else {
 		t.Logf("the longest write took %v, the stop %v", most, took)
 	}
 }
 
-// The power goes everywhere at once. Whatever was acknowledged is there when it
-// is back.
+// TestPowerLossEverywhere checks that acknowledged writes survive a power failure of all nodes.
 func TestPowerLossEverywhere(t *testing.T) { virtual(t, powerLossEverywhere) }
 
 func powerLossEverywhere(t *testing.T) {

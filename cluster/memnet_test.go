@@ -9,20 +9,20 @@ import (
 	"petal/placement"
 )
 
-// memNet is a network in memory: what package peer promises, on goroutines. Whatever
-// is sent takes memDelay. A cut edge carries nothing and ends its connection.
+// memNet is a network in memory with the guarantees of package peer. Each message takes memDelay. A
+// partitioned edge carries nothing and loses its connection.
 type memNet struct {
 	mu    sync.Mutex
 	ports map[placement.NodeID]*memPort
 	cuts  map[[2]placement.NodeID]bool
-	lost  func(from, to placement.NodeID, m *wire.Message) bool // what never arrives
+	lost  func(from, to placement.NodeID, m *wire.Message) bool // selects the messages to drop
 }
 
 func newMemNet() *memNet {
 	return &memNet{ports: map[placement.NodeID]*memPort{}, cuts: map[[2]placement.NodeID]bool{}}
 }
 
-// memPort is a process's end.
+// memPort is the Transport of one process.
 type memPort struct {
 	net         *memNet
 	self        placement.NodeID
@@ -40,13 +40,13 @@ type memPort struct {
 
 const memDelay = 100 * time.Microsecond
 
-// arrival is what is to happen at a process, and when.
+// arrival is an event that is due at a process.
 type arrival struct {
 	at time.Time
 	do func()
 }
 
-// port plugs a process in.
+// port connects a process to the network.
 func (n *memNet) port(self placement.NodeID, pool *slab.Pool, h Handler) *memPort {
 	p := &memPort{net: n, self: self, pool: pool, h: h, up: map[placement.NodeID]bool{}, ended: make(chan struct{})}
 	p.more = sync.NewCond(&p.mu)
@@ -71,8 +71,7 @@ func (p *memPort) run() {
 		a := p.queue[0]
 		p.queue = p.queue[1:]
 		p.mu.Unlock()
-		// Virtual time, as a packet takes it; no timer that is over as it is made, see
-		// virtualClock.AfterFunc.
+		// Wait in virtual time, but never with a timer that has already expired. See virtualClock.AfterFunc.
 		if wait := time.Until(a.at); wait > 0 {
 			<-time.After(wait)
 		}
@@ -120,7 +119,7 @@ func (p *memPort) Send(to placement.NodeID, m *wire.Message) bool {
 	return true
 }
 
-// SetPeers implements Transport: this network knows everybody.
+// SetPeers implements Transport. The network already knows all nodes.
 func (p *memPort) SetPeers([]Peer) {}
 
 // SetIncarnation implements Transport.
@@ -134,7 +133,7 @@ func (p *memPort) SetIncarnation(i uint64) {
 	}
 }
 
-// connect brings a connection up if both ends are there. mu is held.
+// connect opens a connection if both ends exist. The caller holds mu.
 func (n *memNet) connect(p, q *memPort) {
 	if p == q || p.incarnation == 0 || q.incarnation == 0 || n.cuts[edgeOf(p.self, q.self)] || p.up[q.self] {
 		return
@@ -145,7 +144,7 @@ func (n *memNet) connect(p, q *memPort) {
 	q.post(func() { q.h.Up(ps, pi) })
 }
 
-// disconnect ends a connection. mu is held.
+// disconnect closes a connection. The caller holds mu.
 func (n *memNet) disconnect(p, q *memPort) {
 	if !p.up[q.self] {
 		return
@@ -156,14 +155,14 @@ func (n *memNet) disconnect(p, q *memPort) {
 	q.post(func() { q.h.Down(p.self) })
 }
 
-// lose has the network lose what f says; nil: nothing.
+// lose makes the network drop the messages for which f returns true. nil drops none.
 func (n *memNet) lose(f func(from, to placement.NodeID, m *wire.Message) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lost = f
 }
 
-// cut takes an edge away, or gives it back.
+// cut partitions two nodes from each other, or reconnects them.
 func (n *memNet) cut(a, b placement.NodeID, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -178,7 +177,7 @@ func (n *memNet) cut(a, b placement.NodeID, on bool) {
 	}
 }
 
-// Close implements Transport: the process is gone, whatever it had to say.
+// Close implements Transport. Unsent messages are lost.
 func (p *memPort) Close() error {
 	n := p.net
 	n.mu.Lock()

@@ -8,10 +8,9 @@ import (
 	"petal/placement"
 )
 
-// Three copies, of which two are lost, in every order that matters: together, then
-// the survivor as soon as one of them takes part again and before that one has
-// copied what it missed, while the third is still away (R9); then each pair in turn.
-// No acknowledged write is lost, and the writers notice nothing but a pause.
+// TestTwoOfThreeLost loses two of three copies in every relevant order. It first loses two together. It then
+// loses the survivor when one of the two has rejoined but not yet copied what it missed (R9), and finally
+// each pair in turn. No acknowledged write may be lost, and the writers may notice only a pause.
 func TestTwoOfThreeLost(t *testing.T) { virtual(t, twoOfThreeLost) }
 
 func twoOfThreeLost(t *testing.T) {
@@ -24,7 +23,7 @@ func twoOfThreeLost(t *testing.T) {
 		l.writers = append(l.writers, newSteadyWriter(i*512, 512))
 	}
 	v := c.volume(0, "data")
-	for i := range uint64(2560) { // so that every block that can be missing is
+	for i := range uint64(2560) { // write every block that can be missed
 		if err := <-volumetest.Write(v, i*placement.BlockSize, volumetest.Sector(i<<8, placement.BlockSize), false); err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +31,7 @@ func twoOfThreeLost(t *testing.T) {
 			l.writers[w].allowed[i%512] = []uint64{i << 8}
 		}
 	}
-	const first = 2 // of the nodes of the link that is looked at: 3, 4 and 5
+	const first = 2 // the observed link is on nodes 3, 4 and 5
 	link := c.linkAt(first)
 	all := placement.MembersOf(3)
 	sync := func(in placement.Members) {
@@ -73,10 +72,10 @@ func twoOfThreeLost(t *testing.T) {
 		}
 		c.whole(0)
 	}
-	l.check("whole again")
+	l.check("all copies are complete again")
 }
 
-// linkAt is the link whose first server is node i.
+// linkAt returns the link whose first member is node i.
 func (c *memCluster) linkAt(i int) placement.LinkID {
 	c.t.Helper()
 	s := c.nodes[0].State()

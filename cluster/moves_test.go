@@ -10,13 +10,13 @@ import (
 	"petal/placement"
 )
 
-// A server is drained under writers, takes data again when another one is drained, and
-// so on. No write is lost or refused, and in the end nobody has anything of a link of others.
+// TestDrain drains one node after the other under load. No write may be lost or refused, and no brick may
+// keep data of links that have moved away.
 func TestDrain(t *testing.T) { virtual(t, drain) }
 
 func drain(t *testing.T) {
 	c := newMemCluster(t, 4, 1)
-	c.drain("n4", true) // as if it were not there yet
+	c.drain("n4", true) // as if the node had not joined yet
 	l := newLoadOn(c, 16)
 	for i, to := range []placement.NodeID{4, 1} {
 		from := placement.NodeID(i + 1)
@@ -26,7 +26,7 @@ func drain(t *testing.T) {
 			c.drain(c.nodes[from-1].opt.Name, true)
 			c.moved(func(s *meta.State) bool { return len(s.LinksOf(from)) == 0 && len(s.LinksOf(to)) > 0 })
 		})
-		for _, w := range l.writers { // while its link has to do without somebody who has stopped
+		for _, w := range l.writers { // a write may wait while its link changes members
 			if w.longest >= c.nodes[0].opt.Times.Tick/2 {
 				t.Errorf("a write took %v: the leader let it wait", w.longest)
 			}
@@ -43,7 +43,7 @@ func (c *memCluster) drain(name string, on bool) {
 	}
 }
 
-// moved waits until all links are as they should be, and ok.
+// moved waits until no link is moving and ok returns true.
 func (c *memCluster) moved(ok func(*meta.State) bool) {
 	c.t.Helper()
 	eventually(c.t, c.nodes[0].Node, func(s *meta.State) bool {
@@ -54,7 +54,7 @@ func (c *memCluster) moved(ok func(*meta.State) bool) {
 	})
 }
 
-// onlyTheirs checks that no brick holds anything of a link of others.
+// onlyTheirs checks that each brick holds data only of its own links.
 func (c *memCluster) onlyTheirs() {
 	c.t.Helper()
 	for _, n := range c.nodes {
@@ -66,17 +66,17 @@ func (c *memCluster) onlyTheirs() {
 		for _, id := range n.storage.Load().bricks[0].Links() {
 			for _, member := s.MemberOf(id, n.id); !member && slices.Contains(n.storage.Load().bricks[0].Links(), id); {
 				if time.Now().After(deadline) {
-					c.t.Fatalf("server %d still has some of link %v", n.id, id)
+					c.t.Fatalf("node %d still has data of link %v", n.id, id)
 				}
-				<-time.After(time.Second) // of virtual time: it is thrown away behind
+				<-time.After(time.Second) // data is discarded in the background
 			}
 		}
 	}
 }
 
-// A disk is deleted while one of its servers is down, for which another one takes over.
-// That one, too, says that it has nothing of the disk left, and the disk is forgotten. So
-// does the first when it is back, once a later placement shows that this one is no more.
+// TestMovesAfterDeletion deletes a disk while one of its nodes is down and is being replaced. The replacement
+// must report that it has freed the disk, so that the cluster forgets it. The first node must free its data
+// when it returns and a later placement shows that the disk no longer exists.
 func TestMovesAfterDeletion(t *testing.T) { virtual(t, movesAfterDeletion) }
 
 func movesAfterDeletion(t *testing.T) {

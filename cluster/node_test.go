@@ -28,14 +28,14 @@ func testNode(t *testing.T, dir string) *Node {
 }
 
 func testOptions(dir string) Options {
-	return Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 << 20, Times: patient(),
+	return Options{Dir: filepath.Join(dir, "node"), Name: "n1", CacheBytes: 4 << 20, Times: longTimes(),
 		Bricks: []BrickOptions{{Path: filepath.Join(dir, "brick"), Journal: 64 << 20, Capacity: 1 << 30}},
 		brick:  func(o *brick.Options) { o.SegmentBytes = 4 << 20 }}
 }
 
-// patient are intervals for tests in real time: no lease lapses and no command gets
-// too old because the machine or its disk stands still for a while.
-func patient() times.Times {
+// longTimes returns intervals for tests in real time. They are so long that a stalled machine or drive causes
+// no timeout.
+func longTimes() times.Times {
 	t := times.Default()
 	t.Lease, t.Guard, t.Admission, t.Command = 30*time.Second, 35*time.Second, 10*time.Second, time.Minute
 	t.Complain, t.Barrier = 30*time.Second, 2*time.Minute
@@ -92,7 +92,7 @@ func readAt(t *testing.T, v *volume.Volume, off uint64, n int) []byte {
 	return r.data
 }
 
-// What was written and what was agreed is there after a restart.
+// TestNodeRestart checks that data and cluster state survive a restart.
 func TestNodeRestart(t *testing.T) {
 	dir := t.TempDir()
 	n := testNode(t, dir)
@@ -124,7 +124,7 @@ func TestNodeRestart(t *testing.T) {
 		t.Error("the data differs after a restart")
 	}
 	if got := readAt(t, v, 0, 4096); !bytes.Equal(got, make([]byte, 4096)) {
-		t.Error("what was never written does not read as zeros")
+		t.Error("unwritten blocks do not read as zeros")
 	}
 	if a, err := n.Targets.DecryptCHAP("", n.State().Discovery()); err != nil || a.Secret != "a secret of 12" {
 		t.Errorf("CHAP account after a restart: %+v, %v", a, err)
@@ -155,8 +155,8 @@ func TestReservationsCompareAndSwap(t *testing.T) {
 	}
 }
 
-// The space of a deleted disk comes back, and a disk of the same name starts
-// empty.
+// TestDeleteDiskFreesSpace checks that the space of a deleted disk is freed, and that a new disk with its
+// name is empty.
 func TestDeleteDiskFreesSpace(t *testing.T) {
 	dir := t.TempDir()
 	n := testNode(t, dir)
@@ -175,7 +175,7 @@ func TestDeleteDiskFreesSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, n, func(s *meta.State) bool { return len(s.Families()) == 0 })
-	if err := n.Close(t.Context()); err != nil { // Close brings everything home
+	if err := n.Close(t.Context()); err != nil { // Close destages everything
 		t.Fatal(err)
 	}
 	n = testNode(t, dir)
@@ -197,7 +197,7 @@ func TestDeleteDiskFreesSpace(t *testing.T) {
 	}
 }
 
-// A disk that shrinks and grows again shows zeros where it was cut.
+// TestShrinkForgets checks that a disk that shrinks and grows again reads zeros in the regained part.
 func TestShrinkForgets(t *testing.T) {
 	n := testNode(t, t.TempDir())
 	d := testDisk(t, n, "data", 1<<20)
@@ -208,7 +208,7 @@ func TestShrinkForgets(t *testing.T) {
 	writeAt(t, v, 0, bytes.Repeat([]byte{7}, 1<<20))
 	small, big := uint64(512<<10+512), uint64(1<<20)
 	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &small}); !errors.Is(err, meta.ErrInvalid) {
-		t.Fatalf("shrinking without saying so: %v", err)
+		t.Fatalf("shrinking without DiskChange.Shrink: %v", err)
 	}
 	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &small, Shrink: true}); err != nil {
 		t.Fatal(err)
@@ -221,11 +221,12 @@ func TestShrinkForgets(t *testing.T) {
 	}
 	got := readAt(t, v, 0, int(big))
 	if want := append(bytes.Repeat([]byte{7}, int(small)), make([]byte, big-small)...); !bytes.Equal(got, want) {
-		t.Error("the cut part is not zeros, or the rest is not there")
+		t.Error("the regained part is not zeros, or the rest has changed")
 	}
 }
 
-// What does not belong together is refused, and nothing is lost by trying.
+// TestOpenRefusesForeignParts checks that a directory and a brick that do not belong together are refused
+// without harm.
 func TestOpenRefusesForeignParts(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	n := testNode(t, dir)
@@ -252,7 +253,7 @@ func TestOpenRefusesForeignParts(t *testing.T) {
 	}
 }
 
-// R14: a state restored from before the brick's last start is refused.
+// TestOpenRefusesOldState checks that a state from before the brick's last start is refused (R14).
 func TestOpenRefusesOldState(t *testing.T) {
 	dir := t.TempDir()
 	testNode(t, dir).Close(t.Context())
@@ -282,7 +283,7 @@ func wantRefusal(t *testing.T, what string, o Options, kind error) {
 	}
 }
 
-// eventually waits until the node's state is as it should be.
+// eventually waits until ok accepts the node's state.
 func eventually(t *testing.T, n *Node, ok func(*meta.State) bool) {
 	t.Helper()
 	told := make(chan struct{}, 1)
@@ -297,13 +298,13 @@ func eventually(t *testing.T, n *Node, ok func(*meta.State) bool) {
 		select {
 		case <-told:
 		case <-limit:
-			t.Fatal("the state never comes to what it should be")
+			t.Fatal("the state never meets the condition")
 		}
 	}
 }
 
-// Two administrators resize a disk through two nodes that know different states of
-// it: what was cut off by one does not show again by the other.
+// TestResizeThroughTwoNodes shrinks a disk through one node and grows it through another that has an older
+// state. The discarded data must not reappear.
 func TestResizeThroughTwoNodes(t *testing.T) { virtual(t, resizeThroughTwoNodes) }
 
 func resizeThroughTwoNodes(t *testing.T) {
@@ -324,27 +325,26 @@ func resizeThroughTwoNodes(t *testing.T) {
 	}
 	eventually(t, n, func(s *meta.State) bool { return s.Disk("data").Size == half })
 	now := n.State()
-	n.state.Store(old) // as if it had not heard of that yet
+	n.state.Store(old) // as if the node had not applied the change yet
 	to = size + 1<<20
 	_, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &to})
 	if !errors.Is(err, meta.ErrStale) {
-		t.Errorf("the second: %v", err)
+		t.Errorf("the second resize: %v", err)
 	}
 	n.state.Store(now)
 	if _, err := n.UpdateDisk(t.Context(), "data", DiskChange{Size: &to}); err != nil {
 		t.Fatal(err)
 	}
 	if got := readAt(t, c.volume(1, "data"), half, 1<<20); !bytes.Equal(got, make([]byte, 1<<20)) {
-		t.Error("old data show")
+		t.Error("old data has reappeared")
 	}
 }
 
-// TestNumbersAgain: a target that is empty begins at LUN 0 again, unless somebody is
-// logged in to it who may remember what was there. A new disk is never taken for the
-// old one.
-func TestNumbersAgain(t *testing.T) { virtual(t, numbersAgain) }
+// TestLUNsAreReused checks that an empty target begins at LUN 0 again, unless it has a session whose host may
+// remember the previous disk.
+func TestLUNsAreReused(t *testing.T) { virtual(t, lUNsAreReused) }
 
-func numbersAgain(t *testing.T) {
+func lUNsAreReused(t *testing.T) {
 	const iqn = "iqn.2026-11.petal:t"
 	n := newMemCluster(t, 2, 1).nodes
 	in := 0

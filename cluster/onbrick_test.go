@@ -21,14 +21,13 @@ import (
 	"petal/placement"
 )
 
-// memoryNode is a real node, alone, on disks of memory: one for its state, one
-// for its brick.
+// memoryNode is a real standalone node with two drives in memory, for its state and its brick.
 type memoryNode struct {
 	*Node
 	t    testing.TB
 	opt  Options
 	env  Env
-	disk *vfs.Memory // the brick's
+	disk *vfs.Memory // the brick's drive
 	maps *pebblefs.MemFS
 }
 
@@ -59,7 +58,7 @@ func newMemoryNode(t testing.TB, change func(*memoryNode)) *memoryNode {
 	return m
 }
 
-// start opens the node on its disks.
+// start opens the node on its drives.
 func (m *memoryNode) start() {
 	m.t.Helper()
 	if err := m.try(); err != nil {
@@ -76,7 +75,7 @@ func (m *memoryNode) try() (err error) {
 	return err
 }
 
-// volume returns the volume of the disk of that name, which is made if need be.
+// volume returns the volume of the named disk, and creates the disk if necessary.
 func (m *memoryNode) volume(name string, size uint64, blockSize int, writeBack bool) *volume.Volume {
 	m.t.Helper()
 	d := m.State().Disk(name)
@@ -98,10 +97,9 @@ func (m *memoryNode) volume(name string, size uint64, blockSize int, writeBack b
 	return v
 }
 
-// crash replaces the brick's disk by what a power cut leaves of it, and the
-// state's by what it leaves of that.
+// crash replaces both drives by what a power failure leaves of them.
 func (m *memoryNode) crash(seed uint64, r *rand.Rand) {
-	_ = m.Node.Close(context.Background()) // says that the disk is gone
+	_ = m.Node.Close(context.Background()) // fails because the drive has stopped
 	m.disk = m.disk.Crash(seed)
 	m.maps = m.maps.CrashClone(pebblefs.CrashCloneCfg{UnsyncedDataPercent: r.IntN(101), RNG: r})
 	m.env.FS = m.env.FS.(*vfs.Memory).Crash(seed)
@@ -125,8 +123,8 @@ func linearizableOnBrick(t *testing.T) {
 	}
 }
 
-// TestTwinOnBrick is random commands on a real brick, several at a time on
-// ranges of their own, with destaging, and every so often a reopening.
+// TestTwinOnBrick checks concurrent random commands on separate ranges of a real brick against a model, with
+// destaging and occasional restarts.
 func TestTwinOnBrick(t *testing.T) { virtual(t, twinOnBrick) }
 
 func twinOnBrick(t *testing.T) {
@@ -207,9 +205,8 @@ func twinOn(v *volume.Volume, twin []byte, base, seed uint64) error {
 	return nil
 }
 
-// TestPowerLoss stops the disk in the middle of writes and looks at what a
-// crash leaves: what was acknowledged (with write cache: before a flush), or
-// something that was written later, and never half of a write to a chunk.
+// TestPowerLoss stops the drive during writes. Each block must then hold the last acknowledged write (with a
+// write cache, the last flushed one) or a later write, and no write within a chunk may be torn.
 func TestPowerLoss(t *testing.T) { virtual(t, powerLosses) }
 
 func powerLosses(t *testing.T) {
@@ -222,12 +219,12 @@ func powerLosses(t *testing.T) {
 	}
 }
 
-// powerWriter writes to a region of its own until the power goes.
+// powerWriter writes to a separate region until the power fails.
 type powerWriter struct {
 	first, n int        // blocks
-	allowed  [][]uint64 // what each block may hold
-	at, len  int        // the last write: blocks, and
-	value    uint64     // its value
+	allowed  [][]uint64 // values that each block may hold
+	at, len  int        // blocks of the last write
+	value    uint64     // value of the last write
 }
 
 func (w *powerWriter) run(v *volume.Volume, r *rand.Rand) {
@@ -259,7 +256,7 @@ func (w *powerWriter) run(v *volume.Volume, r *rand.Rand) {
 	}
 }
 
-// check compares a region with what may be there.
+// check compares a region with the allowed values.
 func (w *powerWriter) check(v *volume.Volume) error {
 	got := <-volumetest.Read(v, uint64(w.first)*placement.BlockSize, w.n*placement.BlockSize)
 	if got.Err != nil {
@@ -276,15 +273,15 @@ func (w *powerWriter) check(v *volume.Volume) error {
 		}
 	}
 	if news != 0 && news != w.len {
-		return fmt.Errorf("%d of %d blocks of a chunk's write are there", news, w.len)
+		return fmt.Errorf("%d of %d blocks of a chunk's write have survived", news, w.len)
 	}
 	return nil
 }
 
 func powerLoss(t *testing.T, seed uint64, writeBack bool) {
-	const writers, blocks = 4, 256 // of each
+	const writers, blocks = 4, 256 // blocks per writer
 	r := rand.New(rand.NewPCG(seed, 13))
-	var ops atomic.Int64 // until the power goes
+	var ops atomic.Int64 // operations left until the power fails
 	ops.Store(1 << 40)
 	m := newMemoryNode(t, func(m *memoryNode) {
 		m.opt.brick = func(o *brick.Options) { o.SegmentBytes, o.DestageAge = 1<<20, time.Millisecond }

@@ -7,8 +7,8 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// BenchmarkOnDisk is a volume on a brick in a temporary directory, 32 commands
-// in flight: what a node does without iSCSI in front.
+// BenchmarkOnDisk measures a node without iSCSI: a volume on a brick in a temporary directory, with 32
+// commands in flight.
 func BenchmarkOnDisk(b *testing.B) {
 	dir := b.TempDir()
 	n, err := Open(Options{Dir: dir + "/node", Name: "n1", CacheBytes: 128 << 20, MemoryBytes: 384 << 20,

@@ -9,8 +9,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// TestLimitOverAllNodes: hosts at all nodes get one limit together, whichever node is lost, and so the one
-// that keeps the budget, too.
+// TestLimitOverAllNodes checks that hosts at all nodes share one limit, even if the node that keeps the
+// budget is lost.
 func TestLimitOverAllNodes(t *testing.T) { virtual(t, limitOverAllNodes) }
 
 func limitOverAllNodes(t *testing.T) {
@@ -44,7 +44,7 @@ func limitOverAllNodes(t *testing.T) {
 	}
 }
 
-// answersIn returns how many answers the nodes that run let go in a time, to hosts that want ever more.
+// answersIn returns how many commands the running nodes complete within d for hosts with unlimited demand.
 func (c *memCluster) answersIn(d time.Duration, disk meta.ID) int64 {
 	var answers atomic.Int64
 	var all sync.WaitGroup

@@ -17,7 +17,7 @@ import (
 	"petal/placement"
 )
 
-// modelled is the disk "data" of a memCluster, and what it must hold.
+// modelled is the disk "data" of a memCluster, with its expected content.
 type modelled struct {
 	*memCluster
 	family placement.Family
@@ -25,13 +25,14 @@ type modelled struct {
 	tag    uint64
 }
 
-// modelledLinks is how many links it has: with few, each has whole runs.
+// modelledLinks is its number of links. With so few, each link has complete runs.
 const modelledLinks = 8
 
-// newModelled makes a cluster with a filled disk.
+// newModelled creates a cluster with a filled disk.
 func newModelled(t *testing.T, nodes int, scheme string, size int, coldAfter time.Duration) *modelled {
 	c := newMemClusterWith(t, nodes, 1, func(_ int, o *Options) { o.ColdAfter = coldAfter })
-	s, err := c.nodes[0].Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
+	create := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: uint64(size), BlockSize: 512, Scheme: scheme, Links: modelledLinks}
+	s, err := c.nodes[0].Propose(t.Context(), meta.Command(create))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,27 +62,27 @@ func (d *modelled) write(off, n int) {
 	d.must(<-volumetest.Write(d.volume(0, "data"), uint64(off), d.want[off:off+n], false))
 }
 
-// up returns the nodes that run.
-func (d *modelled) up() []*memServer {
-	return slices.DeleteFunc(slices.Clone(d.nodes), func(s *memServer) bool { return s.Node == nil })
+// up returns the running nodes.
+func (d *modelled) up() []*memMachine {
+	return slices.DeleteFunc(slices.Clone(d.nodes), func(s *memMachine) bool { return s.Node == nil })
 }
 
-// holds reads a disk at the first and the last node that runs, from the bricks.
+// holds verifies a disk at the first and the last running node, bypassing the cache.
 func (d *modelled) holds(disk string, want []byte) {
 	d.t.Helper()
 	up := d.up()
-	for _, s := range []*memServer{up[0], up[len(up)-1]} {
+	for _, s := range []*memMachine{up[0], up[len(up)-1]} {
 		for _, x := range up {
 			x.cache.Clear()
 		}
 		if r := <-volumetest.Read(d.volume(int(s.id)-1, disk), 0, len(want)); r.Err != nil || !bytes.Equal(r.Data, want) {
-			d.t.Fatalf("at node %d, %s is not as it was written: %v", s.id, disk, r.Err)
+			d.t.Fatalf("at node %d, %s does not hold what was written: %v", s.id, disk, r.Err)
 		}
 	}
 }
 
-// reaches waits, in virtual time, until the sum of something over the nodes is as wanted.
-func (d *modelled) reaches(what string, want int, of func(*memServer) int) {
+// reaches waits, in virtual time, until the sum of of over all nodes is want.
+func (d *modelled) reaches(what string, want int, of func(*memMachine) int) {
 	d.t.Helper()
 	for began := time.Now(); ; <-time.After(time.Second / 4) {
 		sum := 0
@@ -100,18 +101,18 @@ func (d *modelled) reaches(what string, want int, of func(*memServer) int) {
 func (d *modelled) seal() {
 	d.t.Helper()
 	frozen := d.propose(&metapb.Freeze{Family: uint32(d.family)}).Family(d.family).Frozen
-	d.reaches("sealed links", modelledLinks, func(s *memServer) int { return s.SealedLinks(d.family, frozen) })
+	d.reaches("sealed links", modelledLinks, func(s *memMachine) int { return s.SealedLinks(d.family, frozen) })
 }
 
-// takes waits until all copies, and all shards, take so many bytes.
+// takes waits until all copies and all shards take the given numbers of bytes.
 func (d *modelled) takes(copies, shards int) {
 	d.t.Helper()
-	usage := func(s *memServer, f placement.Family) int { return int(localBricks{s.Node}.Usage(f, 0)) }
-	d.reaches("bytes of copies", copies, func(s *memServer) int { return usage(s, d.family) })
-	d.reaches("bytes of shards", shards, func(s *memServer) int { return usage(s, d.family.DataShards()) + usage(s, d.family.ParityShards()) })
+	usage := func(s *memMachine, f placement.Family) int { return int(localBricks{s.Node}.Usage(f, 0)) }
+	d.reaches("bytes of copies", copies, func(s *memMachine) int { return usage(s, d.family) })
+	d.reaches("bytes of shards", shards, func(s *memMachine) int { return usage(s, d.family.DataShards()) + usage(s, d.family.ParityShards()) })
 }
 
-// TestSealing follows the space of a parity disk through its life, to the byte.
+// TestSealing checks the exact space that a parity disk takes at each stage of its life.
 func TestSealing(t *testing.T) { virtual(t, sealing) }
 
 func sealing(t *testing.T) {
@@ -133,7 +134,7 @@ func sealing(t *testing.T) {
 
 	d.must(<-volumetest.Zero(d.volume(1, "data"), 0, size/2+placement.ChunkSize))
 	clear(d.want[:size/2+placement.ChunkSize])
-	d.takes(0, size/2*3/2) // whole stripes go without a cut
+	d.takes(0, size/2*3/2) // whole stripes are freed without a cut
 	d.seal()
 	d.takes(0, size/2*3/2-placement.ChunkSize)
 	if mapped, run, err := d.volume(2, "data").Provisioned(size-stripe, stripe); !mapped || run != stripe {
@@ -152,8 +153,8 @@ func sealing(t *testing.T) {
 	d.takes(0, 0)
 }
 
-// TestSealedSnapshots: a snapshot is sealed at once, and the disk by the calendar. Clones read both, and
-// what is folded is sealed again.
+// TestSealedSnapshots checks that a snapshot is sealed immediately and the disk after ColdAfter, that clones
+// read both, and that merged data is sealed again.
 func TestSealedSnapshots(t *testing.T) { virtual(t, sealedSnapshots) }
 
 func sealedSnapshots(t *testing.T) {
@@ -177,7 +178,7 @@ func sealedSnapshots(t *testing.T) {
 	d.holds("data", d.want)
 }
 
-// TestWriteWhileSealed: a block is written after it was read for its stripe, and before the seal. Both
+// TestWriteWhileSealed overwrites a block after it was read for its stripe and before it is sealed. Both
 // contents end with their own CRC32C, so their checksums are equal.
 func TestWriteWhileSealed(t *testing.T) { virtual(t, writeWhileSealed) }
 
@@ -188,7 +189,7 @@ func writeWhileSealed(t *testing.T) {
 	d.takes(2*size, 0)
 	s := d.nodes[0].State()
 	link := s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, 0))
-	holder := d.nodes[slices.IndexFunc(d.nodes, func(x *memServer) bool { return !slices.Contains(s.LinkNodes(link), x.id) })]
+	holder := d.nodes[slices.IndexFunc(d.nodes, func(x *memMachine) bool { return !slices.Contains(s.LinkNodes(link), x.id) })]
 	putting, written := make(chan struct{}), make(chan struct{})
 	holder.spy(func(kind vfs.Kind, _ int) {
 		if kind == vfs.OpWrite {
@@ -204,8 +205,8 @@ func writeWhileSealed(t *testing.T) {
 	d.holds("data", d.want)
 }
 
-// TestShardsAreRebuilt: what a dead node had is made anew in runs of 1 MiB, and then the next one may die.
-// The first deletes its shards when it is back.
+// TestShardsAreRebuilt checks that the shards of a dead node are rebuilt in runs of 1 MiB, after which
+// another node may die. The first node deletes its shards when it returns.
 func TestShardsAreRebuilt(t *testing.T) { virtual(t, shardsAreRebuilt) }
 
 func shardsAreRebuilt(t *testing.T) {

@@ -14,20 +14,21 @@ func TestParitySpace(t *testing.T) {
 		is := func(want ParitySpace) {
 			t.Helper()
 			if all, one := n.ParitySpace(t.Context(), 0)[d.family], n.ParitySpace(t.Context(), d.family)[d.family]; all != want || one != want {
-				t.Errorf("it holds %+v, asked alone %+v; want %+v", all, one, want)
+				t.Errorf("the family holds %+v, or %+v if queried alone; want %+v", all, one, want)
 			}
 			if got := spaceAt(t, n, d.family); got.Used != size {
-				t.Errorf("hosts are told %+v", got)
+				t.Errorf("hosts see %+v", got)
 			}
 			if used := d.volume(0, "data").Used(); used != size || n.Stored(d.family, 1) != size {
-				t.Errorf("it uses %d bytes, and %d at its epoch node", used, n.Stored(d.family, 1))
+				t.Errorf("the disk uses %d bytes, and %d in its epoch", used, n.Stored(d.family, 1))
 			}
 		}
 		d.takes(2*size, 0)
 		is(ParitySpace{Hot: size, Stored: 2 * size})
 		d.seal()
 		frozen := n.State().Family(d.family).Frozen
-		if done, later := n.AllSealedLinks(t.Context(), d.family, frozen), n.AllSealedLinks(t.Context(), d.family, frozen.Add(time.Minute)); done != modelledLinks || later != 0 {
+		done, later := n.AllSealedLinks(t.Context(), d.family, frozen), n.AllSealedLinks(t.Context(), d.family, frozen.Add(time.Minute))
+		if done != modelledLinks || later != 0 {
 			t.Errorf("%d links are sealed, and %d for a later freeze", done, later)
 		}
 		d.takes(0, size*3/2)

@@ -20,10 +20,9 @@ import (
 	"petal/placement"
 )
 
-// TestLivesOfABrick leads one brick through several lives, each ended by a power
-// cut at a random device call, some of them in the middle of recovery: with
-// writes of all sizes, zeros short and long, compare-and-write, write cache, too
-// little space for everything, and families that come and go.
+// TestLivesOfABrick runs one brick several times, and ends each run with a power failure at a random device
+// call, sometimes during recovery. The runs include writes of all sizes, short and long zeroing,
+// compare-and-write, a write cache, lack of space, and disks that are created and deleted.
 func TestLivesOfABrick(t *testing.T) { virtual(t, livesOfABrick) }
 
 func livesOfABrick(t *testing.T) {
@@ -38,25 +37,25 @@ func livesOfABrick(t *testing.T) {
 
 const (
 	livesWriters = 4
-	livesSectors = 6 << 10 // of each writer: 3 MiB
+	livesSectors = 6 << 10 // per writer: 3 MiB
 )
 
-// lives is a node with what the blocks of its disk may hold.
+// lives is a node together with the values that the blocks of its disk may hold.
 type lives struct {
 	t       *testing.T
 	seed    uint64
 	rng     *rand.Rand
-	ops     atomic.Int64 // until the power goes
+	ops     atomic.Int64 // operations left until the power fails
 	m       *memoryNode
 	writers [livesWriters]livesWriter
-	others  int                // disks that came and went
-	dropped []placement.Family // of those whose end was agreed on
+	others  int                // number of temporary disks so far
+	dropped []placement.Family // families whose deletion was committed
 }
 
 // livesWriter is a region that one goroutine writes to.
 type livesWriter struct {
 	base    uint64     // bytes
-	allowed [][]uint64 // what each sector may hold after a crash; the last is what it holds now
+	allowed [][]uint64 // values that each sector may hold after a crash; the last is the current one
 	tag     uint64
 	back    bool
 }
@@ -80,7 +79,7 @@ func newLives(t *testing.T, seed uint64) *lives {
 	return l
 }
 
-// watch has the power go after so many device calls.
+// watch makes the power fail after l.ops device calls.
 func (l *lives) watch(disk *vfs.Memory) {
 	disk.OnOp(func(vfs.Op) {
 		if l.ops.Add(-1) == 0 {
@@ -131,8 +130,7 @@ func (l *lives) live(n int) {
 	}
 }
 
-// reopen opens what the crash has left, now and then with another crash on the
-// way.
+// reopen starts the node after a crash, and sometimes crashes it again during recovery.
 func (l *lives) reopen() {
 	for try := 0; ; try++ {
 		l.ops.Store(1 << 40)
@@ -151,7 +149,7 @@ func (l *lives) reopen() {
 	}
 }
 
-// comeAndGo makes disks, writes to them and deletes them.
+// comeAndGo creates disks, writes to them and deletes them.
 func (l *lives) comeAndGo() {
 	for {
 		l.others++
@@ -169,7 +167,7 @@ func (l *lives) comeAndGo() {
 		for i := range uint64(6) {
 			err := <-volumetest.Write(v, i*48<<10, volumetest.Sector(uint64(d.Family), 32<<10), false)
 			if err != nil && err != syscall.ENOSPC {
-				return // the power is gone; it stays, for the next life to delete
+				return // the power has failed; the next run deletes the disk
 			}
 		}
 		if err := l.m.DeleteDisk(context.Background(), name, false, false); err != nil {
@@ -180,7 +178,7 @@ func (l *lives) comeAndGo() {
 	}
 }
 
-// run does random things until the power goes. The error is a wrong read.
+// run sends random commands until the power fails. It returns an error if a read is wrong.
 func (w *livesWriter) run(v *volume.Volume, r *rand.Rand) error {
 	for {
 		at := r.IntN(livesSectors)
@@ -259,14 +257,14 @@ func (w *livesWriter) run(v *volume.Volume, r *rand.Rand) error {
 	}
 }
 
-// may notes a write that has begun.
+// may records a write that has begun.
 func (w *livesWriter) may(at, n int, value uint64) {
 	for s := at; s < at+n; s++ {
 		w.allowed[s] = append(slices.Clip(w.allowed[s]), value)
 	}
 }
 
-// check compares the region with what may be there; that is then certain.
+// check compares the region with the allowed values, and then allows only the values that it has read.
 func (w *livesWriter) check(v *volume.Volume) error {
 	const step = 1 << 20
 	for off := 0; off < livesSectors*512; off += step {

@@ -12,7 +12,7 @@ import (
 	"petal/placement"
 )
 
-// recoverFrom goes on from a server of a memCluster whose process has ended.
+// recoverFrom recovers the cluster from the stopped node i.
 func (c *memCluster) recoverFrom(i int, keep ...string) *Recovery {
 	c.t.Helper()
 	s := c.nodes[i]
@@ -38,8 +38,8 @@ func (c *memCluster) recoverFrom(i int, keep ...string) *Recovery {
 	return r
 }
 
-// The one voter of two is lost for good under writes at the other. It goes on from its
-// copy, and every acknowledged write is there.
+// TestRecoverKeepsWrites loses the only voter of two nodes while the other takes writes. After a recovery
+// from the other node, every acknowledged write must be present.
 func TestRecoverKeepsWrites(t *testing.T) { virtual(t, recoverKeepsWrites) }
 
 func recoverKeepsWrites(t *testing.T) {
@@ -53,7 +53,7 @@ func recoverKeepsWrites(t *testing.T) {
 		w.run(v, rand.New(rand.NewPCG(1, 1)), stop)
 		close(ended)
 	}()
-	<-time.After(time.Second) // of virtual time
+	<-time.After(time.Second)
 	c.kill(0)
 	<-time.After(time.Second)
 	close(stop)
@@ -76,14 +76,14 @@ func recoverKeepsWrites(t *testing.T) {
 	if err := w.check(c.volume(1, "data")); err != nil {
 		t.Error(err)
 	}
-	// It takes new writes, too, alone for as long as nobody joins.
+	// The node also accepts new writes while it is alone.
 	if err := <-volumetest.Write(c.volume(1, "data"), 0, volumetest.Pattern(7, 4096), false); err != nil {
 		t.Error(err)
 	}
 }
 
-// Of a link whose only copy in sync is lost, the older one is served by nobody until
-// that is asked for, and then the loss is written down.
+// TestRecoverServesNoOlderCopyUnasked checks that the older copy of a link whose current copy is lost is
+// served only on request, and that the loss is then recorded.
 func TestRecoverServesNoOlderCopyUnasked(t *testing.T) { virtual(t, recoverServesNoOlderCopyUnasked) }
 
 func recoverServesNoOlderCopyUnasked(t *testing.T) {
@@ -98,7 +98,7 @@ func recoverServesNoOlderCopyUnasked(t *testing.T) {
 	if err := <-volumetest.Write(c.volume(0, "data"), 0, volumetest.Pattern(2, 4096), false); err != nil {
 		t.Fatal(err)
 	}
-	c.open(1) // it hears that it was left out, and dies before it has caught up
+	c.open(1) // the node learns that it was excluded, and dies before it has caught up
 	eventually(t, c.nodes[1].Node, func(s *meta.State) bool {
 		return slices.ContainsFunc(s.LinksOf(2), func(id placement.LinkID) bool { m, _ := s.MemberOf(id, 2); return !s.Link(id).InSync.Has(m) })
 	})
@@ -110,7 +110,7 @@ func recoverServesNoOlderCopyUnasked(t *testing.T) {
 	}
 	c.start(1)
 	if got := <-volumetest.Read(c.volume(1, "data"), 0, 4096); got.Err == nil {
-		t.Error("an older copy is served though nobody asked for it")
+		t.Error("an older copy is served without ForceLink")
 	}
 	for _, id := range c.nodes[1].State().LinksOf(2) {
 		if err := c.nodes[1].ForceLink(t.Context(), id, 2, true, "test"); err != nil && !strings.Contains(err.Error(), "in sync") {
@@ -118,6 +118,6 @@ func recoverServesNoOlderCopyUnasked(t *testing.T) {
 		}
 	}
 	if got := readAt(t, c.volume(1, "data"), 0, 4096); string(got) != string(volumetest.Pattern(1, 4096)) {
-		t.Error("not what the copy held")
+		t.Error("the disk does not hold the data of the older copy")
 	}
 }

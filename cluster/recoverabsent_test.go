@@ -12,7 +12,8 @@ import (
 	"petal/placement"
 )
 
-// A disk that has data on an absent brick is not reported as whole. It is whole again when the brick is back.
+// TestRecoverWithAbsentBrick checks that a disk with data on an absent brick is reported as complete only
+// when the brick is back.
 func TestRecoverWithAbsentBrick(t *testing.T) {
 	for _, name := range []string{"not mounted", "not configured", "no copy of the state"} {
 		t.Run(name, func(t *testing.T) {
@@ -21,7 +22,7 @@ func TestRecoverWithAbsentBrick(t *testing.T) {
 				s, backup := x.nodes[0], x.backup(0)
 				x.kill(0)
 				x.start(0)
-				<-time.After(time.Second) // of virtual time
+				<-time.After(time.Second)
 				x.kill(0)
 				second, configured := s.more[0], s.opt.Bricks
 				s.dir, s.more[0] = vfs.NewMemory(1<<30), newMemDisk()
@@ -39,7 +40,7 @@ func TestRecoverWithAbsentBrick(t *testing.T) {
 						absent += p.Buckets
 					}
 				}
-				// An old state does not say which part of the disk is on the brick.
+				// An old state does not show which part of the disk is on the brick.
 				if !slices.Equal(r.Absent, []string{"/brick1"}) || absent == 0 || (absent == placement.Buckets) != (name == "no copy of the state") {
 					t.Errorf("absent bricks %v with %d buckets", r.Absent, absent)
 				}
@@ -53,12 +54,13 @@ func TestRecoverWithAbsentBrick(t *testing.T) {
 	}
 }
 
-// If the other nodes have a majority, the refusal says how this node gets back into the cluster.
+// TestRecoverInWorkingCluster checks that a recovery is refused with advice on rejoining if the other nodes
+// have a majority.
 func TestRecoverInWorkingCluster(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 3, 1)
 		eventually(t, x.nodes[2].Node, func(s *meta.State) bool { return s.Majority([]placement.NodeID{2, 3}) })
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 		x.kill(2)
 		s := x.nodes[2]
 		s.dir = vfs.NewMemory(1 << 30)

@@ -10,8 +10,8 @@ import (
 	"petal/cluster/meta"
 )
 
-// A member with certificates loses its directory, but for its key or with it. The bricks reveal no
-// secret, the node starts again, and exactly the secrets that its key opens are left.
+// TestRecoverKeys recovers a member that has lost its directory, with or without its key. The bricks must
+// reveal no secret, the node must start, and exactly the secrets that its key decrypts must remain.
 func TestRecoverKeys(t *testing.T) {
 	const target, secret, token = "iqn.2026-11.petal:data", "a secret of the host", "a token of another cluster"
 	for name, want := range map[string]LostSecrets{
@@ -71,7 +71,7 @@ func TestRecoverKeys(t *testing.T) {
 			if left := len(n.State().Access()) > 0; left == want.Authority {
 				t.Errorf("the access token is left: %t", left)
 			}
-			_, _, err = n.Trust.CreateAccess(ctx, "bob", "admin", 0) // needs an authority that opens
+			_, _, err = n.Trust.CreateAccess(ctx, "bob", "admin", 0) // needs a usable authority
 			must(err)
 		})
 	}

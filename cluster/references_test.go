@@ -24,7 +24,7 @@ const mebi = 1 << 20
 func (d *modelled) byMap(disk string) { d.propose(&metapb.UpdateDisk{Name: disk, ByMap: new(true)}) }
 
 // source returns a source of a range through a node. Its name is empty if there is none.
-func (d *modelled) source(n *memServer, disk string, off, length int) meta.Source {
+func (d *modelled) source(n *memMachine, disk string, off, length int) meta.Source {
 	id := d.nodes[0].State().Disk(disk).ID
 	name, _ := job.Wait(d.t.Context(), func(done func(string, error)) {
 		n.Snapshots().SourceAsync(id, []Range{{uint64(off), uint64(length)}}, func(name string) { done(name, nil) })
@@ -32,7 +32,7 @@ func (d *modelled) source(n *memServer, disk string, off, length int) meta.Sourc
 	return meta.Source{Disk: id, Snapshot: name}
 }
 
-func (d *modelled) refer(n *memServer, from meta.Source, off int, disk string, to, length int) (bool, error) {
+func (d *modelled) refer(n *memMachine, from meta.Source, off int, disk string, to, length int) (bool, error) {
 	return job.Wait(d.t.Context(), func(done func(bool, error)) {
 		n.Snapshots().ReferAsync(d.nodes[0].State().Disk(disk).ID, Range{uint64(to), uint64(length)}, from, uint64(off), done)
 	})
@@ -58,7 +58,7 @@ func newReferring(t *testing.T, nodes int) *modelled {
 
 func (d *modelled) sourcesGo() {
 	d.t.Helper()
-	d.reaches("sources", 0, func(s *memServer) int { return len(s.State().Sources(s.State().Disk("data").ID)) })
+	d.reaches("sources", 0, func(s *memMachine) int { return len(s.State().Sources(s.State().Disk("data").ID)) })
 }
 
 // TestReferences follows a copy by map from its making to the end of its source.

@@ -19,12 +19,11 @@ func hasEvent(s *meta.State, words ...string) bool {
 	})
 }
 
-// TestRefusedStartIsTold: a server that can't start, because its brick is not there,
-// ends; the others find the reason in the events. What strangers bring about is
-// bounded.
-func TestRefusedStartIsTold(t *testing.T) { virtual(t, refusedStartIsTold) }
+// TestRefusedStartIsReported checks that a node without its brick stops and leaves the reason in the event log,
+// and that events about unknown nodes are limited.
+func TestRefusedStartIsReported(t *testing.T) { virtual(t, refusedStartIsReported) }
 
-func refusedStartIsTold(t *testing.T) {
+func refusedStartIsReported(t *testing.T) {
 	c := newMemCluster(t, 3, 1)
 	s := c.nodes[2]
 	c.kill(2)
@@ -33,7 +32,7 @@ func refusedStartIsTold(t *testing.T) {
 	c.open(2)
 	<-s.Ready()
 	if err := s.Failed(); !errors.Is(err, meta.ErrNotFound) || meta.HintOf(err) == "" {
-		t.Errorf("without its brick it starts, or fails with %v", err)
+		t.Errorf("without its brick the node starts, or fails with %v", err)
 	}
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool {
 		return hasEvent(s, "could not start", "the node has kept its data there before")
@@ -46,15 +45,14 @@ func refusedStartIsTold(t *testing.T) {
 	}
 	eventually(t, c.nodes[0].Node, func(s *meta.State) bool { return hasEvent(s, fmt.Sprintf("stranger %d ", refusedMax-1)) })
 	if c.nodes[1].logRefusal("stranger 0 was not let in"); hasEvent(c.nodes[0].State(), fmt.Sprintf("stranger %d ", refusedMax)) {
-		t.Error("strangers can fill the events")
+		t.Error("unknown nodes can flood the event log")
 	}
 }
 
-// TestRefusedWords: a stranger's words harm nobody, whatever they are and wherever
-// they are cut.
-func TestRefusedWords(t *testing.T) { virtual(t, refusedWords) }
+// TestRefusalTextIsValid checks that any text from an unknown node yields a valid event, wherever it is truncated.
+func TestRefusalTextIsValid(t *testing.T) { virtual(t, refusalTextIsValid) }
 
-func refusedWords(t *testing.T) {
+func refusalTextIsValid(t *testing.T) {
 	c := newMemCluster(t, 1, 1)
 	n := c.nodes[0].Node
 	for _, text := range []string{"a" + strings.Repeat("é", refusedTextMax), "b\xff\xfe"} {
@@ -65,7 +63,7 @@ func refusedWords(t *testing.T) {
 	n.logEvent(meta.LoginRefused, "c\xff", func() { got <- nil })
 	<-got
 	if hasEvent(n.State(), "c") {
-		t.Error("what is no text was agreed on")
+		t.Error("invalid UTF-8 was committed")
 	}
 	if n.Failed() != nil {
 		t.Error(n.Failed())

@@ -9,12 +9,11 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// TestRenewAfterWrongClock: a machine boots with a calendar that is years ahead,
-// and renews its certificate. When it starts with the right one the certificate
-// has not begun; it gets another one, and is not cut off for years.
+// TestRenewAfterWrongClock renews a certificate with a clock that is years ahead. At the next start, with the
+// correct time, the certificate is not valid yet and must be replaced.
 func TestRenewAfterWrongClock(t *testing.T) {
 	dir := t.TempDir()
-	opt := Options{Dir: filepath.Join(dir, "n1"), Name: "n1", CacheBytes: 1 << 20, Times: patient(),
+	opt := Options{Dir: filepath.Join(dir, "n1"), Name: "n1", CacheBytes: 1 << 20, Times: longTimes(),
 		Bricks: []BrickOptions{{Path: filepath.Join(dir, "brick"), Journal: 16 << 20, Capacity: 64 << 20}},
 		brick:  func(o *brick.Options) { o.SegmentBytes = 1 << 20 }}
 	opt.Listener = listen(t, 0)
@@ -47,11 +46,11 @@ func TestRenewAfterWrongClock(t *testing.T) {
 		}
 		return own
 	}
-	run(0) // what Init was the last to agree on is not known to be agreed on before that
+	run(0) // only a start learns that the last command of Init was committed
 	if own := run(3); own.NotAfter().Before(time.Now().AddDate(3, 0, 0)) {
-		t.Fatalf("years ahead it was not renewed: it ends %v", own.NotAfter())
+		t.Fatalf("with the clock years ahead the certificate was not renewed: it expires %v", own.NotAfter())
 	}
 	if own := run(0); own.Due(time.Now()) <= 0 || own.NotAfter().After(time.Now().AddDate(2, 0, 0)) {
-		t.Errorf("it ends %v, and is due in %v", own.NotAfter(), own.Due(time.Now()))
+		t.Errorf("the certificate expires %v, and is due in %v", own.NotAfter(), own.Due(time.Now()))
 	}
 }

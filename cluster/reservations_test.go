@@ -13,9 +13,8 @@ import (
 	"petal/placement"
 )
 
-// After a Store that revokes has returned, no write that was handed to any node
-// under the older value changes anything any more: each either has happened by
-// then or ends as ErrBusy.
+// TestRevocationBarrier checks that after a revoking Store has returned, every write that any node accepted
+// under the older value has either taken effect or fails with ErrBusy.
 func TestRevocationBarrier(t *testing.T) { virtual(t, revocationBarrier) }
 
 func revocationBarrier(t *testing.T) {
@@ -28,7 +27,7 @@ func revocationBarrier(t *testing.T) {
 	for round := range 6 {
 		preempter, writer := round%3, (round+1)%3
 		v := c.volume(writer, "data")
-		var gate sync.RWMutex // as the device server has one: see lun.Reservations.Watch
+		var gate sync.RWMutex // like the lock of the device server; see lun.Reservations.Watch
 		revoked := false
 		version := c.nodes[preempter].State().Reservation(id).Version
 		r := c.nodes[writer].Reservations(id)
@@ -47,7 +46,7 @@ func revocationBarrier(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		begun := make(chan struct{})
-		for i := range 8 { // keeps writing for as long as it may
+		for i := range 8 { // each writer continues for as long as it is allowed to
 			wg.Go(func() {
 				for k := uint64(0); ; k++ {
 					ch, ok := hand(uint64(i)*(size/8), volumetest.Pattern(k<<8|uint64(i), size/8))
@@ -81,9 +80,8 @@ func revocationBarrier(t *testing.T) {
 	}
 }
 
-// A member is dead when rights are taken away: the barrier waits for its
-// exclusion (M13). Nobody of some links has a lease: they get a new version
-// (M17), and the barrier completes without them.
+// TestBarrierWithDeadMembers checks that a barrier waits for the exclusion of a dead member (M13), and that
+// links whose members have all lost their leases get a new version so that the barrier completes (M17).
 func TestBarrierWithDeadMembers(t *testing.T) { virtual(t, barrierWithDeadMembers) }
 
 func barrierWithDeadMembers(t *testing.T) {
@@ -108,7 +106,7 @@ func barrierWithDeadMembers(t *testing.T) {
 			t.Errorf("link %v: the barrier is complete and the dead member is in sync", id)
 		}
 	}
-	c.kill(3) // the link of both is without anybody
+	c.kill(3) // the link of these two nodes has no member left
 	before := vers(c.nodes[0].State())
 	if err := c.nodes[0].Reset(t.Context(), d.ID, false); err != nil {
 		t.Fatalf("two are dead: %v", err)
@@ -118,12 +116,11 @@ func barrierWithDeadMembers(t *testing.T) {
 	}
 }
 
-// Rights may have been taken away through a node that could not make certain in time that
-// older commands have no effect any more. Any other node does so before it tells anybody of
-// the new value.
-func TestSyncMakesCertain(t *testing.T) { virtual(t, syncMakesCertain) }
+// TestSyncCompletesBarrier checks that Sync completes the barrier of a revocation that another node could not
+// confirm in time.
+func TestSyncCompletesBarrier(t *testing.T) { virtual(t, syncCompletesBarrier) }
 
-func syncMakesCertain(t *testing.T) {
+func syncCompletesBarrier(t *testing.T) {
 	c := newMemCluster(t, 3, 1)
 	if _, err := c.nodes[0].CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 8 << 20, BlockSize: 4096}); err != nil {
 		t.Fatal(err)
@@ -158,11 +155,11 @@ func syncMakesCertain(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(n.opt.Times.Lease / 2):
-		t.Error("it is not remembered")
+		t.Error("the completed barrier is not remembered")
 	}
 }
 
-// Without a majority nobody is told that rights were taken away.
+// TestStoreWithoutMajority checks that a revocation does not succeed without a majority.
 func TestStoreWithoutMajority(t *testing.T) { virtual(t, storeWithoutMajority) }
 
 func storeWithoutMajority(t *testing.T) {
@@ -179,7 +176,7 @@ func storeWithoutMajority(t *testing.T) {
 		t.Errorf("alone: %v", err)
 	}
 	if took := time.Since(began); took > 4*time.Second {
-		t.Errorf("it took %v to say so", took)
+		t.Errorf("the error took %v", took)
 	}
 	lapsed := make(chan struct{}, 8)
 	c.nodes[0].OnLease(func(bool) { lapsed <- struct{}{} })
@@ -187,14 +184,13 @@ func storeWithoutMajority(t *testing.T) {
 		select {
 		case <-lapsed:
 		case <-time.After(10 * time.Second):
-			t.Fatal("it keeps its lease")
+			t.Fatal("the node keeps its lease")
 		}
 	}
 	c.net.cut(1, 2, false)
 	c.net.cut(1, 3, false)
 	c.leased(0)
-	// What was answered without a majority may still come about: then the
-	// others' version is old, and they look again.
+	// The failed Store may still take effect. The other nodes then have an old version, and must retry.
 	theirs := func() error {
 		version := c.nodes[1].State().Reservation(id).Version
 		return c.nodes[1].Reservations(id).Store(t.Context(), []byte("theirs"), version, false)
@@ -212,8 +208,8 @@ func storeWithoutMajority(t *testing.T) {
 	}
 }
 
-// TestWatcherSeesEachValue checks that values of a reservation which reach a node with one state
-// are shown one by one.
+// TestWatcherSeesEachValue checks that the watcher sees each value of a reservation, even if one state brings
+// several.
 func TestWatcherSeesEachValue(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, 1)

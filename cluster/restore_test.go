@@ -93,13 +93,13 @@ func (x *restoreTest) verify() {
 	}
 }
 
-// backup returns a copy of a running node's directory, as a snapshot of its file system would be.
+// backup returns a copy of a running node's directory, like a snapshot of its file system.
 func (x *restoreTest) backup(i int) *vfs.Memory {
-	<-time.After(time.Second) // of virtual time; the node is idle afterwards
+	<-time.After(time.Second) // until the node is idle
 	return x.nodes[i].dir.Crash(1)
 }
 
-// wantRefused checks that the first node does not start, however often that is tried.
+// wantRefused checks that repeated starts of the first node all fail.
 func (x *restoreTest) wantRefused(kind error) {
 	x.t.Helper()
 	s := x.nodes[0]
@@ -114,8 +114,8 @@ func (x *restoreTest) wantRefused(kind error) {
 	}
 }
 
-// restartTwice starts the first node, makes a disk, and starts it again. A start erases the data
-// that belongs to nothing, once a later disk exists.
+// restartTwice starts the first node, creates a disk, and starts the node again. A start erases orphaned data
+// once a later disk exists.
 func (x *restoreTest) restartTwice() {
 	x.t.Helper()
 	x.start(0)
@@ -123,10 +123,10 @@ func (x *restoreTest) restartTwice() {
 	x.write("later", 99)
 	x.kill(0)
 	x.start(0)
-	<-time.After(5 * time.Second) // of virtual time
+	<-time.After(5 * time.Second)
 }
 
-// removeCopies makes a brick look like one of a release that keeps no copy of the state.
+// removeCopies makes a brick look as if it was written by a version that keeps no copy of the state.
 func (x *restoreTest) removeCopies(brick *vfs.Memory) {
 	for _, name := range []string{"state.0", "state.1"} {
 		if err := brick.Remove(name); !errors.Is(err, fs.ErrNotExist) {
@@ -136,8 +136,8 @@ func (x *restoreTest) removeCopies(brick *vfs.Memory) {
 	x.must(brick.SyncDir("."))
 }
 
-// saveCopies returns a function that sets the copy of the state on a node's first brick back to what it is now.
-func (x *restoreTest) saveCopies(s *memServer) (restore func()) {
+// saveCopies returns a function that restores the current copy of the state on a node's first brick.
+func (x *restoreTest) saveCopies(s *memMachine) (restore func()) {
 	files := map[string][]byte{}
 	for _, name := range []string{"state.0", "state.1"} {
 		var err error
@@ -168,13 +168,13 @@ var laterChanges = map[string]func(x *restoreTest){
 	"delete": func(x *restoreTest) {
 		x.must(x.nodes[0].DeleteDisk(x.t.Context(), "data", false, true))
 		delete(x.want, "data")
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 	},
 }
 
-// changedAfterBackup returns a stopped lone node whose directory is a backup from before a change.
-// With restart, the node was started again after the backup and has flushed its map. Otherwise the
-// last writes are only in its journal.
+// changedAfterBackup returns a stopped standalone node whose directory is a backup from before a change. With
+// restart, the node was restarted after the backup and has flushed its map. Otherwise the last writes are
+// only in its journal.
 func changedAfterBackup(t *testing.T, change string, restart bool) *restoreTest {
 	x := newRestoreTest(t, 1, 1)
 	x.cut(CutDisk{Disk: "data", Snapshot: "old"})
@@ -186,7 +186,7 @@ func changedAfterBackup(t *testing.T, change string, restart bool) *restoreTest 
 	}
 	laterChanges[change](x)
 	if restart {
-		<-time.After(time.Minute) // of virtual time
+		<-time.After(time.Minute)
 	}
 	x.kill(0)
 	x.nodes[0].dir = backup
@@ -202,7 +202,8 @@ func (x *restoreTest) checkFreshClone() {
 	}
 }
 
-// A node refuses a state that is older than its brick, and a recovery brings all writes back.
+// TestRestoredStateLosesNothing checks that a state older than the brick is refused, and that a recovery
+// keeps all writes.
 func TestRestoredStateLosesNothing(t *testing.T) {
 	for change := range laterChanges {
 		t.Run(change, func(t *testing.T) {
@@ -222,7 +223,7 @@ func TestRestoredStateLosesNothing(t *testing.T) {
 	}
 }
 
-// A lone node needs no backup of its state.
+// TestRecoverWithoutState checks that a standalone node can be recovered without a backup of its state.
 func TestRecoverWithoutState(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := changedAfterBackup(t, "clone", true)
@@ -235,7 +236,8 @@ func TestRecoverWithoutState(t *testing.T) {
 	})
 }
 
-// Without a copy on the brick, the later data is still detected and kept, and no number is used again.
+// TestRestoredStateWithoutCopy checks that later data is detected and kept even if the brick has no copy of
+// the state, and that no number is reused.
 func TestRestoredStateWithoutCopy(t *testing.T) {
 	for _, c := range []struct {
 		change, holder string // holder is the disk that has the last write afterwards
@@ -258,7 +260,7 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 					t.Errorf("disk data is marked as having lost data: %t", lost)
 				}
 				if c.holder != "data" {
-					x.write("data", 4) // must not show in what was found
+					x.write("data", 4) // must not appear in the salvaged disk
 				}
 				if !x.holds(c.holder, 3) {
 					t.Errorf("disk %s does not hold the last write", c.holder)
@@ -269,14 +271,14 @@ func TestRestoredStateWithoutCopy(t *testing.T) {
 	}
 }
 
-// Of several copies the newest one counts, on whichever brick it is.
+// TestRecoverFromNewestCopy checks that a recovery uses the newest copy of the state on any brick.
 func TestRecoverFromNewestCopy(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 3)
 		s, backup := x.nodes[0], x.backup(0)
 		restoreCopies := x.saveCopies(s)
 		laterChanges["snapshot"](x)
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 		x.kill(0)
 		restoreCopies()
 		x.removeCopies(s.more[0].disk)
@@ -290,7 +292,7 @@ func TestRecoverFromNewestCopy(t *testing.T) {
 	})
 }
 
-// The only survivor of a cluster has a restored directory.
+// TestRecoverRestoredSurvivor recovers a cluster whose only survivor has a directory from a backup.
 func TestRecoverRestoredSurvivor(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 2, 1)
@@ -308,7 +310,8 @@ func TestRecoverRestoredSurvivor(t *testing.T) {
 	})
 }
 
-// The survivor has taken writes that follow a snapshot, but has not heard of the snapshot.
+// TestRecoverLaggingSurvivor recovers from a node that has the writes after a snapshot, but not the
+// snapshot's command.
 func TestRecoverLaggingSurvivor(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 2, 1)
@@ -330,16 +333,16 @@ func TestRecoverLaggingSurvivor(t *testing.T) {
 	})
 }
 
-// A brick that was absent during a recovery, and has the newest copy, is not served as if nothing
-// had happened. Another recovery admits it, and marks its disks.
+// TestBrickMissesRecovery checks that a brick with the newest state is refused if it was absent during a
+// recovery. A second recovery admits it and marks its disks.
 func TestBrickMissesRecovery(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 1, 2)
 		s := x.nodes[0]
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 		restoreCopies := x.saveCopies(s)
 		x.cut(CutDisk{Disk: "data", Snapshot: "new"})
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 		x.kill(0)
 		restoreCopies()
 		absent := s.more[0]
@@ -361,14 +364,14 @@ func TestBrickMissesRecovery(t *testing.T) {
 	})
 }
 
-// All nodes of a cluster are restored. They elect leaders, so their logs outgrow what the bricks
-// have seen. They refuse all the same, and follow the one that is recovered.
+// TestRecoverRestoredCluster restores all nodes from backups. Elections make their logs longer than the
+// bricks have seen, but they must still refuse to start, and then follow the node that is recovered.
 func TestRecoverRestoredCluster(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		x := newRestoreTest(t, 3, 1)
 		backups := []*vfs.Memory{x.backup(0), x.backup(1), x.backup(2)}
 		laterChanges["snapshot"](x)
-		<-time.After(time.Second) // of virtual time
+		<-time.After(time.Second)
 		for i, s := range x.nodes {
 			x.kill(i)
 			s.dir = backups[i]
@@ -382,7 +385,7 @@ func TestRecoverRestoredCluster(t *testing.T) {
 					t.Fatalf("node %d starts with an old state: %v", i+1, s.Failed())
 				}
 			}
-			<-time.After(time.Second) // of virtual time
+			<-time.After(time.Second)
 			for i := range x.nodes {
 				x.kill(i)
 			}

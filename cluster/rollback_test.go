@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 
 	pebblefs "github.com/cockroachdb/pebble/v2/vfs"
@@ -15,9 +14,8 @@ import (
 	"petal/placement"
 )
 
-// R14: a server comes back on a disk as it was before: a machine whose disk was
-// set back, or restored from a backup. What it holds counts for nothing. It gets
-// everything anew, and nobody ever reads what was there.
+// TestBrickSetBack restarts a node on an earlier image of its drive. The old data must never be read, and the
+// node must copy everything again (R14).
 func TestBrickSetBack(t *testing.T) { virtual(t, brickSetBack) }
 
 func brickSetBack(t *testing.T) {
@@ -47,11 +45,11 @@ func brickSetBack(t *testing.T) {
 	c.start(2)
 	c.whole(0)
 	if !slices.ContainsFunc(c.nodes[0].State().Events(), func(e *meta.Event) bool {
-		return e.Node == 3 && strings.Contains(e.Text, "older than before")
+		return e.Node == 3 && e.Code == "link.discarded"
 	}) {
-		t.Error("nobody has noticed")
+		t.Error("no event reports the old brick")
 	}
-	c.kill(0) // what node 3 has is all there is of its link with node 1
+	c.kill(0) // node 3 then has the only copy of the link that it shares with node 1
 	eventually(t, c.nodes[1].Node, func(st *meta.State) bool {
 		return !slices.ContainsFunc(st.LinksOf(1), func(l placement.LinkID) bool {
 			m, _ := st.MemberOf(l, 1)
@@ -59,12 +57,12 @@ func brickSetBack(t *testing.T) {
 		})
 	})
 	if got := readAt(t, c.volume(1, "data"), 0, size); !bytes.Equal(got, data) {
-		t.Error("not what was written last")
+		t.Error("the disk does not hold the last write")
 	}
 }
 
-// R14: the brick has taken part in a later version of a link than the agreed state
-// knows of: the state is from a backup that was made since the last start.
+// TestOpenRefusesStateOlderThanALink restores a backup of the state from after the last start. The brick has
+// recorded a later version of a link, so the start must be refused (R14).
 func TestOpenRefusesStateOlderThanALink(t *testing.T) {
 	dir := t.TempDir()
 	n := testNode(t, dir)
@@ -72,14 +70,14 @@ func TestOpenRefusesStateOlderThanALink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	writeAt(t, v, 0, volumetest.Pattern(1, 4096)) // a link is witnessed before it serves
+	writeAt(t, v, 0, volumetest.Pattern(1, 4096)) // the brick records a link's version before the link serves
 	if err := n.storage.Load().bricks[0].UpdateSuper(func(s *brick.Super) error {
 		for id, mark := range s.Links {
 			mark.Ver += 9
 			s.Links[id] = mark
 		}
 		if len(s.Links) == 0 {
-			t.Error("it bears witness of no link")
+			t.Error("the brick has recorded no link")
 		}
 		return nil
 	}); err != nil {
@@ -87,7 +85,7 @@ func TestOpenRefusesStateOlderThanALink(t *testing.T) {
 	}
 	n.Close(t.Context())
 	wantRefusal(t, "a state older than a link", testOptions(dir), meta.ErrOld)
-	// The refusal names the way back, and it is one.
+	// The recovery that the refusal recommends must work.
 	r, err := OpenRecovery(t.Context(), testOptions(dir), nil)
 	if err != nil {
 		t.Fatal(err)

@@ -19,8 +19,8 @@ import (
 	"petal/placement/erasure"
 )
 
-// find returns where a node has a block or a chunk in its data file, or -1.
-func (d *modelled) find(s *memServer, block []byte) int64 {
+// find returns the offset of a block or a chunk in a node's data file, or -1.
+func (d *modelled) find(s *memMachine, block []byte) int64 {
 	f, err := s.disk.Open(firstDataFile, 0)
 	if err != nil {
 		return -1
@@ -35,8 +35,8 @@ func (d *modelled) find(s *memServer, block []byte) int64 {
 	return -1
 }
 
-// flip flips a bit of a block on a node's disk, wherever it lies or lay.
-func (d *modelled) flip(s *memServer, block []byte) {
+// flip flips a bit in every current or former copy of a block on a node's drive.
+func (d *modelled) flip(s *memMachine, block []byte) {
 	d.t.Helper()
 	at := d.find(s, block)
 	if at < 0 {
@@ -57,8 +57,8 @@ func (d *modelled) link() placement.LinkID {
 	return s.GMap(s.Family(d.family).GMap).LinkOf(placement.BucketOf(d.family, 0))
 }
 
-// scrub has all links scrubbed, and checks what was mended and found.
-func (d *modelled) scrub(mended uint64, found ...string) (bytes uint64) {
+// scrub scrubs all links, and checks the number of repairs and the findings.
+func (d *modelled) scrub(repaired uint64, found ...string) (bytes uint64) {
 	d.t.Helper()
 	asked := d.propose(&metapb.SetScrub{Now: true}).Scrub().Asked
 	eventually(d.t, d.nodes[0].Node, func(s *meta.State) bool {
@@ -68,13 +68,13 @@ func (d *modelled) scrub(mended uint64, found ...string) (bytes uint64) {
 	s := d.nodes[0].State()
 	for _, id := range s.Links() {
 		x := s.Scrubbed(id)
-		bytes, mended = bytes+x.Bytes, mended-x.Repaired
+		bytes, repaired = bytes+x.Bytes, repaired-x.Repaired
 		for _, f := range x.Findings {
 			got = append(got, fmt.Sprintf("%v chunk %d blocks %v", f.Kind, f.Chunk, slices.Collect(f.Mask.All())))
 		}
 	}
-	if mended != 0 || !slices.Equal(got, found) {
-		d.t.Fatalf("%d blocks too few were mended, and the findings are %q, not %q", int64(mended), got, found)
+	if repaired != 0 || !slices.Equal(got, found) {
+		d.t.Fatalf("%d blocks too few were repaired, and the findings are %q, not %q", int64(repaired), got, found)
 	}
 	return bytes
 }
@@ -88,12 +88,12 @@ func scrubOfCopies(t *testing.T) {
 	if read := d.scrub(0); read != 3*size {
 		t.Errorf("%d bytes were read", read)
 	}
-	for i, s := range d.nodes { // each block is left on one node
+	for i, s := range d.nodes { // each block stays intact on one node
 		d.flip(s, d.block(1, i))
 		d.flip(s, d.block(1, (i+1)%3))
 	}
 	d.scrub(6)
-	d.reaches("blocks that are back on the disks", 3, func(s *memServer) int {
+	d.reaches("blocks that are repaired on the drives", 3, func(s *memMachine) int {
 		return int(min(1, d.find(s, d.want[placement.ChunkSize:][:placement.ChunkSize])+1))
 	})
 	d.scrub(0)
@@ -105,7 +105,7 @@ func scrubOfCopies(t *testing.T) {
 	d.must(b.Append(&brick.Record{Kind: brick.Zero, Key: placement.Key{Family: d.family, Node: 1, Chunk: 3}, Mask: placement.Full,
 		Done: func(r *brick.Record, err error) { b.Commit(r); done <- err }}))
 	d.must(<-done)
-	for range 2 { // nobody guesses which copy is right
+	for range 2 { // a scrub never guesses which copy is right
 		d.scrub(0, "LOST chunk 2 blocks [7]", "DIFFERS chunk 3 blocks [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15]")
 	}
 	d.write(2*placement.ChunkSize, 2*placement.ChunkSize)
@@ -115,7 +115,7 @@ func scrubOfCopies(t *testing.T) {
 	d.without(2)
 	d.scrub(0)
 	d.start(2)
-	d.reaches("bytes of the scrubs that have left nobody out", 3*3*size, func(s *memServer) (sum int) {
+	d.reaches("bytes of the scrubs that covered all members", 3*3*size, func(s *memMachine) (sum int) {
 		for _, id := range s.State().Links() {
 			sum += int(s.State().Scrubbed(id).Bytes)
 		}
@@ -123,7 +123,7 @@ func scrubOfCopies(t *testing.T) {
 	})
 }
 
-// TestScrubUnderWrites: copies that are being written do not count as different.
+// TestScrubUnderWrites checks that copies that are being written are not reported as different.
 func TestScrubUnderWrites(t *testing.T) { virtual(t, scrubUnderWrites) }
 
 func scrubUnderWrites(t *testing.T) {
@@ -131,11 +131,11 @@ func scrubUnderWrites(t *testing.T) {
 	d.takes(2*placement.ChunkSize, 0)
 	v, tag := d.volume(0, "data"), atomic.Uint64{}
 	slow := d.nodes[d.nodes[0].State().LinkNodes(d.link())[1]-1]
-	slow.spy(func(kind vfs.Kind, bytes int) { // this copy finds what comes after the other has looked
+	slow.spy(func(kind vfs.Kind, bytes int) { // this copy sees a write that arrives after the other copy was read
 		if kind == vfs.OpRead && bytes == placement.ChunkSize && tag.Add(1)%2 == 1 {
 			<-time.After(time.Millisecond)
 			<-volumetest.Write(v, 0, volumetest.Pattern(tag.Load(), placement.BlockSize), false)
-			<-time.After(time.Second) // it is home
+			<-time.After(time.Second) // until the write is destaged
 		}
 	})
 	if d.scrub(0); tag.Load() == 0 {
@@ -158,7 +158,7 @@ func scrubOfShards(t *testing.T) {
 		d.must((&erasure.Coder{K: 4, M: 2}).Fill(&row, 0b1111, 0b110000))
 		d.flip(d.nodes[d.nodes[0].State().Shards(d.link()).Places[shard].At.Server-1], row[shard])
 	}
-	for shard := range 6 { // no shard of the stripe is sound, but each row has four
+	for shard := range 6 { // every shard of the stripe is damaged, but each row has four intact blocks
 		flip(shard, shard)
 		flip(shard, (shard+1)%6)
 	}
@@ -166,7 +166,7 @@ func scrubOfShards(t *testing.T) {
 	d.scrub(0)
 
 	flip(2, 9)
-	d.holds("data", d.want) // the read mends it
+	d.holds("data", d.want) // the read repairs the damage
 	d.scrub(0)
 
 	for _, shard := range []int{1, 4, 5} {
@@ -177,8 +177,9 @@ func scrubOfShards(t *testing.T) {
 		s.cache.Clear()
 		defer func() {
 			r := <-volumetest.Read(d.volume(i, "data"), 0, size)
-			if bad, ok := errors.AsType[*volume.MediumError](r.Err); !ok || bad.Off != placement.ChunkSize+12*placement.BlockSize || bad.N != placement.BlockSize {
-				t.Errorf("a read at node %d ends with %v", s.id, r.Err)
+			bad, ok := errors.AsType[*volume.MediumError](r.Err)
+			if !ok || bad.Off != placement.ChunkSize+12*placement.BlockSize || bad.N != placement.BlockSize {
+				t.Errorf("a read at node %d returns %v", s.id, r.Err)
 			}
 		}()
 	}

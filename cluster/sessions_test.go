@@ -11,9 +11,8 @@ import (
 	"petal/placement"
 )
 
-// TestCountSessions: whoever is asked knows the sessions of all. A server that is
-// alive and can't be heard is named, for it may have any; one that has been taken
-// for dead has none.
+// TestCountSessions checks that every node reports the sessions of all. A live node that does not answer is
+// reported as silent, and a dead node has no sessions.
 func TestCountSessions(t *testing.T) { virtual(t, countSessions) }
 
 func countSessions(t *testing.T) {
@@ -29,7 +28,7 @@ func countSessions(t *testing.T) {
 	c.nodes[0].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 2, "iqn.b": 1} }, logins("host-a"))
 	c.nodes[1].Sessions.Serve(func() map[string]int { return map[string]int{"iqn.a": 1} }, logins("host-a", "a host \"b\""))
 	if got := count(0); !slices.Equal(got.Silent, []placement.NodeID{3}) {
-		t.Errorf("n3 does not know yet, and does not count as silent: %+v", got)
+		t.Errorf("n3 does not serve yet, but is not reported as silent: %+v", got)
 	}
 	c.nodes[2].Sessions.Serve(func() map[string]int { return nil }, logins())
 	for at := range c.nodes {
@@ -38,12 +37,13 @@ func countSessions(t *testing.T) {
 			t.Errorf("asked at n%d: %+v", at+1, got)
 		}
 	}
-	if who, err := c.nodes[2].Sessions.Logins(t.Context(), "iqn.a"); err != nil || len(who.Silent) > 0 || len(who.At) != 2 || !slices.Equal(who.At[2], []string{"host-a", "a host \"b\""}) {
-		t.Errorf("who is logged in: %+v, %v", who, err)
+	who, err := c.nodes[2].Sessions.Logins(t.Context(), "iqn.a")
+	if err != nil || len(who.Silent) > 0 || len(who.At) != 2 || !slices.Equal(who.At[2], []string{"host-a", "a host \"b\""}) {
+		t.Errorf("logins: %+v, %v", who, err)
 	}
-	c.net.cut(2, 3, true) // n1, which leads, hears both
+	c.net.cut(2, 3, true) // the leader n1 reaches both
 	if got := count(2); !slices.Equal(got.Silent, []placement.NodeID{2}) || got.At[2] != nil || got.At[1]["iqn.a"] != 2 {
-		t.Errorf("n2 can't be heard by n3: %+v", got)
+		t.Errorf("n3 cannot reach n2: %+v", got)
 	}
 	c.net.cut(2, 3, false)
 	c.kill(1)
@@ -57,7 +57,7 @@ func countSessions(t *testing.T) {
 	}
 }
 
-// logins answers for one target.
+// logins returns a function that reports names as logged in to the target iqn.a.
 func logins(names ...string) func(string) []string {
 	return func(target string) []string {
 		if target != "iqn.a" {
@@ -67,9 +67,8 @@ func logins(names ...string) func(string) []string {
 	}
 }
 
-// TestAwaitServed: a change is known to be served everywhere when all nodes that may
-// have initiators say so. One that lives and does not is named in the end; nobody
-// waits for one that is dead.
+// TestAwaitServed checks that AwaitServed returns when all nodes have confirmed, reports a live node that has
+// not, and does not wait for a dead node.
 func TestAwaitServed(t *testing.T) { virtual(t, awaitServed) }
 
 func awaitServed(t *testing.T) {
@@ -91,15 +90,15 @@ func awaitServed(t *testing.T) {
 	}
 	lease := c.nodes[0].opt.Times.Lease
 	if silent, took := change("iqn.2026-11.petal:a"); !slices.Equal(silent, []placement.NodeID{3}) || took > 3*lease {
-		t.Errorf("n3 says nothing: %v after %v", silent, took)
+		t.Errorf("n3 does not confirm: %v after %v", silent, took)
 	}
 	serve(2)
 	if silent, took := change("iqn.2026-11.petal:b"); len(silent) > 0 || took > c.nodes[0].opt.Times.Renewal/2 {
-		t.Errorf("all serve it: %v after %v", silent, took)
+		t.Errorf("all nodes confirm: %v after %v", silent, took)
 	}
 	for i, n := range c.nodes {
 		if n.State().Target("iqn.2026-11.petal:b") == nil {
-			t.Errorf("n%d does not know of it", i+1)
+			t.Errorf("n%d does not have the change", i+1)
 		}
 	}
 	c.kill(1)

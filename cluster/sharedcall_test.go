@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// However many call, one query is under way; and nobody gets the result of one that began
-// before the call.
+// TestSharedCall checks that only one query is in flight, and that no caller gets the result of a query that
+// began earlier.
 func TestSharedCall(t *testing.T) {
 	var (
 		q     sharedCall
@@ -36,11 +36,11 @@ func TestSharedCall(t *testing.T) {
 	}
 	add(1)
 	if len(asked) != 3 {
-		t.Error("no query begins any more")
+		t.Error("a later call starts no query")
 	}
 }
 
-// TestSyncsShareQueries: reservations and logins use one.
+// TestSyncsShareQueries checks that concurrent calls of Reservations.Sync share a query.
 func TestSyncsShareQueries(t *testing.T) { virtual(t, syncsShareQueries) }
 
 func syncsShareQueries(t *testing.T) {

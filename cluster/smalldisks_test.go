@@ -4,8 +4,7 @@ import (
 	"testing"
 )
 
-// TestSmallestDisks: a disk smaller than a chunk is trimmed beyond its end at
-// each start like any other.
+// TestSmallestDisks checks that a disk smaller than a chunk is trimmed at each start like any other.
 func TestSmallestDisks(t *testing.T) {
 	dir := t.TempDir()
 	n := testNode(t, dir)

@@ -20,8 +20,8 @@ func spaceAt(t *testing.T, n interface {
 	return <-got
 }
 
-// TestSpace checks that all nodes tell the same figures, although one brick is much smaller than
-// the others, and that about as much can be written as they promise.
+// TestSpace checks that all nodes report the same figures although one brick is much smaller than the others,
+// and that about the reported amount can be written.
 func TestSpace(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newMemClusterWith(t, 3, 1, func(i int, o *Options) {
@@ -30,7 +30,7 @@ func TestSpace(t *testing.T) {
 			}
 		})
 		n := c.nodes[0]
-		if err := n.Submit(t.Context(), &metapb.Rebalance{Off: true}); err != nil { // else the small one gets less
+		if err := n.Submit(t.Context(), &metapb.Rebalance{Off: true}); err != nil { // otherwise the small brick gets fewer links
 			t.Fatal(err)
 		}
 		if _, err := n.CreateDisk(t.Context(), DiskSpec{Name: "data", Size: 1 << 30, BlockSize: 4096}); err != nil {
@@ -39,11 +39,11 @@ func TestSpace(t *testing.T) {
 		f := n.State().Disk("data").Family
 		everywhere := func() Space {
 			t.Helper()
-			<-time.After(10 * time.Second) // of virtual time, for destage
+			<-time.After(10 * time.Second) // until the data is destaged
 			first := spaceAt(t, n, f)
 			for _, other := range c.nodes[1:] {
 				if got := spaceAt(t, other, f); got != first {
-					t.Errorf("one node tells %+v, another %+v", first, got)
+					t.Errorf("one node reports %+v, another %+v", first, got)
 				}
 			}
 			return first
@@ -53,7 +53,7 @@ func TestSpace(t *testing.T) {
 			t.Errorf("empty: %+v, %v", empty, Fullest(n.State()))
 		}
 		for ; ; written += placement.ChunkSize {
-			<-time.After(10 * time.Millisecond) // heads hear of the space
+			<-time.After(10 * time.Millisecond) // until the heads learn of the free space
 			err := <-volumetest.Write(v, written, volumetest.Pattern(written, placement.ChunkSize), false)
 			if errors.Is(err, syscall.ENOSPC) {
 				break

@@ -7,7 +7,7 @@ import (
 	"petal/journal/vfs"
 )
 
-// spyFS tells a function of each read and write of a brick's first data file, before it is done.
+// spyFS calls a function before each read and write of a brick's first data file.
 type spyFS struct {
 	vfs.FS
 	tell *atomic.Pointer[func(kind vfs.Kind, bytes int)]
@@ -16,7 +16,7 @@ type spyFS struct {
 const firstDataFile = "data/00000000"
 
 // spy sets the function. It may block.
-func (s *memServer) spy(f func(kind vfs.Kind, bytes int)) { s.tell.Store(&f) }
+func (s *memMachine) spy(f func(kind vfs.Kind, bytes int)) { s.tell.Store(&f) }
 
 func (s spyFS) Open(name string, how vfs.Mode) (vfs.File, error) {
 	f, err := s.FS.Open(name, how)

@@ -10,8 +10,8 @@ import (
 	"petal/placement"
 )
 
-// A record of a deleted disk that comes when its space has been freed here does not
-// keep its space for ever.
+// TestLateRecordOfADeletedDisk checks that a record that arrives after its disk has been freed does not take
+// space forever.
 func TestLateRecordOfADeletedDisk(t *testing.T) { virtual(t, lateRecordOfADeletedDisk) }
 
 func lateRecordOfADeletedDisk(t *testing.T) {
@@ -29,7 +29,7 @@ func lateRecordOfADeletedDisk(t *testing.T) {
 	}
 	m.start()
 	n = m.Node
-	<-time.After(time.Minute) // the sweep of this start is over
+	<-time.After(time.Minute) // until the sweep of this start has finished
 	b := n.storage.Load().bricks[0].Brick
 	done := make(chan error, 1)
 	bucket := placement.BucketOf(family, 0)
@@ -62,14 +62,14 @@ func lateRecordOfADeletedDisk(t *testing.T) {
 		return false
 	}
 	if !has(n) {
-		t.Fatal("the record is not there: the test shows nothing")
+		t.Fatal("the record was not stored, so the test proves nothing")
 	}
 	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	m.start()
-	<-time.After(time.Minute) // nobody waits for the sweep
+	<-time.After(time.Minute) // the sweep runs in the background
 	if has(m.Node) {
-		t.Error("it is there still")
+		t.Error("the record still takes space")
 	}
 }

@@ -263,7 +263,7 @@ func switchSettlesWrites(t *testing.T) {
 	s := n.State()
 	g := s.GMap(s.Family(s.Disk("data").Family).GMap)
 	l := s.LinkInfo(placement.LinkID{GMap: g.ID, Position: uint32(g.Table[placement.BucketOf(s.Disk("data").Family, 0)])})
-	head := slices.IndexFunc(c.nodes, func(x *memServer) bool { return x.id == l.Nodes[l.Head] })
+	head := slices.IndexFunc(c.nodes, func(x *memMachine) bool { return x.id == l.Nodes[l.Head] })
 	other := (head + 1) % len(c.nodes)
 	from, to := c.nodes[head].id, c.nodes[other].id
 	c.net.lose(func(a, b placement.NodeID, m *wire.Message) bool { return a == from && b == to && m.Kind == wire.Reply })

@@ -18,19 +18,19 @@ import (
 	"petal/placement"
 )
 
-// treeModel is a family of disks and snapshots beside what each must hold, by DISK or DISK@SNAPSHOT.
+// treeModel is a family of disks and snapshots with the expected content of each, by DISK or DISK@SNAPSHOT.
 type treeModel struct {
 	*modelled
 	rng   *rand.Rand
 	all   map[string][]byte
 	count int
 
-	references int // that were made
+	references int // number of copies by map so far
 }
 
-// TestTreeWhileLinksMove: disks are written, unmapped, copied by map, resized, snapshotted, cloned, rolled back and deleted
-// at random, while one node after the other is drained and the power fails. All hold what they should, and
-// in the end not a byte is left.
+// TestTreeWhileLinksMove randomly writes, unmaps, copies by map, resizes, snapshots, clones, rolls back and
+// deletes disks, while one node after the other is drained and the power fails. All data must be correct, and
+// all space must be freed in the end.
 func TestTreeWhileLinksMove(t *testing.T) {
 	seeds := 2
 	if os.Getenv("PETAL_SOAK") != "" {
@@ -62,7 +62,7 @@ func treeWhileLinksMove(t *testing.T, seed int) {
 		m.check()
 	}
 	if m.references == 0 {
-		t.Error("no copy went by map")
+		t.Error("no copy was made by map")
 	}
 	for len(m.sources()) > 0 {
 		m.deleteSource(m.sources()[0])
@@ -72,13 +72,13 @@ func treeWhileLinksMove(t *testing.T, seed int) {
 	for _, disk := range d.nodes[0].State().Disks() {
 		d.propose(&metapb.DeleteDisk{Name: disk.Name, Snapshots: true})
 	}
-	d.reaches("bytes in use", 0, func(s *memServer) int {
+	d.reaches("bytes in use", 0, func(s *memMachine) int {
 		used, _, _ := s.brickAt(0).Space()
 		return int(used)
 	})
 }
 
-// act does one thing to a disk or a snapshot.
+// act applies one random operation to a disk or a snapshot.
 func (m *treeModel) act() {
 	names, n, ctx := slices.Sorted(maps.Keys(m.all)), m.nodes[0], m.t.Context()
 	name := names[m.rng.IntN(len(names))]
@@ -87,7 +87,7 @@ func (m *treeModel) act() {
 	fresh, data := fmt.Sprint("x", m.count), m.all[disk]
 	off := m.rng.IntN(len(data)/512) * 512
 	part := data[off:min(len(data), off+512<<m.rng.IntN(11))]
-	cut := func(c CutDisk) bool { // it may be refused while links open, and has changed nothing then
+	cut := func(c CutDisk) bool { // a cut may be refused while links open, and then changes nothing
 		_, err := n.Snapshots().Take(ctx, []CutDisk{c}, nil)
 		if !errors.Is(err, ErrBarrier) && !errors.Is(err, meta.ErrStale) && !errors.Is(err, meta.ErrNotYet) {
 			m.must(err)
@@ -114,7 +114,7 @@ func (m *treeModel) act() {
 		delete(m.all, name)
 	case x == 4 && len(n.State().Disks()) > 1:
 		err := n.DeleteDisk(ctx, disk, false, true)
-		if errors.Is(err, meta.ErrInUse) { // others refer to it
+		if errors.Is(err, meta.ErrInUse) { // other disks refer to it
 			return
 		}
 		m.must(err)
@@ -133,14 +133,14 @@ func (m *treeModel) act() {
 	}
 }
 
-// copyByMap copies some chunks from one disk to that of another name, by data if it must.
+// copyByMap copies some chunks from one disk to another, by map if possible.
 func (m *treeModel) copyByMap(from, name string) {
 	to, _, _ := strings.Cut(name, "@")
 	length := (1 + m.rng.IntN(6)) * placement.ChunkSize
 	off, at := m.rng.IntN((len(m.all[from])-length)/512)*512, m.rng.IntN((len(m.all[to])-length)/placement.ChunkSize)*placement.ChunkSize
 	data := slices.Clone(m.all[from][off:][:length])
 	if m.rng.IntN(4) == 0 {
-		<-time.After(10 * time.Second) // so that there may be another source
+		<-time.After(10 * time.Second) // until another source is allowed
 	}
 	ok, err := m.refer(m.nodes[0], m.source(m.nodes[0], from, off, length), off, to, at, length)
 	if m.must(err); ok {
@@ -177,7 +177,7 @@ func (m *treeModel) check() {
 		v, err := m.nodes[0].SnapshotVolume(s.Snapshot(s.Disk(disk).ID, snapshot))
 		m.must(err)
 		if r := <-volumetest.Read(v, 0, int(v.Size())); r.Err != nil || !bytes.Equal(r.Data, want) {
-			m.t.Fatalf("%s is not as it was made: %v", name, r.Err)
+			m.t.Fatalf("%s has wrong content: %v", name, r.Err)
 		}
 	}
 }

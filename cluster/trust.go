@@ -283,7 +283,8 @@ func (x *Trust) reencrypt() {
 	cmd := &metapb.Reencrypt{}
 	add := func(t *meta.Target, guardOf []byte) {
 		for _, secret := range t.Secrets() {
-			if _, err := keys.ciphers[0].Decrypt(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Encrypted); err == nil || len(cmd.Secrets) == reencryptBatch {
+			_, err := keys.ciphers[0].Decrypt(chapOwner(t.Name, secret.Who, secret.Mutual), secret.Encrypted)
+			if err == nil || len(cmd.Secrets) == reencryptBatch {
 				continue
 			}
 			if r, err := x.ring.reencrypt(t.Name, t.Name, secret); err == nil { // a secret that no key decrypts is reported when it is used

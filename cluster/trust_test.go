@@ -16,11 +16,10 @@ import (
 	"petal/cluster/peer/pki"
 )
 
-// TestRemovedServerKnowsNothing: when a server has been taken out, the cluster has
-// another authority and another key, without a connection lost between the others; one
-// that was off meanwhile gets in, and a newcomer too. What the removed one has on its
-// disk opens nothing that is new.
-func TestRemovedServerKnowsNothing(t *testing.T) {
+// TestRemovedNodeKnowsNothing checks that removing a node replaces the authority and the key without
+// breaking any connection, that a node that was down and a new node are both accepted afterwards, and that
+// the removed node's keys decrypt nothing new.
+func TestRemovedNodeKnowsNothing(t *testing.T) {
 	c := newTestCluster(t, 4)
 	ctx := t.Context()
 	one, removed := c.nodes[0], c.nodes[1]
@@ -58,7 +57,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	}
 	_, believed, err := one.Trust.CreateAccess(ctx, "ci", "viewer", 0)
 	if err != nil || believed != shown() || believed != one.Trust.Authority() {
-		t.Errorf("who administers another node does not believe it: %v", err)
+		t.Errorf("a remote client does not trust another node: %v", err)
 	}
 	if err := c.nodes[3].Close(ctx); err != nil {
 		t.Fatal(err)
@@ -80,7 +79,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	replaced := func(s *meta.State) bool { now, _ := s.CA(); return !bytes.Equal(now, old) && !s.AuthorityDue() }
 	eventually(t, one, replaced)
 	eventually(t, c.nodes[2], replaced)
-	eventually(t, one, func(s *meta.State) bool { // what was there is sealed anew
+	eventually(t, one, func(s *meta.State) bool { // until the existing secrets are encrypted again
 		_, old := removed.Targets.DecryptCHAP(before, s.Target(before).CHAP)
 		_, user := removed.Targets.DecryptCHAPUser(before, s.Target(before).Users[0])
 		_, discovery := removed.Targets.DecryptCHAP("", s.Discovery())
@@ -91,18 +90,18 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	}
 	account(after)
 	if now := shown(); now == believed || now != one.Trust.Authority() {
-		t.Error("who administers over the network still believes what the removed server can sign")
+		t.Error("a remote client still trusts the authority that the removed node knows")
 	}
 	s := one.State()
 	if !slices.ContainsFunc(s.Events(), func(e *meta.Event) bool { return strings.Contains(e.Text, "new authority") }) {
-		t.Error("no event tells of it")
+		t.Error("no event reports the new authority")
 	}
 	_, sealed := s.CA()
 	if _, err := removed.Trust.ring.decrypt(caOwner, sealed); err == nil {
-		t.Error("the removed server opens the key of the new authority")
+		t.Error("the removed node decrypts the key of the new authority")
 	}
 	if _, err := removed.Targets.DecryptCHAP(after, s.Target(after).CHAP); err == nil {
-		t.Error("the removed server opens a secret that was set since")
+		t.Error("the removed node decrypts a later secret")
 	}
 
 	r, err := OpenRecovery(ctx, c.opts[3], nil)
@@ -110,7 +109,7 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Contains(r.Answer, "n1") || !slices.Contains(r.Answer, "n3") {
-		t.Errorf("one that was off takes others for lost that live: only %q answer", r.Answer)
+		t.Errorf("a node that was down considers live nodes lost: only %q answer", r.Answer)
 	}
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
@@ -160,9 +159,9 @@ func TestRemovedServerKnowsNothing(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileAway: a server that is off while it is taken out, and the authority
-// replaced, hears of it when it is back, from those who believe its certificate no more;
-// and it never serves again, also when nobody is there to say so.
+// TestRemovedWhileAway removes a node while it is down, which replaces the authority. The node must learn of
+// its removal from peers that no longer trust its certificate, and must never serve again, even when it
+// reaches no peer.
 func TestRemovedWhileAway(t *testing.T) {
 	c := newTestCluster(t, 3)
 	ctx := t.Context()
@@ -193,25 +192,26 @@ func TestRemovedWhileAway(t *testing.T) {
 	case <-time.After(time.Minute):
 	}
 	if err := back.Failed(); err == nil || !strings.Contains(err.Error(), "no longer a member of the cluster") {
-		t.Errorf("back, and: %v", err)
+		t.Errorf("after its return: %v", err)
 	}
 	if err := back.Close(ctx); err != nil {
 		t.Error(err)
 	}
 	c.opts[2].Listener = listen(t, 2)
 	if again, err := Open(c.opts[2]); err == nil {
-		t.Error("it starts again")
+		t.Error("the removed node starts again")
 		again.Close(ctx)
 	}
 }
 
-// TestTokensAreSealedAnew: a former key does not open the token of a replication.
-func TestTokensAreSealedAnew(t *testing.T) { virtual(t, tokensAreSealedAnew) }
+// TestTokensAreReencrypted checks that the token of a replication is encrypted again when the key changes.
+func TestTokensAreReencrypted(t *testing.T) { virtual(t, tokensAreReencrypted) }
 
-func tokensAreSealedAnew(t *testing.T) {
+func tokensAreReencrypted(t *testing.T) {
 	n := newMemCluster(t, 1, 1).nodes[0].Node
 	d := testDisk(t, n, "data", 1<<20)
-	if err := n.SetReplication(t.Context(), meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}, "its token"); err != nil {
+	replication := meta.Replication{Disks: []meta.ID{d.ID}, Names: []string{"data"}, To: []string{"there"}, Keep: 1}
+	if err := n.SetReplication(t.Context(), replication, "its token"); err != nil {
 		t.Fatal(err)
 	}
 	former := n.Trust.ring.now.Load().ciphers[0]

@@ -28,7 +28,7 @@ func (d *modelled) writeSameSum() {
 }
 
 // holder returns the node that has a shard of the first stripes.
-func (d *modelled) holder(place int) *memServer {
+func (d *modelled) holder(place int) *memMachine {
 	return d.nodes[d.up()[0].State().Shards(d.link()).Places[place].At.Server-1]
 }
 
@@ -40,7 +40,7 @@ func writeWhileRepaired(t *testing.T) {
 	d := newModelled(t, 2, "mirror", placement.ChunkSize, 0)
 	d.writeSameSum()
 	for i, s := range d.nodes { // the head, and the other
-		d.reaches("nodes with the block in its extent", 2, func(s *memServer) int { return int(min(1, d.find(s, d.want)+1)) })
+		d.reaches("nodes with the block in its extent", 2, func(s *memMachine) int { return int(min(1, d.find(s, d.want)+1)) })
 		d.flip(s, d.block(0, 0))
 		held, repaired := make(chan []byte, 1), make(chan struct{})
 		d.net.lose(func(_, _ placement.NodeID, m *wire.Message) bool {
@@ -186,17 +186,17 @@ func brickWithShardsIsRemoved(t *testing.T) {
 	for from := range uint32(2) {
 		d.propose(&metapb.DrainBrick{Node: "n1", Brick: 1 - from, Off: true})
 		d.propose(&metapb.DrainBrick{Node: "n1", Brick: from})
-		d.reaches("parts on the drained brick", 0, func(s *memServer) int { return len(s.State().PartsOn(1, from)) })
+		d.reaches("parts on the drained brick", 0, func(s *memMachine) int { return len(s.State().PartsOn(1, from)) })
 	}
 	d.must(d.nodes[0].Submit(t.Context(), &metapb.RemoveBrick{Node: "n1", Brick: 1}))
-	d.reaches("open bricks", 3, func(s *memServer) int { return len(s.Status().Bricks) })
+	d.reaches("open bricks", 3, func(s *memMachine) int { return len(s.Status().Bricks) })
 	d.holds("data", d.want)
 	d.must(d.nodes[0].Close(t.Context()))
 }
 
 // newStuck makes a cluster in which a dead node is drained, and has nothing left but a place. The first
 // row of its first stripe can't be computed, since it has rotted at another node.
-func newStuck(t *testing.T) (d *modelled, dead, rotten *memServer) {
+func newStuck(t *testing.T) (d *modelled, dead, rotten *memMachine) {
 	const size = 4 * placement.ChunkSize
 	d = newModelled(t, 4, "parity:2+1", size, 0)
 	d.seal()
@@ -232,7 +232,7 @@ func deadNodeAndRottenShard(t *testing.T) {
 		t.Errorf("without accepting the loss: %v", err)
 	}
 	d.must(n.ForceLink(t.Context(), d.link(), member, true, "test"))
-	d.reaches("moves", 0, func(s *memServer) int { return len(s.State().Moves(time.Now())) })
+	d.reaches("moves", 0, func(s *memMachine) int { return len(s.State().Moves(time.Now())) })
 	d.scrub(0, "LOST chunk 0 blocks [0]", "LOST chunk 1 blocks [0]")
 	if r := <-volumetest.Read(d.volume(0, "data"), 0, 512); !errors.As(r.Err, new(*volume.MediumError)) {
 		t.Errorf("a read of the lost block ends with %v", r.Err)
@@ -251,7 +251,7 @@ func rottenRowThatNobodyReads(t *testing.T) {
 	d, dead, _ := newStuck(t)
 	d.write(0, placement.BlockSize)
 	d.write(placement.ChunkSize, placement.BlockSize)
-	d.reaches("places of the dead node", 0, func(s *memServer) int { return len(s.State().PlacesOf(dead.id)) })
+	d.reaches("places of the dead node", 0, func(s *memMachine) int { return len(s.State().PlacesOf(dead.id)) })
 	d.scrub(0) // a tally follows
 	for range 16 {
 		<-time.After(d.nodes[0].opt.Times.Lease / 4) // of virtual time
