@@ -117,7 +117,7 @@ func (b *openBrick) drop(what placement.Key, done func(error)) {
 }
 
 func (r *reclaimer) reportFreed(what placement.Key) {
-	cmd := &metapb.FamilyFreed{Family: uint32(what.Family), Epoch: uint32(what.Node), Node: uint32(r.self)}
+	cmd := &metapb.FamilyFreed{Family: uint32(what.Family), Epoch: uint32(what.Node), Holder: uint32(r.self)}
 	r.proposeUntilDecided(meta.Command(cmd), func(_ *meta.State, err error) {
 		r.mu.Lock()
 		delete(r.freeing, what)

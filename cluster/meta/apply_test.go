@@ -201,7 +201,7 @@ func TestSchemes(t *testing.T) {
 		if s.GMap(gmaps["c"]) == nil {
 			t.Fatalf("the placement went after %d of 3", i-1)
 		}
-		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(fam), Node: uint32(i)}))
+		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(fam), Holder: uint32(i)}))
 	}
 	if s.GMap(gmaps["c"]) != nil || s.Family(fam) != nil || s.GMap(gmaps["a"]) == nil {
 		t.Error("the family or its placement stays, or another went")

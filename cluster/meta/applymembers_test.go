@@ -255,7 +255,7 @@ func TestLastHolderOfADeletedDisk(t *testing.T) {
 	s = s.with(t, diskOf("b", 2, "stripe"), deleteCmd("a")) // 1.1 of 2 and 1 stays as it is
 	family := uint32(2)
 	freed := func(server uint32) *metapb.Command {
-		return Command(&metapb.FamilyFreed{Family: family, Node: server})
+		return Command(&metapb.FamilyFreed{Family: family, Holder: server})
 	}
 	s = s.with(t, added(s, 3), freed(1), freed(2))
 	if s.Family(placement.Family(family)) == nil {

@@ -133,7 +133,7 @@ func (d drawn) diskCommand(s *State) *metapb.Command {
 	case 9:
 		return Command(&metapb.SwapReservation{Disk: d.id(), Version: uint64(lun), Value: []byte{byte(lun)}, Revokes: d.bool("revokes")})
 	}
-	return Command(&metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Node: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))})
+	return Command(&metapb.FamilyFreed{Family: uint32(d.n(1, 6, "family")), Holder: uint32(d.n(0, 5, "server")), Epoch: uint32(max(0, d.n(-3, 5, "node")))})
 }
 
 func (d drawn) replicateCommand() *metapb.Command {

@@ -15,7 +15,7 @@ func (n *State) familyFreed(c *metapb.FamilyFreed) error {
 		return refuse(ErrNotFound, fmt.Sprintf("dropped family %d", c.Family), "", "")
 	}
 	holders := n.Holders(old.GMap)
-	who := placement.NodeID(c.Node)
+	who := placement.NodeID(c.Holder)
 	if who == 0 && len(holders) == 1 {
 		who = holders[0]
 	}

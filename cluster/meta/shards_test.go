@@ -86,7 +86,7 @@ func TestParityDisks(t *testing.T) {
 	}
 	s = s.with(t, deleteCmd("a"))
 	for server := range uint32(3) {
-		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(f), Node: server + 1}))
+		s = s.with(t, Command(&metapb.FamilyFreed{Family: uint32(f), Holder: server + 1}))
 		if !s.FamilyGone(f) || (s.shards.len()+s.scrubs.len() == 0) != (server == 2) {
 			t.Errorf("%d have freed it: gone %t, %d links with places", server+1, s.FamilyGone(f), s.shards.len())
 		}

@@ -10220,7 +10220,7 @@ func (x *DeleteDisk) GetSnapshots() bool {
 type FamilyFreed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Family        uint32                 `protobuf:"varint,1,opt,name=family,proto3" json:"family,omitempty"`
-	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`     // 0: the only one
+	Holder        uint32                 `protobuf:"varint,2,opt,name=holder,proto3" json:"holder,omitempty"` // 0: the only one
 	Epoch         uint32                 `protobuf:"varint,120,opt,name=epoch,proto3" json:"epoch,omitempty"` // only this epoch node; 0: the whole family
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10263,9 +10263,9 @@ func (x *FamilyFreed) GetFamily() uint32 {
 	return 0
 }
 
-func (x *FamilyFreed) GetNode() uint32 {
+func (x *FamilyFreed) GetHolder() uint32 {
 	if x != nil {
-		return x.Node
+		return x.Holder
 	}
 	return 0
 }
@@ -12592,10 +12592,10 @@ const file_cluster_meta_metapb_meta_proto_rawDesc = "" +
 	"DeleteDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1c\n" +
-	"\tsnapshots\x18x \x01(\bR\tsnapshots\"O\n" +
+	"\tsnapshots\x18x \x01(\bR\tsnapshots\"S\n" +
 	"\vFamilyFreed\x12\x16\n" +
-	"\x06family\x18\x01 \x01(\rR\x06family\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
+	"\x06family\x18\x01 \x01(\rR\x06family\x12\x16\n" +
+	"\x06holder\x18\x02 \x01(\rR\x06holder\x12\x14\n" +
 	"\x05epoch\x18x \x01(\rR\x05epoch\"\"\n" +
 	"\fCreateTarget\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\":\n" +
