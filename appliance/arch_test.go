@@ -68,9 +68,9 @@ appliance/api             > appliance/api/internal/protocol
 appliance/api/server      > appliance/api, appliance/api/internal/protocol
 appliance/stream
 appliance/image           > appliance/stream
-appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/times, placement
-appliance/notify          > appliance/api, appliance/config
-appliance/web             > appliance/api, appliance/config
+appliance/health          > appliance/api, appliance/config, cluster/meta, cluster/meta/metapb, cluster/times, placement
+appliance/notify          > appliance/api, appliance/config, appliance/health
+appliance/web             > appliance/api, appliance/config, appliance/health
 appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
@@ -78,9 +78,9 @@ appliance/export          > cluster, cluster/meta, cluster/query, cluster/times,
 appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
 appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config, appliance/export, appliance/health, appliance/offline
 appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream, cluster/meta/metapb
-appliance/admin           > cluster, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer, cluster/job
+appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer, cluster/job
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config, appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer, appliance/web
-appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config, appliance/image, appliance/offline, appliance/stream, appliance/transfer
+appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config, appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load

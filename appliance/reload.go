@@ -118,8 +118,7 @@ func (a *appliance) refuseReload(err error) {
 			all = append(all, e)
 		}
 	}
-	a.refused.Store(new(fmt.Sprintf("the last reload was refused, and the node still uses its earlier configuration: %v; "+
-		"correct that, and run `systemctl reload petal`", all[0])))
+	a.refused.Store(new(all[0].Error()))
 	for _, err := range all {
 		a.log.Error("the configuration was rejected; nothing has changed", "err", err, "hint", meta.HintOf(err))
 	}

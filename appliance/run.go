@@ -1,6 +1,7 @@
 package appliance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ func Run(ctx context.Context, conf *config.Config, reload Reload, logTo io.Write
 	background.Go(func() { a.reloads(ctx, reload) })
 	background.Go(func() { transfer.Replicate(ctx, a.node, a.log) })
 	a.node.WatchClocks()
-	background.Go(func() { a.service.Notifier.Run(ctx) })
+	background.Go(func() { a.service.Notify(ctx) })
 	defer func() { cancel(); background.Wait() }()
 	if err := a.wait(ctx); err != nil {
 		return err
@@ -162,8 +163,10 @@ func (a *appliance) start(ctx context.Context) error {
 func (a *appliance) process() admin.Process {
 	p := admin.Process{Version: Version, Started: a.started, Recovery: time.Since(a.started),
 		Times: offline.Times(a.conf.Time), Stopping: a.draining, Config: a.live.Load,
-		ConfigProblems: func() []*string { return []*string{a.refused.Load(), a.rejected.Load()} },
-		Certificate:    a.admin.certificate.Load, RecentLog: a.recent.String, Reload: a.Reload}
+		ConfigProblems: func() (string, string) {
+			return *cmp.Or(a.refused.Load(), new("")), *cmp.Or(a.rejected.Load(), new(""))
+		},
+		Certificate: a.admin.certificate.Load, RecentLog: a.recent.String, Reload: a.Reload}
 	if a.partition != nil {
 		p.Partition = a.partition.set
 	}

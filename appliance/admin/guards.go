@@ -10,7 +10,6 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/apierr"
-	"petal/appliance/health"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
@@ -191,6 +190,6 @@ func warnOpen(ctx context.Context, s *meta.State, target, disk string) {
 	}
 	if len(open) > 0 {
 		api.Warn(ctx, fmt.Sprintf("%s open to every initiator: `petal target acl` and `petal target chap` restrict target %s",
-			health.DisksAre(phrase.First(3, open)), target))
+			phrase.Named("disk", open)+" "+phrase.Pick(len(open), "is", "are"), target))
 	}
 }

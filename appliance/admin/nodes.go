@@ -57,13 +57,13 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 		}
 		switch {
 		case member.Leaving:
-			n.State = "leaving"
+			n.State = api.NodeLeaving
 		case member.Incarnation == 0:
-			n.State = "new"
+			n.State = api.NodeNew
 		case !member.Down.IsZero():
-			n.State, n.Since = "down", &member.Down
+			n.State, n.Since = api.NodeDown, &member.Down
 		case !a.isUp(member, agreed.Quorum):
-			n.State = "unheard"
+			n.State = api.NodeUnheard
 		default:
 			n.Silent = a.node.Silent(member.ID)
 		}

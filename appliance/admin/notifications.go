@@ -2,12 +2,13 @@ package admin
 
 import (
 	"context"
-	"fmt"
+	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/health"
 	"petal/appliance/notify"
+	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/placement"
 )
@@ -16,19 +17,33 @@ import (
 func (a status) TestNotify(ctx context.Context) ([]api.Notified, error) {
 	out := a.notifier.Test(ctx)
 	if len(out) == 0 {
-		return nil, &api.Error{Kind: api.Invalid, Message: "this node has no webhook and no mail address to notify", Advice: "set them under [notify] in petal.toml, as `petal config example` shows, and `systemctl reload petal`"}
+		return nil, &api.Error{Kind: api.Invalid, Message: "this node has no webhook and no mail address to notify",
+			Advice: "set them under [notify] in petal.toml, as `petal config example` shows, then run `systemctl reload petal`"}
 	}
 	return out, nil
 }
 
-// notifyProblems lists the receivers of this node that are not told what they should be.
-func (a status) notifyProblems() (out []string) {
-	for _, o := range a.notifier.Outcomes() {
-		if o.Error != "" {
-			out = append(out, fmt.Sprintf("notifications by %s are not delivered: %s; they are tried again, and `petal notify test` tries at once", o.Receiver, o.Error))
+// alertJob returns the job that records lasting conditions in the cluster state, which makes them alert.
+func (a status) alertJob() job.Job {
+	var recorder health.Recorder
+	record := func(t *job.Task) error {
+		st, _ := a.Status(t.Context()) // it cannot fail
+		for _, cmd := range recorder.Commands(a.node.State(), a.node.Self(), st, time.Now()) {
+			if _, err := a.node.Propose(t.Context(), cmd); err != nil {
+				return err
+			}
 		}
+		return nil
 	}
-	return out
+	items := []job.Item{{Subject: "conditions", Name: "the recording of alerts", Run: record}}
+	return job.Job{Name: "alert", Local: true, Items: func() []job.Item { return items },
+		Every: 5 * time.Second, Pause: 5 * time.Second, MaxPause: time.Minute, ReportAfter: time.Minute}
+}
+
+// Notify records alerts and sends them by webhook and mail until ctx ends.
+func (s *Service) Notify(ctx context.Context) {
+	defer s.status.node.Jobs().Add(s.alertJob())()
+	s.Notifier.Run(ctx)
 }
 
 // notifiedNode is the notify.Node of a running node.
@@ -41,7 +56,7 @@ func (n notifiedNode) Events(after uint64) []api.Event {
 }
 
 func (n notifiedNode) Status() api.Status {
-	st, _ := n.a.Status(context.Background()) // it can't fail
+	st, _ := n.a.Status(context.Background()) // it cannot fail
 	return st
 }
 
@@ -49,7 +64,8 @@ func (n notifiedNode) View(receiver string) notify.View {
 	node := n.a.node
 	s := node.State()
 	d := s.Delivery(receiver)
-	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.hasQuorum(), Removed: len(node.Removed()) > 0, Agrees: len(s.Nodes()) > 0 && s.Supports(meta.Deliveries), LastEvent: health.LastEvent(s),
+	v := notify.View{Self: uint32(node.Self()), Quorum: n.a.hasQuorum(), Removed: len(node.Removed()) > 0,
+		Agrees: len(s.Nodes()) > 0 && s.Supports(meta.Deliveries), LastEvent: health.LastEvent(s),
 		Progress: notify.Progress{Turn: d.Turn, Through: d.Through, Sender: uint32(d.Node), Sending: d.Sending, Failures: d.Failures, Failed: d.Failed}}
 	for _, srv := range s.Nodes() {
 		if srv.ID < node.Self() && node.Connected(srv.ID) {
@@ -61,7 +77,8 @@ func (n notifiedNode) View(receiver string) notify.View {
 }
 
 func (n notifiedNode) Agree(ctx context.Context, receiver string, p notify.Progress) error {
-	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Node: placement.NodeID(p.Sender), Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
+	d := meta.Delivery{Receiver: receiver, Turn: p.Turn, Through: p.Through, Node: placement.NodeID(p.Sender),
+		Sending: p.Sending, Failures: p.Failures, Failed: p.Failed}
 	_, err := n.a.node.Propose(ctx, d.Command())
 	return err
 }

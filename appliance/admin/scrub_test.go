@@ -18,14 +18,17 @@ func TestScrubReport(t *testing.T) { synctest.Test(t, scrubReport) }
 func scrubReport(t *testing.T) {
 	agree, now := stateMachine(t), time.Now()
 	s := agree(start(1), create("d", 1, "stripe"))
-	scrubProblems := func(x api.Scrub) []string {
-		return health.Problems(s, health.Facts{Scrub: x, Cluster: api.Cluster{Quorum: true, Lease: true}})
+	scrubProblems := func(x api.Scrub) (out []string) {
+		for _, c := range health.Problems(s, health.Facts{Scrub: x, Cluster: api.Cluster{Quorum: true, Lease: true}}) {
+			out = append(out, health.Tagged(c.Code, c.Message))
+		}
+		return out
 	}
 	d, late := s.Disk("d"), now.Add(29*24*time.Hour)
 	if x := describeScrub(s, late, late); x.Due != 1 || scrubProblems(x) != nil {
 		t.Errorf("just after an upgrade: %+v", x)
 	}
-	wantWords(t, scrubProblems(describeScrub(s, now, late)), "overdue for 1 link")
+	wantWords(t, scrubProblems(describeScrub(s, now, late)), "scrub-overdue")
 
 	s = agree(&metapb.Command{Kind: &metapb.Command_Hold{Hold: &metapb.Hold{Cut: d.ID[:], Disks: [][]byte{d.ID[:]}}}})
 	s = agree(&metapb.Command{Kind: &metapb.Command_Cut{Cut: &metapb.Cut{Cut: d.ID[:],
@@ -37,7 +40,7 @@ func scrubReport(t *testing.T) {
 				{Kind: metapb.ScrubFindingKind_UNREPAIRED, Family: uint32(d.Family), Epoch: 2, Chunk: 1, Mask: 1}}}}})
 	x := describeScrub(s, late, late)
 	wantWords(t, []string{fmt.Sprint(x.Findings)}, "[{differing d [] 0 128 []} {unmended d [] 128 8 []} {lost d@s [d] 264 16 [n1]} {lost d@s [d] 376 8 [n1]}]")
-	wantWords(t, scrubProblems(x), "good copy (12KiB, first in d@s at LBA 264", "differ (64KiB", "could not mend", "overdue")
+	wantWords(t, scrubProblems(x), "good copy (12 KiB, first in d@s at LBA 264", "differ (64 KiB", "scrub-repair-failed", "overdue")
 
 	s = agree(&metapb.Command{Kind: &metapb.Command_DeleteDisk{DeleteDisk: &metapb.DeleteDisk{Name: "d", Snapshots: true}}})
 	if x := describeScrub(s, now, now); x.Findings != nil || scrubProblems(x) != nil {

@@ -43,9 +43,9 @@ type Process struct {
 	Times    times.Times
 	Stopping <-chan struct{} // closed when the node begins to stop
 
-	Config         func() *config.Config       // returns the configuration that is in effect
-	ConfigProblems func() []*string            // returns why the last reload or the cluster rejected the configuration
-	Certificate    func() *keypair.Certificate // returns admin.certificate as it was last read
+	Config         func() *config.Config           // returns the configuration that is in effect
+	ConfigProblems func() (reload, cluster string) // returns why the last reload and the cluster rejected the configuration, or ""
+	Certificate    func() *keypair.Certificate     // returns admin.certificate as it was last read
 	RecentLog      func() string
 	Reload         func(context.Context) error
 	Partition      func(on bool) // blocks or unblocks traffic with other nodes; nil if that is not possible
@@ -73,7 +73,7 @@ type Service struct {
 	tokens
 	transfers
 
-	// Notifier sends events by webhook and mail. The caller of New must run it.
+	// Notifier sends events by webhook and mail. Notify runs it.
 	Notifier *notify.Notifier
 }
 

@@ -3,15 +3,12 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"petal/appliance/api"
 	"petal/appliance/export"
 	"petal/appliance/health"
-	"petal/appliance/keypair"
 	"petal/cluster"
 	"petal/cluster/meta"
 	"petal/placement"
@@ -26,11 +23,13 @@ func (a status) Status(context.Context) (api.Status, error) {
 	state, n := a.node.State(), a.node.Status()
 	agreed := a.clusterStatus(state)
 	out := api.Status{
-		Node: a.monitor.NodeName(state), Version: a.process.Version, State: "ok", ClusterID: meta.UUID(state.ClusterID()), Incarnation: n.Incarnation,
+		Node: a.monitor.NodeName(state), Version: a.process.Version, State: api.StatusOK,
+		ClusterID: meta.UUID(state.ClusterID()), Incarnation: n.Incarnation,
 		PID: os.Getpid(), Started: a.process.Started, RecoveryMS: float64(a.process.Recovery.Microseconds()) / 1000,
-		Portals: []api.Portal{}, Bricks: []api.Brick{}, Cluster: agreed, Unhealthy: health.Unwell(state, agreed.Quorum),
+		Portals: []api.Portal{}, Bricks: []api.Brick{}, Problems: []string{}, Cluster: agreed, Unhealthy: health.Unwell(state, agreed.Quorum),
 		Cache:  api.Cache{Used: n.Cache.Used, Budget: n.Cache.Budget, Hits: n.Cache.Hits, Misses: n.Cache.Misses},
-		Config: a.conf.Source.File, Disks: len(state.Disks()), Snapshots: state.SnapshotCount(), Targets: len(state.Targets()), Sessions: len(a.server.Sessions()),
+		Config: a.conf.Source.File, Disks: len(state.Disks()), Snapshots: state.SnapshotCount(),
+		Targets: len(state.Targets()), Sessions: len(a.server.Sessions()),
 	}
 	for _, p := range a.server.Portals() {
 		out.Portals = append(out.Portals, describePortal(p, export.GroupOf(p.TPGT)))
@@ -39,19 +38,20 @@ func (a status) Status(context.Context) (api.Status, error) {
 		out.Bricks = append(out.Bricks, describeBrick(b))
 	}
 	facts := a.facts(state, agreed, n.Bricks)
-	out.Resync, out.Problems = facts.Resync, health.Problems(state, facts)
-	out.Scrub, facts.Scrub.Findings = &facts.Scrub, nil
-	if len(out.Problems) > 0 {
-		out.State = "degraded"
-		if !agreed.Lease {
-			out.State = "suspended"
-		}
-	} else {
-		out.Problems = []string{}
+	problems := health.Problems(state, facts)
+	out.Conditions = append(append([]api.Condition{}, problems...), health.Members(state, facts)...)
+	for _, p := range problems {
+		out.Problems = append(out.Problems, p.String())
+	}
+	out.Resync, out.Scrub, facts.Scrub.Findings = facts.Resync, &facts.Scrub, nil
+	if !agreed.Lease {
+		out.State = api.StatusSuspended
+	} else if len(problems) > 0 {
+		out.State = api.StatusDegraded
 	}
 	select {
 	case <-a.process.Stopping:
-		out.State = "draining"
+		out.State = api.StatusDraining
 	default:
 	}
 	return out, nil
@@ -61,18 +61,24 @@ func (a status) Status(context.Context) (api.Status, error) {
 func (a status) facts(s *meta.State, c api.Cluster, bricks []cluster.BrickStatus) health.Facts {
 	now := time.Now()
 	f := health.Facts{
-		Now: now, Started: a.process.Started, Replace: a.process.Times.Replace, Cluster: c,
-		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), NotServed: a.exports.Problems(),
-		Other:      slices.Concat(offerProblems(s), certificateProblems(a.process.Certificate()), a.notifyProblems()),
-		Superseded: a.node.Superseded(), Removed: a.node.Removed(),
+		Self: a.node.Self(), Now: now, Started: a.process.Started, Replace: a.process.Times.Replace, Cluster: c,
+		Resync: a.resync(), Scrub: describeScrub(s, a.process.Started, now), Notified: a.notifier.Outcomes(),
+		Superseded: a.node.Superseded(), Removed: a.node.Removed(), NotServed: a.exports.Problems(),
+		Certificate: a.process.Certificate().Check(now),
 	}
-	for _, p := range a.process.ConfigProblems() {
-		if p != nil {
-			f.Other = append(f.Other, *p)
+	f.ReloadRefused, f.ConfigIgnored = a.process.ConfigProblems()
+	for _, node := range s.Nodes() {
+		if !a.isUp(node, c.Quorum) || a.node.Silent(node.ID) {
+			f.Silent = append(f.Silent, node.ID)
+		}
+	}
+	for _, t := range s.Targets() {
+		if len(t.Nodes)+len(t.PortalGroups) > 0 && len(export.PortalsOf(s, t)) == 0 {
+			f.Unoffered = append(f.Unoffered, t.Name)
 		}
 	}
 	for _, b := range bricks {
-		x := health.Brick{Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept}
+		x := health.Brick{Number: b.Number, Path: b.Path, Available: b.Available, Total: b.Total, Kept: b.Kept, StateCopyStale: b.StateCopyStale}
 		if !errors.Is(b.Failed, cluster.ErrOpening) {
 			x.Failed = b.Failed
 		}
@@ -104,20 +110,11 @@ func describeBrick(b cluster.BrickStatus) api.Brick {
 	return out
 }
 
-// offerProblems names the targets whose nodes or portal groups are all gone.
-func offerProblems(s *meta.State) (out []string) {
-	for _, t := range s.Targets() {
-		if len(t.Nodes)+len(t.PortalGroups) > 0 && len(export.PortalsOf(s, t)) == 0 {
-			out = append(out, fmt.Sprintf("no portal offers target %q any more: `petal target offer` chooses others", t.Name))
-		}
-	}
-	return out
-}
-
 // clusterStatus returns the state of the cluster as this node knows it.
 func (a status) clusterStatus(s *meta.State) api.Cluster {
 	agreed := a.node.RaftStatus()
-	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{}, Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
+	out := api.Cluster{ID: meta.UUID(s.ClusterID()), Name: s.Name(), Voters: []string{},
+		Quorum: agreed.Quorum, Lease: a.node.Leased(), CutOff: a.node.Isolation.From(),
 		Alone: a.conf.Cluster.Listen == "", Plain: a.conf.Cluster.Listen != "" && a.conf.Cluster.Plain, Release: s.Release()}
 	if agreed.Leader != 0 {
 		out.Leader = s.NameOf(agreed.Leader)
@@ -125,8 +122,8 @@ func (a status) clusterStatus(s *meta.State) api.Cluster {
 	for _, id := range s.Conf().Voters {
 		out.Voters = append(out.Voters, s.NameOf(id))
 	}
-	for _, srv := range s.Nodes() {
-		if out.Nodes++; srv.Down.IsZero() && srv.Incarnation > 0 && a.isUp(srv, agreed.Quorum) {
+	for _, node := range s.Nodes() {
+		if out.Nodes++; node.Down.IsZero() && node.Incarnation > 0 && a.isUp(node, agreed.Quorum) {
 			out.Up++
 		}
 	}
@@ -140,21 +137,12 @@ func (a status) resync() []api.Resync {
 		if l.Missing == 0 && !l.Full {
 			continue
 		}
-		r := api.Resync{Link: l.Link.String(), Left: l.Missing * placement.BlockSize, Copied: l.Copied * placement.BlockSize, Rate: float64(l.Rate), Unrecoverable: l.Unrecoverable * placement.BlockSize, Full: l.Full}
+		r := api.Resync{Link: l.Link.String(), Left: l.Missing * placement.BlockSize, Copied: l.Copied * placement.BlockSize,
+			Rate: float64(l.Rate), Unrecoverable: l.Unrecoverable * placement.BlockSize, Full: l.Full}
 		if r.Rate > 0 {
 			r.Seconds = float64(r.Left) / r.Rate
 		}
 		out = append(out, r)
 	}
 	return out
-}
-
-// certificateProblems reports a certificate that the node could not read at its start, or that
-// has expired since.
-func certificateProblems(c *keypair.Certificate) []string {
-	err := c.Check(time.Now())
-	if err == nil {
-		return nil
-	}
-	return []string{fmt.Sprintf("browsers do not get a valid admin.certificate: %v; %s; then run `systemctl reload petal`", err, meta.HintOf(err))}
 }

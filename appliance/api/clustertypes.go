@@ -29,6 +29,8 @@ type Health struct {
 	// What is lost for good, until somebody says that it is dealt with.
 	LostLinks int        `json:"lost_links,omitempty" doc:"links of the disk that have lost data for good: hosts read zeros or older data there"`
 	LostSince *time.Time `json:"lost_since,omitempty"`
+
+	Conditions []Condition `json:"conditions,omitempty" doc:"state, why and fix are derived from these"`
 }
 
 // Risk says what the failure of one more node would do to a disk.
@@ -194,6 +196,11 @@ type Event struct {
 	Attention bool   `json:"attention,omitempty" doc:"it needs somebody"`
 	Resolved  bool   `json:"resolved,omitempty" doc:"it ends what earlier events with its subject have told of"`
 	Subject   string `json:"subject,omitempty" doc:"the same for events that need somebody and for the one that resolves them; absent: no event will"`
+
+	Code      string  `json:"code,omitempty" doc:"stable identifier of what happened, such as disk.created; may be absent if petal 0.2 wrote the event"`
+	About     Subject `json:"about,omitzero" doc:"absent if the event is about the whole cluster"`
+	Condition string  `json:"condition,omitempty" doc:"code of the condition that the event raises or resolves"`
+	Severity  string  `json:"severity,omitempty" enum:"critical,warning,info" doc:"of that condition"`
 }
 
 // Access is a token with which somebody administers the cluster over the network.

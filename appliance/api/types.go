@@ -179,6 +179,8 @@ type Status struct {
 	Sessions    int       `json:"sessions"`
 	Config      string    `json:"config,omitempty" doc:"the file that the node reads; empty: it was started without one"`
 	Problems    []string  `json:"problems" doc:"what an operator should look at; empty when all is well"`
+
+	Conditions []Condition `json:"conditions" doc:"one for each of problems, in the same order; then the nodes and bricks that are out of service"`
 }
 
 // Portal is one listening address.

@@ -11,13 +11,14 @@ import (
 )
 
 func (s streams) cluster() *cli.Command {
-	return group("cluster", "make a cluster, see how it is, let nodes join", s.clusterInit(), s.clusterStatus(), s.clusterToken(), s.clusterRebalance(), s.clusterRecover())
+	return group("cluster", "create a cluster, show its state, and let nodes join",
+		s.clusterInit(), s.clusterStatus(), s.clusterToken(), s.clusterRebalance(), s.clusterRecover())
 }
 
 func (s streams) clusterStatus() *cli.Command {
 	return s.command(spec{
 		name: "status", usage: "show the whole cluster: nodes, disks, problems and how to solve them",
-		description: "Exit status 1 if a disk is not healthy, a node is down, or something else is\nlisted under problems. An upgrade in progress is not a problem.",
+		description: "The exit status is 1 if a disk is not healthy, a node is down, or a problem is\nlisted. An upgrade in progress is not a problem.",
 		flags:       nodeFlags(), run: runClusterStatus,
 	})
 }
@@ -29,9 +30,10 @@ type clusterReport struct {
 	Disks    []api.Disk   `json:"disks"`
 	Resync   []api.Resync `json:"resync"`
 	Problems []string     `json:"problems"`
-	Moves    *api.Moves   `json:"moves,omitempty"`   // nil if the node runs an older release
+	Moves    *api.Moves   `json:"moves,omitempty"`   // nil if the node runs petal 0.1
 	Upgrade  *upgrade     `json:"upgrade,omitempty"` // nil if all nodes run the same release
 
+	Conditions   []api.Condition   `json:"conditions,omitempty"`
 	Replications []api.Replication `json:"replications,omitempty"`
 	Space        *api.Space        `json:"space,omitempty"`
 	Scrub        *api.Scrub        `json:"scrub,omitempty"`
@@ -43,7 +45,7 @@ func runClusterStatus(c *call) error {
 	if err != nil {
 		return err
 	}
-	r := clusterReport{Cluster: st.Cluster, Resync: st.Resync, Problems: st.Problems, Space: c.space(node, st), Scrub: st.Scrub}
+	r := clusterReport{Cluster: st.Cluster, Resync: st.Resync, Problems: st.Problems, Conditions: st.Conditions, Space: c.space(node, st), Scrub: st.Scrub}
 	if r.Nodes, err = node.Nodes(ctx); err != nil {
 		return err
 	}
@@ -54,7 +56,7 @@ func runClusterStatus(c *call) error {
 	if m, err := node.Moves(ctx); err == nil {
 		r.Moves = &m
 	}
-	if list, err := node.Replications(ctx); err == nil { // a node of an older release has none
+	if list, err := node.Replications(ctx); err == nil { // petal 0.1 has none
 		r.Replications = list
 	}
 	if err := c.result(r, func(w io.Writer) { showCluster(w, r) }); err != nil {
@@ -68,12 +70,12 @@ func runClusterStatus(c *call) error {
 
 func (r *clusterReport) well() bool {
 	for _, d := range r.Disks {
-		if d.Health.State != "healthy" {
+		if d.Health.State != api.DiskHealthy {
 			return false
 		}
 	}
 	for _, n := range r.Nodes {
-		if n.State == "down" {
+		if n.State == api.NodeDown {
 			return false
 		}
 	}
@@ -102,7 +104,7 @@ func showCluster(w io.Writer, r clusterReport) {
 	}
 	var unwell []api.Unwell
 	for _, d := range r.Disks {
-		if d.Health.State != "healthy" {
+		if d.Health.State != api.DiskHealthy {
 			unwell = append(unwell, api.Unwell{Disk: d.Name, Health: d.Health})
 		}
 	}
@@ -120,8 +122,9 @@ func showCluster(w io.Writer, r clusterReport) {
 		fmt.Fprintln(w)
 		showResync(w, r.Resync)
 	}
-	for _, p := range r.Problems {
-		fmt.Fprintf(w, "\nproblem: %s\n", p)
+	if len(r.Problems) > 0 {
+		fmt.Fprintln(w)
+		facts(w, problemFacts(r.Problems, r.Conditions)...)
 	}
 }
 
@@ -139,7 +142,7 @@ func agreement(c api.Cluster) []string {
 	}
 	state := "yes"
 	if !c.Quorum {
-		state = "NO: this node has heard from no majority of the voters; nothing can be changed here, and disks are not served without a lease"
+		state = "NO: this node cannot reach a majority of the voters, so it accepts no changes and stops serving disks"
 	}
 	lines := []string{
 		"quorum", state,
@@ -147,7 +150,7 @@ func agreement(c api.Cluster) []string {
 		"nodes", fmt.Sprintf("%d, %d up", c.Nodes, c.Up),
 	}
 	if c.Plain {
-		lines = append(lines, "TLS", "NONE between nodes (cluster.plain): whoever reaches them reads all data and may claim to be a node")
+		lines = append(lines, "TLS", "NONE between nodes (cluster.plain): anyone on their network can read all data and pose as a node")
 	}
 	return lines
 }

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 )
 
 func (s streams) diskCopy() *cli.Command {
@@ -63,7 +63,7 @@ func (c *call) sayCopyLoss(to api.Disk) {
 	if err != nil {
 		c.say("petal: cannot check whether all blocks could be copied: %v; `petal events` shows it", err)
 	}
-	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Kind == "loss" && strings.Contains(e.Text, to.ID) }); i >= 0 {
+	if i := slices.IndexFunc(events, func(e api.Event) bool { return e.Condition == string(health.CopyDamaged) && e.About.ID == to.ID }); i >= 0 {
 		c.say("petal: %s", events[i].Text)
 	}
 }

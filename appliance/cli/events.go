@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 )
 
 func (s streams) events() *cli.Command {
@@ -59,7 +60,7 @@ func lastOf(events []api.Event, n int) []api.Event {
 }
 
 func eventLine(e api.Event) string {
-	return api.OneLine(fmt.Sprintf("%4d  %s  %-8s %s%s%s", e.Number, e.Time.Local().Format(time.DateTime), e.Kind, e.Mark(), e.Text, e.Cause()))
+	return api.OneLine(fmt.Sprintf("%4d  %s  %-8s %s%s%s", e.Number, e.Time.Local().Format(time.DateTime), e.Kind, e.Mark(), health.Tagged(e.Condition, e.Text), e.Cause()))
 }
 
 // followEvery is how often a follower asks. Asking works with nodes of every release, and needs

@@ -3,16 +3,17 @@ package cli
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
+	"petal/cluster/phrase"
 )
 
 // diskWord returns how a disk is as a word for a table.
 func diskWord(d api.Disk) string {
-	if d.Copy != nil && d.Health.State == "healthy" {
+	if d.Copy != nil && d.Health.State == api.DiskHealthy {
 		return fmt.Sprintf("%d %% copied", d.Copy.Percent)
 	}
 	return healthWord(d.Health)
@@ -21,7 +22,7 @@ func diskWord(d api.Disk) string {
 // healthWord returns a disk's health as a word for a table.
 func healthWord(h api.Health) string {
 	switch {
-	case h.State == "unavailable":
+	case h.State == api.DiskUnavailable:
 		return fmt.Sprintf("UNAVAILABLE, %d %% served", h.Served)
 	case h.LostLinks > 0:
 		return "DATA LOST"
@@ -29,62 +30,62 @@ func healthWord(h api.Health) string {
 	return h.State
 }
 
-// showHealth says what is wrong with disks, how to repair it, and which further failures would
-// cause harm. What holds for several disks is said once.
+// showHealth prints the conditions of disks with their fixes, and what further failures would do. It prints once what
+// holds for several disks.
 func showHealth(w io.Writer, disks []api.Unwell) {
-	var states, why, fix, risk said
+	var states, conditions, risks health.Groups
 	now := time.Now()
 	for _, d := range disks {
 		state := healthWord(d.Health)
 		if since := d.Health.Since; since != nil {
 			state += fmt.Sprintf(" since %s (%s)", since.Local().Format(time.DateTime), now.Sub(*since).Round(time.Second))
 		}
-		states.add(d.Disk, state)
-		for _, x := range d.Health.Why {
-			why.add(d.Disk, x)
-		}
-		for _, x := range d.Health.Fix {
-			fix.add(d.Disk, x)
-		}
+		states.Add(d.Disk, api.Condition{Message: state})
+		conditions.Add(d.Disk, diskConditions(d)...)
 		for _, r := range d.Health.Risks {
-			risk.add(d.Disk, riskText(r))
+			risks.Add(d.Disk, api.Condition{Message: riskText(r)})
 		}
 	}
-	for _, x := range states {
-		noun := "disk"
-		if len(x.disks) > 1 {
-			noun += "s"
-		}
-		fmt.Fprintf(w, "%s %s: %s\n", noun, someNames(x.disks), x.text)
+	for _, g := range states.List {
+		fmt.Fprintf(w, "%s: %s\n", phrase.Named("disk", g.Disks), g.Message)
 	}
-	for _, list := range []struct {
-		word string
-		said
-	}{{"why", why}, {"fix", fix}, {"risk", risk}} {
-		for _, x := range list.said {
-			if len(x.disks) < len(disks) {
-				x.text = someNames(x.disks) + ": " + x.text
-			}
-			fmt.Fprintf(w, "  %-4s  %s\n", list.word, x.text)
+	for _, g := range conditions.List {
+		fmt.Fprintf(w, "  why   %s\n", health.Tagged(g.Code, g.Text(len(disks))))
+		for _, f := range g.Fixes {
+			fmt.Fprintf(w, "  fix   %s\n", f)
 		}
+	}
+	for _, g := range risks.List {
+		fmt.Fprintf(w, "  risk  %s\n", g.Text(len(disks)))
 	}
 }
 
-// said lists sentences, each with the disks that it is about.
-type said []sentence
-
-type sentence struct {
-	text  string
-	disks []string
+// diskConditions returns the conditions of a disk. A node of petal 0.2 sends only sentences, which become one condition.
+func diskConditions(d api.Unwell) []api.Condition {
+	if len(d.Health.Conditions) > 0 {
+		return d.Health.Conditions
+	}
+	c := api.Condition{Subject: api.Subject{Kind: "disk"}, Message: fmt.Sprintf("disk %q: %s", d.Disk, strings.Join(d.Health.Why, "; "))}
+	for _, text := range d.Health.Fix {
+		c.Fixes = append(c.Fixes, api.Fix{Description: text})
+	}
+	return []api.Condition{c}
 }
 
-func (s *said) add(disk, text string) {
-	i := slices.IndexFunc(*s, func(x sentence) bool { return x.text == text })
-	if i < 0 {
-		i = len(*s)
-		*s = append(*s, sentence{text: text})
+// problemFacts returns the problems of a status and their fixes, as arguments for facts. A node of petal 0.2 sends no
+// conditions, and its problems include the fixes.
+func problemFacts(problems []string, conditions []api.Condition) (lines []string) {
+	for i, text := range problems {
+		c := api.Condition{Message: text}
+		if i < len(conditions) {
+			c = conditions[i]
+		}
+		lines = append(lines, "problem", health.Tagged(c.Code, c.Message))
+		for _, f := range c.Fixes {
+			lines = append(lines, "  fix", f.String())
+		}
 	}
-	(*s)[i].disks = append((*s)[i].disks, disk)
+	return lines
 }
 
 // someNames lists names for use in a sentence: at most five of them.
@@ -96,16 +97,14 @@ func someNames(names []string) string {
 }
 
 func riskText(r api.Risk) string {
-	switch s := fmt.Sprintf("if %s fails too, ", r.Node); {
-	case r.Majority && r.Lost:
-		return s + "nothing is served, since no majority of the voters is left, and a part of the disk is lost if it never comes back"
-	case r.Majority:
-		return s + "nothing is served, since no majority of the voters is left"
-	case r.Lost:
-		return s + fmt.Sprintf("%d %% of the disk is not served, and lost if it never comes back", r.Percent)
-	default:
-		return s + fmt.Sprintf("%d %% of the disk is not served", r.Percent)
+	text := fmt.Sprintf("if %s fails too, %d%% of the disk becomes unavailable", r.Node, r.Percent)
+	if r.Majority {
+		text = fmt.Sprintf("if %s fails too, the cluster loses its quorum and serves nothing", r.Node)
 	}
+	if r.Lost {
+		text += "; data is lost if it never returns"
+	}
+	return text
 }
 
 // showResync shows one progress bar for all copies that are catching up, because a server may

@@ -12,8 +12,9 @@ import (
 
 func (s streams) status() *cli.Command {
 	return s.command(spec{
-		name: "status", usage: "show how a node is, and the disks that are not healthy",
-		description: "Exit status 1 if something is listed under problems, or a disk is not healthy.\n" +
+		name: "status", usage: "show the state of a node, its problems, and the disks that are not healthy",
+		description: "The exit status is 1 if a problem is listed or a disk is not healthy. The page\n" +
+			"troubleshooting.md of the manual explains the codes in brackets.\n" +
 			"petal cluster status shows the other nodes too.",
 		flags: nodeFlags(), run: runStatus,
 	})
@@ -35,7 +36,7 @@ func runStatus(c *call) error {
 	if err := c.result(r, func(w io.Writer) { showStatus(w, r) }); err != nil {
 		return err
 	}
-	if st.State == "degraded" || st.State == "suspended" || len(st.Unhealthy) > 0 {
+	if st.State == api.StatusDegraded || st.State == api.StatusSuspended || len(st.Unhealthy) > 0 {
 		return statusError(exitFailed)
 	}
 	return nil
@@ -80,13 +81,10 @@ func showStatus(w io.Writer, st statusReport) {
 			b.Path, state, size(b.Used), size(b.Available), size(b.Total), size(b.JournalUsed), size(b.JournalCapacity), b.ChecksumErrors))
 	}
 	lines = append(lines, spaceFacts(st.Space)...)
-	if st.Scrub != nil { // a node of the first release has none
+	if st.Scrub != nil { // petal 0.1 does not scrub
 		lines = append(lines, "scrub", scrubProgress(*st.Scrub))
 	}
-	for _, p := range st.Problems {
-		lines = append(lines, "problem", p)
-	}
-	facts(w, lines...)
+	facts(w, append(lines, problemFacts(st.Problems, st.Conditions)...)...)
 	if len(st.Unhealthy) > 0 {
 		fmt.Fprintln(w)
 		showHealth(w, st.Unhealthy)
@@ -99,7 +97,7 @@ func showStatus(w io.Writer, st statusReport) {
 
 func hitRate(c api.Cache) string {
 	if c.Hits+c.Misses == 0 {
-		return "not asked yet"
+		return "no reads yet"
 	}
 	return fmt.Sprintf("%.1f %% hits", 100*float64(c.Hits)/float64(c.Hits+c.Misses))
 }

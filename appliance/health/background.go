@@ -1,26 +1,192 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
+	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
-// backgroundProblems lists the merges of deleted snapshots and the copies of disks that do not make progress.
-func backgroundProblems(s *meta.State) (out []string) {
-	for _, t := range s.Troubles(meta.MergeTrouble) {
-		out = append(out, t.Text)
+// lateAfter is the shortest time by which a snapshot may be late without being reported.
+const lateAfter = time.Minute
+
+// isLate reports whether the newest snapshot is older than an interval promises. Creating and sending
+// it may take half of the interval. A time as far in the future says nothing about its age, so that
+// counts as late too.
+func isLate(made, now time.Time, every time.Duration) bool {
+	return now.Sub(made).Abs() > every+max(every/2, lateAfter)
+}
+
+// troubleCode returns the code of the conditions that troubles of a kind stand for. A job needs no entry here.
+func troubleCode(kind string) Code {
+	if _, ok := declared[Code(kind)]; ok {
+		return Code(kind)
 	}
-	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
-	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) { // older nodes do not know troubles
-		out = append(out, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded; finish the upgrade")
+	return cmp.Or(jobCodes[kind], jobFailing)
+}
+
+var jobCodes = map[string]Code{"clock": clockWrong, "copy": copyWaiting, "merge": mergeFailing, "schedule": scheduleFailing}
+
+func troubleCondition(s *meta.State, t *meta.Trouble) api.Condition {
+	return troubleCode(t.Kind).of(subjectOf(s, t.About), t.Text, advice(t.Advice)...)
+}
+
+// advice returns a hint as a fix, unless it is empty.
+func advice(hint string) []api.Fix {
+	if hint == "" {
+		return nil
 	}
-	for _, d := range s.Copies() {
-		if d.Copy.Waits != "" {
-			out = append(out, fmt.Sprintf("the copy of disk %s waits: %s; it continues when that is fixed, and `petal disk delete %s` gives it up",
-				s.DiskByID(d.Copy.Of).Name, d.Copy.Waits, d.Name))
+	return []api.Fix{fix(hint, "")}
+}
+
+// checkJobs reports background work that fails or is late.
+func (c *checker) checkJobs() {
+	s := c.s
+	for _, t := range s.AllTroubles() {
+		_, recorded := declared[Code(t.Kind)] // a Recorder made it from a condition that is still being checked
+		ofReplication := t.Kind == meta.ScheduleTrouble && strings.HasPrefix(t.Subject, meta.ReplicationSchedule+"/")
+		if !recorded && !ofReplication {
+			c.found = append(c.found, troubleCondition(s, t))
 		}
 	}
+	for _, x := range s.Schedules() {
+		if late, ok := lateSchedule(s, x, c.Started, c.Now); ok && s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(x)) == nil {
+			c.found = append(c.found, late)
+		}
+	}
+	// The cluster state has no troubles while petal 0.2 runs, so these two do not rely on them.
+	waits := func(f *meta.Family) bool { return slices.ContainsFunc(s.Merges(f), s.MergeAwaitsSpace) }
+	if !s.Supports(meta.MovingMerges) && slices.ContainsFunc(s.Families(), waits) {
+		c.add(mergeFailing, wholeCluster, "deleted snapshots keep their space: a brick is too full to merge them before all nodes are upgraded",
+			fix("finish the upgrade", ""))
+	}
+	for _, d := range s.Copies() {
+		if d.Copy.Waits != "" && s.Trouble("copy", fmt.Sprintf("%x", d.ID)) == nil {
+			c.add(copyWaiting, subjectOf(s, meta.AboutDisk(d)), fmt.Sprintf("the copy of disk %s is waiting: %s", s.DiskByID(d.Copy.Of).Name, d.Copy.Waits),
+				fix("remove the cause, and the copy continues; or cancel the copy", "petal disk delete "+d.Name))
+		}
+	}
+}
+
+// lateSchedule returns a condition if the newest snapshot of a schedule is too old. A node that has just started does
+// not report that, because it is about to create the snapshot that was missed.
+func lateSchedule(s *meta.State, x *meta.Schedule, started, now time.Time) (api.Condition, bool) {
+	name, last := s.ScheduleSubject(x), s.LastScheduled(x)
+	late := !last.IsZero() && isLate(last, now, x.Every) && now.Sub(started) > lateAfter
+	return scheduleLate.of(subjectOf(s, meta.AboutName("schedule", name)),
+		fmt.Sprintf("schedule %s is late: its newest snapshot is from %s", name, localTime(last)),
+		fix("look for other problems, and read the log of the first node that is up", "petal cluster status")), late
+}
+
+// ScheduleProblem describes what is wrong with a schedule. It returns "" if the schedule works.
+func ScheduleProblem(s *meta.State, x *meta.Schedule, started, now time.Time) string {
+	if t := s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(x)); t != nil {
+		return troubleCondition(s, t).String()
+	}
+	if c, late := lateSchedule(s, x, started, now); late {
+		return c.String()
+	}
+	return ""
+}
+
+func (c *checker) checkReplications() {
+	for _, x := range c.s.Replications() {
+		r := Replication(c.s, x, c.Now)
+		subject := subjectOf(c.s, meta.AboutDisk(c.s.DiskByID(x.Disks[0])))
+		opening := fmt.Sprintf("%s %s not replicated to %s", phrase.Named("disk", r.Disks), phrase.Pick(len(r.Disks), "is", "are"), r.To[0])
+		switch {
+		case r.Failing != nil:
+			c.add(replicationFailing, subject, fmt.Sprintf("%s (since %s): %s", opening, localTime(*r.Failing), r.Error), advice(r.Hint)...)
+		case r.Late:
+			c.add(replicationLate, subject, fmt.Sprintf("%s in time: %s", opening, r.Error), advice(r.Hint)...)
+		}
+	}
+}
+
+// promisedInterval returns how often the other cluster should get a snapshot: the shortest interval of
+// the schedules that include all disks of the replication. Schedules that include only some of the disks
+// never produce a snapshot that can be sent; if there are no others, the longest of them counts. The
+// result is 0 if only administrators make snapshots.
+func promisedInterval(s *meta.State, x *meta.Replication) time.Duration {
+	if x.Every > 0 {
+		return x.Every
+	}
+	var complete, partial []time.Duration
+	for _, schedule := range s.Schedules() {
+		switch missing := slices.DeleteFunc(slices.Clone(x.Disks), func(id meta.ID) bool { return slices.Contains(schedule.Disks, id) }); {
+		case len(missing) == 0:
+			complete = append(complete, schedule.Every)
+		case len(missing) < len(x.Disks):
+			partial = append(partial, schedule.Every)
+		}
+	}
+	if len(complete) > 0 {
+		return slices.Min(complete)
+	}
+	return slices.Max(append(partial, 0))
+}
+
+// ownScheduleTrouble returns the failure of the schedule that `replicate set --every` has created, or nil.
+func ownScheduleTrouble(s *meta.State, x *meta.Replication) *meta.Trouble {
+	if own := x.Schedule(); own != nil {
+		return s.Trouble(meta.ScheduleTrouble, s.ScheduleSubject(own))
+	}
+	return nil
+}
+
+// Replications describes all replications.
+func Replications(s *meta.State, now time.Time) []api.Replication {
+	out := []api.Replication{}
+	for _, x := range s.Replications() {
+		out = append(out, Replication(s, x, now))
+	}
 	return out
+}
+
+// Replication describes a replication, and whether it is late or failing.
+func Replication(s *meta.State, x *meta.Replication, now time.Time) api.Replication {
+	out := api.Replication{Disks: DiskNames(s, x.Disks), Names: x.Names, To: x.To, Every: uint64(x.Every / time.Second),
+		Keep: x.Keep, Scheme: x.Scheme, Error: x.Failed, Hint: x.Advice, Failures: x.Failures}
+	if sent := SnapshotOfCut(s, x.Disks[0], x.Sent); sent != nil {
+		out.Snapshot, out.Made, out.Sent, out.Lag = sent.Name, &sent.Created, &x.SentAt, max(0, now.Sub(sent.Created).Seconds())
+		every := promisedInterval(s, x)
+		out.Late = every > 0 && isLate(sent.Created, now, every)
+	}
+	if next := SnapshotOfCut(s, x.Disks[0], x.Sending); next != nil {
+		out.Sending = next.Name
+	}
+	if !x.Since.IsZero() {
+		out.Failing = &x.Since
+	}
+	switch trouble := ownScheduleTrouble(s, x); {
+	case x.Failed != "":
+	case trouble != nil:
+		out.Error, out.Hint, out.Failing = trouble.Text, trouble.Advice, &trouble.Since
+	case out.Late:
+		out.Error = "the newest snapshot there is from " + localTime(*out.Made)
+		out.Hint = "check that the disks get snapshots together (`petal snapshot schedule list`), and that the network can send their changes in time"
+	}
+	return out
+}
+
+// DiskNames returns the names of disks that exist.
+func DiskNames(s *meta.State, ids []meta.ID) (out []string) {
+	for _, id := range ids {
+		out = append(out, s.DiskByID(id).Name)
+	}
+	return out
+}
+
+// SnapshotOfCut returns the snapshot of a disk that was made in a cut, or nil.
+func SnapshotOfCut(s *meta.State, disk, cut meta.ID) *meta.Snapshot {
+	all := s.Snapshots(disk)
+	if at := slices.IndexFunc(all, func(x *meta.Snapshot) bool { return x.Cut == cut }); at >= 0 {
+		return all[at]
+	}
+	return nil
 }

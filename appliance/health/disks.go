@@ -2,12 +2,12 @@ package health
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
-	"petal/cluster/times"
 	"petal/placement"
 )
 
@@ -15,36 +15,43 @@ import (
 func Unwell(s *meta.State, quorum bool) []api.Unwell {
 	out, health := []api.Unwell{}, NewDisks(s, quorum)
 	for _, d := range s.Disks() {
-		if h := health.Of(d); h.State != "healthy" {
+		if h := health.Of(d); h.State != api.DiskHealthy {
 			out = append(out, api.Unwell{Disk: d.Name, Health: h})
 		}
 	}
 	return out
 }
 
-// Disks judges disks and snapshots by one agreed state. All that lie in the same places are as
-// well as each other, but for what they have lost, so each placement is looked at once.
+// Disks computes the health of disks and snapshots in one cluster state. Disks with the same placement differ only in
+// the data that they have lost, so it examines each placement once. It is not safe for concurrent use.
 type Disks struct {
 	s      *meta.State
 	quorum bool
-	seen   map[uint32]api.Health // by gmap
+	seen   map[uint32]assessment // by gmap
+}
+
+// assessment is the health of a placement, without the fields that health derives from the findings.
+type assessment struct {
+	api.Health
+	findings findings
 }
 
 // NewDisks returns a Disks for s. quorum reports whether the node is in contact with a majority.
 func NewDisks(s *meta.State, quorum bool) Disks {
-	return Disks{s, quorum, map[uint32]api.Health{}}
+	return Disks{s, quorum, map[uint32]assessment{}}
 }
 
 // Of returns the health of a disk.
-func (j Disks) Of(d *meta.Disk) api.Health { return withLoss(j.placed(j.gmapOf(d.Family)), j.s, d) }
+func (j Disks) Of(d *meta.Disk) api.Health {
+	return j.placed(j.gmapOf(d.Family)).withLoss(j.s, d).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum)
+}
 
-// Earlier judges those of a disk's snapshots that lie elsewhere than the disk, once for each
-// placement. They are from before a change of its scheme.
+// Earlier returns the health of the snapshots from before a change of the disk's scheme, once for each placement.
 func (j Disks) Earlier(d *meta.Disk, snapshots []*meta.Snapshot) (out []api.Health) {
 	gmaps := []uint32{j.gmapOf(d.Family)}
 	for _, x := range snapshots {
 		if gmap := j.gmapOf(x.Family); !slices.Contains(gmaps, gmap) {
-			gmaps, out = append(gmaps, gmap), append(out, j.placed(gmap))
+			gmaps, out = append(gmaps, gmap), append(out, j.placed(gmap).health(subjectOf(j.s, meta.AboutDisk(d)), j.quorum))
 		}
 	}
 	return out
@@ -57,33 +64,117 @@ func (j Disks) gmapOf(family placement.Family) uint32 {
 	return 0
 }
 
-func (j Disks) placed(gmap uint32) api.Health {
-	h, ok := j.seen[gmap]
+func (j Disks) placed(gmap uint32) assessment {
+	a, ok := j.seen[gmap]
 	if !ok {
-		h = healthOf(viewLinks(j.s, gmap))
-		h.Risks = withVotes(h.Risks, viewVotes(j.s))
-		h = knownHealth(h, j.quorum)
-		j.seen[gmap] = h
+		links := viewLinks(j.s, gmap)
+		a = assess(links)
+		a.Risks = withVotes(risks(links), viewVotes(j.s))
+		j.seen[gmap] = a
+	}
+	return a
+}
+
+// assess examines the links of a placement. It leaves out the risks.
+func assess(links []linkView) assessment {
+	var since time.Time
+	unserved := 0
+	for i := range links {
+		l := &links[i]
+		if !l.lacksCopies() && !l.shards.lacks() {
+			continue
+		}
+		since = Earlier(since, l.degraded)
+		for _, m := range l.holders() {
+			since = Earlier(Earlier(since, m.down), m.failed)
+		}
+		if !l.isServed("") || !l.shards.isServed("") {
+			unserved += l.buckets
+		}
+	}
+	a := assessment{api.Health{Served: 100 - Percent(unserved)}, explain(links)}
+	if !since.IsZero() {
+		a.Since = &since
+	}
+	return a
+}
+
+// withLoss adds the data that a disk has permanently lost.
+func (a assessment) withLoss(s *meta.State, d *meta.Disk) assessment {
+	if d.LostSince.IsZero() {
+		return a
+	}
+	g, buckets := s.GMap(s.Family(d.Family).GMap), 0
+	for p := range uint32(g.NumLinks) {
+		if d.Lost.Has(p) {
+			a.LostLinks++
+		}
+	}
+	for _, p := range g.Table {
+		if d.Lost.Has(uint32(p)) {
+			buckets++
+		}
+	}
+	a.LostSince = new(d.LostSince)
+	a.Since = cmp.Or(a.Since, a.LostSince)
+	message := fmt.Sprintf("permanently lost data at %s: hosts read zeros or older data there, without an error", localTime(d.LostSince))
+	if g.Scheme.Seals() {
+		message += ", or get an I/O error where too few shards are left"
+	}
+	loss := dataLost.of(api.Subject{}, message, fix("delete the disk, or restore it from a backup and then run", "petal disk set "+d.Name+" --clear-loss"))
+	a.findings = append(findings{{loss, max(buckets, 1)}}, a.findings...)
+	return a
+}
+
+// state returns api.Health.State for a node that has a quorum.
+func (a assessment) state() string {
+	switch {
+	case slices.ContainsFunc(a.findings, func(f finding) bool { return Code(f.Code) == diskUnavailable || Code(f.Code) == diskPartLost }):
+		return api.DiskUnavailable
+	case len(a.findings) > 0:
+		return api.DiskDegraded
+	}
+	return api.DiskHealthy
+}
+
+// health applies the assessment to a disk. Without a quorum the node's state may be old, so the health is unknown.
+func (a assessment) health(disk api.Subject, quorum bool) api.Health {
+	h := a.Health
+	h.State = a.state()
+	if !quorum {
+		h.Conditions = append(h.Conditions, healthUnknown.of(wholeCluster,
+			"this node has no quorum, so the present health is unknown; the last known state is "+h.State, fix("ask another node", "")))
+		h.State, h.Risks = api.DiskUnknown, nil
+	}
+	for _, f := range a.findings {
+		if f.buckets > 0 {
+			f.Subject, f.Message = disk, fmt.Sprintf("%d%% of disk %q %s", Percent(f.buckets), disk.Name, f.Message)
+		}
+		if !quorum {
+			f.Fixes = nil // they may be harmful by now
+		}
+		h.Conditions = append(h.Conditions, f.Condition)
+	}
+	for _, c := range h.Conditions {
+		h.Why = append(h.Why, c.Message)
+		for _, f := range c.Fixes {
+			if text := f.String(); !slices.Contains(h.Fix, text) {
+				h.Fix = append(h.Fix, text)
+			}
+		}
 	}
 	return h
 }
 
 func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 	l := s.LinkInfo(v.id)
-	out := api.Link{ID: v.id.String(), Nodes: []string{}, InSync: []string{}, Version: l.Ver, State: healthOf([]linkView{v}).State, Disks: disks, Percent: Percent(v.buckets)}
-	add := func(names *[]string, name string) {
-		if !slices.Contains(*names, name) { // a node may have the link on two bricks
-			*names = append(*names, name)
-		}
+	out := api.Link{
+		ID: v.id.String(), Version: l.Ver, State: assess([]linkView{v}).state(), Disks: disks, Percent: Percent(v.buckets),
+		Nodes:   v.names(func(memberView) bool { return true }),
+		InSync:  append([]string{}, v.names(func(m memberView) bool { return m.inSync })...),
+		Filling: v.names(func(m memberView) bool { return m.filling }),
 	}
 	for i, m := range v.members {
-		add(&out.Nodes, m.name)
-		if m.inSync {
-			add(&out.InSync, m.name)
-		}
-		if m.filling {
-			add(&out.Filling, m.name)
-		}
 		if placement.Member(i) == l.Head {
 			out.Head = m.name
 		}
@@ -91,7 +182,7 @@ func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 	for _, p := range v.shards.places {
 		out.Shards = append(out.Shards, api.ShardPlace{Node: p.name, To: p.to, Lacks: p.filling, Away: !p.up()})
 	}
-	if out.State != "healthy" && !l.Degraded.IsZero() {
+	if out.State != api.DiskHealthy && !l.Degraded.IsZero() {
 		out.Since = &l.Degraded
 	}
 	return out
@@ -99,13 +190,13 @@ func describeLink(s *meta.State, v linkView, disks []string) api.Link {
 
 // StopsWithout lists the disks that are served at present and would be interrupted, wholly or
 // partly, while a node is off.
-func StopsWithout(s *meta.State, srv *meta.Node) []string {
+func StopsWithout(s *meta.State, node *meta.Node) []string {
 	stops, seen := []string{}, map[uint32]bool{}
 	for _, d := range s.Disks() {
 		gmap := s.Family(d.Family).GMap
 		stop, known := seen[gmap]
 		if !known {
-			stop = slices.ContainsFunc(risks(viewLinks(s, gmap)), func(r api.Risk) bool { return r.Node == srv.Name })
+			stop = slices.ContainsFunc(risks(viewLinks(s, gmap)), func(r api.Risk) bool { return r.Node == node.Name })
 			seen[gmap] = stop
 		}
 		if stop {
@@ -113,11 +204,6 @@ func StopsWithout(s *meta.State, srv *meta.Node) []string {
 		}
 	}
 	return stops
-}
-
-// replaced returns when the copies of a server that is down will be made anew elsewhere.
-func replaced(s *meta.State, srv *meta.Node) time.Time {
-	return srv.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
 }
 
 // Links describes all links of the cluster.

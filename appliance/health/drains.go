@@ -6,37 +6,40 @@ import (
 	"time"
 
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 	"petal/placement"
 )
 
-// drainProblems lists the nodes and bricks whose drain can't end.
-func drainProblems(s *meta.State) (out []string) {
-	for _, srv := range s.Nodes() {
-		for _, b := range srv.AllBricks() {
-			if !b.Draining || srv.Draining || len(s.PartsOn(srv.ID, b.Number)) == 0 {
+// checkDrains reports the drains of nodes and bricks that cannot finish.
+func (c *checker) checkDrains() {
+	addNode := fix("start a node that is down, or add one", "petal cluster token")
+	for _, node := range c.s.Nodes() {
+		for _, b := range node.AllBricks() {
+			if !b.Draining || node.Draining || len(c.s.PartsOn(node.ID, b.Number)) == 0 {
 				continue
 			}
-			if why := BrickDrainObstacle(s, srv, b.Number, time.Now()); why != "" {
-				out = append(out, fmt.Sprintf("the drain of brick %s of %s can't end: %s; give the node one more disk (`petal brick add`), let another node join, or end the drain (`petal brick drain %s %d --off`)", b.Path, srv.Name, why, srv.Name, b.Number))
+			if why := BrickDrainObstacle(c.s, node, b.Number, c.Now); why != "" {
+				c.add(drainBlocked, brickSubject(c.s, node, b.Number), fmt.Sprintf("the drain of brick %s of %s cannot finish: %s", b.Path, node.Name, why),
+					fix("add a drive to "+node.Name, "petal brick add PATH"), addNode,
+					fix("or stop the drain", fmt.Sprintf("petal brick drain %s %d --off", node.Name, b.Number)))
 			}
 		}
-		if !srv.Draining || len(s.PartsOf(srv.ID)) == 0 {
+		if !node.Draining || len(c.s.PartsOf(node.ID)) == 0 {
 			continue
 		}
-		if why := DrainObstacle(s, srv, HomesWithout(s, srv, time.Now())); why != "" {
-			out = append(out, fmt.Sprintf("the drain of %s can't end: %s; let another node join, start one that is down, or end the drain (`petal node drain %s --off`)", srv.Name, why, srv.Name))
+		if why := DrainObstacle(c.s, node, HomesWithout(c.s, node, c.Now)); why != "" {
+			c.add(drainBlocked, subjectOf(c.s, meta.AboutNode(node.ID)), fmt.Sprintf("the drain of %s cannot finish: %s", node.Name, why),
+				addNode, fix("or stop the drain", "petal node drain "+node.Name+" --off"))
 		}
 	}
-	return out
 }
 
-// BrickDrainObstacle says why the data of a brick can't be moved anywhere. It is empty if the data can be
-// moved.
-func BrickDrainObstacle(s *meta.State, srv *meta.Node, brick uint32, now time.Time) string {
-	if slices.ContainsFunc(srv.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && srv.Takes(&b) }) {
+// BrickDrainObstacle returns why the data of a brick has nowhere to go, or "" if it can move.
+func BrickDrainObstacle(s *meta.State, node *meta.Node, brick uint32, now time.Time) string {
+	if slices.ContainsFunc(node.AllBricks(), func(b meta.Brick) bool { return b.Number != brick && node.Takes(&b) }) {
 		return ""
 	}
-	return DrainObstacle(s, srv, HomesWithout(s, srv, now))
+	return DrainObstacle(s, node, HomesWithout(s, node, now))
 }
 
 // HomesWithout returns the nodes that can take the data of another one.
@@ -44,14 +47,13 @@ func HomesWithout(s *meta.State, but *meta.Node, now time.Time) []*meta.Node {
 	return slices.DeleteFunc(s.Homes(now), func(v *meta.Node) bool { return v.ID == but.ID })
 }
 
-// DrainObstacle lists the disks on a node that need more nodes than are left without it. It is empty if
-// there are none.
-func DrainObstacle(s *meta.State, srv *meta.Node, homes []*meta.Node) string {
+// DrainObstacle returns why the data of a node does not fit on homes, or "" if there are enough of them.
+func DrainObstacle(s *meta.State, node *meta.Node, homes []*meta.Node) string {
 	if len(homes) == 0 {
 		return "no other node could take its data"
 	}
 	held := map[uint32]bool{}
-	for _, l := range s.PartsOf(srv.ID) {
+	for _, l := range s.PartsOf(node.ID) {
 		held[l.GMap] = true
 	}
 	var widest placement.Scheme
@@ -76,13 +78,14 @@ func DrainObstacle(s *meta.State, srv *meta.Node, homes []*meta.Node) string {
 	if len(disks) == 0 {
 		return ""
 	}
-	what := "disk " + disks[0] + " needs"
-	if len(disks) > 1 {
-		what = "disks " + listed(disks) + " need"
-	}
 	parts := "copies"
 	if widest.Seals() {
 		parts = "shards of " + widest.String()
 	}
-	return fmt.Sprintf("%s %s for the %s, and without %s there is only %s", what, plural(widest.Width(), "node"), parts, srv.Name, listed(nodeNames(homes)))
+	var left []string
+	for _, h := range homes {
+		left = append(left, h.Name)
+	}
+	return fmt.Sprintf("%s %s %s for the %s, and without %s only %s %s left", phrase.Named("disk", disks), phrase.Pick(len(disks), "needs", "need"),
+		phrase.Count(widest.Width(), "node"), parts, node.Name, phrase.Some(left), phrase.Pick(len(left), "is", "are"))
 }

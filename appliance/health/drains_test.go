@@ -16,15 +16,15 @@ func drainAndReplacement(t *testing.T) {
 	agree := agreeing(t)
 	s := agree(start(1), join("n2"), start(2), join("n3"), start(3), create("two", 1, "mirror"), create("three", 2, "mirror3"))
 	n3 := s.Node(3)
-	if why := DrainObstacle(s, n3, HomesWithout(s, n3, time.Now())); why != "disk three needs 3 nodes for the copies, and without n3 there is only n1 and n2" {
+	if why := DrainObstacle(s, n3, HomesWithout(s, n3, time.Now())); why != "disk three needs 3 nodes for the copies, and without n3 only n1 and n2 are left" {
 		t.Errorf("three copies on two nodes: %q", why)
 	}
 	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}})
-	if p := drainProblems(s); len(p) != 1 || !strings.Contains(p[0], "the drain of n3 can't end: disk three needs 3 nodes") {
+	if p := problemsWith(s, drainBlocked); len(p) != 1 || !strings.Contains(p[0].Message, "the drain of n3 cannot finish: disk three needs 3 nodes") {
 		t.Errorf("%q", p)
 	}
 	s = agree(join("n4"), start(4))
-	if p := drainProblems(s); len(p) > 0 {
+	if p := problemsWith(s, drainBlocked); len(p) > 0 {
 		t.Errorf("with a fourth node: %q", p)
 	}
 	m := s.Moves(time.Now())[0]
@@ -38,7 +38,7 @@ func drainAndReplacement(t *testing.T) {
 	// Who stays away is replaced.
 	s = agree(exclude(s, 2), &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
 	h := NewDisks(s, true).Of(s.Disk("two"))
-	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "other nodes get its copies from "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
+	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "is still down at "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
 		t.Errorf("one is down: %q", fix)
 	}
 	if len(s.Moves(replaced(s, s.Node(2)))) <= len(s.Moves(time.Now())) {

@@ -1,8 +1,8 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -14,92 +14,83 @@ import (
 // maxEventText is the longest text of an event that is shown, in bytes.
 const maxEventText = 8 << 10
 
-// effect is what an event means to those who look after a cluster.
+// effect is what an event does to an alert.
 type effect int
 
 const (
-	needsSomebody effect = iota
-	resolves             // it happens only after a trouble, whose event may have left the log
-	mayResolve           // it also happens when all is well
+	raises     effect = iota + 1
+	resolves          // happens only after an alert, whose event may have left the log
+	mayResolve        // also happens when there is no alert
 )
 
-// eventRule recognizes events by their kind and the beginning of their text.
-type eventRule struct {
-	kind   string
-	text   *regexp.Regexp // its first group, if it has one, says which of several things is meant
-	effect effect
-	topic  string // empty: no event resolves it
+// alert describes an event that notifies administrators.
+type alert struct {
+	effect    effect
+	condition Code
+	topic     string // the first word of api.Event.Subject; empty if no event resolves the alert
 }
 
-func rule(kind, text string, e effect, topic string) eventRule {
-	return eventRule{kind, regexp.MustCompile(`(?s)^` + text), e, topic}
+var alerts = map[meta.EventCode]alert{
+	meta.NodeDown:            {raises, NodeDown, "down"},
+	meta.NodeUp:              {resolves, NodeDown, "down"},
+	meta.NodeRemoved:         {mayResolve, NodeDown, "down"},
+	meta.NodeLost:            {mayResolve, NodeDown, "down"},
+	meta.CutOffBegan:         {raises, nodeCutOff, "cut-off"},
+	meta.CutOffEnded:         {resolves, nodeCutOff, "cut-off"},
+	meta.BrickFailed:         {raises, BrickFailed, "brick"},
+	meta.NodeStarted:         {mayResolve, BrickFailed, "brick"},
+	meta.SpaceLow:            {raises, brickFilling, "space"},
+	meta.SpaceRecovered:      {resolves, brickFilling, "space"},
+	meta.ReplicationFailed:   {raises, replicationFailing, "replication"},
+	meta.ReplicationResumed:  {resolves, replicationFailing, "replication"},
+	meta.ReplicationRemoved:  {mayResolve, replicationFailing, "replication"},
+	meta.NodeStateLost:       {raises, nodeStateLost, ""},
+	meta.StartRefused:        {raises, nodeStartFailed, ""},
+	meta.ClockJumped:         {raises, clockJumped, ""},
+	meta.BrickNotOpened:      {raises, BrickFailed, ""},
+	meta.ScrubRepaired:       {raises, scrubRepaired, ""},
+	meta.ScrubRepairFailed:   {raises, scrubRepairFailed, ""},
+	meta.ScrubFoundDiffering: {raises, scrubCopiesDiffer, ""},
+	meta.ScrubFoundLoss:      {raises, scrubDataLost, ""},
+	meta.CopyLoss:            {raises, CopyDamaged, ""},
 }
 
-const topicDown = "down"
-
-var goesDown = rule("member", `node \S+ does not answer`, needsSomebody, topicDown)
-
-// eventRules say which events need somebody. They go by the texts because these are all that the
-// agreed state has, also of events that an older release has written. The first rule that fits
-// counts. docs/monitoring.md lists them.
-var eventRules = []eventRule{
-	goesDown,
-	rule("member", `node \S+ answers again`, resolves, topicDown),
-	rule("member", `node \S+ is no longer a member`, mayResolve, topicDown),
-	rule("member", `node \S+ is lost for good`, mayResolve, topicDown),
-	rule("member", `the directory of node \S+ was lost or set back`, needsSomebody, ""),
-	rule("cut-off", `\S+ does not reach `, needsSomebody, "cut-off"),
-	rule("cut-off", `\S+ reaches `, resolves, "cut-off"),
-	rule("brick", `(?:the )?brick .*of node \S+ has failed`, needsSomebody, "brick"),
-	rule("member", `node \S+ starts`, mayResolve, "brick"),
-	rule("brick", `brick .* could not be opened`, needsSomebody, ""),
-	rule("space", `(?:the )?brick (.*?) ?of node \S+ is more than `, needsSomebody, "space"),
-	rule("space", `(?:the )?brick (.*?) ?of node \S+ has room again`, resolves, "space"),
-	rule("space", `brick (.*?) of node \S+ has no room for its copy`, needsSomebody, "state-copy"),
-	rule("space", `brick (.*?) of node \S+ has a current copy`, resolves, "state-copy"),
-	rule("snapshot", `the replication of disk (\S+) to \S+ has failed`, needsSomebody, "replication"),
-	rule("snapshot", `the replication of disk (\S+) to \S+ goes on`, resolves, "replication"),
-	rule("snapshot", `disk (\S+) is no longer replicated to `, mayResolve, "replication"),
-	rule("replication", `the replication of disk (\S+) to \S+ is late`, needsSomebody, "late-replication"),
-	rule("replication", `the replication of disk (\S+) `, resolves, "late-replication"),
-	rule("schedule", `schedule (\S+) is failing`, needsSomebody, "schedule"),
-	rule("schedule", `schedule (\S+) `, resolves, "schedule"),
-	rule("merge", `deleted snapshots of disk (\S+) keep their space`, needsSomebody, "merge"),
-	rule("merge", `deleted snapshots of disk (\S+) no longer wait`, resolves, "merge"),
-	rule("scrub", `a scrub has `, needsSomebody, ""),
-	rule("refused", `node \S+ could not start`, needsSomebody, ""),
-	rule("refused", `node \S+ may not start`, needsSomebody, ""),
-	rule("clock", `the clock of node (.*?) differs from `, needsSomebody, "clock"),
-	rule("clock", `the clock of node (.*?) (?:agrees with|is no longer checked)`, resolves, "clock"),
-	rule("clock", ``, needsSomebody, ""),
-	rule("loss", ``, needsSomebody, ""),
+// alertOf returns the alert of an event, or the zero value. Every loss and every trouble alerts, even without a row
+// in alerts.
+func alertOf(e *meta.Event) alert {
+	if a, ok := alerts[e.Code]; ok {
+		return a
+	}
+	switch {
+	case e.Kind == "loss":
+		return alert{raises, dataLost, ""}
+	case string(e.Code) == e.Kind+".began":
+		return alert{raises, troubleCode(e.Kind), e.Kind}
+	case string(e.Code) == e.Kind+".ended":
+		return alert{resolves, troubleCode(e.Kind), e.Kind}
+	}
+	return alert{}
 }
 
-// The ends of the events that begin and end a node's maintenance.
-const (
-	maintenanceBegins = " is in maintenance: its copies are not made anew elsewhere while it is off"
-	maintenanceEnds   = " is not in maintenance any more"
-)
-
-// Events returns the events after a number, oldest first.
+// Events returns the events with numbers greater than after, oldest first, and marks those that alert.
 func Events(s *meta.State, after uint64) []api.Event {
-	out, all := []api.Event{}, s.Events()
+	out := []api.Event{}
 	if LastEvent(s) <= after {
 		return out
 	}
-	t := troubles{open: map[string]bool{}, maintained: maintainedAtFirst(s), excused: map[placement.NodeID]bool{}}
-	for _, srv := range s.Nodes() { // the event that it went down may have left the log
-		t.excused[srv.ID] = t.maintained[srv.ID] && !srv.Down.IsZero() && !slices.ContainsFunc(all, func(e *meta.Event) bool {
-			return e.Node == srv.ID && goesDown.text.MatchString(e.Text)
-		})
-	}
+	all := withCodes(s.Events())
+	t := newTracker(s, all)
 	for _, e := range all {
-		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Text: api.Excerpt(e.Text, maxEventText), By: e.Caller}
-		if t.judge(e, &x); e.Number <= after {
+		x := api.Event{Number: e.Number, Time: e.Time, Kind: e.Kind, Code: string(e.Code), Text: e.Text, By: e.Caller}
+		if t.mark(e, &x); e.Number <= after {
 			continue
 		}
+		x.Text = api.Excerpt(x.Text, maxEventText)
 		if e.Node != 0 {
 			x.Node = s.NameOf(e.Node)
+		}
+		if about := subjectOf(s, e.About); about != wholeCluster {
+			x.About = about
 		}
 		out = append(out, x)
 	}
@@ -114,66 +105,81 @@ func LastEvent(s *meta.State) uint64 {
 	return 0
 }
 
-// maintainedAtFirst returns the nodes that were in maintenance before the oldest event.
-func maintainedAtFirst(s *meta.State) map[placement.NodeID]bool {
-	was := map[placement.NodeID]bool{}
-	for _, srv := range s.Nodes() {
-		was[srv.ID] = srv.Maintenance
-	}
-	for _, e := range slices.Backward(s.Events()) {
-		if on, ok := maintenanceOf(e); ok {
-			was[e.Node] = !on
-		}
-	}
-	return was
-}
-
-// maintenanceOf reports whether an event is about maintenance, and whether that begins.
-func maintenanceOf(e *meta.Event) (on, ok bool) {
-	on = strings.HasSuffix(e.Text, maintenanceBegins)
-	return on, e.Kind == "member" && (on || strings.HasSuffix(e.Text, maintenanceEnds))
-}
-
-// troubles follows the events in their order. A node that is off during its maintenance needs
-// nobody, unless it is still off when that ends.
-type troubles struct {
-	open       map[string]bool // by subject
+// tracker follows the event log from its beginning and pairs alerts with their resolutions. A node that is down
+// during its maintenance raises no alert, unless it is still down when the maintenance ends.
+type tracker struct {
+	open       map[string]bool   // by api.Event.Subject
+	subjects   map[string]string // api.Event.Subject of the open alerts about disks, by topic and disk ID
 	maintained map[placement.NodeID]bool
-	excused    map[placement.NodeID]bool // it went down during its maintenance, and is not back
+	excused    map[placement.NodeID]bool // went down during its maintenance, and is still down
 }
 
-// judge sets the fields of x that say whether e needs somebody.
-func (t *troubles) judge(e *meta.Event, x *api.Event) {
-	if on, ok := maintenanceOf(e); ok {
-		if t.maintained[e.Node] = on; !on && t.excused[e.Node] {
-			x.Attention, x.Subject, x.Text = true, subject(topicDown, e.Node, ""), e.Text+", and does not answer"
-			t.open[x.Subject], t.excused[e.Node] = true, false
+// newTracker works out what held before the oldest event.
+func newTracker(s *meta.State, all []*meta.Event) *tracker {
+	t := &tracker{map[string]bool{}, map[string]string{}, map[placement.NodeID]bool{}, map[placement.NodeID]bool{}}
+	for _, node := range s.Nodes() {
+		t.maintained[node.ID], t.excused[node.ID] = node.Maintenance, !node.Down.IsZero()
+	}
+	for _, e := range slices.Backward(all) {
+		switch e.Code {
+		case meta.MaintenanceBegan, meta.MaintenanceEnded:
+			t.maintained[e.Node] = e.Code == meta.MaintenanceEnded
+		case meta.NodeDown:
+			t.excused[e.Node] = false
 		}
-		return
 	}
-	i := slices.IndexFunc(eventRules, func(r eventRule) bool { return r.kind == e.Kind && r.text.MatchString(e.Text) })
-	if i < 0 {
-		return
+	for id, down := range t.excused {
+		t.excused[id] = down && t.maintained[id]
 	}
-	r := eventRules[i]
-	about := subject(r.topic, e.Node, strings.Join(r.text.FindStringSubmatch(e.Text)[1:], ""))
-	switch {
-	case r.topic == topicDown && t.maintained[e.Node] && !t.open[about]:
-		t.excused[e.Node] = r.effect == needsSomebody
-	case r.effect == needsSomebody:
-		x.Attention, x.Subject, t.open[about] = true, about, true
-	case r.effect == resolves || t.open[about]:
-		x.Resolved, x.Subject, t.open[about] = true, about, false
-	}
+	return t
 }
 
-// subject names a trouble: "down 2", "space 3 /srv/disk2", "replication data".
-func subject(topic string, node placement.NodeID, thing string) string {
-	if topic != "" && node != 0 {
-		topic += fmt.Sprintf(" %d", uint32(node))
+// mark sets the fields of x that tell whether e raises or resolves an alert.
+func (t *tracker) mark(e *meta.Event, x *api.Event) {
+	a := alertOf(e)
+	if e.Code == meta.MaintenanceBegan || e.Code == meta.MaintenanceEnded {
+		t.maintained[e.Node] = e.Code == meta.MaintenanceBegan
+		if e.Code == meta.MaintenanceEnded && t.excused[e.Node] {
+			a, t.excused[e.Node] = alerts[meta.NodeDown], false
+			x.Text += ", but the node does not answer"
+		}
 	}
-	if thing != "" {
-		topic += " " + thing
+	if a.effect == 0 {
+		return
 	}
-	return topic
+	key := a.topic + " " + e.ID
+	subject := cmp.Or(t.subjects[key], alertSubject(a.topic, e.About))
+	switch {
+	case a.condition == NodeDown && t.maintained[e.Node] && !t.open[subject]:
+		t.excused[e.Node] = a.effect == raises
+		return
+	case a.effect == raises:
+		if x.Attention = true; e.Type == "disk" {
+			t.subjects[key] = subject
+		}
+	case a.effect == resolves || t.open[subject]:
+		x.Resolved = true
+		delete(t.subjects, key)
+	default:
+		return
+	}
+	t.open[subject] = x.Attention
+	x.Subject, x.Condition, x.Severity = subject, string(a.condition), a.condition.Severity()
+}
+
+// alertSubject returns api.Event.Subject, such as "down 2", "space 3 /srv/disk2" or "replication data". For the topics
+// of petal 0.2 it is what that version sends, so that an alert from before an upgrade is resolved after it.
+func alertSubject(topic string, about meta.About) string {
+	node := fmt.Sprint(uint32(about.Node))
+	switch {
+	case topic == "":
+		return ""
+	case topic == "replication":
+		return topic + " " + about.Name
+	case topic == "space" && about.Name != "" && about.ID != node+"/0":
+		return topic + " " + node + " " + about.Name
+	case topic == "space" || topic == "brick":
+		return topic + " " + node
+	}
+	return topic + " " + cmp.Or(strings.TrimPrefix(about.ID, topic+"/"), node)
 }

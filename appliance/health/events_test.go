@@ -10,10 +10,10 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// TestEventsThatNeedSomebody judges the events that real commands write.
-func TestEventsThatNeedSomebody(t *testing.T) { synctest.Test(t, eventsThatNeedSomebody) }
+// TestAlerts checks which of the events that real commands write raise and resolve alerts.
+func TestAlerts(t *testing.T) { synctest.Test(t, alertsOfCommands) }
 
-func eventsThatNeedSomebody(t *testing.T) {
+func alertsOfCommands(t *testing.T) {
 	agree, seen := agreeing(t), uint64(0)
 	after := func(want string, cmds ...*metapb.Command) {
 		t.Helper()
@@ -55,11 +55,28 @@ func eventsThatNeedSomebody(t *testing.T) {
 	after("+brick 3", &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: 1, Why: "test"}}})
 	after("-brick 3", start(2), start(3), start(3))
 	after("+", note("loss", "anything"))
-	after("+schedule 1 a,-schedule 1 a", note("schedule", "schedule a is failing: for a reason"), note("schedule", "schedule a works again"))
 	after("+space 1 /a\nb,-space 1 /a\nb", note("space", "brick /a\nb of node n1 is more than 80 % full"), note("space", "brick /a\nb of node n1 has room again"))
 	after("", note("refused", `the initiator "iqn.x node n1 could not start" was refused`))
 
-	// What has left the log still counts.
+	// An alert of petal 0.2, which has no code, is resolved by an event that has one.
+	after("+down 1,-down 1", note("member", "node n1 does not answer"), meta.Note(meta.NodeUp, meta.AboutNode(1), "any words"))
+	after("", meta.Note(meta.LoginRefused, meta.AboutNode(1), "node n1 could not start")) // the code takes precedence
+
+	// A rename does not part a failure from its resolution.
+	disk := meta.AboutDisk(agree().Disk("d"))
+	after("+replication d", meta.Note(meta.ReplicationFailed, disk, "failed"))
+	disk.Name = "renamed"
+	after("-replication d", meta.Note(meta.ReplicationResumed, disk, "resumed"))
+	after("+replication renamed", meta.Note(meta.ReplicationFailed, disk, "failed again"))
+
+	// A job that this package does not know alerts too, and has a condition.
+	after("+polish 7", agree().RecordTrouble(meta.Trouble{Kind: "polish", Subject: "7", Text: "no wax", Advice: "buy some"}))
+	if got := problemsWith(agree(), jobFailing); len(got) != 1 || got[0].String() != "no wax; buy some" {
+		t.Errorf("the conditions of the job are %+v", got)
+	}
+	after("-polish 7", agree().EndTrouble("polish", "7", "it shines"))
+
+	// Events that have left the log still take effect.
 	after("+down 3", down(3), maintain(true))
 	for i := range meta.MaxEvents {
 		agree(note("disk", fmt.Sprint(i)))

@@ -3,154 +3,226 @@ package health
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
 )
 
-// Facts is what only the reporting node knows, as opposed to the cluster state.
+// Facts holds what the reporting node knows beyond the cluster state.
 type Facts struct {
+	Self    placement.NodeID
 	Now     time.Time
 	Started time.Time     // when the node's process started
 	Replace time.Duration // how long a voter may be down before another node gets its vote
-	Cluster api.Cluster
-	Resync  []api.Resync
-	Scrub   api.Scrub
-	Bricks  []Brick
 
-	NotServed  []string // disks and targets that the iSCSI target could not set up
-	Other      []string // problems with the node's configuration
-	Superseded []string // nodes that know another process with this node's identity
-	Removed    []string // nodes that report that this node is not a member
+	Cluster  api.Cluster
+	Resync   []api.Resync
+	Scrub    api.Scrub
+	Notified []api.Notified
+	Bricks   []Brick
+
+	Silent     []placement.NodeID // nodes that this node does not hear from
+	Superseded []string           // nodes that know a newer process with this node's identity
+	Removed    []string           // nodes that report that this node is not a member
+	NotServed  []string           // a sentence for each disk or target that could not be exported
+	Unoffered  []string           // targets whose chosen nodes or portal groups no longer exist
+
+	Certificate   error  // why admin.certificate is not valid
+	ReloadRefused string // why the last reload was refused
+	ConfigIgnored string // why a part of petal.toml has no effect
 }
 
 // Brick is a brick of the reporting node. Sizes are in bytes.
 type Brick struct {
+	Number           uint32
 	Path             string
 	Failed           error // nil while the brick works or is being opened
 	Available, Total uint64
 	Kept             uint64 // the part of Total that is reserved for writes in flight
 	ChecksumErrors   uint64 // damaged blocks that were read and are not known to be repaired
+	StateCopyStale   bool
 }
 
-// Problems lists what an administrator should look at, except the health of disks.
-func Problems(s *meta.State, f Facts) []string {
-	out := slices.Concat(f.NotServed, clusterProblems(s, f.Cluster, f.Replace), resyncProblems(f.Resync), scheduleProblems(s, f.Started, f.Now),
-		replicationProblems(s, f.Now), clockProblems(s), f.Other, scrubProblems(f.Scrub))
-	if len(f.Superseded) > 0 && !f.Cluster.Lease {
-		out = append(out, "another process runs with this node's identity, say "+strings.Join(f.Superseded, ", ")+": two copies of one node; stop this one, and delete it or the other")
-	}
-	if len(f.Removed) > 0 && !f.Cluster.Lease {
-		out = append(out, "this node is no member of the cluster any more, say "+strings.Join(f.Removed, ", ")+": stop it; to come back it joins anew, with an empty directory and brick")
-	}
-	for _, b := range f.Bricks {
-		out = append(out, brickProblems(b)...)
-	}
-	return out
+// Problems returns the conditions that make the reporting node's status degraded. Members and Disks return the others.
+func Problems(s *meta.State, f Facts) []api.Condition {
+	c := &checker{s: s, Facts: f, self: subjectOf(s, meta.AboutNode(f.Self))}
+	c.checkMembership()
+	c.checkExports()
+	c.checkLoss()
+	c.checkSpace()
+	c.checkBricks()
+	c.checkDrains()
+	c.checkVotes()
+	c.checkResync()
+	c.checkJobs()
+	c.checkReplications()
+	c.checkScrub()
+	c.checkConfig()
+	return c.found
 }
 
-// clusterProblems lists the problems that an operator should look at, except those of disks.
-func clusterProblems(s *meta.State, c api.Cluster, replace time.Duration) (out []string) {
-	if !c.Quorum {
-		out = append(out, "no quorum: this node hears from no majority of the voters "+voterAddresses(s)+"; start those that are down, or mend the network between them; "+
-			"if they have other addresses now, name these in cluster.peers; if most of them are lost for good, see `petal cluster recover --help`")
-	}
-	switch {
-	case c.Lease:
-	case len(s.Nodes()) == 1:
-		out = append(out, "no lease: this node, which is alone, serves no disks until its own disk answers in time; see what else uses it, and the kernel's log")
-	default:
-		out = append(out, "no lease: this node serves no disks until the cluster gives it one")
-	}
-	if len(c.CutOff) > 0 {
-		who := strings.Join(c.CutOff, " and ")
-		out = append(out, fmt.Sprintf("this node does not reach %s, which another node does: its portals are closed until then; mend the network between this node and %s", who, who))
-	}
-	out = slices.Concat(out, lossProblems(s), spaceProblems(s), backgroundProblems(s), drainProblems(s))
-	if len(s.Nodes()) == 2 {
-		out = append(out, fmt.Sprintf("two nodes and no third vote: the loss of %s stops both; add a witness (`petal witness`) or a third node", strings.Join(c.Voters, " or of ")))
-	} else if p := voteProblem(viewVotes(s), replace, spareVoters(s)); p != "" && c.Quorum {
-		out = append(out, p)
-	}
-	return out
+// checker collects the problems of one node.
+type checker struct {
+	Facts
+	s     *meta.State
+	self  api.Subject
+	found []api.Condition
 }
 
-// spaceProblems lists the nodes whose bricks are nearly full. Every node gives the same answer.
-func spaceProblems(s *meta.State) (out []string) {
-	for _, srv := range s.Nodes() {
-		for _, b := range srv.AllBricks() {
-			if b.Full == 0 {
-				continue
-			}
-			which := "the brick"
-			if len(srv.Further) > 0 {
-				which = "brick " + b.Path
-			}
-			out = append(out, fmt.Sprintf("%s of %s is more than %d %% full: when it is full, writes to new places of the disks that have a part there fail at all nodes (%s); delete or unmap what is not needed, or give the brick more space",
-				which, srv.Name, b.Full, s.DisksOn(srv.ID)))
+func (c *checker) add(code Code, subject api.Subject, message string, fixes ...api.Fix) {
+	c.found = append(c.found, code.of(subject, message, fixes...))
+}
+
+func (c *checker) checkMembership() {
+	if !c.Cluster.Quorum {
+		c.add(NoQuorum, c.self, "no quorum: this node cannot reach a majority of the voters, which are "+voterAddresses(c.s),
+			fix("start the voters that are down, or repair the network between them", "systemctl start petal"),
+			fix("if their addresses have changed, list the new ones in cluster.peers", ""),
+			lossyFix("if most of them are permanently lost, stop this node and recover the cluster", "petal cluster recover"))
+	}
+	if cutOff := phrase.And(c.Cluster.CutOff); cutOff != "" {
+		c.add(nodeCutOff, c.self, fmt.Sprintf("this node cannot reach %s, although another node can: it has closed its portals", cutOff),
+			fix("repair the network between this node and "+cutOff, ""))
+	}
+	if c.Cluster.Lease {
+		return
+	}
+	if len(c.s.Nodes()) == 1 {
+		c.add(noLease, c.self, "this node serves no disks, because its drive responds too slowly",
+			fix("check what else uses the drive, and read the kernel's log", "journalctl --dmesg"))
+	} else {
+		c.add(noLease, c.self, "this node serves no disks until the cluster permits it")
+	}
+	if len(c.Superseded) > 0 {
+		c.add(nodeDuplicate, c.self, "another process runs with this node's identity, according to "+phrase.And(c.Superseded),
+			fix("stop this process, and delete one of the two copies of the node", "systemctl stop petal"))
+	}
+	if len(c.Removed) > 0 {
+		c.add(nodeRemoved, c.self, "this node was removed from the cluster, according to "+phrase.And(c.Removed),
+			fix("stop it; it can join again with an empty directory and empty bricks", "systemctl stop petal"))
+	}
+}
+
+func (c *checker) checkExports() {
+	for _, message := range c.NotServed {
+		c.add(notServed, c.self, message, fix("the node tries again by itself; if that does not help, read its log", "journalctl --unit petal"))
+	}
+	for _, name := range c.Unoffered {
+		c.add(targetNotOffered, subjectOf(c.s, meta.AboutName("target", name)), fmt.Sprintf("no portal offers target %q, so no host can reach it", name),
+			fix("show the nodes and portal groups that are chosen for it, and choose others", "petal target offer "+name))
+	}
+}
+
+func (c *checker) checkLoss() {
+	var lost []string
+	for _, d := range c.s.Disks() {
+		if !d.LostSince.IsZero() {
+			lost = append(lost, d.Name)
 		}
 	}
-	return out
+	if len(lost) > 0 {
+		c.add(dataLost, wholeCluster, "data of "+phrase.Named("disk", lost)+" is permanently lost: hosts read zeros or older data in its place",
+			fix("see how much is lost, and restore it from a backup", "petal disk show "+lost[0]))
+	}
 }
 
-// resyncProblems lists problems that resyncing can't solve by itself.
-func resyncProblems(list []api.Resync) (out []string) {
+var freeSpace = fix("delete disks or snapshots, discard unused blocks on hosts, or add a drive", "petal brick add PATH")
+
+func (c *checker) checkSpace() {
+	for _, node := range c.s.Nodes() {
+		for _, b := range node.AllBricks() {
+			if b.Full > 0 {
+				c.add(brickFilling, brickSubject(c.s, node, b.Number), fmt.Sprintf("%s is more than %d%% full: when it is full, writes that need "+
+					"new space will fail on all disks with data there (%s)", brickName(node, b.Number), b.Full, c.s.DisksOn(node.ID)), freeSpace)
+			}
+		}
+	}
+}
+
+// checkBricks checks the bricks of the reporting node.
+func (c *checker) checkBricks() {
+	for _, b := range c.Bricks {
+		if node := c.s.Node(c.Self); node != nil { // a brick that could not be opened does not know its number
+			if i := slices.IndexFunc(node.Further, func(x meta.Brick) bool { return x.Path == b.Path }); i >= 0 {
+				b.Number = node.Further[i].Number
+			}
+		}
+		subject := subjectOf(c.s, meta.AboutBrick(c.Self, b.Number, b.Path))
+		if b.Failed != nil {
+			c.add(BrickFailed, subject, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed), brickFixes(subject)...)
+		}
+		if b.ChecksumErrors > 0 {
+			c.add(brickChecksums, subject, fmt.Sprintf("brick %s has returned %s with a wrong checksum since the node started",
+				b.Path, phrase.Count(int(b.ChecksumErrors), "block")),
+				fix("repair the damage and list what is lost; a scrub that finds nothing ends this condition", "petal scrub now --wait"))
+		}
+		if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
+			c.add(brickFull, subject, fmt.Sprintf("brick %s is full: writes that need new space fail, while reads and overwrites continue", b.Path), freeSpace)
+		}
+		if b.StateCopyStale {
+			c.add(brickStateCopy, subject, fmt.Sprintf("brick %s has no room for its copy of the cluster state, which a recovery would need", b.Path),
+				fix("free some space on its file system", ""))
+		}
+	}
+}
+
+// checkResync reports what keeps this node from catching up.
+func (c *checker) checkResync() {
 	var lost uint64
-	var of, full []string
-	for _, r := range list {
-		if r.Unrecoverable > 0 {
-			lost, of = lost+r.Unrecoverable, append(of, r.Link)
-		}
-		if r.Full {
-			full = append(full, r.Link)
-		}
+	for _, r := range c.Resync {
+		lost += r.Unrecoverable
 	}
 	if lost > 0 {
-		out = append(out, fmt.Sprintf("%s: %s of the disks there are lost, no node has them any more: reading them is an I/O error (MEDIUM ERROR); write them anew, or restore them from a backup", someLinks(of), config.FormatSize(lost)))
+		c.add(blocksLost, c.self, fmt.Sprintf("no node has a copy of %s that this node lacks: hosts get an I/O error when they read it", phrase.Size(lost)),
+			fix("list the blocks, then overwrite them or restore them from a backup", "petal scrub now --wait"))
 	}
-	if len(full) > 0 {
-		out = append(out, fmt.Sprintf("%s: this node can't catch up, its brick is full: make room there; it goes on by itself", someLinks(full)))
+	if slices.ContainsFunc(c.Resync, func(r api.Resync) bool { return r.Full }) {
+		c.add(resyncLacksSpace, c.self, "this node cannot catch up, because its brick is full", freeSpace)
 	}
-	return out
 }
 
-// scrubProblems lists the damage that scrubs did not mend, and says if they are late.
-func scrubProblems(x api.Scrub) (out []string) {
-	where := func(kind string, bytes uint64) string {
-		text := config.FormatSize(bytes)
-		if i := slices.IndexFunc(x.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
-			text += fmt.Sprintf(", first in %s at LBA %d", x.Findings[i].Disk, x.Findings[i].LBA)
+func (c *checker) checkScrub() {
+	damage := func(code Code, kind string, bytes uint64, format, advice string) {
+		if bytes == 0 {
+			return
 		}
-		return text + "; see `petal scrub status`"
+		where := phrase.Size(bytes)
+		if i := slices.IndexFunc(c.Scrub.Findings, func(f api.Finding) bool { return f.Kind == kind }); i >= 0 {
+			where += fmt.Sprintf(", first in %s at LBA %d", c.Scrub.Findings[i].Disk, c.Scrub.Findings[i].LBA)
+		}
+		c.add(code, wholeCluster, fmt.Sprintf(format, where), fix("list the blocks", "petal scrub status"), fix(advice+", then scrub again", "petal scrub now"))
 	}
-	if x.Lost > 0 {
-		out = append(out, fmt.Sprintf("a scrub has found data without a good copy (%s): reading it is an I/O error; restore it from a backup, then `petal scrub now`", where("lost", x.Lost)))
+	damage(scrubDataLost, "lost", c.Scrub.Lost, "a scrub has found data without a good copy (%s): hosts get an I/O error when they read it",
+		"restore them from a backup")
+	damage(scrubCopiesDiffer, "differing", c.Scrub.Differing, "a scrub has found copies that differ (%s): hosts may read either",
+		"write the correct data from a host")
+	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy (%s): hosts read the good copies",
+		"make room on the brick or replace its drive")
+	if c.Scrub.Overdue > 0 {
+		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for %d%% of the data: damage may go unnoticed", max(1, 100*c.Scrub.Overdue/c.Scrub.Links)),
+			fix("give it a higher rate, more hours per day or a longer interval", "petal scrub set"))
 	}
-	if x.Differing > 0 {
-		out = append(out, fmt.Sprintf("a scrub has found copies that differ (%s): hosts may read either; write the right data there, then `petal scrub now`", where("differing", x.Differing)))
-	}
-	if x.Unmended > 0 {
-		out = append(out, fmt.Sprintf("a scrub could not mend damage that other nodes make up for (%s): make room on that brick or replace it, then `petal scrub now`", where("unmended", x.Unmended)))
-	}
-	if x.Overdue > 0 {
-		out = append(out, fmt.Sprintf("the scrub is overdue for %s: damage may go unnoticed; give it a higher rate, more hours or more days with `petal scrub set`", plural(x.Overdue, "link")))
-	}
-	return out
 }
 
-// brickProblems lists the problems of a brick that an operator should look at.
-func brickProblems(b Brick) (out []string) {
-	if b.Failed != nil {
-		out = append(out, fmt.Sprintf("brick %s has failed and serves nothing: %v", b.Path, b.Failed))
+func (c *checker) checkConfig() {
+	const reload = "systemctl reload petal"
+	if err := c.Certificate; err != nil {
+		c.add(certificateInvalid, c.self, fmt.Sprintf("browsers do not get a valid admin.certificate: %v", err), fix(meta.HintOf(err)+", then reload", reload))
 	}
-	if b.ChecksumErrors > 0 {
-		out = append(out, fmt.Sprintf("brick %s: %d blocks failed their checksum since the node started; `petal scrub now --wait` mends them or lists what is lost, and a scrub that finds nothing or a restart ends this message", b.Path, b.ChecksumErrors))
+	if c.ReloadRefused != "" {
+		c.add(reloadRefused, c.self, "the last reload was refused, and the node still uses its earlier configuration: "+c.ReloadRefused,
+			fix("correct the mistake, then reload", reload))
 	}
-	if b.Total > 0 && b.Available < b.Kept+(b.Total-b.Kept)/50 {
-		out = append(out, fmt.Sprintf("brick %s is full: writes to new places fail, all else goes on", b.Path))
+	if c.ConfigIgnored != "" {
+		c.add(configIgnored, c.self, c.ConfigIgnored)
 	}
-	return out
+	for _, n := range c.Notified {
+		if n.Error != "" {
+			c.add(notifyFailing, subjectOf(c.s, meta.AboutName("receiver", n.Receiver)), fmt.Sprintf("notifications by %s are not delivered: %s", n.Receiver, n.Error),
+				fix("the nodes try again by themselves; to try now", "petal notify test"))
+		}
+	}
 }

@@ -22,7 +22,7 @@ func healthOfShards(t *testing.T) {
 	is := func(s *meta.State, state string, served int, risks string, words ...string) {
 		t.Helper()
 		links := viewLinks(s, 1)
-		h, waits := healthOf(links), SealingWaits(s, 1)
+		h, waits := healthOf(links, true), SealingWaits(s, 1)
 		if h.State != state || h.Served != served || riskWords(h.Risks) != risks || (waits == "") != (words == nil) {
 			t.Errorf("%+v, %q; want %s, %d, %q", h, waits, state, served, risks)
 		}
@@ -37,14 +37,14 @@ func healthOfShards(t *testing.T) {
 	}
 	is(s, "healthy", 100, "")
 	wantWords(t, []string{DrainObstacle(s, s.Node(5), HomesWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
-	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost", "n3 lacks some", "rebuilt on n3", "20 % of the disk is not sealed because shards are missing")
+	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost", "n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
 	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
 	s = agree(checked(0), down(2))
-	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "take the missing shards", "because n2 is out of service")
+	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "take what is missing", "because n2 is out of service")
 	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) || !slices.Equal(StopsWithout(s, s.Node(4)), []string{"d"}) {
 		t.Errorf("the link is %+v, and without n4 stop %v", l, StopsWithout(s, s.Node(4)))
 	}
-	is(agree(down(4)), "unavailable", 0, "", "sealed data in 100 % of the disk is not served", "as n2 and n4 come back")
+	is(agree(down(4)), "unavailable", 0, "", `100% of disk "data" is partly unavailable`, "n2 is down", "n4 is down")
 }
 
 // wantWords checks that some sentences have all the words.

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -30,11 +31,10 @@ type nobody struct{}
 
 func (nobody) Send(placement.NodeID, []byte) bool { return false }
 
-// TestHealthOfAState: what health is judged by is what is agreed: of each member of
-// each link whether it is up, in sync, and has a brick; and who votes.
+// TestHealthOfAState checks that problems and health follow from the cluster state.
 func TestHealthOfAState(t *testing.T) { synctest.Test(t, healthOfAState) }
 
-// agreeing is a lone node that agrees on whatever it is told.
+// agreeing returns a function that applies commands to the state of a new cluster.
 func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(64 << 20), Dir: "meta", Self: 1, Clock: still{time.Now().Add(-time.Hour)},
 		Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Wall: time.Now})
@@ -45,7 +45,8 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
-	return func(cmds ...*metapb.Command) (s *meta.State) {
+	var s *meta.State
+	return func(cmds ...*metapb.Command) *meta.State {
 		t.Helper()
 		for _, c := range cmds {
 			if s, err = g.Propose(context.Background(), c); err != nil {
@@ -73,17 +74,16 @@ func healthOfAState(t *testing.T) {
 	down := func(who ...uint32) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: who}}}
 	}
-	says := func(s *meta.State, c api.Cluster, words ...string) {
+	says := func(s *meta.State, c api.Cluster, codes, words string) {
 		t.Helper()
-		got := clusterProblems(s, c, time.Minute)
-		if len(got) != len(words) {
-			t.Errorf("problems %q, want those of %q", got, words)
-			return
+		if got := Problems(s, Facts{Self: 1, Cluster: c}); codesOf(got) != codes || !strings.Contains(fmt.Sprint(got), words) {
+			t.Errorf("problems %q: %v; want %q with %q", codesOf(got), got, codes, words)
 		}
-		for i, w := range words {
-			if !strings.Contains(got[i], w) {
-				t.Errorf("problem %q, want %q", got[i], w)
-			}
+	}
+	members := func(s *meta.State, codes string, silent ...placement.NodeID) {
+		t.Helper()
+		if got := Members(s, Facts{Self: 1, Silent: silent}); codesOf(got) != codes {
+			t.Errorf("members %q: %v; want %q", codesOf(got), got, codes)
 		}
 	}
 	healthy := func(s *meta.State, state string, served int, why, risks string) {
@@ -98,25 +98,26 @@ func healthOfAState(t *testing.T) {
 	}
 	well := api.Cluster{Quorum: true, Lease: true, Voters: []string{"n1"}}
 	s := agree(start(1))
-	says(s, well)
+	says(s, well, "", "")
 	if v := viewVotes(s); v != nil {
 		t.Errorf("alone: %v", v)
 	}
 	s = agree(join("n2"), start(2))
-	says(s, well, "two nodes and no third vote: the loss of n1 stops both")
+	says(s, well, "no-witness", "the loss of n1 stops both")
 	s = agree(join("n3"), start(3), create("d", 1, "mirror"))
-	says(s, well, "only n1 votes: its loss would stop the whole cluster")
-	says(s, api.Cluster{}, "if most of them are lost for good, see `petal cluster recover --help`", "no lease")
-	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no quorum: this node hears from no majority of the voters n1 (h1:1)", "no lease", "this node does not reach n2 and n3, which another node does")
+	says(s, well, "quorum-at-risk", "only n1 votes: its loss would stop the whole cluster")
+	says(s, api.Cluster{}, "no-lease no-quorum", "`petal cluster recover` (can lose data)")
+	says(s, api.Cluster{CutOff: []string{"n2", "n3"}}, "no-lease no-quorum node-cut-off", "n1 (h1:1)")
 	healthy(s, "healthy", 100, "", "n1 100")
 	if !spareVoters(s) {
-		t.Error("nobody could vote in another's place")
+		t.Error("no node could take over a vote")
 	}
 	full := func(percent uint32) *metapb.Command {
 		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
 	}
-	says(agree(full(80)), well, "the brick of n3 is more than 80 % full: when it is full, writes to new places of the disks that have a part there fail at all nodes (disks d)", "only n1 votes")
-	says(agree(full(0)), well, "only n1 votes")
+	says(agree(full(80)), well, "brick-filling quorum-at-risk", "the brick of n3 is more than 80% full")
+	says(agree(full(0)), well, "quorum-at-risk", "")
+	members(s, "node-silent", 2)
 
 	s = agree(exclude(s, 2), down(2))
 	if h := NewDisks(s, true).Of(s.Disk("d")); h.Since == nil || len(h.Risks) != 2 || !h.Risks[0].Majority || h.Risks[1].Majority {
@@ -124,7 +125,8 @@ func healthOfAState(t *testing.T) {
 	}
 	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")
 	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
-	healthy(s, "unavailable", 67, "the brick of n3 has failed", "n1 100 lost")
+	healthy(s, "unavailable", 67, "the brick of n3 failed", "n1 100 lost")
+	members(s, "brick-failed node-down")
 	s = agree(down(1, 3))
 	if v := viewVotes(s); !slices.Equal(v, []voteView{{"n1", true}}) || spareVoters(s) {
 		t.Errorf("all are down: voters %v, others could vote: %t", v, spareVoters(s))
@@ -132,7 +134,7 @@ func healthOfAState(t *testing.T) {
 	healthy(s, "unavailable", 0, "n1 is down", "")
 }
 
-// exclude takes a server out of all links where another one is in sync.
+// exclude takes a node out of all links in which another node is in sync.
 func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 	r := &metapb.Reconfigure{}
 	for _, id := range s.LinksOf(who) {
@@ -145,11 +147,26 @@ func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 	return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
 }
 
-// TestBrickOfAClusterIsFull although it has the space left that it keeps for writes under way.
-func TestBrickOfAClusterIsFull(t *testing.T) {
-	for kept, want := range map[uint64]int{0: 0, 64 << 20: 1} {
-		if got := brickProblems(Brick{Total: 200 << 20, Available: 60 << 20, Kept: kept}); len(got) != want {
-			t.Errorf("with %d bytes kept: %q", kept, got)
+// working is the view of a node that has a quorum and a lease.
+var working = api.Cluster{Quorum: true, Lease: true}
+
+// problemsWith returns the problems with one code.
+func problemsWith(s *meta.State, code Code) []api.Condition {
+	all := Problems(s, Facts{Self: 1, Now: time.Now(), Cluster: working})
+	return slices.DeleteFunc(all, func(c api.Condition) bool { return Code(c.Code) != code })
+}
+
+// TestOwnBricks checks the conditions that only a brick's node knows. Space that is kept for writes in flight is not free.
+func TestOwnBricks(t *testing.T) {
+	for want, b := range map[string]Brick{
+		"":                       {Total: 200 << 20, Available: 60 << 20},
+		"brick-full":             {Total: 200 << 20, Available: 60 << 20, Kept: 64 << 20},
+		"brick-state-copy-stale": {StateCopyStale: true},
+		"brick-checksum-errors":  {ChecksumErrors: 1},
+		"brick-failed":           {Failed: errors.New("input/output error")},
+	} {
+		if got := codesOf(Problems(&meta.State{}, Facts{Self: 1, Cluster: working, Bricks: []Brick{b}})); got != want {
+			t.Errorf("%+v: %q, want %q", b, got, want)
 		}
 	}
 }

@@ -9,9 +9,9 @@ import (
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
-// voteView holds what the cluster's health needs to know about a voter.
 type voteView struct {
 	name string
 	down bool
@@ -24,15 +24,14 @@ func viewVotes(s *meta.State) []voteView {
 	}
 	var out []voteView
 	for _, id := range s.Conf().Voters {
-		srv := s.Node(id)
-		out = append(out, voteView{s.NameOf(id), srv == nil || !srv.Down.IsZero()})
+		node := s.Node(id)
+		out = append(out, voteView{s.NameOf(id), node == nil || !node.Down.IsZero()})
 	}
 	return out
 }
 
-// pivotal returns the voters that are up, if they are a majority and would be none with one
-// fewer. Without a majority no node gets a lease, and nothing is served, whatever the state of
-// the disks' copies is.
+// pivotal returns the voters that are up if they are the smallest possible majority. Without a majority no node gets
+// a lease, so nothing is served regardless of the copies.
 func pivotal(votes []voteView) []string {
 	var up []string
 	for _, v := range votes {
@@ -46,8 +45,7 @@ func pivotal(votes []voteView) []string {
 	return up
 }
 
-// withVotes adds the loss of the majority to the risks of a disk: to what the failure of one more
-// node would do to it.
+// withVotes adds the loss of the majority to the risks of a disk.
 func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
 	for _, name := range pivotal(votes) {
 		i := slices.IndexFunc(risks, func(r api.Risk) bool { return r.Node == name })
@@ -60,28 +58,37 @@ func withVotes(risks []api.Risk, votes []voteView) []api.Risk {
 	return risks
 }
 
-// voteProblem returns a text if one more failure would cost the majority. The text says so, and
-// how to prevent it. replace is when a voter that is down loses its vote. others says whether
-// another node could get that vote.
-func voteProblem(votes []voteView, replace time.Duration, others bool) string {
+// checkVotes reports that the failure of one more node would cost the majority.
+func (c *checker) checkVotes() {
+	if len(c.s.Nodes()) == 2 {
+		c.add(noWitness, wholeCluster, "the cluster has two nodes and no witness: the loss of "+phrase.Or(c.Cluster.Voters)+" stops both",
+			fix("add a third node, or a witness", "petal witness"))
+	} else if c.Cluster.Quorum {
+		c.found = append(c.found, voteRisk(viewVotes(c.s), c.Replace, spareVoters(c.s))...)
+	}
+}
+
+// voteRisk returns a condition if one more failure would cost the majority. replace is how long a voter may be down
+// before it loses its vote, and spare reports whether another node could get that vote.
+func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Condition {
 	up := pivotal(votes)
 	if len(up) == 0 {
-		return ""
+		return nil
 	}
 	if len(votes) == 1 {
-		return fmt.Sprintf("only %s votes: its loss would stop the whole cluster; nodes that have joined get votes when they are up and have all that was agreed on", up[0])
+		return []api.Condition{quorumAtRisk.of(wholeCluster, "only "+up[0]+" votes: its loss would stop the whole cluster",
+			fix("start the nodes that have joined; they become voters when they have received the cluster state", "systemctl start petal"))}
 	}
-	var all, down []string
+	c := quorumAtRisk.of(wholeCluster, fmt.Sprintf("only %d of the %d voters are up: the loss of %s would stop the whole cluster", len(up), len(votes), phrase.Or(up)))
 	for _, v := range votes {
-		if all = append(all, v.name); v.down {
-			down = append(down, v.name)
+		if v.down {
+			c.Fixes = append(c.Fixes, startNode(v.name))
 		}
 	}
-	s := fmt.Sprintf("of the voters %s only %s are up: the loss of one more would stop the whole cluster; start %s", strings.Join(all, ", "), strings.Join(up, ", "), strings.Join(down, ", "))
-	if others {
-		s += fmt.Sprintf(", or wait: another node votes in its place when it has been down for %v", replace)
+	if spare {
+		c.Fixes = append(c.Fixes, fix(fmt.Sprintf("or wait: another node takes over the vote of a node that has been down for %v", replace), ""))
 	}
-	return s
+	return []api.Condition{c}
 }
 
 // spareVoters reports whether there are nodes that are up and have no vote.
@@ -97,8 +104,8 @@ func voterAddresses(s *meta.State) string {
 	var out []string
 	for _, id := range s.Conf().Voters {
 		text := s.NameOf(id)
-		if srv := s.Node(id); srv != nil && len(srv.Addresses) > 0 {
-			text += " (" + strings.Join(srv.Addresses, ", ") + ")"
+		if node := s.Node(id); node != nil && len(node.Addresses) > 0 {
+			text += " (" + strings.Join(node.Addresses, ", ") + ")"
 		}
 		out = append(out, text)
 	}

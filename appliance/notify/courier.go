@@ -11,6 +11,7 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/appliance/health"
 )
 
 // The times of a courier. Those without a unit are multiples of notify.gather.
@@ -104,22 +105,22 @@ func (c *courier) retryAfter(failures uint32) time.Duration {
 
 // watchQuorum adds the loss of the quorum, and its return, to own.
 func (c *courier) watchQuorum(v View) {
-	add := func(at time.Time, text string) {
+	add := func(at time.Time, code, text string) {
 		name := c.node.Status().Node
-		c.own = append(c.own[max(0, len(c.own)+1-maxOwn):], api.Event{Time: at, Kind: "quorum", Node: name, Text: "node " + name + text,
-			Attention: !v.Quorum, Resolved: v.Quorum, Subject: "quorum " + name})
+		c.own = append(c.own[max(0, len(c.own)+1-maxOwn):], api.Event{Time: at, Kind: "quorum", Code: code, Node: name, Text: "node " + name + text,
+			Attention: !v.Quorum, Resolved: v.Quorum, Subject: "quorum " + name, Condition: string(health.NoQuorum), Severity: health.NoQuorum.Severity()})
 	}
 	switch {
 	case v.Quorum:
 		if c.told {
-			add(time.Now(), " has the quorum again")
+			add(time.Now(), "quorum.regained", " has the quorum again")
 		}
 		c.lost, c.told = time.Time{}, false
 	case v.Removed: // as its operator has wanted
 	case c.lost.IsZero():
 		c.lost = time.Now()
 	case !c.told && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
-		add(c.lost, " has lost the quorum, and serves no disks")
+		add(c.lost, "quorum.lost", " has lost the quorum and serves no disks")
 		c.told = true
 	}
 }

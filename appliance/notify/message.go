@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
 )
 
 // The bounds of a message.
@@ -28,12 +29,20 @@ type Message struct {
 	Events    []api.Event `json:"events"`           // the latest ones, oldest first
 	More      int         `json:"more,omitempty"`   // earlier ones that are not listed
 	Missed    uint64      `json:"missed,omitempty"` // events of any kind that were gone before they could be told
-	Problems  []string    `json:"problems"`         // as the message is sent
+	Problems  []string    `json:"problems"`         // Conditions, each as one line
+
+	Conditions []api.Condition `json:"conditions"` // what is wrong when the message is sent
 }
 
 func newMessage(st api.Status, events []api.Event, missed uint64) *Message {
 	more := max(0, len(events)-maxListed)
-	m := &Message{ClusterID: st.ClusterID, Cluster: st.Cluster.Name, Node: st.Node, Events: append([]api.Event{}, events[more:]...), More: more, Missed: missed, Problems: problemsOf(st)}
+	m := &Message{ClusterID: st.ClusterID, Cluster: st.Cluster.Name, Node: st.Node, More: more, Missed: missed,
+		Events: append([]api.Event{}, events[more:]...), Problems: []string{}, Conditions: []api.Condition{}}
+	groups := health.Summary(st)
+	for _, g := range groups[:min(len(groups), maxProblems)] {
+		g.Message = g.Text(len(st.Unhealthy))
+		m.Conditions, m.Problems = append(m.Conditions, g.Condition), append(m.Problems, g.String())
+	}
 	m.ID, m.Title = m.ClusterID+"."+m.span(), m.title()
 	return m
 }
@@ -70,41 +79,17 @@ func (m *Message) title() string {
 	return title
 }
 
-// problemsOf lists what `petal status` would show. Disks of which the same is to say share a line.
-func problemsOf(st api.Status) []string {
-	out, disks := append([]string{}, st.Problems...), map[string][]string{}
-	var kinds []string
-	for _, u := range st.Unhealthy {
-		if u.Health.State == "unknown" {
-			continue // the problems say that there is no quorum
-		}
-		kind := u.Health.State + ": " + strings.Join(slices.Concat(u.Health.Why, u.Health.Fix), "; ")
-		if disks[kind] == nil {
-			kinds = append(kinds, kind)
-		}
-		disks[kind] = append(disks[kind], u.Disk)
-	}
-	for _, kind := range kinds {
-		if names := disks[kind]; len(names) == 1 {
-			out = append(out, fmt.Sprintf("disk %s is %s", names[0], kind))
-		} else {
-			out = append(out, fmt.Sprintf("disk %s and %d more are %s", names[0], len(names)-1, kind))
-		}
-	}
-	return out[:min(len(out), maxProblems)]
-}
-
 // text returns the message for people, without its title. Each event and problem is one line.
 func (m *Message) text() string {
 	var b strings.Builder
 	if m.Missed > 0 {
-		fmt.Fprintf(&b, "Events that were gone before they could be sent: %d. Some may have needed somebody.\n", m.Missed)
+		fmt.Fprintf(&b, "Events that left the log before they could be sent: %d. Some may have been alerts.\n", m.Missed)
 	}
 	if m.More > 0 {
 		fmt.Fprintf(&b, "Earlier events that are not listed here: %d. `petal events` shows them.\n", m.More)
 	}
 	for _, e := range m.Events {
-		fmt.Fprintf(&b, "%s  %s%s", e.Time.UTC().Format("2006-01-02 15:04:05 UTC"), e.Mark(), api.OneLine(e.Text+e.Cause()))
+		fmt.Fprintf(&b, "%s  %s%s", e.Time.UTC().Format("2006-01-02 15:04:05 UTC"), e.Mark(), api.OneLine(health.Tagged(e.Condition, e.Text)+e.Cause()))
 		if e.Number != 0 {
 			fmt.Fprintf(&b, " (event %d)", e.Number)
 		}
@@ -113,8 +98,11 @@ func (m *Message) text() string {
 	if len(m.Problems) > 0 {
 		b.WriteString("\nAt present:\n")
 	}
-	for _, p := range m.Problems {
-		fmt.Fprintf(&b, "- %s\n", api.OneLine(p))
+	for _, c := range m.Conditions {
+		fmt.Fprintf(&b, "- %s: %s\n", c.Severity, api.OneLine(health.Tagged(c.Code, c.Message)))
+		for _, f := range c.Fixes {
+			fmt.Fprintf(&b, "  fix: %s\n", api.OneLine(f.String()))
+		}
 	}
 	fmt.Fprintf(&b, "\nSent by node %s of cluster %s.\n", m.Node, m.ClusterID)
 	return b.String()

@@ -123,7 +123,7 @@ func (n *Notifier) Outcomes() (out []api.Notified) {
 // Test sends a test message to each receiver that the node has. It waits at most 20 s.
 func (n *Notifier) Test(ctx context.Context) []api.Notified {
 	conf, st := n.node.Config(), n.node.Status()
-	m := newMessage(st, []api.Event{{Time: time.Now(), Kind: "test", Node: st.Node, Text: "this is a test message"}}, 0)
+	m := newMessage(st, []api.Event{{Time: time.Now(), Kind: "test", Code: "test.message", Node: st.Node, Text: "this is a test message"}}, 0)
 	out := make([]api.Notified, 0, len(n.couriers))
 	var all sync.WaitGroup
 	for _, c := range n.couriers {

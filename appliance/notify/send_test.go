@@ -32,24 +32,27 @@ import (
 const odd = "<script>alert(\"x\")</script> <!channel> \\ ' =1+1 \x1b[2J ü\r\nBcc: other@example.com\r\n.\r\nQUIT"
 
 func messageOf(text string) *Message {
-	st := api.Status{Node: "n1", ClusterID: "c1", Problems: []string{text}}
+	st := api.Status{Node: "n1", ClusterID: "c1", Conditions: []api.Condition{{Message: text}}}
 	return newMessage(st, []api.Event{{Number: 7, Kind: "brick", Text: text, Attention: true}}, 0)
 }
 
 func TestMessage(t *testing.T) {
-	at, sick := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), api.Health{State: "degraded", Why: []string{"n3 is down"}, Fix: []string{"start n3"}}
-	m := newMessage(api.Status{Node: "n1", ClusterID: "c1", Cluster: api.Cluster{Name: "lab"}, Unhealthy: []api.Unwell{{Disk: "a", Health: sick}, {Disk: "b", Health: sick}}}, []api.Event{
+	at, sick := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), api.Health{State: "degraded", Conditions: []api.Condition{
+		{Code: "node-down", Severity: "warning", Message: "n3 is down", Fixes: []api.Fix{{Description: "start n3", Command: "systemctl start petal"}}}}}
+	m := newMessage(api.Status{Node: "n1", ClusterID: "c1", Cluster: api.Cluster{Name: "lab"},
+		Unhealthy: []api.Unwell{{Disk: "a", Health: sick}, {Disk: "b", Health: sick}}}, []api.Event{
 		{Number: 7, Time: at, Text: "n2 is off", Attention: true, Subject: "down 2"},
-		{Number: 8, Time: at, Text: "n3 is off", Attention: true, Subject: "down 3"},
+		{Number: 8, Time: at, Text: "n3 is off", Condition: "node-down", Attention: true, Subject: "down 3"},
 		{Number: 9, Time: at, Text: "n2 is back", Resolved: true, Subject: "down 2"}}, 0)
 	const want = `c1.7-9
 petal lab: ATTENTION: n3 is off (and 2 more)
 2027-01-02 03:04:05 UTC  ATTENTION: n2 is off (event 7)
-2027-01-02 03:04:05 UTC  ATTENTION: n3 is off (event 8)
+2027-01-02 03:04:05 UTC  ATTENTION: [node-down] n3 is off (event 8)
 2027-01-02 03:04:05 UTC  resolved: n2 is back (event 9)
 
 At present:
-- disk a and 1 more are degraded: n3 is down; start n3
+- warning: [node-down] n3 is down
+  fix: start n3: ` + "`systemctl start petal`" + `
 
 Sent by node n1 of cluster c1.
 `

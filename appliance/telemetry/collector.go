@@ -78,6 +78,7 @@ var (
 	descUnreached       = desc("petal_unreached_nodes", "Nodes that another node reaches and this one does not; its portals are closed unless it is 0.")
 	descNotifyFails     = desc("petal_notify_failing", "1 while notifications are not delivered to a receiver of this node.", "receiver")
 	descProblems        = desc("petal_problems", "Number of problems that `petal status` lists.")
+	descCondition       = desc("petal_condition", "Number of subjects that have a condition, as this node sees it.", "code", "severity")
 )
 
 // Describe sends nothing. That makes the collector unchecked, which lets disks appear and disappear.
@@ -104,7 +105,7 @@ func (c nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descCacheBudget, float64(st.Cache.Budget))
 	counter(descCacheHits, st.Cache.Hits)
 	counter(descCacheMisses, st.Cache.Misses)
-	gauge(descProblems, float64(len(st.Problems)))
+	collectConditions(gauge, st)
 	gauge(descLease, one(st.Cluster.Lease))
 	gauge(descQuorum, one(st.Cluster.Quorum))
 	gauge(descNodes, float64(st.Cluster.Up), "up")
@@ -189,7 +190,7 @@ func (c nodeCollector) collectDisks(gauge func(*prometheus.Desc, float64, ...str
 		gauge(descDiskSnaps, float64(d.Snapshots), d.Name)
 		gauge(descDiskServed, float64(d.Health.Served), d.Name)
 		gauge(descDiskRatio, float64(d.Health.Served)/100, d.Name)
-		gauge(descDiskHealthy, one(d.Health.State == "healthy"), d.Name)
+		gauge(descDiskHealthy, one(d.Health.State == api.DiskHealthy), d.Name)
 		gauge(descDiskLost, float64(d.Health.LostLinks), d.Name)
 		if p := d.Parity; p != nil {
 			gauge(descDiskParity, float64(p.Hot), d.Name, "hot")
@@ -232,5 +233,17 @@ func (c nodeCollector) collectLimits(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, float64(held), d.Name)
 			ch <- prometheus.MustNewConstMetric(descHeldFor, prometheus.CounterValue, waited.Seconds(), d.Name)
 		}
+	}
+}
+
+// collectConditions reports every code, so that a series does not appear only when its condition does.
+func collectConditions(gauge func(*prometheus.Desc, float64, ...string), st api.Status) {
+	gauge(descProblems, float64(len(st.Problems)))
+	subjects := map[string]float64{}
+	for _, c := range health.All(st) {
+		subjects[c.Code]++
+	}
+	for _, code := range health.Codes() {
+		gauge(descCondition, subjects[string(code)], string(code), code.Severity())
 	}
 }

@@ -25,7 +25,6 @@ type replicator struct {
 	node *cluster.Node
 	log  *slog.Logger
 	jobs map[meta.ID]*replicateJob // by the first disk
-	late lateReplications
 }
 
 // replicateJob is one attempt to send a cut, the snapshots of a replication's disks from one moment.
@@ -79,11 +78,7 @@ func (r *replicator) poll(ctx context.Context) {
 		}
 	}
 	if !mine {
-		r.late = lateReplications{}
 		return
-	}
-	if err := r.late.report(ctx, r.node, time.Now()); err != nil && ctx.Err() == nil {
-		r.log.Warn("could not record whether replications are late", "error", err)
 	}
 	for _, x := range state.Replications() {
 		cut := LatestCut(state, x.Disks)

@@ -1,14 +1,17 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"petal/appliance/api"
+	"petal/appliance/health"
+	"petal/cluster/phrase"
 )
 
-// tone says how much something needs a person. It is a class of the style sheet.
+// tone is how urgently something needs attention. Its value is a class of the style sheet.
 type tone string
 
 const (
@@ -21,15 +24,15 @@ const (
 // toneOf returns the tone of the state of a disk, a link or a brick.
 func toneOf(state string) tone {
 	switch state {
-	case "healthy", "ok":
+	case api.DiskHealthy, "ok":
 		return good
-	case "unavailable", "failed":
+	case api.DiskUnavailable, "failed":
 		return bad
 	}
 	return warning
 }
 
-// nodeState is the one word that says most about a node.
+// nodeState summarizes a node in a word or two.
 type nodeState struct {
 	Word string
 	Tone tone
@@ -38,13 +41,13 @@ type nodeState struct {
 
 func stateOf(n api.Node) nodeState {
 	switch {
-	case n.State == "new" || n.State == "leaving":
+	case n.State == api.NodeNew || n.State == api.NodeLeaving:
 		return nodeState{n.State, neutral, true}
-	case n.State == "down" && n.Maintenance:
+	case n.State == api.NodeDown && n.Maintenance:
 		return nodeState{"off", warning, true}
-	case n.State == "down":
+	case n.State == api.NodeDown:
 		return nodeState{"down", bad, true}
-	case n.State == "unheard" || n.Silent:
+	case n.State == api.NodeUnheard || n.Silent:
 		return nodeState{"silent", bad, true}
 	case slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.State == "failed" }):
 		return nodeState{"brick failed", warning, false}
@@ -58,146 +61,108 @@ func stateOf(n api.Node) nodeState {
 	return nodeState{"up", good, false}
 }
 
-// alarm is what every page says first: what is wrong, and what to do.
+// alarm is the banner at the top of every page: what is wrong, and what to do.
 type alarm struct {
 	Tone     tone
 	Headline string
 	Why, Fix []string
 }
 
-// alarmOf gathers what `petal status` says, and the nodes that are missed before the cluster has
-// agreed on that.
-func alarmOf(st api.Status, nodes []api.Node) alarm {
+// maxAlarmLines limits the conditions and the fixes of an alarm.
+const maxAlarmLines = 12
+
+// nodeHeadlines lists the conditions of nodes and bricks that appear in the headline, with the words that follow the
+// names of one node and of several.
+var nodeHeadlines = []struct {
+	code      health.Code
+	one, many string
+	tone      tone
+}{
+	{health.NodeDown, "is down", "are down", bad},
+	{health.NodeSilent, "does not answer", "do not answer", bad},
+	{health.NodeInMaintenance, "is off for maintenance", "are off for maintenance", warning},
+	{health.BrickFailed, "has a brick that has failed", "have bricks that have failed", warning},
+	{health.BrickMissing, "has a brick that is not open", "have bricks that are not open", warning},
+}
+
+// alarmOf derives the alarm from the conditions of a status.
+func alarmOf(st api.Status) alarm {
 	a := alarm{Tone: good}
-	a.addNodes(nodes, st)
+	a.addNodes(st.Conditions)
 	a.addDisks(st.Unhealthy)
-	a.Why = appendNew(a.Why, st.Problems...)
-	if len(st.Problems) > 0 && a.Headline == "" {
-		a.say(warning, "Something needs a look.")
+	a.addAdvice(st)
+	if len(st.Conditions) > 0 && a.Headline == "" {
+		a.say(warning, "Something needs attention.")
 	}
 	if !st.Cluster.Quorum {
-		a.Tone, a.Headline = bad, fmt.Sprintf("%s hears from no majority of the nodes. It serves no disks, and what it shows may be old.", st.Node)
-		a.Fix = slices.Insert(a.Fix, 0, fmt.Sprintf("ask another node first: if the others run, it is %s that is cut off, and they go on without it", st.Node))
+		a.Tone, a.Headline = bad, st.Node+" cannot reach a majority of the nodes. It serves no disks, and what it shows may be out of date."
+		a.Fix = slices.Insert(a.Fix, 0, fmt.Sprintf("ask another node first: if the others are running, only %s is cut off, and they continue without it", st.Node))
 	}
 	return a
 }
 
 // say adds a sentence to the headline.
-func (a *alarm) say(t tone, format string, args ...any) {
-	if a.Headline != "" {
-		a.Headline += " "
-	}
-	a.Headline += fmt.Sprintf(format, args...)
+func (a *alarm) say(t tone, sentence string) {
+	a.Headline = strings.TrimSpace(a.Headline + " " + sentence)
 	if a.Tone != bad {
 		a.Tone = t
 	}
 }
 
-func (a *alarm) addNodes(nodes []api.Node, st api.Status) {
-	away := map[string][]string{}
-	for _, n := range nodes {
-		away[stateOf(n).Word] = append(away[stateOf(n).Word], n.Name)
-	}
-	for _, kind := range []struct {
-		word, one, many string
-		tone            tone
-	}{
-		{"down", "is down", "are down", bad}, {"silent", "does not answer", "do not answer", bad}, {"off", "is off for maintenance", "are off for maintenance", warning},
-		{"brick failed", "has a brick that has failed", "have bricks that have failed", warning}, {"brick missing", "has a brick that is not open", "have bricks that are not open", warning},
-	} {
-		names, verb := away[kind.word], kind.many
-		if len(names) == 1 {
-			verb = kind.one
+func (a *alarm) addNodes(conditions []api.Condition) {
+	for _, h := range nodeHeadlines {
+		var names []string
+		for _, c := range conditions {
+			if name := cmp.Or(c.Subject.Node, c.Subject.Name); c.Code == string(h.code) && !slices.Contains(names, name) {
+				names = append(names, name)
+			}
 		}
 		if len(names) > 0 {
-			a.say(kind.tone, "%s %s.", some(names), verb)
+			a.say(h.tone, phrase.Some(names)+" "+phrase.Pick(len(names), h.one, h.many)+".")
 		}
-	}
-	if silent := away["silent"]; len(silent) > 0 && st.Cluster.Quorum {
-		a.Why = append(a.Why, fmt.Sprintf("%s hears nothing from %s; if the other nodes do not either, the cluster goes on without it in a few seconds", st.Node, some(silent)))
-	}
-	if lacking := append(away["brick failed"], away["brick missing"]...); len(lacking) > 0 {
-		a.Fix = append(a.Fix, fmt.Sprintf("`petal status` on %s says which brick, and why", some(lacking)))
-	}
-	if gone := append(away["down"], away["silent"]...); len(gone) > 0 {
-		a.Fix = append(a.Fix, fmt.Sprintf("look at %s: is the machine on, and its network up? There `systemctl status petal` says why petal has ended, and `systemctl start petal` starts it", some(gone)))
 	}
 }
 
 func (a *alarm) addDisks(unwell []api.Unwell) {
-	var why, fix reasons
-	in := map[string][]string{}
+	var lost []string
+	inState := map[string][]string{}
 	for _, u := range unwell {
-		state := u.Health.State
 		if u.Health.LostLinks > 0 {
-			in["lost"] = append(in["lost"], u.Disk)
-			if state == "degraded" && len(u.Health.Why) == 1 {
-				continue // its own page says how much; st.Problems has the advice
+			lost = append(lost, u.Disk)
+		}
+		if onlyLoss := u.Health.LostLinks > 0 && len(u.Health.Conditions) == 1; !onlyLoss {
+			inState[u.Health.State] = append(inState[u.Health.State], u.Disk)
+		}
+	}
+	if len(lost) > 0 {
+		a.say(bad, "Data is permanently lost: "+phrase.Some(lost)+".")
+	}
+	if names := inState[api.DiskUnavailable]; len(names) > 0 {
+		a.say(bad, "Not served, or only in part: "+phrase.Some(names)+".")
+	}
+	if names := inState[api.DiskDegraded]; len(names) > 0 {
+		a.say(warning, "Served, but with too few copies: "+phrase.Some(names)+".")
+	}
+}
+
+// addAdvice lists the first conditions and their fixes. It leaves out the fixes that can lose data: an administrator
+// should read those together with everything that is known about the disk.
+func (a *alarm) addAdvice(st api.Status) {
+	groups := health.Summary(st)
+	omitted := len(groups) > maxAlarmLines
+	for _, g := range first(groups, maxAlarmLines) {
+		a.Why = append(a.Why, health.Tagged(g.Code, g.Text(len(st.Unhealthy))))
+		for _, f := range g.Fixes {
+			switch text := f.String(); {
+			case slices.Contains(a.Fix, text):
+			case f.LosesData || len(a.Fix) == maxAlarmLines:
+				omitted = true
+			default:
+				a.Fix = append(a.Fix, text)
 			}
 		}
-		in[state] = append(in[state], u.Disk)
-		if state != "unknown" {
-			why.add(u.Disk, u.Health.Why)
-			fix.add(u.Disk, u.Health.Fix)
-		}
 	}
-	a.Why, a.Fix = append(a.Why, why.sentences()...), append(a.Fix, fix.sentences()...)
-	if names := in["lost"]; len(names) > 0 {
-		a.say(bad, "Data is lost for good: %s.", some(names))
+	if omitted {
+		a.Fix = append(a.Fix, "the pages of the disks and `petal cluster status` show more")
 	}
-	if names := in["unavailable"]; len(names) > 0 {
-		a.say(bad, "Not served, or only in part: %s.", some(names))
-	}
-	if names := in["degraded"]; len(names) > 0 {
-		a.say(warning, "Served, but with too few copies: %s.", some(names))
-	}
-}
-
-// reasons gathers the sentences of disks, most of which say the same.
-type reasons struct {
-	all   int  // disks
-	more  bool // some are left out
-	order []string
-	disks map[string][]string // that say each
-}
-
-func (r *reasons) add(disk string, sentences []string) {
-	if r.all++; r.disks == nil {
-		r.disks = map[string][]string{}
-	}
-	for _, s := range sentences {
-		if strings.Contains(s, "--accept-loss") { // what loses data is to be read on the disk's page, with all that belongs to it
-			r.more = true
-			continue
-		}
-		if r.disks[s] == nil {
-			r.order = append(r.order, s)
-		}
-		r.disks[s] = append(r.disks[s], disk)
-	}
-}
-
-// sentences returns the first few, and leaves the rest to the disks' pages. Those that do not hold
-// for all disks say for which they do.
-func (r *reasons) sentences() (out []string) {
-	const most = 10
-	for _, s := range first(r.order, most) {
-		if len(r.disks[s]) < r.all {
-			s = some(r.disks[s]) + ": " + s
-		}
-		out = append(out, s)
-	}
-	if r.more || len(r.order) > most {
-		out = append(out, "the pages of the disks say more")
-	}
-	return out
-}
-
-func appendNew(list []string, more ...string) []string {
-	for _, s := range more {
-		if !slices.Contains(list, s) {
-			list = append(list, s)
-		}
-	}
-	return list
 }

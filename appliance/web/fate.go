@@ -53,7 +53,7 @@ func riskOf(h api.Health, node string) (api.Risk, bool) {
 func fateOf(n api.Node, disks []api.Disk, sessions []api.NodeSession) fate {
 	f := fate{Majority: n.Needed}
 	for _, d := range disks {
-		unserved := func(h api.Health) bool { return h.State == "unavailable" }
+		unserved := func(h api.Health) bool { return h.State == api.DiskUnavailable }
 		f.Unsure = f.Unsure || unserved(d.Health) || slices.ContainsFunc(d.Earlier, unserved)
 		if slices.ContainsFunc(d.Earlier, func(h api.Health) bool { r, _ := riskOf(h, n.Name); return r.Lost }) {
 			f.Earlier.add(d.Name, 0)

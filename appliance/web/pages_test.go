@@ -136,21 +136,27 @@ func TestFate(t *testing.T) {
 	}
 }
 
+// TestAlarm checks the banner, and that it shows no fix that can lose data.
 func TestAlarm(t *testing.T) {
 	st := api.Status{Node: "a", Cluster: api.Cluster{Quorum: true}}
-	nodes := []api.Node{{Name: "a", State: "up"}, {Name: "b", State: "up"}}
-	if a := alarmOf(st, nodes); a.Headline != "" {
+	if a := alarmOf(st); a.Headline != "" {
 		t.Errorf("%+v", a)
 	}
-	nodes[1].Silent = true
-	if a := alarmOf(st, nodes); a.Headline != "b does not answer." || a.Tone != bad || len(a.Fix) != 1 {
+	b := api.Subject{Kind: "node", Name: "b"}
+	st.Conditions = []api.Condition{{Code: "node-silent", Subject: b, Fixes: []api.Fix{{Description: "look"}}}}
+	if a := alarmOf(st); a.Headline != "b does not answer." || a.Tone != bad || len(a.Fix) != 1 {
 		t.Errorf("%+v", a)
 	}
-	nodes[1] = api.Node{Name: "b", State: "down", Maintenance: true}
-	st.Unhealthy = []api.Unwell{{Disk: "x", Health: api.Health{State: "degraded", Why: []string{"b is down"}}},
-		{Disk: "y", Health: api.Health{State: "unavailable", Why: []string{"b is down", "half is gone"}}}}
-	want := alarm{Tone: bad, Headline: "b is off for maintenance. Not served, or only in part: y. Served, but with too few copies: x.", Why: []string{"b is down", "y: half is gone"}}
-	if a := alarmOf(st, nodes); !reflect.DeepEqual(a, want) {
+	off := api.Condition{Code: "node-in-maintenance", Subject: b, Message: "b is down"}
+	half := api.Condition{Code: "disk-unavailable", Subject: api.Subject{Kind: "disk"}, Message: "half of y is gone",
+		Fixes: []api.Fix{{Description: "start b"}, {Description: "give up", LosesData: true}}}
+	st.Conditions = []api.Condition{off}
+	st.Unhealthy = []api.Unwell{{Disk: "x", Health: api.Health{State: "degraded", Conditions: []api.Condition{off}}},
+		{Disk: "y", Health: api.Health{State: "unavailable", Conditions: []api.Condition{off, half}}}}
+	want := alarm{Tone: bad, Headline: "b is off for maintenance. Not served, or only in part: y. Served, but with too few copies: x.",
+		Why: []string{"[node-in-maintenance] b is down", "[disk-unavailable] half of y is gone"},
+		Fix: []string{"start b", "the pages of the disks and `petal cluster status` show more"}}
+	if a := alarmOf(st); !reflect.DeepEqual(a, want) {
 		t.Errorf("%+v", a)
 	}
 }

@@ -97,7 +97,7 @@ func (v *view) show(p page) {
 	f := frame{page: p, Who: strings.TrimPrefix(v.who.Name, "token ") + ", " + string(v.who.Role), role: v.who.Role, Sections: sections, Now: time.Now()}
 	f.Status = read(v, &v.d.lists.status)
 	nodes, activity := read(v, &v.d.lists.nodes), v.activity()
-	f.Alarm = alarmOf(f.Status, nodes)
+	f.Alarm = alarmOf(f.Status)
 	f.Untold = some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
 		n, _ := find(nodes, named(name))
 		return stateOf(n).Away && f.Status.Cluster.Quorum

@@ -18,11 +18,11 @@ func TestGuardsNeedTheirRelease(t *testing.T) {
 		Command(&metapb.SetAcl{Target: target, Acl: []string{host}}))
 	id, old := s.Disk("a").ID, atRelease(s, 3)
 	unmap := Command(&metapb.UnmapLun{Target: target})
-	guarded, failing := createCmd("b", 5, ""), s.BeginTrouble(ScheduleTrouble, "x", "schedule x is failing")
+	guarded, failing := createCmd("b", 5, ""), s.RecordTrouble(Trouble{Kind: ScheduleTrouble, Subject: "x", Text: "schedule x is failing"})
 	guarded.GetCreateDisk().Guard = s.Guards(id)[0].Encode(nil)
 	refused(t, old, guarded, ErrInvalid)
 	refused(t, old, failing, ErrInvalid)
-	if len(old.with(t, unmap).Guards(id)) > 0 || old.BeginTrouble(ScheduleTrouble, "x", "text") != nil {
+	if len(old.with(t, unmap).Guards(id)) > 0 || old.RecordTrouble(Trouble{Kind: ScheduleTrouble, Subject: "x", Text: "text"}) != nil {
 		t.Error("release 3 stores a guard or a trouble")
 	}
 

@@ -22,15 +22,14 @@ type Trouble struct {
 
 // The kinds of troubles.
 const (
-	ScheduleTrouble    = "schedule"    // the subject is Schedule.Subject
-	ReplicationTrouble = "replication" // the subject is the name of the first disk
-	ClockTrouble       = "clock"       // the subject is the number of a node
+	ScheduleTrouble = "schedule" // the subject is Schedule.Subject
+	ClockTrouble    = "clock"    // the subject is the number of a node
 )
 
-// Limits of troubles. Every schedule, replication and node can have one at the same time.
+// Limits of troubles. The runner of jobs and the recorder of conditions also limit each kind.
 const (
-	maxTroubles       = MaxSchedules + 2*MaxReplications + maxNodes
-	maxTroubleSubject = 128
+	maxTroubles       = 4096
+	maxTroubleSubject = 256 // fits the name of a target
 )
 
 func troubleKey(kind, subject string) string { return kind + " " + subject }
@@ -57,11 +56,6 @@ func (s *State) RecordTrouble(t Trouble) *metapb.Command {
 		return nil
 	}
 	return Command(t.encode())
-}
-
-// BeginTrouble is RecordTrouble for a trouble that has only a text.
-func (s *State) BeginTrouble(kind, subject, text string) *metapb.Command {
-	return s.RecordTrouble(Trouble{Kind: kind, Subject: subject, Text: text})
 }
 
 // EndTrouble returns the command that ends a trouble with an event of that text. It returns nil if

@@ -350,10 +350,9 @@ func (c *copier) reportLoss(t *job.Task) error {
 	if d.Copy.Replaces {
 		name, cause = source.Name, "they had no good copy when its data was copied"
 	}
-	// The command line finds the event by the ID. The text has no offset, so that the log drops repetitions.
-	id := c.id
-	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %x-%x-%x-%x-%x): "+
-		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	// The log drops events with equal texts, so the text identifies the copy but has no offset.
+	text := fmt.Sprintf("disk %s has unreadable blocks, because %s (copy %s): "+
+		"`petal scrub now --wait` lists them; overwrite them from a host", name, cause, meta.UUID(c.id))
 	if _, err := c.m.propose(t, meta.Note(meta.CopyLoss, meta.AboutDisk(d), text)); err != nil {
 		return err
 	}

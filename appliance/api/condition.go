@@ -1,0 +1,80 @@
+package api
+
+import "strings"
+
+// Condition is something that is wrong at present. docs/troubleshooting.md explains each code.
+type Condition struct {
+	Code     string  `json:"code" doc:"stable identifier of the kind of condition, such as node-down"`
+	Severity string  `json:"severity" enum:"critical,warning,info" doc:"critical: hosts are affected or data is at stake; info: no action is needed"`
+	Subject  Subject `json:"subject"`
+	Message  string  `json:"message" doc:"for people; the wording may change in any version"`
+	Fixes    []Fix   `json:"fixes,omitempty" doc:"what to do; those that can lose data come last"`
+}
+
+// Subject identifies what a condition or an event is about.
+type Subject struct {
+	Kind string `json:"kind" doc:"cluster, node, brick, disk, target, schedule, job, ..."`
+	ID   string `json:"id,omitempty" doc:"unique within the kind; that of a node, brick or disk survives a rename"`
+	Name string `json:"name,omitempty"`
+	Node string `json:"node,omitempty" doc:"name of the node that a brick belongs to"`
+}
+
+// Fix is one way to end a condition.
+type Fix struct {
+	Description string `json:"description"`
+	Command     string `json:"command,omitempty" doc:"absent if there is nothing to type"`
+	LosesData   bool   `json:"loses_data" doc:"the fix can lose data that hosts have written"`
+}
+
+// The values of Condition.Severity and Event.Severity.
+const (
+	SeverityCritical = "critical"
+	SeverityWarning  = "warning"
+	SeverityInfo     = "info"
+)
+
+// The values of Health.State and Link.State.
+const (
+	DiskHealthy     = "healthy"
+	DiskDegraded    = "degraded"
+	DiskUnavailable = "unavailable"
+	DiskUnknown     = "unknown"
+)
+
+// The values of Node.State.
+const (
+	NodeUp      = "up"
+	NodeDown    = "down"
+	NodeUnheard = "unheard"
+	NodeNew     = "new"
+	NodeLeaving = "leaving"
+)
+
+// The values of Status.State.
+const (
+	StatusOK        = "ok"
+	StatusDegraded  = "degraded"
+	StatusSuspended = "suspended"
+	StatusDraining  = "draining"
+)
+
+// String returns the message and the fixes as one line.
+func (c Condition) String() string {
+	parts := []string{c.Message}
+	for _, f := range c.Fixes {
+		parts = append(parts, f.String())
+	}
+	return strings.Join(parts, "; ")
+}
+
+// String returns the description, the command in backquotes, and a warning if the fix can lose data.
+func (f Fix) String() string {
+	text := f.Description
+	if f.Command != "" {
+		text += ": `" + f.Command + "`"
+	}
+	if f.LosesData {
+		text += " (can lose data)"
+	}
+	return text
+}

@@ -1,0 +1,137 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+)
+
+// Code identifies a kind of condition. Scripts and alert rules depend on it, so a released code never changes.
+type Code string
+
+// The table of all conditions. Each needs a section in docs/troubleshooting.md.
+var (
+	NoQuorum      = declare("no-quorum", critical, byNotifier)
+	noLease       = declare("no-lease", critical, noAlert) // a node without a lease must not record anything
+	noWitness     = declare("no-witness", warning, noAlert)
+	quorumAtRisk  = declare("quorum-at-risk", warning, noAlert) // node-down alerts, except during maintenance
+	healthUnknown = declare("health-unknown", warning, noAlert)
+
+	NodeDown          = declare("node-down", warning, byEvent)
+	NodeInMaintenance = declare("node-in-maintenance", info, noAlert)
+	NodeSilent        = declare("node-silent", info, noAlert)
+	nodeCatchingUp    = declare("node-catching-up", info, noAlert)
+	nodeCutOff        = declare("node-cut-off", warning, byEvent)
+	nodeLost          = declare("node-lost", warning, noAlert)
+	nodeDuplicate     = declare("node-duplicate", critical, noAlert)
+	nodeRemoved       = declare("node-removed", warning, noAlert)
+	nodeStartFailed   = declare("node-start-failed", warning, onlyEvent)
+	nodeStateLost     = declare("node-state-lost", warning, onlyEvent)
+	clockWrong        = declare("clock-wrong", warning, byEvent)
+	clockJumped       = declare("clock-jumped", warning, onlyEvent)
+
+	BrickFailed      = declare("brick-failed", critical, byEvent)
+	BrickMissing     = declare("brick-missing", warning, noAlert) // every start passes through it
+	brickFilling     = declare("brick-filling", warning, byEvent)
+	brickFull        = declare("brick-full", critical, recordedByNode)
+	brickChecksums   = declare("brick-checksum-errors", warning, recordedByNode)
+	brickStateCopy   = declare("brick-state-copy-stale", warning, recordedByNode)
+	resyncLacksSpace = declare("resync-no-space", warning, recordedByNode)
+	drainBlocked     = declare("drain-blocked", warning, recorded)
+
+	diskLacksCopies = declare("disk-missing-copies", warning, noAlert) // its cause alerts
+	diskLacksShards = declare("disk-missing-shards", warning, noAlert)
+	diskUnavailable = declare("disk-unavailable", critical, recorded)
+	diskPartLost    = declare("disk-part-lost", critical, recorded)
+	dataLost        = declare("data-lost", critical, byEvent)
+	blocksLost      = declare("blocks-lost", critical, recordedByNode)
+	CopyDamaged     = declare("copy-damaged", critical, onlyEvent)
+
+	scrubDataLost     = declare("scrub-data-lost", critical, byEvent)
+	scrubCopiesDiffer = declare("scrub-copies-differ", critical, byEvent)
+	scrubRepairFailed = declare("scrub-repair-failed", warning, byEvent)
+	scrubRepaired     = declare("scrub-repaired", warning, onlyEvent)
+	scrubOverdue      = declare("scrub-overdue", warning, recorded)
+
+	jobFailing         = declare("job-failing", warning, byEvent)
+	mergeFailing       = declare("merge-failing", warning, byEvent)
+	copyWaiting        = declare("copy-waiting", warning, byEvent)
+	scheduleFailing    = declare("schedule-failing", warning, byEvent)
+	scheduleLate       = declare("schedule-late", warning, recorded)
+	replicationFailing = declare("replication-failing", warning, byEvent)
+	replicationLate    = declare("replication-late", warning, recorded)
+
+	notServed          = declare("not-served", critical, recordedByNode)
+	targetNotOffered   = declare("target-not-offered", critical, recorded)
+	certificateInvalid = declare("certificate-invalid", warning, recordedByNode)
+	reloadRefused      = declare("reload-refused", warning, recordedByNode)
+	configIgnored      = declare("config-ignored", warning, recordedByNode)
+	notifyFailing      = declare("notify-failing", warning, noAlert)
+)
+
+const critical, warning, info = api.SeverityCritical, api.SeverityWarning, api.SeverityInfo
+
+// alerting is the way in which a condition reaches the webhook and mail.
+type alerting int
+
+const (
+	noAlert        alerting = iota
+	byEvent                 // the change that causes the condition writes an event; see alerts
+	onlyEvent               // like byEvent, but nothing lasts that the status could show
+	byNotifier              // package notify sends it without an event
+	recorded                // all nodes see the condition, and the Recorder of the first one records it
+	recordedByNode          // only one node sees it, and records it; the subject is that node or one of its bricks
+)
+
+type declaration struct {
+	severity string
+	alerting alerting
+}
+
+var declared = map[Code]declaration{}
+
+func declare(code Code, severity string, a alerting) Code {
+	declared[code] = declaration{severity, a}
+	return code
+}
+
+// Codes returns the codes that a status can contain, in alphabetical order.
+func Codes() []Code {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(declared)), func(c Code) bool { return declared[c].alerting == onlyEvent })
+}
+
+// Severity returns the severity of the conditions with this code.
+func (c Code) Severity() string { return declared[c].severity }
+
+// of returns a condition with this code.
+func (c Code) of(subject api.Subject, message string, fixes ...api.Fix) api.Condition {
+	return api.Condition{Code: string(c), Severity: c.Severity(), Subject: subject, Message: message, Fixes: fixes}
+}
+
+// fix returns a fix that loses no data. The command may be empty.
+func fix(description, command string) api.Fix {
+	return api.Fix{Description: description, Command: command}
+}
+
+// lossyFix returns a fix that can lose data.
+func lossyFix(description, command string) api.Fix {
+	return api.Fix{Description: description, Command: command, LosesData: true}
+}
+
+var wholeCluster = api.Subject{Kind: "cluster"}
+
+// subjectOf converts a subject of the cluster state to its form in the API.
+func subjectOf(s *meta.State, a meta.About) api.Subject {
+	switch {
+	case a.Type != "" && a.Node != 0:
+		return api.Subject{Kind: a.Type, ID: a.ID, Name: a.Name, Node: s.NameOf(a.Node)}
+	case a.Type != "":
+		return api.Subject{Kind: a.Type, ID: a.ID, Name: a.Name}
+	case a.Node != 0:
+		return api.Subject{Kind: "node", ID: fmt.Sprint(uint32(a.Node)), Name: s.NameOf(a.Node)}
+	}
+	return wholeCluster
+}

@@ -1,0 +1,175 @@
+package health
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// linkView is a link, as far as the health of a disk depends on it.
+type linkView struct {
+	id       placement.LinkID
+	alike    []placement.LinkID // other links of the disk with the same members: see merged
+	buckets  int                // its share of the placement.Buckets
+	copies   int                // the number of copies that its scheme requires
+	degraded time.Time
+	spare    bool // a node is up that could take over a lost copy
+	members  []memberView
+	shards   shardsView
+}
+
+// holders returns the link's members and shard places.
+func (l *linkView) holders() []memberView {
+	all := slices.Clip(l.members)
+	for _, p := range l.shards.places {
+		all = append(all, p.memberView)
+	}
+	return all
+}
+
+// lacksCopies reports whether the link has fewer copies than it should. While data moves, the
+// link has an extra member, which does not count as missing. Two bricks of one node count as one copy.
+func (l *linkView) lacksCopies() bool {
+	return len(l.names(memberView.serves)) < l.copies
+}
+
+// names returns the nodes of the members that match, each once.
+func (l *linkView) names(matches func(memberView) bool) (out []string) {
+	for _, m := range l.members {
+		if matches(m) && !slices.Contains(out, m.name) {
+			out = append(out, m.name)
+		}
+	}
+	return out
+}
+
+// merged combines links with the same members, because the same conditions apply to them. A disk
+// may have hundreds of links, but few different kinds.
+func merged(links []linkView) (out []linkView) {
+	same := func(a, b []memberView) bool {
+		return len(a) == len(b) && !slices.ContainsFunc(a, func(m memberView) bool { return !slices.Contains(b, m) })
+	}
+	for _, l := range links {
+		i := slices.IndexFunc(out, func(o linkView) bool { return o.copies == l.copies && o.spare == l.spare && same(o.members, l.members) })
+		if i < 0 {
+			out = append(out, l)
+			continue
+		}
+		o := &out[i]
+		o.alike, o.buckets, o.degraded = append(o.alike, l.id), o.buckets+l.buckets, Earlier(o.degraded, l.degraded)
+	}
+	return out
+}
+
+// isServed reports whether the whole link is served if the node called without fails. If without
+// is empty, no node fails.
+func (l *linkView) isServed(without string) bool {
+	if slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.name != without && m.isComplete() }) {
+		return true
+	}
+	if _, gone := l.onlyPartial(); without != "" || len(gone) > 0 {
+		return false
+	}
+	// A member that lacks blocks gets them from another member, unless no member has them any more.
+	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.up() && m.inSync && !m.coming })
+}
+
+// onlyPartial returns the only member in sync, if it lacks blocks, and the members out of sync
+// that may have those blocks. The blocks cannot be served until one of these members is back.
+func (l *linkView) onlyPartial() (who string, gone []string) {
+	for _, m := range l.members {
+		switch {
+		case m.inSync && m.filling && who == "":
+			who = m.name
+		case m.inSync:
+			return "", nil
+		case !m.blank:
+			gone = append(gone, m.name)
+		}
+	}
+	if who == "" || len(gone) == 0 {
+		return "", nil
+	}
+	return who, gone
+}
+
+// hasSource reports whether a member is up from which others can copy what they missed.
+func (l *linkView) hasSource() bool {
+	return slices.ContainsFunc(l.members, func(m memberView) bool { return m.inSync && m.up() && !m.coming })
+}
+
+// viewLinks returns the links that hold a disk.
+func viewLinks(s *meta.State, gmap uint32) []linkView {
+	g := s.GMap(gmap)
+	if g == nil {
+		return nil
+	}
+	homes := slices.DeleteFunc(s.DataNodes(), func(v *meta.Node) bool { return v.Draining || !v.Down.IsZero() || v.Fullest() > 80 })
+	views := make([]linkView, g.NumLinks)
+	for b := range g.Table {
+		views[g.Table[b]].buckets++
+	}
+	for p := range views {
+		v := &views[p]
+		v.id = placement.LinkID{GMap: g.ID, Position: uint32(p)}
+		l := s.LinkInfo(v.id)
+		v.degraded, v.copies, v.shards = l.Degraded, g.Copies, viewShards(s, v.id, homes)
+		for m, id := range l.Members() {
+			view := viewBrick(s, placement.Brick{Server: id, Number: l.Bricks[m]})
+			view.inSync, view.filling, view.blank, view.coming = l.InSync.Has(m), l.Filling.Has(m), l.Blank.Has(m), l.Coming.Has(m)
+			v.members = append(v.members, view)
+		}
+		v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool { return !slices.Contains(l.Nodes, h.ID) })
+	}
+	return slices.DeleteFunc(views, func(v linkView) bool { return v.buckets == 0 })
+}
+
+// Earlier returns the earlier of two times, ignoring a zero time.
+func Earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// Percent returns the share of a disk that a number of buckets hold. It is at least 1 unless there are none.
+func Percent(buckets int) int {
+	if buckets == 0 {
+		return 0
+	}
+	return max(1, (buckets*100+placement.Buckets/2)/placement.Buckets)
+}
+
+// risks returns the nodes whose failure would interrupt a part that is served at present. A disk
+// with one copy always has such nodes.
+func risks(links []linkView) (out []api.Risk) {
+	names := map[string]bool{}
+	for i := range links {
+		for _, m := range links[i].holders() {
+			names[m.name] = names[m.name] || m.up()
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if !names[name] {
+			continue // it has failed already
+		}
+		gone, lost := 0, false
+		for i := range links {
+			l := &links[i]
+			stops := slices.ContainsFunc(l.members, func(m memberView) bool { return m.name == name }) && !l.isServed(name) || !l.shards.isServed(name)
+			if !stops || !l.isServed("") || !l.shards.isServed("") {
+				continue
+			}
+			gone += l.buckets
+			lost = lost || !l.shards.survives(name) || !slices.ContainsFunc(l.members, func(m memberView) bool { return m.name != name && m.isComplete() })
+		}
+		if gone > 0 {
+			out = append(out, api.Risk{Node: name, Percent: Percent(gone), Lost: lost})
+		}
+	}
+	return out
+}

@@ -1,0 +1,212 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+// finding is a condition of a placement, which applies to every disk that uses the placement. If buckets is not 0,
+// the subject is the disk, and the message continues the words `25% of disk "data"`.
+type finding struct {
+	api.Condition
+	buckets int
+}
+
+type findings []finding
+
+// add adds a condition, or merges it into an equal one.
+func (all *findings) add(c api.Condition, buckets int) {
+	i := slices.IndexFunc(*all, func(f finding) bool { return f.Code == c.Code && f.Subject == c.Subject && f.Message == c.Message })
+	if i < 0 {
+		*all = append(*all, finding{c, buckets})
+		return
+	}
+	f := &(*all)[i]
+	f.buckets, f.Fixes = f.buckets+buckets, union(f.Fixes, c.Fixes)
+}
+
+// addPart adds a condition of the part of a disk that a link holds.
+func (all *findings) addPart(code Code, l *linkView, message string, fixes ...api.Fix) {
+	all.add(code.of(api.Subject{}, message, fixes...), l.buckets)
+}
+
+// union returns the fixes of a, followed by those of b that a lacks. It does not modify a.
+func union(a, b []api.Fix) []api.Fix {
+	for _, f := range b {
+		if !slices.Contains(a, f) {
+			a = append(slices.Clip(a), f)
+		}
+	}
+	return a
+}
+
+var (
+	addNode = fix("add a node, because no present node can take what is missing", "petal cluster token")
+	restore = fix("restore the disk from a backup into a new disk, and delete this one", "")
+)
+
+// explain returns what is wrong with the links of a placement.
+func explain(links []linkView) (all findings) {
+	for _, l := range merged(links) {
+		if !l.lacksCopies() {
+			continue
+		}
+		for _, m := range l.members {
+			all.explainMember(&l, m)
+		}
+		var fixes []api.Fix
+		missing := len(l.names(func(m memberView) bool { return !m.coming })) < l.copies || slices.ContainsFunc(l.members, memberView.gone)
+		switch coming := l.names(func(m memberView) bool { return m.coming }); {
+		case slices.ContainsFunc(l.members, func(m memberView) bool { return m.coming && m.up() }):
+			fixes = append(fixes, fix("wait: the missing copies are being made", ""))
+		case len(coming) == 0 && missing && !l.spare && l.hasSource():
+			fixes = append(fixes, addNode)
+		}
+		if l.isServed("") || fixes != nil {
+			all.addPart(diskLacksCopies, &l, "has fewer current copies than it should", fixes...)
+		}
+		if !l.isServed("") && !all.explainLost(&l) {
+			all.explainUnavailable(&l)
+		}
+	}
+	for i := range links {
+		all.explainShards(&links[i])
+	}
+	return all
+}
+
+// explainMember adds the reason why a member does not serve its copy.
+func (all *findings) explainMember(l *linkView, m memberView) {
+	progress := fix("wait; to see its progress, run on "+m.name, "petal status")
+	switch {
+	case m.coming:
+	case m.lost:
+		c := nodeLost.of(m.node, m.name+" is permanently lost and is no longer a member of the cluster")
+		if l.spare && l.hasSource() {
+			c.Fixes = append(c.Fixes, fix("wait until other nodes have rebuilt the copies of "+m.name, ""))
+		}
+		all.add(c, 0)
+	case !m.up():
+		all.add(m.outage(l.hasSource(), l.spare), 0)
+	case !m.inSync && !l.hasSource():
+		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and no node that has them is up"), 0)
+	case !m.inSync:
+		all.add(nodeCatchingUp.of(m.node, m.name+" is up but has missed writes, and is about to copy them", progress), 0)
+	case m.filling && l.isServed(""):
+		all.add(nodeCatchingUp.of(m.node, m.name+" is copying the blocks that it has missed", progress), 0)
+	}
+}
+
+// explainUnavailable adds which nodes hold the data of a link that is not served.
+func (all *findings) explainUnavailable(l *linkView) {
+	if partial, rest := l.onlyPartial(); partial != "" {
+		others := phrase.Or(rest)
+		if l.hasSource() {
+			all.addPart(diskUnavailable, l, fmt.Sprintf("is partly unavailable: the blocks that %s has not copied yet are only on %s", partial, others),
+				fix("bring "+others+" back into service", ""), l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
+		} else {
+			all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: only %s has the latest writes, and the blocks that it had not copied yet are on %s", partial, others),
+				fix(fmt.Sprintf("bring both %s and %s back into service", partial, others), ""), l.keepOlder("if "+partial+" will never return, ", rest[0]))
+		}
+		return
+	}
+	current := l.names(func(m memberView) bool { return !m.coming && m.inSync })
+	older := l.names(func(m memberView) bool { return !m.coming && !m.inSync && !m.blank })
+	state := "down"
+	if slices.ContainsFunc(l.members, func(m memberView) bool { return m.inSync && m.down.IsZero() }) {
+		state = "out of service"
+	}
+	n, who := len(current), phrase.And(current)
+	last := fix("if "+who+" will never return, this data is lost, because no other node has a usable copy", "")
+	if len(older) > 0 {
+		last = l.keepOlder("if "+who+" will never return, ", older[0])
+	}
+	all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: its only current %s on %s, which %s %s",
+		phrase.Pick(n, "copy is", "copies are"), who, phrase.Pick(n, "is", "are"), state), fix("bring "+phrase.Or(current)+" back into service", ""), last)
+}
+
+// explainLost handles a link that is not served because all its complete copies are permanently lost. It returns
+// false for any other link.
+func (all *findings) explainLost(l *linkView) bool {
+	var had, older []string
+	partial := ""
+	for _, m := range l.members {
+		switch {
+		case m.lost && (m.inSync || !m.blank):
+			had = append(had, m.name)
+		case m.isComplete():
+			return false
+		case m.inSync:
+			partial = m.name
+		case !m.blank && !m.lost:
+			older = append(older, m.name)
+		}
+	}
+	switch who := phrase.And(had); {
+	case len(had) == 0 || partial != "" && len(older) > 0:
+		return false
+	case partial != "":
+		all.addPart(diskPartLost, l, fmt.Sprintf("is partly lost: the blocks that %s had not copied yet were only on %s", partial, who), l.keepPartial("", partial))
+	case len(older) > 0:
+		all.addPart(diskPartLost, l, "has lost its latest writes, which were only on "+who, l.keepOlder("", older[0]))
+	default:
+		all.addPart(diskPartLost, l, "is lost: it was only on "+who, restore)
+	}
+	return true
+}
+
+// keepOlder returns the fix that serves a copy that has missed writes. The description begins with when.
+func (l *linkView) keepOlder(when, node string) api.Fix {
+	return lossyFix(fmt.Sprintf("%sserve the older copy on %s, without the writes since %s and without any blocks that it had not copied by then",
+		when, node, localTime(l.degraded)), l.forceCommand(node))
+}
+
+// keepPartial returns the fix that serves a copy that lacks blocks. The description begins with when.
+func (l *linkView) keepPartial(when, node string) api.Fix {
+	return lossyFix(fmt.Sprintf("%sgive up the blocks that %s has not copied", when, node), l.forceCommand(node))
+}
+
+func (l *linkView) forceCommand(node string) string {
+	command := "petal link force " + l.id.String()
+	for _, id := range l.alike {
+		command += " " + id.String()
+	}
+	return command + " --node " + node + " --accept-loss"
+}
+
+// explainShards adds what is wrong with the shard places of a link.
+func (all *findings) explainShards(l *linkView) {
+	v := &l.shards
+	if !v.lacks() {
+		return
+	}
+	var fixes []api.Fix
+	for _, p := range v.places {
+		switch {
+		case p.serves():
+			continue
+		case p.up():
+			all.add(nodeCatchingUp.of(p.node, p.name+" lacks some of its shards"), 0)
+		case !p.lost:
+			all.add(p.outage(v.isServed(""), v.spare), 0)
+		}
+		if p.up() || p.to != "" {
+			fixes = union(fixes, []api.Fix{fix("wait: the missing shards are being rebuilt", "")})
+		} else if p.gone() && !v.spare {
+			fixes = union(fixes, []api.Fix{fix("if a node will never return, "+addNode.Description, addNode.Command)})
+		}
+	}
+	switch {
+	case v.isServed(""):
+		all.addPart(diskLacksShards, l, "lacks shards: reads compute its erasure-coded data from the others, and new data stays mirrored", fixes...)
+	case v.survives(""):
+		all.addPart(diskUnavailable, l, "is partly unavailable: too few shards of its erasure-coded data are on nodes that are up",
+			fix("bring the nodes and bricks that are out of service back", ""))
+	default:
+		all.addPart(diskPartLost, l, "has too few shards left: hosts get an I/O error when they read data that cannot be rebuilt",
+			fix("list the lost blocks", "petal scrub now --wait"), restore)
+	}
+}

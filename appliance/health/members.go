@@ -1,0 +1,138 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/times"
+	"petal/placement"
+)
+
+// Members returns the conditions of nodes and bricks that are out of service. They do not make the reporting node's
+// status degraded. Its own failed bricks do, so Problems returns those.
+func Members(s *meta.State, f Facts) (out []api.Condition) {
+	for _, node := range s.Nodes() {
+		switch {
+		case node.Leaving || node.Incarnation == 0:
+		case !node.Down.IsZero():
+			out = append(out, viewBrick(s, placement.Brick{Server: node.ID}).outage(false, false))
+		case slices.Contains(f.Silent, node.ID):
+			out = append(out, NodeSilent.of(subjectOf(s, meta.AboutNode(node.ID)),
+				fmt.Sprintf("%s gets no answer from %s; if no other node does either, the cluster will continue without it", s.NameOf(f.Self), node.Name),
+				startNode(node.Name)))
+		default:
+			for _, b := range node.AllBricks() {
+				if !b.Failed.IsZero() && node.ID != f.Self {
+					out = append(out, viewBrick(s, placement.Brick{Server: node.ID, Number: b.Number}).outage(false, false))
+				} else if b.Failed.IsZero() && node.Absent(b.Number) {
+					out = append(out, BrickMissing.of(brickSubject(s, node, b.Number), brickName(node, b.Number)+" is not open",
+						fix("see why, on "+node.Name, "petal status")))
+				}
+			}
+		}
+	}
+	return out
+}
+
+// memberView is a copy of a link's data on one brick, or a place for its shards.
+type memberView struct {
+	name      string      // of the node
+	node      api.Subject // the node
+	down      time.Time   // when the node went down; zero if it is up
+	replaced  time.Time   // when other nodes will get its copies if it stays down; zero if it is up or in maintenance
+	lost      bool        // the node is no longer a member of the cluster
+	failed    time.Time   // when the brick failed; zero if it works
+	brick     api.Subject // the brick, only if it has failed, so that views of working bricks are equal
+	brickName string      // likewise
+
+	inSync  bool
+	filling bool // in sync, but blocks are missing
+	coming  bool // added to the link, and has never had all data
+	blank   bool // has no usable data
+}
+
+// up reports whether the member's node and brick work.
+func (m memberView) up() bool { return m.down.IsZero() && m.failed.IsZero() && !m.lost }
+
+// gone reports whether the member's node is down or lost.
+func (m memberView) gone() bool { return !m.down.IsZero() || m.lost }
+
+// isComplete reports whether the member's copy has every acknowledged write.
+func (m memberView) isComplete() bool { return m.inSync && !m.filling }
+
+func (m memberView) serves() bool { return m.isComplete() && m.up() }
+
+// viewBrick returns a view in which the fields about the node and the brick are set.
+func viewBrick(s *meta.State, b placement.Brick) memberView {
+	node := s.Node(b.Server)
+	view := memberView{name: s.NameOf(b.Server), node: subjectOf(s, meta.AboutNode(b.Server)), lost: node == nil}
+	if view.lost {
+		return view
+	}
+	view.down, view.failed = node.Down, node.Brick(b.Number).Failed
+	if !node.Down.IsZero() && !node.Maintenance {
+		view.replaced = replaced(s, node)
+	}
+	if !view.failed.IsZero() {
+		view.brick, view.brickName = brickSubject(s, node, b.Number), brickName(node, b.Number)
+	}
+	return view
+}
+
+// replaced returns when other nodes will get the copies of a node that is down.
+func replaced(s *meta.State, node *meta.Node) time.Time {
+	return node.Down.Add(times.Default().Replace * time.Duration(cmp.Or(s.TimesPermille(), 1000)) / 1000)
+}
+
+// outage returns the condition of a member whose node is down or whose brick has failed. source reports that other
+// members have its data, and spare that another node could take a copy.
+func (m memberView) outage(source, spare bool) api.Condition {
+	if m.down.IsZero() {
+		return BrickFailed.of(m.brick, fmt.Sprintf("%s failed at %s: the node is up, but does not serve the data on that brick", m.brickName, localTime(m.failed)),
+			brickFixes(m.brick)...)
+	}
+	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name))
+	switch {
+	case m.replaced.IsZero():
+		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)), startNode(m.name))
+		if source {
+			c.Fixes = append(c.Fixes, fix(fmt.Sprintf("if %s will not return, let other nodes rebuild its copies", m.name), "petal node maintenance "+m.name+" off"))
+		}
+	case source && spare:
+		c.Fixes = append(c.Fixes, fix(fmt.Sprintf("or wait: if %s is still down at %s, other nodes will rebuild its copies", m.name, localTime(m.replaced)), ""))
+	}
+	return c
+}
+
+func startNode(name string) api.Fix {
+	return fix(fmt.Sprintf("check the machine and the network of %s, and start petal there", name), "systemctl start petal")
+}
+
+func brickFixes(brick api.Subject) []api.Fix {
+	command := "petal serve --accept-loss" // a node of petal 0.1 has one brick, and has not reported its path
+	if brick.Name != "" {
+		command += "-of " + brick.Name
+	}
+	return []api.Fix{
+		fix("if the drive works again, restart "+brick.Node, "systemctl restart petal"),
+		lossyFix("if the drive is lost, stop "+brick.Node+", mount an empty drive in its place, and start the node once by hand", command),
+	}
+}
+
+func brickSubject(s *meta.State, node *meta.Node, number uint32) api.Subject {
+	return subjectOf(s, meta.AboutBrick(node.ID, number, node.Brick(number).Path))
+}
+
+// brickName names a brick in a sentence. The path is left out if the node has only one.
+func brickName(node *meta.Node, number uint32) string {
+	if len(node.Further) == 0 {
+		return "the brick of " + node.Name
+	}
+	return fmt.Sprintf("brick %s of %s", node.Brick(number).Path, node.Name)
+}
+
+func localTime(t time.Time) string { return t.Local().Format(time.DateTime) }

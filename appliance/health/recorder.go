@@ -1,0 +1,70 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/cluster/meta/metapb"
+	"petal/placement"
+)
+
+const (
+	// recordAfter is how long a condition must last before it alerts. Many pass sooner: a replication is late for a
+	// moment after the cluster has been off, and a disk with one copy is unavailable while its node restarts.
+	recordAfter = 30 * time.Second
+	// maxRecorded limits the troubles of one code. When many subjects have the same condition, they have one cause.
+	maxRecorded = 32
+)
+
+// worsensTo lists conditions that disappear when a worse one takes their place. That does not resolve their alert.
+var worsensTo = map[Code]Code{replicationLate: replicationFailing, diskUnavailable: diskPartLost}
+
+// Recorder turns lasting conditions that have no event of their own into troubles, so that they alert. Each node has
+// one. The zero value is ready for use. It is not safe for concurrent use.
+type Recorder struct {
+	since map[conditionKey]time.Time // when this node first saw each present condition
+}
+
+// Commands returns the commands that bring the troubles of s up to date with the status of node self. The caller
+// calls it periodically, so a command that fails is returned again.
+func (r *Recorder) Commands(s *meta.State, self placement.NodeID, st api.Status, now time.Time) (out []*metapb.Command) {
+	before := r.since
+	r.since = map[conditionKey]time.Time{}
+	if !st.Cluster.Quorum || !st.Cluster.Lease { // the status may be out of date
+		return nil
+	}
+	up := slices.DeleteFunc(s.DataNodes(), func(n *meta.Node) bool { return !n.Down.IsZero() })
+	first := len(up) > 0 && up[0].ID == self
+	count := map[string]int{}
+	for _, t := range s.AllTroubles() {
+		count[t.Kind]++
+	}
+	for _, c := range All(st) {
+		key, a := keyOf(c), declared[Code(c.Code)].alerting
+		r.since[key] = cmp.Or(before[key], now)
+		mine := a == recordedByNode || a == recorded && first
+		if !mine || now.Sub(r.since[key]) < recordAfter || count[c.Code] >= maxRecorded || s.Trouble(c.Code, key.subject) != nil {
+			continue
+		}
+		count[c.Code]++
+		t := meta.Trouble{Kind: c.Code, Subject: key.subject, Text: c.Message, About: meta.About{Type: c.Subject.Kind, ID: c.Subject.ID, Name: c.Subject.Name}}
+		if a == recordedByNode {
+			t.About.Node, t.Text = self, "node "+st.Node+": "+t.Text
+		}
+		out = append(out, s.RecordTrouble(t))
+	}
+	for _, t := range s.AllTroubles() {
+		a := declared[Code(t.Kind)].alerting
+		mine := a == recorded && first || a == recordedByNode && (t.About.Node == self || first && s.Node(t.About.Node) == nil)
+		_, present := r.since[conditionKey{t.Kind, t.Subject}]
+		_, worse := r.since[conditionKey{string(worsensTo[Code(t.Kind)]), t.Subject}]
+		// A node that has just started has not yet seen all conditions that it saw before.
+		if mine && !present && !worse && now.Sub(st.Started) > lateAfter {
+			out = append(out, s.EndTrouble(t.Kind, t.Subject, "no longer true: "+t.Text))
+		}
+	}
+	return slices.DeleteFunc(out, func(cmd *metapb.Command) bool { return cmd == nil })
+}

@@ -1,0 +1,47 @@
+package health
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petal/appliance/api"
+	"petal/cluster/meta"
+	"petal/placement"
+)
+
+// TestRecorder checks that a lasting condition alerts once, from the right node, and is resolved when it ends.
+func TestRecorder(t *testing.T) { synctest.Test(t, recorder) }
+
+func recorder(t *testing.T) {
+	agree := agreeing(t)
+	s := agree(start(1), join("n2"), start(2), create("d", 1, "mirror"))
+	recorders, now := map[placement.NodeID]*Recorder{1: {}, 2: {}}, time.Now()
+	round := func(node placement.NodeID, c api.Cluster, want string, conditions ...api.Condition) {
+		t.Helper()
+		seen, got := LastEvent(s), ""
+		now = now.Add(recordAfter)
+		s = agree(recorders[node].Commands(s, node, api.Status{Cluster: c, Conditions: conditions}, now)...)
+		for _, e := range Events(s, seen) {
+			got += e.Mark() + e.Condition + " " + e.Node
+		}
+		if got != want {
+			t.Errorf("events %q, want %q", got, want)
+		}
+	}
+	disk := subjectOf(s, meta.AboutDisk(s.Disk("d")))
+	late, own := replicationLate.of(disk, "late"), reloadRefused.of(subjectOf(s, meta.AboutNode(2)), "refused")
+
+	round(2, working, "", late, own)
+	round(2, working, "ATTENTION: reload-refused n2", late, own) // only the first node records the other one
+	round(2, working, "", late, own)
+	round(1, working, "", late, noWitness.of(wholeCluster, "never alerts"))
+	round(1, working, "ATTENTION: replication-late ", late, noWitness.of(wholeCluster, "never alerts"))
+	if got := codesOf(Problems(s, Facts{Self: 1, Cluster: working})); got != "no-witness" {
+		t.Errorf("recorded conditions come back as problems: %q", got)
+	}
+	round(1, working, "", replicationFailing.of(disk, "worse"))
+	round(1, api.Cluster{Quorum: true}, "") // without a lease the status may be out of date
+	round(1, working, "resolved: replication-late ")
+	round(2, working, "resolved: reload-refused n2")
+}

@@ -1,0 +1,101 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"petal/cluster/meta"
+	"petal/cluster/phrase"
+	"petal/placement"
+)
+
+// shardsView describes the shard places of a link. It is zero for a link without parity.
+type shardsView struct {
+	data   int // the number of places that a read needs
+	places []placeView
+	spare  bool // a node is up that could take over a lost place
+}
+
+// placeView describes a place like a member that is in sync, and filling if it lacks shards.
+type placeView struct {
+	memberView
+	to string // the node that is getting its shards
+}
+
+// viewShards returns the places of a link. homes are the nodes that could take one.
+func viewShards(s *meta.State, id placement.LinkID, homes []*meta.Node) (v shardsView) {
+	x := s.Shards(id)
+	if x == nil {
+		return v
+	}
+	v.data, _ = s.GMap(id.GMap).Scheme.Shards()
+	for _, p := range x.Places {
+		view := placeView{memberView: viewBrick(s, p.At)}
+		view.inSync, view.filling = true, p.Lacks
+		if p.At.Server == 0 {
+			view.name = ""
+		}
+		if p.To.Server != 0 {
+			view.to = s.NameOf(p.To.Server)
+		}
+		v.places = append(v.places, view)
+	}
+	v.spare = slices.ContainsFunc(homes, func(h *meta.Node) bool {
+		return !slices.ContainsFunc(x.Places, func(p meta.ShardPlace) bool { return p.At.Server == h.ID || p.To.Server == h.ID })
+	})
+	return v
+}
+
+// count counts the places that match, except the one on the node named without.
+func (v *shardsView) count(without string, matches func(memberView) bool) (n int) {
+	for _, p := range v.places {
+		if p.name != without && matches(p.memberView) {
+			n++
+		}
+	}
+	return n
+}
+
+// lacks reports whether a place is out of service or lacks shards.
+func (v *shardsView) lacks() bool { return v.count("", memberView.serves) < len(v.places) }
+
+// isServed reports whether all sealed data can be read if the node called without fails.
+func (v *shardsView) isServed(without string) bool {
+	return v.count(without, memberView.serves) >= v.data
+}
+
+// survives reports whether all sealed data still exists if the node called without is lost.
+func (v *shardsView) survives(without string) bool {
+	return v.count(without, memberView.isComplete) >= v.data
+}
+
+// SealingWaits returns why a part of a placement is not being sealed, or "" if nothing prevents sealing.
+func SealingWaits(s *meta.State, gmap uint32) string {
+	links := viewLinks(s, gmap)
+	var causes []string
+	buckets := 0
+	for i := range links {
+		l, before := &links[i], len(causes)
+		for _, p := range l.shards.places {
+			switch {
+			case !p.up() && !p.lost:
+				causes = append(causes, p.name+" is out of service")
+			case !p.serves():
+				causes = append(causes, "shards are missing")
+			case p.to != "":
+				causes = append(causes, "shards are moving")
+			}
+		}
+		if len(causes) == before && (l.lacksCopies() || slices.ContainsFunc(l.members, func(m memberView) bool { return !m.serves() })) {
+			causes = append(causes, "copies are missing or moving")
+		}
+		if len(causes) > before {
+			buckets += l.buckets
+		}
+	}
+	if buckets == 0 {
+		return ""
+	}
+	slices.Sort(causes)
+	return fmt.Sprintf("new data in %d%% of the disk is not sealed because %s", Percent(buckets), phrase.Some(slices.Compact(causes)))
+}
