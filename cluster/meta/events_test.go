@@ -37,7 +37,7 @@ func TestEventsAreNumberedAsIn02(t *testing.T) {
 			if next, err := apply(s, c.again); err == nil {
 				n = next
 			} else {
-				n.refused(c.again, err)
+				n.recordRefusal(c.again, err)
 			}
 			if got := n.nextEvent - s.nextEvent; got != want {
 				t.Errorf("release %d, after %q: %d new events, want %d", release, c.text, got, want)
