@@ -58,8 +58,8 @@ func TestTokenFromUseToRemoval(t *testing.T) {
 	}
 
 	events := d.well("events")
-	for _, want := range []string{`disk small of .* \(by token ci from 127\.[\d.]+\)`, `disk small is LUN .* \(by token ci from`, `snapshot s \(by token ci from`,
-		fmt.Sprintf(`access token ci is removed \(by uid %d on n1\)`, os.Getuid())} {
+	for _, want := range []string{`created disk small .* \(by token ci from 127\.[\d.]+\)`, `mapped disk small as LUN .* \(by token ci from`, `created snapshot s of .* \(by token ci from`,
+		fmt.Sprintf(`removed access token ci \(by uid %d on n1\)`, os.Getuid())} {
 		if !regexp.MustCompile(want).MatchString(events) {
 			t.Errorf("no event matches %s:\n%s", want, events)
 		}

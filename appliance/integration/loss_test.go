@@ -36,10 +36,10 @@ func TestLossIsTold(t *testing.T) {
 		status int
 		words  string
 	}{
-		{[]string{"status"}, 1, "data of 1 disk is lost for good"},
+		{[]string{"status"}, 1, "[data-lost] data of disk data is"},
 		{[]string{"cluster", "status"}, 1, "restore the disk from a backup, then `petal disk set data --clear-loss`"},
 		{[]string{"disk", "list"}, 0, "DATA LOST"},
-		{[]string{"disk", "show", "data"}, 0, "100 % of the disk, lost data for good"},
+		{[]string{"disk", "show", "data"}, 0, `[data-lost] 100% of disk "data"`},
 		{[]string{"disk", "show", "data", "--json"}, 0, `"lost_links": 128`},
 		{[]string{"disk", "show", "later"}, 0, "healthy"},
 		{[]string{"disk", "set", "data", "--clear-loss"}, 0, "healthy"},

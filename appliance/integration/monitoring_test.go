@@ -138,7 +138,7 @@ func TestDebugBundle(t *testing.T) {
 	search(map[string]string{"test": fmt.Sprint(tried.stdout, tried.stderr, "status ", tried.status), "check": must(t, runLimit, binary, "config", "check", n.file(), "--json"), "log": n.log.String()},
 		map[string]string{"test": "connection refused\nstatus 1", "check": `"webhook": "(secret)"`, "log": "notify.webhook"})
 	search(bundleOf(t, "--config", n.file(), "--cpu", "1s"), map[string]string{"state/status.json": "cluster_id", "state/targets.json": "mutual_user", "state/replications.json": "data",
-		"state/access.json": "viewer", "state/events.json": "is made", "metrics.txt": "petal_quorum 1", "node/config.json": "mail_user", "node/log.txt": "set chap", "node/build.txt": "raft",
+		"state/access.json": "viewer", "state/events.json": "disk.created", "metrics.txt": "petal_quorum 1", "node/config.json": "mail_user", "node/log.txt": "set chap", "node/build.txt": "raft",
 		"profiles/goroutines.txt": "followState", "profiles/heap.pprof": "inuse_space", "profiles/cpu.pprof": "nanoseconds", "machine/versions.txt": "Linux", "machine/config.json": "mail_user"})
 
 	n.kill()

@@ -136,7 +136,7 @@ func TestForce(t *testing.T) {
 			t.Errorf("through n%d: %v", node+1, got)
 		}
 	}
-	d.told(1, "n3 takes part again")
+	d.told(1, "n3 is copying the writes")
 }
 
 // TestWithoutQuorum: a node that has lost the others says so within 2 s to
@@ -171,7 +171,7 @@ func TestWithoutQuorum(t *testing.T) {
 	if o := d.at(1, "node", "list"); strings.Count(o.stdout, "not heard from") != 3 || d.status().Cluster.Up != 1 {
 		t.Errorf("it does not hear from the others, and says:\n%s", o.stdout)
 	}
-	if o := d.at(1, "status"); o.status != 1 || !strings.Contains(o.stdout, "problem  no quorum") || !strings.Contains(o.stdout, "state    suspended") {
+	if o := d.at(1, "status"); o.status != 1 || !strings.Contains(o.stdout, "[no-quorum]") || !strings.Contains(o.stdout, "state    suspended") {
 		t.Errorf("status: status %d\n%s", o.status, o.stdout)
 	}
 	eventually(t, healLimit, "a node with quorum knows that it is down", func() bool {
@@ -208,7 +208,7 @@ func TestRemove(t *testing.T) {
 	})
 	d.refuses(1, 5, []string{"last copy of ", "data of disks demo would be lost"}, "node", "remove", neighbour)
 	// Down for [time] replace, it loses its vote to the learner, so that one more may fail.
-	d.told(1, "voter", "node "+learner+" votes")
+	d.told(1, "voter", "node "+learner+" became a voter")
 	eventually(t, healLimit, voter+" votes no more", func() bool {
 		return slices.ContainsFunc(d.nodes(1), func(n api.Node) bool { return n.Name == voter && n.Vote != "voter" })
 	})
@@ -392,7 +392,7 @@ func TestStrangers(t *testing.T) {
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	eventually(t, healLimit, "the older one says why it serves nothing", func() bool {
 		o := d.at(3, "status")
-		return o.status == 1 && strings.Contains(o.stdout, "another process runs with this node's identity") && strings.Contains(o.stdout, "state    suspended")
+		return o.status == 1 && strings.Contains(o.stdout, "[node-duplicate]") && strings.Contains(o.stdout, "state    suspended")
 	})
 	eventually(t, healLimit, "the newer one serves", func() bool {
 		st, err := api.NewClient(filepath.Join(twin, "admin.sock")).Status(context.Background())

@@ -57,7 +57,7 @@ func TestRecoverSurvivor(t *testing.T) {
 	}
 	d.play("start", 2)
 	d.check(state)
-	d.told(2, "lost for good: n1")
+	d.told(2, "permanently lost: n1")
 	d.neverServes(1)
 	d.play("kill", 2)
 	d.neverServes(1)

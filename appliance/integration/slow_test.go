@@ -83,7 +83,7 @@ func TestSlowDisk(t *testing.T) {
 	})
 	d.fastWithout(seen[0], delay, "10s")
 	well()
-	d.told(seen[0], name+" takes part again")
+	d.told(seen[0], name+" is copying the writes")
 	d.awaitHealthyAt(seen[0])
 	d.wantWhole(slow)
 }

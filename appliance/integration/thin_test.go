@@ -66,7 +66,7 @@ func TestKernelThin(t *testing.T) {
 	})
 	eventually(t, healLimit, "cluster status warns", func() bool {
 		o := d.petal("cluster", "status")
-		return strings.Contains(o.stdout+o.stderr, "more than 95 % full")
+		return strings.Contains(o.stdout+o.stderr, "more than 95% full")
 	})
 	sgSteps(t, []sgStep{
 		{g, `await refused "put 1" "No space left on device"`, 0, ""},

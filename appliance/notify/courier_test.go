@@ -307,14 +307,14 @@ func TestQuorumIsLost(t *testing.T) {
 		cut(false)
 		w.after(time.Minute, "")
 		cut(true)
-		w.after(time.Minute, "petal n1: ATTENTION: node n1 has lost the quorum, and serves no disks")
+		w.after(time.Minute, "petal n1: ATTENTION: node n1 has lost the quorum and serves no disks")
 		cut(false)
 		w.after(time.Minute, "petal n1: resolved: node n1 has the quorum again")
 
 		// The first one does not reach the receiver either.
 		w.do(func() { w.nodes[1].send = refuse })
 		cut(true)
-		w.after(6*time.Minute, "petal n2: ATTENTION: node n2 has lost the quorum, and serves no disks")
+		w.after(6*time.Minute, "petal n2: ATTENTION: node n2 has lost the quorum and serves no disks")
 		if got := w.nodes[1].notifier.Outcomes(); got[0].Error != "no" {
 			t.Errorf("its status has %v", got)
 		}

@@ -88,7 +88,7 @@ func TestEmptyCluster(t *testing.T) {
 	s := newSite(t).as(api.Admin)
 	reflect.ValueOf(&s.Lists).Elem().SetZero()
 	for _, target := range allPages("") {
-		if w := s.get(target); w.Code != 200 && w.Code != 404 || !strings.Contains(w.Body.String(), "hears from no majority") {
+		if w := s.get(target); w.Code != 200 && w.Code != 404 || !strings.Contains(w.Body.String(), "cannot reach a majority") {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}

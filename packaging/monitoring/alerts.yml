@@ -1,8 +1,8 @@
 # Prometheus alert rules for petal. Scrape all nodes of a cluster in one job, whose name is
-# "petal" or begins with that; each cluster has a job of its own.
+# "petal" or begins with that; each cluster needs a separate job.
 #
-# Every node tells of the whole cluster, and a node without quorum tells what is out of date. So
-# rules about the cluster listen only to nodes with quorum, and make one alert of what they say.
+# Every node reports on the whole cluster, but the reports of a node without a quorum are out of date.
+# Rules about the cluster therefore use only nodes with a quorum, and merge their reports into one alert.
 groups:
   - name: petal-nodes
     rules:
@@ -12,7 +12,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} answers Prometheus."
-          description: "Run `petal status` on the nodes. If they are well, check admin.metrics in petal.toml and the network to them."
+          description: "Run `petal status` on the nodes. If they are running, check admin.metrics in petal.toml and the network to them."
 
       - alert: PetalNoQuorum
         expr: max by (job) (petal_quorum) == 0
@@ -20,7 +20,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has no quorum and serves no disks."
-          description: "Start the nodes that are down, or mend the network between them. `petal status` names the voters."
+          description: "Start the nodes that are down, or repair the network between them. `petal status` names the voters."
 
       - alert: PetalNoLease
         expr: max by (job) (petal_lease) == 0 and max by (job) (petal_quorum) == 1
@@ -28,7 +28,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} may serve disks, although there is a quorum."
-          description: "Look for a physical disk that hardly answers, in the log of the nodes and in that of their kernels."
+          description: "Look for a very slow drive, in the logs of the nodes and of their kernels."
 
       - alert: PetalNodeDown
         expr: |
@@ -38,15 +38,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is down or cut off."
-          description: "Start it, or mend its network. `petal cluster status` says what one more failure would do."
+          description: "Start it, or repair its network. `petal cluster status` says what one more failure would do."
 
       - alert: PetalNodeCutOff
         expr: count by (job) (petal_unreached_nodes > 0)
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Nodes of {{ $labels.job }} that do not reach all others, and have closed their portals: {{ $value }}."
-          description: "Mend the network between them. `petal events` says which they are."
+          summary: "Nodes of {{ $labels.job }} that cannot reach all others and have closed their portals: {{ $value }}."
+          description: "Repair the network between them. `petal events` names them."
 
       - alert: PetalClockWrong
         expr: max by (job, node) (petal_node_clock_wrong and on (job, instance) petal_quorum == 1) == 1
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Nodes of {{ $labels.job }} that are up, but do not answer Prometheus: {{ $value }}."
-          description: "Their bricks are not watched. Check admin.metrics in their petal.toml, and that Prometheus has no target of a removed node."
+          description: "Their bricks are not monitored. Check admin.metrics in their petal.toml, and that Prometheus has no target of a removed node."
 
   - name: petal-bricks
     rules:
@@ -74,29 +74,29 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has failed."
-          description: "The kernel's log says why. Restart the node if the physical disk is well again, or else replace it."
+          description: "The kernel's log says why. Restart the node if the drive works again, or else replace it."
 
       - alert: PetalBrickChecksumErrors
         expr: (increase(petal_brick_checksum_errors_total[1h]) > 0) * on (job, instance) group_left (node) petal_node_info
         labels: {severity: warning}
         annotations:
           summary: "Brick {{ $labels.brick }} of node {{ $labels.node }} has returned other data than was written."
-          description: "Run `petal scrub now --wait`. Replace a physical disk that does this again."
+          description: "Run `petal scrub now --wait`. Replace a drive that does this again."
 
       - alert: PetalNodeFilling
         expr: max by (job, node) (petal_node_full_percent and on (job, instance) petal_quorum == 1) == 80
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A brick of node {{ $labels.node }} is more than 80 % full."
-          description: "Delete disks or snapshots, discard on hosts what they do not need, or add a physical disk or a node."
+          summary: "A brick of node {{ $labels.node }} is more than 80% full."
+          description: "Delete disks or snapshots, discard unused blocks on hosts, or add a drive or a node."
 
       - alert: PetalNodeFull
         expr: max by (job, node) (petal_node_full_percent and on (job, instance) petal_quorum == 1) >= 95
         labels: {severity: critical}
         annotations:
-          summary: "A brick of node {{ $labels.node }} is more than 95 % full."
-          description: "Make room now: when it is full, writes to new places fail on every disk that has a part there."
+          summary: "A brick of node {{ $labels.node }} is more than 95% full."
+          description: "Make room now: when it is full, writes that need new space fail on every disk that has data there."
 
   - name: petal-disks
     rules:
@@ -105,7 +105,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Disks of {{ $labels.job }} of which a part is not served: {{ $value }}."
+          summary: "Disks of {{ $labels.job }} that are partly or wholly unavailable: {{ $value }}."
           description: "Hosts wait or get errors. `petal cluster status` says which nodes must come back."
 
       - alert: PetalDisksDegraded
@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Disks of {{ $labels.job }} that have lacked copies for an hour: {{ $value }}."
-          description: "`petal cluster status` says why: a maintenance that goes on, copying that is slow, or no node with room."
+          description: "`petal cluster status` shows the cause, such as a long maintenance, slow copying or a lack of space."
 
       - alert: PetalDataLost
         expr: |
@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "More than one in a hundred reads and writes of {{ $labels.job }} takes over a second."
-          description: "Look for a slow physical disk or network, or a host that sends too much. The dashboard shows the latency of each node and disk."
+          description: "Look for a slow drive or network, or a host that sends too much. The dashboard shows the latency of each node and disk."
 
   - name: petal-upkeep
     rules:
@@ -146,8 +146,8 @@ groups:
         expr: max by (job) (petal_scrub_damage_bytes{kind="unmended"} and on (job, instance) petal_quorum == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A scrub of {{ $labels.job }} could not mend damage that other nodes make up for."
-          description: "`petal scrub status` names the node. Make room on its brick or replace that, then run `petal scrub now`."
+          summary: "A scrub of {{ $labels.job }} could not repair a damaged copy. Other copies are good."
+          description: "`petal scrub status` names the node. Make room on its brick or replace the drive, then run `petal scrub now`."
 
       - alert: PetalScrubOverdue
         expr: max by (job) (petal_scrub_links{state="overdue"} and on (job, instance) petal_quorum == 1) > 0
@@ -155,7 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The scrub of {{ $labels.job }} is overdue, so damage may go unnoticed."
-          description: "Give it a higher rate, more hours or more days with `petal scrub set`."
+          description: "Give it a higher rate, more hours per day or a longer interval with `petal scrub set`."
 
       - alert: PetalReplicationFailing
         expr: count by (job) (max by (job, disk) (petal_replication_failures and on (job, instance) petal_quorum == 1) > 0)
@@ -190,3 +190,13 @@ groups:
         annotations:
           summary: "Notifications of {{ $labels.job }} by {{ $labels.receiver }} are not delivered."
           description: "`petal status` says why, and `petal notify test` tries again."
+
+      - alert: PetalCondition
+        expr: |
+          max by (job, code) (petal_condition{code=~"job-failing|merge-failing|copy-waiting|drain-blocked|resync-no-space|brick-missing|brick-state-copy-stale|not-served|target-not-offered|certificate-invalid|reload-refused|config-ignored"}
+            and on (job, instance) petal_quorum == 1) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has the condition {{ $labels.code }}."
+          description: "Run `petal status` on the nodes. The page troubleshooting.md of the manual explains the code."

@@ -430,3 +430,16 @@ tests:
         eval_time: 62m
         exp_samples:
           - {labels: 'ALERTS{alertname="PetalDisksDegraded", alertstate="firing", severity="warning", job="petal"}', value: 1}
+
+  - name: a condition without a rule of its own
+    interval: 1m
+    input_series:
+      - {series: 'petal_quorum{job="petal", instance="a"}', values: 1x20}
+      - {series: 'petal_condition{job="petal", instance="a", code="job-failing", severity="warning"}', values: 2x20}
+      - {series: 'petal_condition{job="petal", instance="a", code="drain-blocked", severity="warning"}', values: 0x20}
+      - {series: 'petal_condition{job="petal", instance="a", code="node-catching-up", severity="info"}', values: 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PetalCondition", alertstate="firing", code="job-failing", job="petal", severity="warning"}', value: 1}
