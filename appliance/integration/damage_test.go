@@ -35,7 +35,7 @@ func TestFlippedBit(t *testing.T) {
 		t.Errorf("a rotten block was read:\n%s%s", o.stdout, o.stderr)
 	}
 	must(t, runLimit, "qemu-io", "-f", "raw", "-t", "none", "-c", "read -P 0x11 1M 12k", "-c", "read -P 0x11 1064960 48k", d.url)
-	if st := d.status(); st.Bricks[0].ChecksumErrors == 0 || st.State != "degraded" || !strings.Contains(strings.Join(st.Problems, "\n"), "a restart ends") {
+	if st := d.status(); st.Bricks[0].ChecksumErrors == 0 || st.State != "degraded" || !strings.Contains(strings.Join(st.Problems, "\n"), "wrong checksum") {
 		t.Errorf("status says nothing of it: %+v", st)
 	}
 	if o := d.petal("scrub", "now", "--wait"); o.status != 6 || !regexp.MustCompile(`(?m)^demo +2072 +8 +lost +n1 `).MatchString(o.stdout) {

@@ -218,7 +218,7 @@ func TestDashboardTellsOfDeath(t *testing.T) {
 		what, undo  string
 		node        int
 		where, says string
-	}{{"kill", "start", 3, "#alarm", "look at n3"}, {"pause", "resume", 2, "#alarm", "look at n2"}, {"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
+	}{{"kill", "start", 3, "#alarm", "network of n3"}, {"pause", "resume", 2, "#alarm", "network of n2"}, {"pause", "resume", 1, "#lost", "n1, which serves this page"}, {"kill", "", 1, "#lost", "n1, which serves this page"}} {
 		if !soak && c.what == "pause" {
 			continue
 		}

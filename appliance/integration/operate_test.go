@@ -108,8 +108,9 @@ func TestForce(t *testing.T) {
 	if o := d.at(1, "link", "list"); !strings.Contains(o.stdout, "unavailable for ") {
 		t.Errorf("link list:\n%s", o.stdout)
 	}
-	advice := fmt.Sprintf("`petal link force %s --node n4 --accept-loss` loses the writes since %s", strings.Join(ids, " "), degraded.Since.Local().Format(time.DateTime))
-	if o := d.at(1, "cluster", "status"); o.status != 1 || !strings.Contains(o.stdout, advice) || !strings.Contains(o.stdout, "is served again as soon as n3 is up") {
+	advice := fmt.Sprintf("since %s and without any blocks that it had not copied by then: `petal link force %s --node n4 --accept-loss` (can lose data)",
+		degraded.Since.Local().Format(time.DateTime), strings.Join(ids, " "))
+	if o := d.at(1, "cluster", "status"); o.status != 1 || !strings.Contains(o.stdout, advice) || !strings.Contains(o.stdout, "[disk-unavailable] 25% of disk") {
 		t.Errorf("cluster status does not say %q:\n%s", advice, o.stdout)
 	}
 	d.refuses(1, 2, []string{"loses the writes"}, force("n4")...)
@@ -291,7 +292,7 @@ func TestOldState(t *testing.T) {
 	d.play("kill", 3)
 	copyTree(path(3, "brick.old"), path(3, "brick"))
 	d.play("start", 3)
-	d.told(1, "n3", "older")
+	d.told(1, "n3", "replaced or set back")
 	d.awaitHealthy()
 	load("--check")
 	if o := d.petal("bench", d.urlAt(3), "--state", state, "--check", "--quiet"); o.status != 0 {
@@ -474,7 +475,8 @@ func TestThreeCopies(t *testing.T) {
 	d.play("kill", b)
 	eventually(t, healLimit, "both are missed, and all is served", func() bool {
 		h := health()
-		return len(h.Why) == 2 && h.State == "degraded" && h.Served == 100 && len(h.Risks) > 0
+		down := slices.DeleteFunc(h.Conditions, func(c api.Condition) bool { return c.Code != "node-down" })
+		return len(down) == 2 && h.State == "degraded" && h.Served == 100 && len(h.Risks) > 0
 	})
 	bench(1, "--time", "500ms")
 	d.play("start", a, b)

@@ -137,7 +137,7 @@ func TestOnePathToASlowNode(t *testing.T) {
 	slow := others(1, d.leader())[0]
 	l := startLoad(t, d.urlAt(slow), "--size", "16MiB")
 	well := d.slowDown(slow, 1300*time.Millisecond)
-	d.told(others(1, slow)[0], fmt.Sprintf("n%d", slow), "far slower than the others, and rests")
+	d.told(others(1, slow)[0], fmt.Sprintf("n%d", slow), "far slower than the others")
 	if !strings.Contains(d.logOf(slow), `"login sent to another node" initiator=`+initiator.DefaultName) {
 		t.Error("the node rests, and has not moved its host")
 	}

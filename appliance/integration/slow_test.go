@@ -63,7 +63,7 @@ func TestSlowDisk(t *testing.T) {
 	l := d.loadOn(seen[0], seen[1])
 	well := d.slowDown(slow, delay)
 	began := time.Now()
-	d.told(seen[0], name, "far slower than the others, and rests")
+	d.told(seen[0], name, "far slower than the others")
 	t.Logf("%s rests %v after its disk became slow", name, time.Since(began))
 	if st, err := d.clientOf(slow).Status(context.Background()); err != nil || st.Cluster.Lease || st.State != "suspended" {
 		t.Errorf("the node that rests: %v, %+v", err, st)

@@ -46,7 +46,7 @@ func TestWitness(t *testing.T) {
 	if err != nil || disk.Scheme != "mirror" {
 		t.Fatalf("%v, %+v", err, disk)
 	}
-	if st := status("a"); !strings.Contains(strings.Join(st.Problems, " "), "add a witness") {
+	if st := status("a"); !strings.Contains(strings.Join(st.Problems, " "), "no witness") {
 		t.Errorf("two nodes without a third vote: %q", st.Problems)
 	}
 	serve(slices.Concat([]string{"witness", "--token", token}, flags(3, "c"))...)

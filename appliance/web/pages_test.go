@@ -194,8 +194,8 @@ func TestNoFalseComfort(t *testing.T) {
 		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Disks[0].Health.State = "unavailable" }},
 		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Disks[0].Earlier = []api.Health{{Risks: []api.Risk{{Node: "n1", Lost: true}}}} }},
 		{"node?name=n1", "No data is lost", func(s *site) { s.Lists.Status.Cluster.Quorum = false }},
-		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "failed"}} }},
-		{"", "All is well", func(s *site) { s.Lists.Nodes[0].Bricks = []api.NodeBrick{{State: "missing"}} }},
+		{"", "All is well", func(s *site) { s.Lists.Status.Conditions = []api.Condition{{Code: "brick-failed"}} }},
+		{"", "All is well", func(s *site) { s.Lists.Status.Conditions = []api.Condition{{Code: "job-failing"}} }},
 		{"disk?name=data", "every host", func(s *site) { s.Lists.Target.LUNs = []api.LUN{{Number: 3, Initiators: []string{"db"}}} }},
 		{"disk?name=data", "No host is logged in", func(s *site) { s.Lists.Activity.Silent = []string{"n1"} }},
 	} {

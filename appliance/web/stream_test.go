@@ -48,7 +48,9 @@ func TestDeathIsToldAtOnce(t *testing.T) {
 		}
 		hangs := make(chan struct{})
 		defer close(hangs)
-		s.change(func() { s.hangs, s.Lists.Nodes = hangs, []api.Node{{Name: "n1", State: "up", Silent: true}} })
+		s.change(func() {
+			s.hangs, s.Lists.Status.Conditions = hangs, []api.Condition{{Code: "node-silent", Subject: api.Subject{Name: "n1"}}}
+		})
 		began := time.Now()
 		if got := after(beat); !strings.Contains(got, "event: tick") {
 			t.Errorf("after the death: %q", got)
