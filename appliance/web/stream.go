@@ -146,11 +146,12 @@ func (d *dashboard) news(of subject) func() (event, data string) {
 	return func() (string, string) {
 		d.lists.activity.renew()
 		nodes, _ := d.lists.nodes.peek()
+		status, _ := d.lists.status.peek()
 		points := []point{}
 		for _, a := range d.lists.history.after(seen) {
 			points, seen = append(points, point{float64(a.Time.UnixMilli()) / 1000, of.loadIn(a)}), a.Time
 		}
-		now := statesOf(nodes)
+		now := statesOf(nodes, status)
 		if len(points) == 0 && now == states && time.Since(ticked) < freshLong {
 			return "beat", "-"
 		}
@@ -160,8 +161,12 @@ func (d *dashboard) news(of subject) func() (event, data string) {
 	}
 }
 
-func statesOf(nodes []api.Node) string {
+// statesOf returns a text that changes when the state of a node or the alarm does.
+func statesOf(nodes []api.Node, status api.Status) string {
 	var b strings.Builder
+	for _, c := range status.Conditions {
+		b.WriteString(c.Code)
+	}
 	for _, n := range nodes {
 		b.WriteString(stateOf(n).Word)
 	}
