@@ -114,7 +114,7 @@ func refusedStartUndoesNothing(t *testing.T) {
 	for range 2 {
 		c.open(0)
 		<-s.Ready()
-		if err := s.Failed(); err == nil || !strings.Contains(err.Error(), "rotted") {
+		if err := s.Failed(); err == nil || !strings.Contains(err.Error(), "were damaged in the journal") {
 			t.Fatalf("the node starts: %v", err)
 		}
 		c.kill(0)

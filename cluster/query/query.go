@@ -81,7 +81,7 @@ func (q *Question[Q, A]) AskEach(ctx context.Context, s *Service, argument Q, ea
 	repeated := false
 	q.start(ctx, s, argument, each, done, func() (ids []placement.NodeID) {
 		for _, node := range s.cfg.State().Nodes() {
-			// A node without a lease has no sessions (R5). It is asked once anyway, because it may
+			// A node without a lease has no sessions. It is asked once anyway, because it may
 			// have come back before the cluster state records it.
 			ask := node.Kind != meta.Witness && (node.Down.IsZero() || !repeated)
 			if q.inContact {

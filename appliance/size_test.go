@@ -1,0 +1,135 @@
+package appliance
+
+import (
+	"go/ast"
+	"maps"
+	"slices"
+	"testing"
+)
+
+// maxMethods is the number of methods that a type may declare unless methodLimits lists it.
+const maxMethods = 30
+
+// methodLimits lists the types that may declare more methods. Lower a limit when its type shrinks. To add
+// behaviour to a type that is at its limit, move one of its jobs to a new type.
+var methodLimits = map[string]int{
+	"appliance.appliance": 40,
+	"cluster.Node":        180,
+
+	"appliance/api.Client":       83,
+	"appliance/cli.call":         47,
+	"appliance/cli.streams":      101,
+	"appliance/csi.controller":   35,
+	"appliance/export.Exporter":  33,
+	"cluster/brick.Brick":        209,
+	"cluster/brick.allocator":    54,
+	"cluster/consensus.Group":    149,
+	"cluster/explore.state":      75,
+	"cluster/keeper.work":        38,
+	"cluster/link.Machine":       126,
+	"cluster/meta.State":         400,
+	"cluster/peer.bundle":        32,
+	"cluster/replica.Server":     80,
+	"cluster/replica.linkMember": 113,
+	"cluster/sim.Sim":            84,
+	"cluster/sim.nemesis":        33,
+	"cluster/volume.Coordinator": 63,
+	"cluster/volume.Volume":      33,
+	"journal.Journal":            60,
+	"target.Server":              56,
+	"target/initiator.Session":   49,
+	"target/iscsi.BHS":           42,
+	"target/lun.Command":         55,
+	"target/lun.Unit":            38,
+	"target/session.Session":     86,
+}
+
+// receiver returns the name of the type that a method belongs to, or "" for a function.
+func receiver(d *ast.FuncDecl) (name string) {
+	if d.Recv != nil {
+		ast.Inspect(d.Recv.List[0].Type, func(n ast.Node) bool {
+			if id, ok := n.(*ast.Ident); ok && name == "" { // later identifiers are type parameters
+				name = id.Name
+			}
+			return true
+		})
+	}
+	return name
+}
+
+// TestMethodCounts checks that no type outside the tests grows beyond its limit. A limit on the length of
+// files does not notice a type that gains methods in many files.
+func TestMethodCounts(t *testing.T) {
+	counts := map[string]int{}
+	for _, s := range sources(t) {
+		for _, d := range s.file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil && !s.test {
+				counts[s.pkg()+"."+receiver(f)]++
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		if limit := max(methodLimits[name], maxMethods); counts[name] > limit {
+			t.Errorf("%s has %d methods, and the limit is %d: split it into types that have one job each", name, counts[name], limit)
+		}
+	}
+	for name := range methodLimits {
+		if counts[name] == 0 {
+			t.Errorf("%s does not exist: remove it from methodLimits", name)
+		}
+	}
+}
+
+// timerUsers lists the functions in cluster and cluster/snapshot that may set timers, each with the reason why
+// it is not a job.
+var timerUsers = map[string]string{
+	"base.later":              "defers a call without a delay",
+	"base.retry":              "start: waits for a majority",
+	"Node.greetPeers":         "start: limits the wait for other nodes",
+	"Node.openFurtherBricks":  "start: limits the wait for the bricks",
+	"Node.openAndRecordStart": "start: logs a slow brick",
+	"Node.destage":            "start: replaces the brick's goroutine in a Manual node",
+	"Trust.renew":             "start: the certificate must be valid before the node connects",
+	"askToJoin":               "start: runs before there is a node",
+	"lastLease.record":        "lease: records the time of the last lease",
+	"Node.handOver":           "lease: limits the wait for the takeover",
+	"Node.closeRemoved":       "a single grace period before a removed brick is closed",
+	"Trust.awaitAuthority":    "a bounded wait within an admin request",
+}
+
+// TestTimers checks that the node's background work runs in package job, which reports its failures and
+// progress, and not on separate timers.
+func TestTimers(t *testing.T) {
+	timerCalls := []string{"time.After", "time.NewTicker", "time.NewTimer", "time.Sleep", "time.Tick"}
+	unused := maps.Clone(timerUsers)
+	for _, s := range sources(t) {
+		if s.test || s.pkg() != "cluster" && s.pkg() != "cluster/snapshot" {
+			continue
+		}
+		for _, d := range s.file.Decls {
+			name := ""
+			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil {
+				name = receiver(f) + "." + f.Name.Name
+			} else if ok {
+				name = f.Name.Name
+			}
+			ast.Inspect(d, func(n ast.Node) bool {
+				call, ok := n.(*ast.CallExpr)
+				if !ok {
+					return true
+				}
+				method, _ := call.Fun.(*ast.SelectorExpr)
+				if slices.Contains(timerCalls, callee(call)) || method != nil && method.Sel.Name == "AfterFunc" && callee(call) != "context.AfterFunc" {
+					delete(unused, name)
+					if timerUsers[name] == "" {
+						t.Errorf("%s: %s sets a timer: make the work a job (see package cluster/job)", fset.Position(call.Pos()), name)
+					}
+				}
+				return true
+			})
+		}
+	}
+	for name := range unused {
+		t.Errorf("%s sets no timer: remove it from timerUsers", name)
+	}
+}
