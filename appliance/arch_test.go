@@ -2,6 +2,7 @@ package appliance
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -14,9 +15,9 @@ import (
 	"testing"
 )
 
-// allowed lists what each package may import of petal's, and nothing else may
-// be: imports point down only. A line that has to grow is a reason to think
-// first; write the reason behind it. Tests are free, but for the walls below.
+// allowed lists the packages of petal that each package may import. A line that begins with ">" continues the
+// previous one. Imports point only to earlier lines. Think before you extend a rule, and note a surprising
+// import below. Tests may import any package.
 const allowed = `
 target/serial
 target/scsi
@@ -51,15 +52,21 @@ cluster/meta/metapb
 cluster/meta              > cluster/meta/metapb, placement
 cluster/consensus         > cluster/meta, cluster/meta/metapb, cluster/times, journal, journal/vfs, placement
 cluster/shard             > cluster/brick, cluster/cache, cluster/meta, cluster/slab, cluster/times, cluster/wire, placement, placement/erasure
-cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
-cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab, cluster/times, cluster/wire, placement
+cluster/replica           > cluster/blocklock, cluster/brick, cluster/cache, cluster/link, cluster/meta, cluster/shard, cluster/slab
+                          > cluster/times, cluster/wire, placement
+cluster/keeper            > cluster/brick, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/shard, cluster/slab
+                          > cluster/times, cluster/wire, placement
 cluster/volume            > cluster/blocklock, cluster/meta, cluster/replica, cluster/slab, cluster/times, cluster/wire, placement
 cluster/volume/volumetest
 cluster/query             > cluster/meta, cluster/qos, cluster/times, cluster/wire, placement
 cluster/barrier           > cluster/meta, cluster/meta/metapb, cluster/query, cluster/replica, cluster/wire, placement
 cluster/snapshot          > cluster/barrier, cluster/job, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/times, cluster/volume, placement
-cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica, cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot
-cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link, cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs, placement, placement/erasure
+cluster                   > cluster/barrier, cluster/query, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper
+                          > cluster/shard, cluster/meta, cluster/meta/metapb, cluster/peer, cluster/peer/pki, cluster/qos, cluster/replica
+                          > cluster/slab, cluster/times, cluster/volume, cluster/wire, journal, journal/vfs, placement, cluster/snapshot
+cluster/sim               > cluster, cluster/volume, cluster/brick, cluster/cache, cluster/job, cluster/consensus, cluster/keeper, cluster/link
+                          > cluster/meta, cluster/meta/metapb, cluster/replica, cluster/slab, cluster/times, cluster/wire, journal, journal/vfs
+                          > placement, placement/erasure
 cluster/explore           > cluster/link, placement
 
 appliance/config
@@ -75,12 +82,21 @@ appliance/logging         > appliance/api, appliance/config
 appliance/keypair         > appliance/config
 appliance/apierr          > cluster, cluster/meta, cluster/volume, appliance/api
 appliance/export          > cluster, cluster/meta, cluster/query, cluster/times, cluster/volume, placement, target, target/lun, appliance/config
-appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
-appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config, appliance/export, appliance/health, appliance/offline
-appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health, appliance/stream, cluster/meta/metapb
-appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun, appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer, cluster/job
-appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config, appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer, appliance/web
-appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config, appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
+appliance/offline         > cluster, cluster/brick, cluster/meta, cluster/slab, cluster/times, journal/vfs, placement, appliance/api
+                          > appliance/config, appliance/export, appliance/health, appliance/keypair, appliance/logging
+appliance/telemetry       > cluster, cluster/meta, cluster/query, placement, target, target/scsi, appliance/api, appliance/config
+                          > appliance/export, appliance/health, appliance/offline
+appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, placement, appliance/api, appliance/apierr, appliance/health
+                          > appliance/stream, cluster/meta/metapb
+appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun
+                          > appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
+                          > appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
+                          > cluster/job
+appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
+                          > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
+                          > appliance/web
+appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config
+                          > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config
 appliance/integration     > appliance/api, appliance/stream, target/initiator, target/initiator/load
@@ -90,34 +106,33 @@ appliance/csi/cmd/petal-csi > appliance/csi, appliance/config
 target/peers/gotgt
 `
 
-// Why some lines are longer than the plan:
-//   - target > login, iscsi: it runs the login phase itself, before there is a session
-//   - appliance > scsi: metrics class commands by operation code
-//   - appliance > cluster/meta: the types of the agreed state are meta's; cluster hands them out
-//   - appliance > cluster/brick, cluster/slab: the offline check needs no node
-//   - appliance > cluster/volume: it is the lun.Disk that units are made of
-//   - appliance > cluster/times: the times of petal.toml become the cluster's
-//   - cli > cluster/meta: the names of versions and features
-//   - cli > initiator, iscsi: petal bench, which says why its login was refused
-//   - wire, peer > cache: cache.Refs is what data are lent as, from the socket to the disk and back
+// Reasons for imports that may be surprising:
+//   - target > login, iscsi: the target runs the login phase itself, before a session exists.
+//   - telemetry > scsi: metrics classify commands by operation code.
+//   - offline > cluster/brick, cluster/slab: a brick is checked without a node.
+//   - offline > export: a node's options include its portals, as export announces them.
+//   - export > cluster/volume: a volume is the lun.Disk behind a unit.
+//   - cli > cluster/meta: it prints the names of versions and features.
+//   - cli > initiator, iscsi: `petal bench` explains why its login was refused.
+//   - wire, peer > cache: data is lent as cache.Refs, from the socket to the drive and back.
 
-// walls are edges that never exist, not even through others or in tests.
+// walls lists dependencies that must not exist, not even through other packages.
 var walls = []struct{ from, to, reason string }{
-	{"target", "cluster", "the target is of use on any disk; they meet in appliance through lun.Disk"},
-	{"cluster", "target", "the cluster stores chunks for whoever asks; they meet in appliance through lun.Disk"},
-	{"journal", "placement", "the journal stores opaque bytes at positions; it has not heard of chunks"},
-	{"journal", "cluster", "the journal serves bricks and raft alike"},
+	{"target", "cluster", "the target works with any disk; appliance/export connects the two"},
+	{"cluster", "target", "the cluster stores chunks for any client; appliance/export connects the two"},
+	{"journal", "placement", "the journal stores opaque bytes, and knows nothing of chunks"},
+	{"journal", "cluster", "the journal serves both bricks and raft"},
 	{"cluster/meta", "journal", "the state machine does no I/O; cluster/consensus stores and replicates it"},
 	{"cluster/meta", "cluster/consensus", "the state machine knows nothing of raft"},
-	{"placement", "*", "who holds what is a pure function that every node computes alike"},
-	{"target/scsi", "*", "formats of the standard, nothing of ours"},
+	{"placement", "*", "placement is a pure function that gives the same result on every node"},
+	{"target/scsi", "*", "it holds only the formats of the standard"},
 	{"appliance/config", "*", "config check runs anywhere"},
-	{"appliance/stream", "*", "files of it outlive every release"},
-	{"appliance/api", "*", "the API's types outlive what implements them"},
+	{"appliance/stream", "*", "its files must stay readable by every version"},
+	{"appliance/api", "*", "the API's types are a library for other programs"},
 }
 
-// purity names packages of the standard library that state machines keep out
-// of: their events bring time, randomness and data.
+// purity lists imports that state machines must not have. They get time, randomness and data from their
+// events.
 var purity = map[string][]string{
 	"placement":    {"net", "os", "time", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
 	"cluster/link": {"net", "os", "math/rand", "math/rand/v2", "crypto/rand", "sync"},
@@ -126,15 +141,15 @@ var purity = map[string][]string{
 	"target/scsi":  {"net", "os", "math/rand", "math/rand/v2", "sync"},
 }
 
-// modules are the others' modules that ship in the binary, each with what it is worth.
+// modules lists the external modules that petal uses, each with its purpose.
 var modules = map[string]string{
 	"github.com/BurntSushi/toml":          "petal.toml",
-	"github.com/anishathalye/porcupine":   "judges histories in tests; not in the binary petal",
+	"github.com/anishathalye/porcupine":   "checks histories in tests; not in the binary petal",
 	"github.com/cespare/xxhash/v2":        "digests by which a token for copy offload notices changed data; Pebble brings it anyway",
 	"github.com/cockroachdb/pebble/v2":    "a brick's physical map",
 	"github.com/coreos/go-systemd/v22":    "sd_notify, watchdog",
 	"github.com/danielgtaylor/huma/v2":    "the admin API and its OpenAPI document",
-	"github.com/jedib0t/go-pretty/v6":     "how wide a text is at a terminal",
+	"github.com/jedib0t/go-pretty/v6":     "the width of text on a terminal",
 	"github.com/klauspost/compress":       "zstd for streams of snapshots",
 	"github.com/klauspost/reedsolomon":    "the arithmetic of parity",
 	"github.com/prometheus/client_golang": "metrics",
@@ -142,19 +157,19 @@ var modules = map[string]string{
 	"go.etcd.io/raft/v3":                  "agreement",
 	"golang.org/x/sys":                    "O_DIRECT, preadv, fallocate",
 	"golang.org/x/time":                   "throttles",
-	"google.golang.org/protobuf":          "the agreed state",
+	"google.golang.org/protobuf":          "the cluster state",
 	"github.com/gostor/gotgt":             "a peer that the bench measures; not in the binary petal",
 	"github.com/sirupsen/logrus":          "gotgt's log; not in the binary petal",
 
 	// These are in the module appliance/csi only.
 	"github.com/container-storage-interface/spec": "the calls of Kubernetes to a driver",
-	"google.golang.org/grpc":                      "which carries them",
+	"google.golang.org/grpc":                      "the transport of those calls",
 	"k8s.io/mount-utils":                          "mounting and growing file systems",
-	"k8s.io/utils":                                "by which mount-utils runs programs",
+	"k8s.io/utils":                                "mount-utils runs programs through it",
 	"github.com/moby/sys/mountinfo":               "finding the mounts of a file system that has failed; mount-utils needs it, too",
 }
 
-// maxLines is the length of a file from which on it is two files.
+// maxLines is the maximum length of a source file.
 const maxLines = 600
 
 type source struct {
@@ -168,7 +183,7 @@ func (s source) pkg() string { return filepath.ToSlash(filepath.Dir(s.path)) }
 
 var fset = token.NewFileSet()
 
-// sources parses all Go files of the module that people write.
+// sources parses all Go files of the module except generated ones.
 func sources(t *testing.T) []source {
 	t.Helper()
 	var out []source
@@ -201,7 +216,7 @@ func sources(t *testing.T) []source {
 	return out
 }
 
-// imports are all packages that a file imports.
+// imports returns the imports of a file, divided into petal's packages and others.
 func imports(s source) (ours, others []string) {
 	for _, i := range s.file.Imports {
 		path := strings.Trim(i.Path.Value, `"`)
@@ -216,11 +231,10 @@ func imports(s source) (ours, others []string) {
 
 func TestImportsPointDown(t *testing.T) {
 	rules := map[string][]string{}
+	pkg := ""
 	for line := range strings.Lines(allowed) {
-		pkg, list, _ := strings.Cut(strings.TrimSpace(line), ">")
-		if pkg = strings.TrimSpace(pkg); pkg == "" {
-			continue
-		}
+		name, list, _ := strings.Cut(line, ">")
+		pkg = cmp.Or(strings.TrimSpace(name), pkg)
 		for _, to := range strings.Split(list, ",") {
 			if to = strings.TrimSpace(to); to != "" && rules[to] == nil {
 				t.Errorf("%s > %s: rules come after the packages that they allow", pkg, to)
@@ -284,7 +298,7 @@ func TestPurity(t *testing.T) {
 		}
 		for _, forbidden := range purity[s.pkg()] {
 			if slices.Contains(others, forbidden) {
-				t.Errorf("%s imports %s: package %s takes such things from its events", s.path, forbidden, s.pkg())
+				t.Errorf("%s imports %s: package %s must get time, randomness and data from its events", s.path, forbidden, s.pkg())
 			}
 		}
 		if purity[s.pkg()] == nil {
@@ -292,7 +306,7 @@ func TestPurity(t *testing.T) {
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if g, ok := n.(*ast.GoStmt); ok {
-				t.Errorf("%s: a goroutine in a pure package; the shell around it owns those", fset.Position(g.Pos()))
+				t.Errorf("%s: a goroutine in a pure package; only its callers may start goroutines", fset.Position(g.Pos()))
 			}
 			return true
 		})
@@ -314,14 +328,14 @@ func TestModules(t *testing.T) {
 				t.Errorf("%s imports %s: only cluster/consensus uses raft", s.path, path)
 			}
 			if !known {
-				t.Errorf("%s imports %s: a new dependency is worth a sentence in modules (appliance/arch_test.go), or is not worth it", s.path, path)
+				t.Errorf("%s imports %s: add the new dependency and its purpose to modules in appliance/arch_test.go", s.path, path)
 			}
 		}
 	}
 }
 
-// TestPackageComments: one per package, with no blank line before the clause
-// (go doc would not show it).
+// TestPackageComments checks that each package has one package comment, and that no blank line hides it from
+// go doc.
 func TestPackageComments(t *testing.T) {
 	comments := map[string][]string{}
 	for _, s := range sources(t) {
@@ -349,15 +363,13 @@ func TestPackageComments(t *testing.T) {
 	}
 	for pkg, where := range comments {
 		if len(where) != 1 {
-			t.Errorf("package %s has %d package comments %v: it says once what it is and what it is not", pkg, len(where), where)
+			t.Errorf("package %s has %d package comments %v: it needs exactly one", pkg, len(where), where)
 		}
 	}
 }
 
-// TestExportedDocs: what others can use says what it does: every type, and every
-// function of more than a few statements. Shorter ones (accessors, one
-// constructor for each CDB) say it themselves, and for methods that implement an
-// interface the interface does.
+// TestExportedDocs checks that exported types, and exported functions of more than a few statements, have doc
+// comments. Methods that implement an interface are documented by the interface.
 func TestExportedDocs(t *testing.T) {
 	all := sources(t)
 	explained := interfaceMethods(all)
@@ -368,7 +380,8 @@ func TestExportedDocs(t *testing.T) {
 		for _, d := range s.file.Decls {
 			switch d := d.(type) {
 			case *ast.FuncDecl:
-				if d.Name.IsExported() && d.Doc == nil && exportedReceiver(d) && !(d.Recv != nil && explained[d.Name.Name]) && len(d.Body.List) > fewStatements {
+				exempt := !d.Name.IsExported() || !exportedReceiver(d) || d.Recv != nil && explained[d.Name.Name]
+				if !exempt && d.Doc == nil && len(d.Body.List) > fewStatements {
 					t.Errorf("%s: %s has no doc comment", fset.Position(d.Pos()), d.Name.Name)
 				}
 			case *ast.GenDecl:
@@ -384,7 +397,7 @@ func TestExportedDocs(t *testing.T) {
 
 const fewStatements = 3
 
-// interfaceMethods are the names of all methods of interfaces in the module.
+// interfaceMethods returns the names of all methods of interfaces in the module.
 func interfaceMethods(all []source) map[string]bool {
 	names := map[string]bool{}
 	for _, s := range all {
@@ -418,11 +431,11 @@ func exportedReceiver(d *ast.FuncDecl) bool {
 }
 
 func TestTidy(t *testing.T) {
-	// Written apart, so that this file does not find itself.
+	// The words are split, so that the test does not find them in this file.
 	unfinished := []string{"TO" + "DO", "FIX" + "ME", "XX" + "X"}
 	for _, s := range sources(t) {
 		if n := bytes.Count(s.text, []byte("\n")); n > maxLines {
-			t.Errorf("%s has %d lines: more than %d are two files", s.path, n, maxLines)
+			t.Errorf("%s has %d lines: the limit is %d; split the file", s.path, n, maxLines)
 		}
 		for _, c := range s.file.Comments {
 			for _, word := range unfinished {

@@ -24,7 +24,7 @@ var (
 	citedTest = regexp.MustCompile(`\bTest[A-Z]\w+\b`)
 )
 
-// pages are the Markdown files by their paths from the root.
+// pages returns the Markdown files, keyed by their paths from the root.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -40,7 +40,7 @@ func pages(t *testing.T) map[string]string {
 	return found
 }
 
-// anchors are the names that links give to the headings of a page.
+// anchors returns the link targets of a page's headings.
 func anchors(page string) map[string]bool {
 	names := map[string]bool{"": true}
 	for _, h := range heading.FindAllStringSubmatch(page, -1) {
@@ -58,7 +58,7 @@ func anchors(page string) map[string]bool {
 	return names
 }
 
-// TestTidyDocs: what pages link to, and the tests that they name, exist.
+// TestTidyDocs checks that the links in the manual work, and that the tests it names exist.
 func TestTidyDocs(t *testing.T) {
 	tests := map[string]bool{}
 	for _, s := range sources(t) {
@@ -76,21 +76,21 @@ func TestTidyDocs(t *testing.T) {
 				to = filepath.ToSlash(filepath.Join(filepath.Dir(path), link[1]))
 			}
 			if _, err := os.Stat(filepath.Join("..", to)); err != nil {
-				t.Errorf("%s links to %s, which is not there", path, to)
+				t.Errorf("%s links to %s, which does not exist", path, to)
 			} else if page, ok := all[to]; ok && !anchors(page)[link[2]] {
 				t.Errorf("%s links to %s%s, and no heading there has that name", path, to, link[2])
 			}
 		}
 		for _, name := range citedTest.FindAllString(text, -1) {
 			if !tests[name] {
-				t.Errorf("%s names %s, and no test is called that: say there what it is called now", path, name)
+				t.Errorf("%s names %s, but no test has that name", path, name)
 			}
 		}
 	}
 }
 
-// TestTidyCitations: the pages and rules that the code cites exist, and each package
-// that cites a rule names the page where it stands.
+// TestTidyCitations checks that the pages and rules which the code cites exist, and that each package which
+// cites a rule names the page that defines it.
 func TestTidyCitations(t *testing.T) {
 	all := pages(t)
 	rules := map[string]bool{}
@@ -103,7 +103,7 @@ func TestTidyCitations(t *testing.T) {
 			for _, page := range citedPage.FindAllString(c.Text(), -1) {
 				names[s.pkg()] = names[s.pkg()] || page == protocolPage
 				if all[page] == "" {
-					t.Errorf("%s cites %s, which is not there", s.path, page)
+					t.Errorf("%s cites %s, which does not exist", s.path, page)
 				}
 			}
 			for _, rule := range citedRule.FindAllString(c.Text(), -1) {
@@ -127,8 +127,8 @@ var (
 	keyLine  = regexp.MustCompile(`(?m)^([a-z_]+) = `)
 )
 
-// TestTidyConfiguration: the page of petal.toml has every key, with its default and with
-// when a change of it counts.
+// TestTidyConfiguration checks that the manual lists every key of petal.toml with its default, and whether a
+// change needs a reload or a restart.
 func TestTidyConfiguration(t *testing.T) {
 	page := pages(t)["docs/configuration.md"]
 	tables := func(text string) map[string]string {
@@ -156,7 +156,7 @@ func TestTidyConfiguration(t *testing.T) {
 			}
 			key := strings.Trim(table, "[]") + "." + m[1]
 			if counts := map[bool]string{true: "start", false: "reload"}[needsRestart(key) || table == "[[brick]]"]; m[3] != counts {
-				t.Errorf("a change of %s counts after a %s, and not a %s", key, counts, m[3])
+				t.Errorf("a change of %s takes effect after a %s, not a %s", key, counts, m[3])
 			}
 		}
 		if !slices.Equal(want, got) {

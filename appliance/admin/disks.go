@@ -60,16 +60,10 @@ func (a disks) describeDisk(state *meta.State, d *meta.Disk, sessions map[string
 		out.From = tree().origin(state, d)
 	}
 	out.Limits, out.OffloadByMap, out.StoredAccess = describeLimits(d.Limits), d.ByMap, storedRules(a.node, state, d)
-	var portals []string
-	if self := state.Node(a.node.Self()); self != nil {
-		portals = self.Portals
-	}
 	for _, x := range state.Exports(d.ID) {
 		out.Exports = append(out.Exports, api.Export{Target: x.Target, LUN: x.LUN})
-		for _, p := range portals {
-			if address, _, ok := export.ParseAnnounced(p); ok {
-				out.URLs = append(out.URLs, fmt.Sprintf("iscsi://%s/%s/%d", address, x.Target, x.LUN))
-			}
+		for _, address := range export.Addresses(state.Node(a.node.Self())) {
+			out.URLs = append(out.URLs, fmt.Sprintf("iscsi://%s/%s/%d", address, x.Target, x.LUN))
 		}
 	}
 	for _, target := range exportingTargets(state, d.ID) {

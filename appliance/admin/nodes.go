@@ -50,11 +50,7 @@ func (a nodes) Nodes(context.Context) ([]api.Node, error) {
 			Kind: member.Kind.String(), Site: member.Site, State: "up", Vote: "none", Leader: member.ID == agreed.Leader,
 			Self: member.ID == a.node.Self(), Incarnation: member.Incarnation, Release: member.Release,
 			Version: versions[member.ID], Addresses: append([]string{}, member.Addresses...), Portals: []string{}, Joined: member.Joined}
-		for _, p := range member.Portals {
-			if address, _, ok := export.ParseAnnounced(p); ok {
-				n.Portals = append(n.Portals, address)
-			}
-		}
+		n.Portals = append(n.Portals, export.Addresses(member)...)
 		switch {
 		case member.Leaving:
 			n.State = api.NodeLeaving

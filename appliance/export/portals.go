@@ -91,8 +91,8 @@ func AddressProblem(portals []config.Portal) string {
 	return ""
 }
 
-// ParseAnnounced parses an element of the result of Announce.
-func ParseAnnounced(s string) (address string, group uint16, ok bool) {
+// parseAnnounced parses an element of the result of Announce.
+func parseAnnounced(s string) (address string, group uint16, ok bool) {
 	address, tail, found := strings.Cut(s, ",")
 	n, err := strconv.ParseUint(tail, 10, 16)
 	if !found || err != nil || n < 1 || n > config.MaxPortalGroup {
@@ -132,7 +132,7 @@ func nodePorts(s *meta.State, self placement.NodeID, own []config.Portal, leased
 		}
 		peer := target.Peer{Node: uint32(member.ID), Down: g.Down, Far: member.Site != site}
 		for _, a := range member.Portals {
-			if address, group, ok := ParseAnnounced(a); ok {
+			if address, group, ok := parseAnnounced(a); ok {
 				add(group)
 				peer.Portals = append(peer.Portals, target.Portal{Advertise: address, TPGT: portTag(group, member.ID)})
 			}
@@ -173,4 +173,17 @@ func (e *Exporter) ReplacePortals(now, next []config.Portal) error {
 	}
 	e.setOwn(next)
 	return nil
+}
+
+// Addresses returns the addresses of a node's portals. member may be nil.
+func Addresses(member *meta.Node) (out []string) {
+	if member == nil {
+		return nil
+	}
+	for _, p := range member.Portals {
+		if address, _, ok := parseAnnounced(p); ok {
+			out = append(out, address)
+		}
+	}
+	return out
 }

@@ -19,7 +19,7 @@ func TestAnnounce(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	for _, a := range got {
-		if address, group, ok := ParseAnnounced(a); !ok || !strings.HasPrefix(a, address) || group < 1 {
+		if address, group, ok := parseAnnounced(a); !ok || !strings.HasPrefix(a, address) || group < 1 {
 			t.Errorf("%s reads as %s %d %v", a, address, group, ok)
 		}
 	}
@@ -28,7 +28,7 @@ func TestAnnounce(t *testing.T) {
 		t.Errorf("a wildcard portal is announced as %v", any)
 	}
 	for _, bad := range []string{"", "192.0.2.1:3260", "192.0.2.1:3260,0", "192.0.2.1:3260,16", "192.0.2.1,1", "192.0.2.1:3260,x"} {
-		if _, _, ok := ParseAnnounced(bad); ok {
+		if _, _, ok := parseAnnounced(bad); ok {
 			t.Errorf("%q passes", bad)
 		}
 	}

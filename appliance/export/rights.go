@@ -67,7 +67,7 @@ func PortalsOf(s *meta.State, t *meta.Target) []string {
 	out := []string{}
 	for _, member := range s.Nodes() {
 		for _, p := range member.Portals {
-			if address, group, ok := ParseAnnounced(p); ok && member.Kind == meta.Data && t.Offered(member.ID, group) {
+			if address, group, ok := parseAnnounced(p); ok && member.Kind == meta.Data && t.Offered(member.ID, group) {
 				out = append(out, address)
 			}
 		}

@@ -118,7 +118,7 @@ func TestForce(t *testing.T) {
 	eventually(t, healLimit, "n3 is surely dead", func() bool {
 		return d.at(1, force("n4", "--accept-loss")...).status == 0
 	})
-	d.told(1, "loss", "forced to node n4", fmt.Sprintf("uid %d on n1", os.Getuid()), "only n3 had are lost", degraded.Since.UTC().Format("2006-01-02 15:04:05"))
+	d.told(1, "loss", "forced to the copy on node n4", fmt.Sprintf("uid %d on n1", os.Getuid()), "only n3 had are lost", degraded.Since.UTC().Format("2006-01-02 15:04:05"))
 	eventually(t, healLimit, "all is served", func() bool { return d.health(1).Served == 100 })
 	if got := d.read(1); got["seen by both"] != 4 || got["seen by n3 alone"] != 12 {
 		t.Errorf("with the old copy of a quarter: %v", got)

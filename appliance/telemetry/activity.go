@@ -77,12 +77,7 @@ func reachableAt(listen string, member *meta.Node) string {
 	}
 	var known []string
 	if member != nil {
-		known = slices.Clone(member.Addresses)
-		for _, p := range member.Portals {
-			if address, _, ok := export.ParseAnnounced(p); ok {
-				known = append(known, address)
-			}
-		}
+		known = slices.Concat(member.Addresses, export.Addresses(member))
 	}
 	for _, address := range known {
 		if host, _, err := net.SplitHostPort(address); err == nil && specific(host) {
