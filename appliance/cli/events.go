@@ -17,19 +17,19 @@ import (
 
 func (s streams) events() *cli.Command {
 	return s.command(spec{
-		name: "events", usage: "show what happened to the cluster: nodes, links, disks, targets, votes",
-		description: `The last thousand events are kept. They are shown oldest first, each with its kind:
-member (a node joins, starts, goes down, leaves), voter, link (which nodes are in sync),
-disk, snapshot and target (made, changed, deleted), lease, brick, space, clock, loss (who
-has accepted the loss of data), refused (logins, nodes and changes that were refused).
-Those that need somebody are marked ATTENTION, and their ends are marked resolved.
+		name: "events", usage: "show what has happened to the cluster's nodes, disks and targets",
+		description: `The cluster keeps its last thousand events. They are shown oldest first, each with its
+kind, such as member, disk, snapshot, target, brick, space, loss or refused. An event that
+raises an alert is marked ATTENTION, and one that ends an alert is marked resolved. The
+page troubleshooting.md of the manual explains their codes in brackets. With --json, every
+event also has a code for what happened.
 
-With --follow the command goes on until it is interrupted, also while the node restarts,
-and with --json it prints one event a line. It says on standard error if it has missed some.`,
+With --follow the command runs until it is interrupted, even while the node restarts, and
+--json prints one event per line. Missed events are reported on standard error.`,
 		flags: nodeFlags(
-			&cli.Uint64Flag{Name: "after", Usage: "only those after event `NUMBER`"},
-			&cli.IntFlag{Name: "last", Usage: "only the last `N`", DefaultText: "all"},
-			&cli.BoolFlag{Name: "follow", Usage: "go on, and show events as they happen"},
+			&cli.Uint64Flag{Name: "after", Usage: "show only events after event `NUMBER`"},
+			&cli.IntFlag{Name: "last", Usage: "show only the last `N` events", DefaultText: "all"},
+			&cli.BoolFlag{Name: "follow", Usage: "keep running, and show events as they happen"},
 		),
 		run: runEvents,
 	})
@@ -60,11 +60,12 @@ func lastOf(events []api.Event, n int) []api.Event {
 }
 
 func eventLine(e api.Event) string {
-	return api.OneLine(fmt.Sprintf("%4d  %s  %-8s %s%s%s", e.Number, e.Time.Local().Format(time.DateTime), e.Kind, e.Mark(), health.Tagged(e.Condition, e.Text), e.Cause()))
+	return api.OneLine(fmt.Sprintf("%4d  %s  %-8s %s%s%s", e.Number, e.Time.Local().Format(time.DateTime), e.Kind,
+		e.Mark(), health.Tagged(e.Condition, e.Text), e.Cause()))
 }
 
-// followEvery is how often a follower asks. Asking works with nodes of every release, and needs
-// no care for connections that break.
+// followEvery is how often a follower polls. Polling works with every version, and survives broken
+// connections.
 const followEvery = 250 * time.Millisecond
 
 func followEvents(c *call) error {
@@ -100,19 +101,19 @@ func followEvents(c *call) error {
 	}
 }
 
-// follower finds the events that are new since it asked last.
+// follower finds the events that are new since its last request.
 type follower struct {
 	ask func(ctx context.Context, after uint64) (events []api.Event, stale bool, err error)
 	say func(format string, args ...any)
 
-	last        api.Event // that was returned; before the first one, only its number counts
-	answered    bool      // ever
-	away, stale bool      // what the user was told last
+	last        api.Event // the last event returned; until then only its number is set
+	answered    bool      // the node has answered at least once
+	away, stale bool      // the state of the node that was last reported to the user
 }
 
-// next returns the new events. Once the node has answered, it is no error that it does not.
+// next returns the new events. Once the node has answered, its being unreachable is not an error.
 func (f *follower) next(ctx context.Context) ([]api.Event, error) {
-	// The last one comes again, as proof that the history is still the same.
+	// Request the last event again, as proof that the history is still the same.
 	events, stale, err := f.ask(ctx, max(f.last.Number, 1)-1)
 	if err == nil && !f.last.Time.IsZero() && !f.continues(events) {
 		events, stale, err = f.ask(ctx, 0)
@@ -133,25 +134,25 @@ func (f *follower) next(ctx context.Context) ([]api.Event, error) {
 		f.say("petal: the node answers again")
 	}
 	if stale && !f.stale {
-		f.say("petal: this node has no quorum: it learns of no events until it has one again")
+		f.say("petal: this node has no quorum: it will receive no events until it has one again")
 	}
 	f.answered, f.away, f.stale = true, false, stale
 	return f.newOf(events), nil
 }
 
-// continues reports whether the last event is among these.
+// continues reports whether events contains the last event.
 func (f *follower) continues(events []api.Event) bool {
 	return slices.ContainsFunc(events, func(e api.Event) bool { return e.Number == f.last.Number && e.Time.Equal(f.last.Time) })
 }
 
-// newOf returns those of the node's events that follow the last one, and says what is amiss.
+// newOf returns the events that follow the last one, and reports gaps to the user.
 func (f *follower) newOf(events []api.Event) []api.Event {
 	first := slices.IndexFunc(events, func(e api.Event) bool { return e.Number > f.last.Number })
-	// A node that is still catching up has only older events. Later ones with old numbers are of
-	// another history.
+	// A node that is still catching up has only older events. Newer events with old numbers belong to another
+	// history.
 	if n := len(events); n > 0 && !f.last.Time.IsZero() && !f.continues(events) && events[0].Number <= f.last.Number {
 		if first = slices.IndexFunc(events, func(e api.Event) bool { return e.Time.After(f.last.Time) }); first >= 0 {
-			f.say("petal: the numbers go on from %d: the cluster was recovered, or this is another one", events[first].Number)
+			f.say("petal: the numbers continue from %d: the cluster was recovered, or this is another cluster", events[first].Number)
 		}
 	}
 	if first < 0 {

@@ -54,7 +54,8 @@ func showStatus(w io.Writer, st statusReport) {
 	lines := []string{
 		"node", fmt.Sprintf("%s, version %s, pid %d", st.Node, st.Version, st.PID),
 		"state", st.State,
-		"started", fmt.Sprintf("%s (%s ago), start number %d, ready after %.0f ms", st.Started.Local().Format(time.RFC3339), ago(st.Started), st.Incarnation, st.RecoveryMS),
+		"started", fmt.Sprintf("%s (%s ago), start number %d, ready after %.0f ms",
+			st.Started.Local().Format(time.RFC3339), ago(st.Started), st.Incarnation, st.RecoveryMS),
 		"cluster", clusterName(st.Cluster),
 	}
 	lines = append(lines, agreement(st.Cluster)...)
@@ -99,5 +100,5 @@ func hitRate(c api.Cache) string {
 	if c.Hits+c.Misses == 0 {
 		return "no reads yet"
 	}
-	return fmt.Sprintf("%.1f %% hits", 100*float64(c.Hits)/float64(c.Hits+c.Misses))
+	return fmt.Sprintf("%.1f%% hits", 100*float64(c.Hits)/float64(c.Hits+c.Misses))
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petal/cluster/meta"
 	"petal/cluster/meta/metapb"
 )
 
@@ -19,7 +20,7 @@ func drainAndReplacement(t *testing.T) {
 	if why := DrainObstacle(s, n3, HomesWithout(s, n3, time.Now())); why != "disk three needs 3 nodes for the copies, and without n3 only n1 and n2 are left" {
 		t.Errorf("three copies on two nodes: %q", why)
 	}
-	s = agree(&metapb.Command{Kind: &metapb.Command_Drain{Drain: &metapb.Drain{Name: "n3"}}})
+	s = agree(meta.Command(&metapb.Drain{Name: "n3"}))
 	if p := problemsWith(s, drainBlocked); len(p) != 1 || !strings.Contains(p[0].Message, "the drain of n3 cannot finish: disk three needs 3 nodes") {
 		t.Errorf("%q", p)
 	}
@@ -28,15 +29,15 @@ func drainAndReplacement(t *testing.T) {
 		t.Errorf("with a fourth node: %q", p)
 	}
 	m := s.Moves(time.Now())[0]
-	s = agree(&metapb.Command{Kind: &metapb.Command_AddMember{AddMember: &metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}}})
+	s = agree(meta.Command(&metapb.AddMember{Gmap: m.Link.GMap, Position: m.Link.Position, Ver: s.Link(m.Link).Ver, Node: uint32(m.To.Server)}))
 	for _, d := range s.Disks() {
 		if h := NewDisks(s, true).Of(d); h.State != "healthy" || len(h.Why) > 0 {
 			t.Errorf("%s, with a copy more: %+v", d.Name, h)
 		}
 	}
 
-	// Who stays away is replaced.
-	s = agree(exclude(s, 2), &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{2}}}})
+	// The copies of a node that stays down are rebuilt elsewhere.
+	s = agree(exclude(s, 2), meta.Command(&metapb.Reconfigure{Down: []uint32{2}}))
 	h := NewDisks(s, true).Of(s.Disk("two"))
 	if fix := strings.Join(h.Fix, "; "); !strings.Contains(fix, "is still down at "+replaced(s, s.Node(2)).Local().Format(time.DateTime)) {
 		t.Errorf("one is down: %q", fix)

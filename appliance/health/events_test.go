@@ -32,19 +32,19 @@ func alertsOfCommands(t *testing.T) {
 		seen = LastEvent(s)
 	}
 	down := func(who uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{who}}}}
+		return meta.Command(&metapb.Reconfigure{Down: []uint32{who}})
 	}
 	up := func(who uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Up: []uint32{who}}}}
+		return meta.Command(&metapb.Reconfigure{Up: []uint32{who}})
 	}
 	maintain := func(on bool) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Maintain{Maintain: &metapb.Maintain{Name: "n2", Off: !on}}}
+		return meta.Command(&metapb.Maintain{Name: "n2", Off: !on})
 	}
 	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: 3, Incarnation: 1, FullPercent: percent}}}
+		return meta.Command(&metapb.BrickSpace{Node: 3, Incarnation: 1, FullPercent: percent})
 	}
 	note := func(kind, text string) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Note{Note: &metapb.Note{Kind: kind, Node: 1, Text: text}}}
+		return meta.Command(&metapb.Note{Kind: kind, Node: 1, Text: text})
 	}
 	after("", start(1), join("n2"), start(2), join("n3"), start(3), create("d", 1, "mirror"))
 	after("+down 2,-down 2", down(2), up(2))
@@ -52,10 +52,11 @@ func alertsOfCommands(t *testing.T) {
 	after("+down 2,-down 2", maintain(true), down(2), maintain(false), up(2))
 	after("+down 2,-down 2", down(2), maintain(true), up(2), maintain(false))
 	after("+space 3,+space 3,-space 3", full(80), full(95), full(80), full(0))
-	after("+brick 3", &metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: 1, Why: "test"}}})
+	after("+brick 3", meta.Command(&metapb.BrickFailed{Node: 3, Incarnation: 1, Why: "test"}))
 	after("-brick 3", start(2), start(3), start(3))
 	after("+", note("loss", "anything"))
-	after("+space 1 /a\nb,-space 1 /a\nb", note("space", "brick /a\nb of node n1 is more than 80 % full"), note("space", "brick /a\nb of node n1 has room again"))
+	after("+space 1 /a\nb,-space 1 /a\nb", note("space", "brick /a\nb of node n1 is more than 80 % full"),
+		note("space", "brick /a\nb of node n1 has room again"))
 	after("", note("refused", `the initiator "iqn.x node n1 could not start" was refused`))
 
 	// An alert of petal 0.2, which has no code, is resolved by an event that has one.

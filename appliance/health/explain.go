@@ -108,7 +108,8 @@ func (all *findings) explainUnavailable(l *linkView) {
 			all.addPart(diskUnavailable, l, fmt.Sprintf("is partly unavailable: the blocks that %s has not copied yet are only on %s", partial, others),
 				fix("bring "+others+" back into service", ""), l.keepPartial("if "+phrase.And(rest)+" will never return, ", partial))
 		} else {
-			all.addPart(diskUnavailable, l, fmt.Sprintf("is unavailable: only %s has the latest writes, and the blocks that it had not copied yet are on %s", partial, others),
+			all.addPart(diskUnavailable, l,
+				fmt.Sprintf("is unavailable: only %s has the latest writes, and the blocks that it had not copied yet are on %s", partial, others),
 				fix(fmt.Sprintf("bring both %s and %s back into service", partial, others), ""), l.keepOlder("if "+partial+" will never return, ", rest[0]))
 		}
 		return
@@ -149,7 +150,8 @@ func (all *findings) explainLost(l *linkView) bool {
 	case len(had) == 0 || partial != "" && len(older) > 0:
 		return false
 	case partial != "":
-		all.addPart(diskPartLost, l, fmt.Sprintf("is partly lost: the blocks that %s had not copied yet were only on %s", partial, who), l.keepPartial("", partial))
+		all.addPart(diskPartLost, l, fmt.Sprintf("is partly lost: the blocks that %s had not copied yet were only on %s", partial, who),
+			l.keepPartial("", partial))
 	case len(older) > 0:
 		all.addPart(diskPartLost, l, "has lost its latest writes, which were only on "+who, l.keepOlder("", older[0]))
 	default:

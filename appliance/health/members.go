@@ -92,7 +92,7 @@ func replaced(s *meta.State, node *meta.Node) time.Time {
 // members have its data, and spare that another node could take a copy.
 func (m memberView) outage(source, spare bool) api.Condition {
 	if m.down.IsZero() {
-		return BrickFailed.of(m.brick, fmt.Sprintf("%s failed at %s: the node is up, but does not serve the data on that brick", m.brickName, localTime(m.failed)),
+		return BrickFailed.of(m.brick, m.brickName+" failed at "+localTime(m.failed)+": the node is up, but does not serve the data on that brick",
 			brickFixes(m.brick)...)
 	}
 	c := NodeDown.of(m.node, fmt.Sprintf("node %s is down or unreachable (since %s)", m.name, localTime(m.down)), startNode(m.name))
@@ -100,10 +100,10 @@ func (m memberView) outage(source, spare bool) api.Condition {
 	case m.replaced.IsZero():
 		c = NodeInMaintenance.of(m.node, fmt.Sprintf("node %s is down for maintenance (since %s)", m.name, localTime(m.down)), startNode(m.name))
 		if source {
-			c.Fixes = append(c.Fixes, fix(fmt.Sprintf("if %s will not return, let other nodes rebuild its copies", m.name), "petal node maintenance "+m.name+" off"))
+			c.Fixes = append(c.Fixes, fix("if "+m.name+" will not return, let other nodes rebuild its copies", "petal node maintenance "+m.name+" off"))
 		}
 	case source && spare:
-		c.Fixes = append(c.Fixes, fix(fmt.Sprintf("or wait: if %s is still down at %s, other nodes will rebuild its copies", m.name, localTime(m.replaced)), ""))
+		c.Fixes = append(c.Fixes, fix("or wait: if "+m.name+" is still down at "+localTime(m.replaced)+", other nodes will rebuild its copies", ""))
 	}
 	return c
 }

@@ -202,7 +202,8 @@ func (c *checker) checkScrub() {
 	damage(scrubRepairFailed, "unmended", c.Scrub.Unmended, "a scrub could not repair a damaged copy (%s): hosts read the good copies",
 		"make room on the brick or replace its drive")
 	if c.Scrub.Overdue > 0 {
-		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for %d%% of the data: damage may go unnoticed", max(1, 100*c.Scrub.Overdue/c.Scrub.Links)),
+		share := max(1, 100*c.Scrub.Overdue/c.Scrub.Links)
+		c.add(scrubOverdue, wholeCluster, fmt.Sprintf("the scrub is overdue for about %d%% of the data: damage may go unnoticed", share),
 			fix("give it a higher rate, more hours per day or a longer interval", "petal scrub set"))
 	}
 }
@@ -221,7 +222,7 @@ func (c *checker) checkConfig() {
 	}
 	for _, n := range c.Notified {
 		if n.Error != "" {
-			c.add(notifyFailing, subjectOf(c.s, meta.AboutName("receiver", n.Receiver)), fmt.Sprintf("notifications by %s are not delivered: %s", n.Receiver, n.Error),
+			c.add(notifyFailing, subjectOf(c.s, meta.AboutName("receiver", n.Receiver)), "notifications by "+n.Receiver+" are not delivered: "+n.Error,
 				fix("the nodes try again by themselves; to try now", "petal notify test"))
 		}
 	}

@@ -30,18 +30,20 @@ func healthOfShards(t *testing.T) {
 	}
 	id := s.Links()[0]
 	checked := func(lacks uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_ShardsChecked{ShardsChecked: &metapb.ShardsChecked{Gmap: 1, LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: 31 &^ lacks}}}
+		return meta.Command(&metapb.ShardsChecked{Gmap: 1, LinkVer: s.Link(id).Ver, Ver: s.Shards(id).Ver, Lacks: lacks, Whole: 31 &^ lacks})
 	}
 	down := func(who uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: []uint32{who}}}}
+		return meta.Command(&metapb.Reconfigure{Down: []uint32{who}})
 	}
 	is(s, "healthy", 100, "")
 	wantWords(t, []string{DrainObstacle(s, s.Node(5), HomesWithout(s, s.Node(5), time.Now()))}, "disk d needs 5 nodes for the shards of parity:4+1")
-	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost", "n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
+	is(agree(checked(4)), "degraded", 100, "n1 20 lost; n2 20 lost; n4 20 lost; n5 20 lost",
+		"n3 lacks some", "being rebuilt", "20% of the disk is not sealed because shards are missing")
 	is(agree(checked(12)), "unavailable", 80, "", "too few shards left")
 	s = agree(checked(0), down(2))
 	is(s, "degraded", 100, "n1 100; n3 100; n4 100; n5 100", "n2 is down", "take what is missing", "because n2 is out of service")
-	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) || !slices.Equal(StopsWithout(s, s.Node(4)), []string{"d"}) {
+	if l := describeLink(s, viewLinks(s, 1)[0], nil); l.Shards[1] != (api.ShardPlace{Node: "n2", Away: true}) ||
+		!slices.Equal(StopsWithout(s, s.Node(4)), []string{"d"}) {
 		t.Errorf("the link is %+v, and without n4 stop %v", l, StopsWithout(s, s.Node(4)))
 	}
 	is(agree(down(4)), "unavailable", 0, "", `100% of disk "data" is partly unavailable`, "n2 is down", "n4 is down")

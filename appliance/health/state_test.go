@@ -42,7 +42,8 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { g.Close() })
-	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1", Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
+	if err := g.Bootstrap(&metapb.Init{ClusterId: append(make([]byte, 15), 1), NodeName: "n1",
+		Release: meta.Release, Addresses: []string{"h1:1"}}); err != nil {
 		t.Fatal(err)
 	}
 	var s *meta.State
@@ -58,21 +59,21 @@ func agreeing(t *testing.T) func(...*metapb.Command) *meta.State {
 }
 
 func start(id uint32) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: id, Release: meta.Release}}}
+	return meta.Command(&metapb.Start{Node: id, Release: meta.Release})
 }
 
 func join(name string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_Join{Join: &metapb.Join{Name: name, Release: meta.Release}}}
+	return meta.Command(&metapb.Join{Name: name, Release: meta.Release})
 }
 
 func create(name string, id byte, scheme string) *metapb.Command {
-	return &metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme}}}
+	return meta.Command(&metapb.CreateDisk{Id: append(make([]byte, 15), id), Name: name, Size: 1 << 20, BlockSize: 512, Scheme: scheme})
 }
 
 func healthOfAState(t *testing.T) {
 	agree := agreeing(t)
 	down := func(who ...uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: &metapb.Reconfigure{Down: who}}}
+		return meta.Command(&metapb.Reconfigure{Down: who})
 	}
 	says := func(s *meta.State, c api.Cluster, codes, words string) {
 		t.Helper()
@@ -113,7 +114,7 @@ func healthOfAState(t *testing.T) {
 		t.Error("no node could take over a vote")
 	}
 	full := func(percent uint32) *metapb.Command {
-		return &metapb.Command{Kind: &metapb.Command_BrickSpace{BrickSpace: &metapb.BrickSpace{Node: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent}}}
+		return meta.Command(&metapb.BrickSpace{Node: 3, Incarnation: s.Node(3).Incarnation, FullPercent: percent})
 	}
 	says(agree(full(80)), well, "brick-filling quorum-at-risk", "the brick of n3 is more than 80% full")
 	says(agree(full(0)), well, "quorum-at-risk", "")
@@ -124,7 +125,7 @@ func healthOfAState(t *testing.T) {
 		t.Errorf("since %v, risks %+v: n1 alone votes", h.Since, h.Risks)
 	}
 	healthy(s, "degraded", 100, "n2 is down", "n1 100 lost; n3 33 lost")
-	s = agree(&metapb.Command{Kind: &metapb.Command_BrickFailed{BrickFailed: &metapb.BrickFailed{Node: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}}})
+	s = agree(meta.Command(&metapb.BrickFailed{Node: 3, Incarnation: s.Node(3).Incarnation, Why: "test"}))
 	healthy(s, "unavailable", 67, "the brick of n3 failed", "n1 100 lost")
 	members(s, "brick-failed node-down")
 	s = agree(down(1, 3))
@@ -141,10 +142,11 @@ func exclude(s *meta.State, who placement.NodeID) *metapb.Command {
 		m, _ := s.MemberOf(id, who)
 		l := s.Link(id)
 		if in := l.InSync.Without(m); in != l.InSync && in != 0 {
-			r.Links = append(r.Links, &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver, InSync: uint32(in), Head: uint32(in.First()), Reason: fmt.Sprint("without ", who)})
+			r.Links = append(r.Links, &metapb.LinkChange{Gmap: id.GMap, Position: id.Position, Ver: l.Ver,
+				InSync: uint32(in), Head: uint32(in.First()), Reason: fmt.Sprint("without ", who)})
 		}
 	}
-	return &metapb.Command{Kind: &metapb.Command_Reconfigure{Reconfigure: r}}
+	return meta.Command(r)
 }
 
 // working is the view of a node that has a quorum and a lease.

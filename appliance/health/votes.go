@@ -79,7 +79,8 @@ func voteRisk(votes []voteView, replace time.Duration, spare bool) []api.Conditi
 		return []api.Condition{quorumAtRisk.of(wholeCluster, "only "+up[0]+" votes: its loss would stop the whole cluster",
 			fix("start the nodes that have joined; they become voters when they have received the cluster state", "systemctl start petal"))}
 	}
-	c := quorumAtRisk.of(wholeCluster, fmt.Sprintf("only %d of the %d voters are up: the loss of %s would stop the whole cluster", len(up), len(votes), phrase.Or(up)))
+	c := quorumAtRisk.of(wholeCluster,
+		fmt.Sprintf("only %d of the %d voters are up: the loss of %s would stop the whole cluster", len(up), len(votes), phrase.Or(up)))
 	for _, v := range votes {
 		if v.down {
 			c.Fixes = append(c.Fixes, startNode(v.name))

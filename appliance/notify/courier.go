@@ -14,55 +14,55 @@ import (
 	"petal/appliance/health"
 )
 
-// The times of a courier. Those without a unit are multiples of notify.gather.
+// The intervals of a courier. Those without a unit are multiples of notify.gather.
 const (
 	lookEvery     = time.Second
-	betweenSends  = 6               // at least, so that a long storm does not become many messages
-	longestRetry  = 30              // after a failure the pause doubles up to this
-	turnLimit     = 3 * sendLimit   // after this, a node that has the turn and is not missed loses it
-	quorumStagger = 5 * time.Minute // a node without quorum waits so long for each one that should speak before it
+	betweenSends  = 6               // minimum, so that a long burst of events does not become many messages
+	longestRetry  = 30              // limit of the pause, which doubles after each failure
+	turnLimit     = 3 * sendLimit   // how long a node that is up may keep the turn
+	quorumStagger = 5 * time.Minute // extra wait of a node without quorum for each node that should send first
 )
 
-// The bounds of a courier, in events.
+// The limits of a courier, in events.
 const (
 	maxPending = 1000
 	maxOwn     = 10
-	skipAfter  = 200 // so many that need nobody are recorded as dealt with, long before they leave the log
+	skipAfter  = 200 // progress is recorded after this many events without an alert, before they leave the log
 )
 
-// courier tells one receiver. Only ownFailure and works are used by other goroutines than that of run.
+// courier sends to one receiver. Goroutines other than that of run use only ownFailure and works.
 type courier struct {
 	receiver
 	node   Node
 	outage time.Duration
 	log    *slog.Logger
 
-	ownFailure atomic.Pointer[string] // why own could not be delivered; nil if it was
-	works      atomic.Bool            // a test has arrived since the last look
+	ownFailure atomic.Pointer[string] // why the events in own could not be delivered; nil if they were
+	works      atomic.Bool            // a test message was delivered since the last look
 
-	conf config.Notify // at the last look
+	conf config.Notify // as of the last look
 	backlog
 	quorumWatch
 }
 
-// backlog is what a courier knows of the cluster's events.
+// backlog is a courier's position in the cluster's event log.
 type backlog struct {
-	turn    uint64    // of the Progress that was seen last
-	changed time.Time // when that was first seen; zero if there is no reason to pause
+	turn    uint64    // of the latest Progress
+	changed time.Time // when this node first saw that Progress; zero if there is no reason to pause
 
-	seen     uint64      // the events up to this number have been looked at
-	sent     uint64      // those up to this number were delivered from here
-	pending  []api.Event // those up to seen that are still to be told
-	since    time.Time   // since when there is something to tell
-	missed   uint64      // events that were gone before anybody was told of them
-	missedTo uint64      // the number of the last of them
+	seen     uint64      // number of the last event that was examined
+	sent     uint64      // number of the last event that this node delivered
+	pending  []api.Event // unsent events up to seen
+	since    time.Time   // when the oldest unsent event was found
+	missed   uint64      // number of events that were dropped before they were sent
+	missedTo uint64      // number of the last dropped event
 }
 
-// quorumWatch is what a courier knows of its node's quorum.
+// quorumWatch tracks the node's quorum. Its loss cannot be logged as an event of the cluster.
 type quorumWatch struct {
-	lost     time.Time   // since when there is none; zero if there is one
-	told     bool        // the loss is in own, or was delivered
-	own      []api.Event // still to be told
+	lost     time.Time   // when the quorum was lost; zero while the node has one
+	reported bool        // the loss is in own, or was delivered
+	own      []api.Event // unsent events about the quorum
 	failures uint32
 	tried    time.Time
 }
@@ -78,10 +78,10 @@ func (c *courier) run(ctx context.Context) {
 	}
 }
 
-// look does what is due.
+// look takes the step that is due, if any.
 func (c *courier) look(ctx context.Context) {
 	conf := c.node.Config()
-	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // what has failed may be mended
+	if c.works.Swap(false) || !reflect.DeepEqual(conf, c.conf) { // the cause of a failure may be gone
 		c.conf, c.changed, c.tried = conf, time.Time{}, time.Time{}
 	}
 	if !c.set(conf) {
@@ -92,13 +92,13 @@ func (c *courier) look(ctx context.Context) {
 	v := c.node.View(c.name)
 	c.watchQuorum(v)
 	if len(c.own) > 0 && time.Since(c.tried) >= c.retryAfter(c.failures) {
-		c.tellOwn(ctx)
+		c.sendOwn(ctx)
 	} else if v.Quorum && v.Agrees {
-		c.tellEvents(ctx, v)
+		c.sendEvents(ctx, v)
 	}
 }
 
-// retryAfter returns the pause after so many failures.
+// retryAfter returns the pause after a number of consecutive failures.
 func (c *courier) retryAfter(failures uint32) time.Duration {
 	return min(c.conf.Gather<<min(failures, 16)/2, longestRetry*c.conf.Gather)
 }
@@ -112,20 +112,20 @@ func (c *courier) watchQuorum(v View) {
 	}
 	switch {
 	case v.Quorum:
-		if c.told {
+		if c.reported {
 			add(time.Now(), "quorum.regained", " has the quorum again")
 		}
-		c.lost, c.told = time.Time{}, false
-	case v.Removed: // as its operator has wanted
+		c.lost, c.reported = time.Time{}, false
+	case v.Removed: // the administrator has removed the node on purpose
 	case c.lost.IsZero():
 		c.lost = time.Now()
-	case !c.told && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
+	case !c.reported && time.Since(c.lost) >= c.outage+c.conf.Gather+time.Duration(v.Before)*quorumStagger:
 		add(c.lost, "quorum.lost", " has lost the quorum and serves no disks")
-		c.told = true
+		c.reported = true
 	}
 }
 
-func (c *courier) tellOwn(ctx context.Context) {
+func (c *courier) sendOwn(ctx context.Context) {
 	err := c.deliver(ctx, c.own, 0)
 	if c.tried = time.Now(); err != nil {
 		c.failures++
@@ -138,9 +138,9 @@ func (c *courier) tellOwn(ctx context.Context) {
 
 func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64) error {
 	m := newMessage(c.node.Status(), events, missed)
-	err := c.tell(ctx, c.conf, m)
+	err := c.sendInTime(ctx, c.conf, m)
 	if errors.As(err, new(partlyError)) {
-		c.log.Warn("a notification has not reached everybody", "by", c.name, "id", m.ID, "err", err)
+		c.log.Warn("a notification has not reached all recipients", "by", c.name, "id", m.ID, "err", err)
 		return nil
 	}
 	if err == nil {
@@ -151,16 +151,16 @@ func (c *courier) deliver(ctx context.Context, events []api.Event, missed uint64
 	return err
 }
 
-// tellEvents takes the next step for the cluster's events. If the cluster does not agree to it,
-// the next look begins anew.
-func (c *courier) tellEvents(ctx context.Context, v View) {
+// sendEvents takes the next step for the cluster's events. If the cluster refuses the step, the next look
+// starts over.
+func (c *courier) sendEvents(ctx context.Context, v View) {
 	p := v.Progress
 	next := func(to Progress) bool {
 		to.Turn = p.Turn + 1
 		p = to
 		return c.node.Agree(ctx, c.name, to) == nil
 	}
-	if p.Turn == 0 { // a new receiver is not told of the past
+	if p.Turn == 0 { // a new receiver gets no past events
 		next(Progress{Through: v.LastEvent})
 		return
 	}
@@ -186,7 +186,7 @@ func (c *courier) tellEvents(ctx context.Context, v View) {
 	}
 }
 
-// pause returns how long a Progress must stay as it is before this node takes the next turn.
+// pause returns how long a Progress must stay unchanged before this node takes the next turn.
 func (c *courier) pause(v View) time.Duration {
 	switch p := v.Progress; {
 	case p.Sending && v.SenderUp && p.Sender != v.Self:
@@ -195,14 +195,14 @@ func (c *courier) pause(v View) time.Duration {
 		return 0
 	case p.Failures == 0:
 		return betweenSends * c.conf.Gather
-	case p.Sender == v.Self: // another node may reach the receiver
+	case p.Sender == v.Self: // let another node try first, which may reach the receiver
 		return c.retryAfter(p.Failures) + 2*c.conf.Gather
 	default:
 		return c.retryAfter(p.Failures)
 	}
 }
 
-// collect brings pending up to date. The events up to through are dealt with.
+// collect updates pending. The events up to through need no further sending.
 func (c *courier) collect(through, last uint64) {
 	c.pending = slices.DeleteFunc(c.pending, func(e api.Event) bool { return e.Number <= through })
 	if through >= c.missedTo {

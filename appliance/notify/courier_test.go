@@ -37,14 +37,14 @@ type testNode struct {
 
 	conf                       config.Notify
 	down, cut, before, removed bool
-	// send decides on a message, if it is not nil. It is called without the lock.
+	// send, if not nil, decides the fate of a message. It is called without the lock.
 	send func(context.Context) (delivered bool, err error)
 }
 
 func inWorld(t *testing.T, f func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t}
-		w.log(3, api.Event{Attention: true}) // before anybody was to be told
+		w.log(3, api.Event{Attention: true}) // older than the receiver
 		for id := uint32(1); id <= 3; id++ {
 			w.nodes[id] = &testNode{w: w, id: id, conf: config.Notify{Webhook: "x", Gather: config.DefaultGather}}
 		}
@@ -143,7 +143,8 @@ func (n *testNode) Status() api.Status { return api.Status{Node: fmt.Sprint("n",
 func (n *testNode) View(string) (v View) {
 	n.w.do(func() {
 		p := n.w.progress
-		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true, LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
+		v = View{Removed: n.removed, Self: n.id, Quorum: !n.cut, Agrees: true,
+			LastEvent: n.w.last, Progress: p, SenderUp: p.Sender != 0 && !n.w.nodes[p.Sender].down}
 		if n.before {
 			v.Before = 1
 		}
@@ -159,7 +160,7 @@ func (n *testNode) Events(after uint64) (out []api.Event) {
 }
 
 func (n *testNode) Agree(_ context.Context, _ string, p Progress) (err error) {
-	time.Sleep(10 * time.Millisecond) // so that the others want the same turn
+	time.Sleep(10 * time.Millisecond) // so that the other nodes compete for the same turn
 	n.w.do(func() {
 		if err = errors.New("refused"); !n.cut && !n.down && p.Turn == n.w.progress.Turn+1 {
 			n.w.progress, err = p, nil
@@ -197,7 +198,8 @@ func TestStorm(t *testing.T) {
 	})
 }
 
-// TestReceiverIsAway for so long that the event leaves the log.
+// TestReceiverIsAway checks that an alert is delivered after an outage so long that its event has left the
+// log.
 func TestReceiverIsAway(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.each(func(n *testNode) { n.send = refuse })
@@ -237,17 +239,17 @@ func TestOneNodeReachesTheReceiver(t *testing.T) {
 	})
 }
 
-// TestSenderFails after it has taken the turn.
+// TestSenderFails checks that no alert is lost when a node fails after it has taken the turn.
 func TestSenderFails(t *testing.T) {
 	for name, c := range map[string]struct {
 		delivered bool
 		fail      func(*testNode)
 		soon, end string
 	}{
-		"dies before it has sent":  {false, func(n *testNode) { n.down = true }, "4-4", ""},
-		"dies after it has sent":   {true, func(n *testNode) { n.down = true }, "4-4; 4-4", ""},
-		"stops, and is not missed": {false, func(n *testNode) { n.cut, n.conf.Webhook = true, "" }, "", "4-4"},
-		"can't record it for a moment": {true, func(n *testNode) {
+		"dies before it has sent":         {false, func(n *testNode) { n.down = true }, "4-4", ""},
+		"dies after it has sent":          {true, func(n *testNode) { n.down = true }, "4-4; 4-4", ""},
+		"stops, and is not declared down": {false, func(n *testNode) { n.cut, n.conf.Webhook = true, "" }, "", "4-4"},
+		"cannot record it for a moment": {true, func(n *testNode) {
 			n.cut = true
 			time.AfterFunc(5*time.Second, func() { n.w.do(func() { n.cut = false }) })
 		}, "4-4", ""},
@@ -269,9 +271,9 @@ func TestSenderFails(t *testing.T) {
 	}
 }
 
-func TestMissedEventsAreTold(t *testing.T) {
+func TestMissedEventsAreCounted(t *testing.T) {
 	inWorld(t, func(w *world) {
-		for range 6 { // these were seen, and needed nobody
+		for range 6 { // these events were examined and raised no alert
 			w.log(skipAfter, api.Event{})
 			w.after(5*time.Second, "")
 		}
@@ -311,7 +313,7 @@ func TestQuorumIsLost(t *testing.T) {
 		cut(false)
 		w.after(time.Minute, "petal n1: resolved: node n1 has the quorum again")
 
-		// The first one does not reach the receiver either.
+		// The first node cannot reach the receiver either.
 		w.do(func() { w.nodes[1].send = refuse })
 		cut(true)
 		w.after(6*time.Minute, "petal n2: ATTENTION: node n2 has lost the quorum and serves no disks")
@@ -324,14 +326,14 @@ func TestQuorumIsLost(t *testing.T) {
 	})
 }
 
-func TestRemovedNodeSaysNothing(t *testing.T) {
+func TestRemovedNodeSendsNothing(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.do(func() { w.nodes[1].cut, w.nodes[1].removed = true, true })
 		w.after(time.Hour, "")
 	})
 }
 
-// TestTestEndsThePause: what waits is sent as soon as a test message has arrived.
+// TestTestEndsThePause checks that unsent events are sent as soon as a test message has been delivered.
 func TestTestEndsThePause(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.each(func(n *testNode) { n.send = func(context.Context) (bool, error) { return false, errors.New("away") } })

@@ -28,18 +28,18 @@ const maxDialogue = 1 << 20
 
 // mailer sends messages by SMTP.
 type mailer struct {
-	roots *x509.CertPool // nil: those of the machine
+	roots *x509.CertPool // nil means the machine's authorities
 }
 
-// partlyError lists the recipients that a server has refused for good, while it took the message
-// for the others. That is not tried again, so that one address that is gone silences nobody else.
+// partlyError lists the recipients that a server refused while it accepted the message for the others. Such a
+// message is not sent again, so that one bad address does not hold up the others.
 type partlyError []string
 
 func (e partlyError) Error() string {
 	return "delivered, but the server refused " + strings.Join(e, " and ")
 }
 
-// send delivers a message to the mail server. The error has no secrets.
+// send delivers a message to the mail server. The error contains no secrets.
 func (x mailer) send(ctx context.Context, conf config.Notify, m *Message) error {
 	password, err := conf.MailPassword()
 	if err != nil {
@@ -57,7 +57,7 @@ func (x mailer) send(ctx context.Context, conf config.Notify, m *Message) error 
 		return fmt.Errorf("%s: %w", conf.MailServer, lacks)
 	case !errors.As(err, &answer):
 		return fmt.Errorf("%s: %s", conf.MailServer, whyUnreached(ctx, err))
-	case step == stepLogin: // the answer may repeat what was sent
+	case step == stepLogin: // the answer may echo the password
 		return fmt.Errorf("%s refused %s (%d): check notify.mail_user and the password", conf.MailServer, step, answer.Code)
 	}
 	return fmt.Errorf("%s refused %s: %d %.200s", conf.MailServer, step, answer.Code, api.OneLine(answer.Msg))
@@ -65,12 +65,12 @@ func (x mailer) send(ctx context.Context, conf config.Notify, m *Message) error 
 
 const stepLogin = "the login"
 
-// lackError says what a server does not offer.
+// lackError describes a feature that the server lacks.
 type lackError string
 
 func (e lackError) Error() string { return string(e) }
 
-// talk has the dialogue with the server. It returns the step that has failed.
+// talk runs the SMTP dialogue. On an error it also returns the step that failed.
 func (x mailer) talk(ctx context.Context, conf config.Notify, password string, letter []byte) (step string, err error) {
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", conf.MailServer)
 	if err != nil {
@@ -129,7 +129,7 @@ func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err
 	var refused partlyError
 	for _, to := range conf.MailTo {
 		var answer *textproto.Error
-		if err = c.Rcpt(to); errors.As(err, &answer) { // even if only for now: one full mailbox must not keep all from being told
+		if err = c.Rcpt(to); errors.As(err, &answer) { // even a temporary refusal: one full mailbox must not block the others
 			refused = append(refused, to)
 		} else if err != nil {
 			return "the recipient " + to, err
@@ -148,14 +148,14 @@ func submit(c *smtp.Client, conf config.Notify, letter []byte) (step string, err
 	if err != nil {
 		return "the message", err
 	}
-	c.Quit() // it has the message, whatever it says now
+	c.Quit() // the server has accepted the message, so an error does not matter
 	if len(refused) > 0 {
 		return "", refused
 	}
 	return "", nil
 }
 
-// boundedConn is a connection that is read through a limit.
+// boundedConn limits how much can be read from a connection.
 type boundedConn struct {
 	net.Conn
 	in io.Reader
@@ -163,10 +163,10 @@ type boundedConn struct {
 
 func (c boundedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
-// login is the smtp.Auth of PLAIN (RFC 4616), or of LOGIN for servers that have only that.
+// login implements smtp.Auth with PLAIN (RFC 4616), or with LOGIN if the server lacks PLAIN.
 type login struct {
 	user, password string
-	answers        []string // to the questions of LOGIN
+	answers        []string // to the prompts of LOGIN
 }
 
 // Start chooses the mechanism. It sends no password without TLS.
@@ -181,7 +181,7 @@ func (l *login) Start(server *smtp.ServerInfo) (string, []byte, error) {
 	return "", nil, lackError("the server offers no login by password over TLS (PLAIN or LOGIN): see notify.mail_user")
 }
 
-// Next answers a question of the server.
+// Next answers a prompt of the server.
 func (l *login) Next(_ []byte, more bool) ([]byte, error) {
 	if !more {
 		return nil, nil
@@ -212,8 +212,8 @@ func compose(conf config.Notify, m *Message) []byte {
 	return b.Bytes()
 }
 
-// encodeHeader encodes a line as RFC 2047 says. What looks encoded already gets a blank, or a
-// reader would decode it.
+// encodeHeader encodes a line according to RFC 2047. It inserts a space into text that already looks encoded,
+// which a mail reader would otherwise decode.
 func encodeHeader(line string) string {
 	return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", strings.ReplaceAll(line, "=?", "= ?")), "?= =?", "?=\r\n =?")
 }

@@ -11,24 +11,23 @@ import (
 	"petal/appliance/health"
 )
 
-// The bounds of a message.
+// The limits of a message.
 const (
 	maxListed   = 100 // events
 	maxProblems = 20
 	maxTitle    = 150 // characters of an event in the title
 )
 
-// Message is what a receiver is told. A webhook gets it as JSON; docs/monitoring.md explains the
-// fields.
+// Message is one notification. A webhook receives it as JSON; docs/monitoring.md explains the fields.
 type Message struct {
 	ID        string      `json:"id"` // the same if the same events are sent again
 	ClusterID string      `json:"cluster_id"`
 	Cluster   string      `json:"cluster,omitempty"`
-	Node      string      `json:"node"` // that sends it
+	Node      string      `json:"node"` // the sender
 	Title     string      `json:"title"`
-	Events    []api.Event `json:"events"`           // the latest ones, oldest first
-	More      int         `json:"more,omitempty"`   // earlier ones that are not listed
-	Missed    uint64      `json:"missed,omitempty"` // events of any kind that were gone before they could be told
+	Events    []api.Event `json:"events"`           // the latest events, oldest first
+	More      int         `json:"more,omitempty"`   // number of earlier events that are not listed
+	Missed    uint64      `json:"missed,omitempty"` // number of events of any kind that were dropped unsent
 	Problems  []string    `json:"problems"`         // Conditions, each as one line
 
 	Conditions []api.Condition `json:"conditions"` // what is wrong when the message is sent
@@ -47,7 +46,7 @@ func newMessage(st api.Status, events []api.Event, missed uint64) *Message {
 	return m
 }
 
-// span names the events by their numbers, or by node and time if they have none.
+// span identifies the events by their numbers, or by node and time if they have no numbers.
 func (m *Message) span() string {
 	if len(m.Events) == 0 {
 		return fmt.Sprintf("%s.%d", m.Node, time.Now().UnixMilli())
@@ -59,7 +58,7 @@ func (m *Message) span() string {
 	return fmt.Sprintf("%d-%d", first.Number, last.Number)
 }
 
-// title tells of the first event that still needs somebody, or else of the last one.
+// title describes the first alert that is still open, or else the last event.
 func (m *Message) title() string {
 	head := "petal " + api.OneLine(cmp.Or(m.Cluster, m.Node)) + ": "
 	if len(m.Events) == 0 {
@@ -79,7 +78,7 @@ func (m *Message) title() string {
 	return title
 }
 
-// text returns the message for people, without its title. Each event and problem is one line.
+// text returns the message for people, without its title. Each event, condition and fix is one line.
 func (m *Message) text() string {
 	var b strings.Builder
 	if m.Missed > 0 {

@@ -1,15 +1,15 @@
-// Package notify tells people of events that need them, and of their ends, by webhook and mail. It
-// does not decide which events these are.
+// Package notify sends the events that raise or resolve alerts, by webhook and mail. Package health decides
+// which events those are.
 //
-// Every node runs a courier for each receiver in its configuration. They share one Progress per
-// receiver, which the cluster agrees on, and change it by compare-and-swap:
+// Every node runs a courier for each receiver in its configuration. The couriers share one Progress per
+// receiver, which is part of the cluster state, and change it by compare-and-swap:
 //
 //	events wait --gather--> take the turn --> send --> record the last event, or the failure
 //
-// So one node sends for all, and any other goes on where it was. A node that dies between sending
-// and recording causes a duplicate, never a loss. The queue is the cluster's log of events.
+// So one node sends for all, and any other node can continue where it stopped. A node that fails between
+// sending and recording causes a duplicate, never a loss. The queue is the cluster's event log.
 //
-// A node without quorum can neither log an event nor take a turn. It says so on its own.
+// A node without a quorum can neither log an event nor take a turn, so it reports that condition by itself.
 package notify
 
 import (
@@ -26,43 +26,43 @@ import (
 // waits for other nodes.
 type Node interface {
 	Config() config.Notify
-	// View returns what the node knows at present.
+	// View returns the node's present view of the cluster.
 	View(receiver string) View
-	// Events returns those of the kept events that follow a number, oldest first.
+	// Events returns the events in the log whose numbers are greater than after, oldest first.
 	Events(after uint64) []api.Event
-	// Agree has the cluster store p. It fails unless p.Turn is the next one.
+	// Agree stores p in the cluster state. It fails unless p.Turn is the next turn.
 	Agree(ctx context.Context, receiver string, p Progress) error
-	// Status is for the head of a message, and for what it says of the present.
+	// Status provides the names and the present conditions for a message.
 	Status() api.Status
 }
 
-// View is what a node knows, as far as a courier needs it.
+// View is the part of a node's knowledge that a courier needs.
 type View struct {
 	Self      uint32
 	Quorum    bool
-	Removed   bool // other nodes say that this one is no member any more
-	Agrees    bool // all nodes know Progress
-	Before    int  // the nodes with lower numbers that this one is connected to
+	Removed   bool // other nodes report that this node is not a member
+	Agrees    bool // all nodes support Progress
+	Before    int  // number of connected nodes with lower numbers
 	LastEvent uint64
 	Progress  Progress
-	SenderUp  bool // Progress.Sender is a member, and has not been missed
+	SenderUp  bool // Progress.Sender is a member and is not down
 }
 
-// Progress says how far a receiver has been told. The zero value is that of a new receiver.
+// Progress records which events a receiver has accepted. The zero value describes a new receiver.
 type Progress struct {
 	Turn     uint64 // counts the changes
-	Through  uint64 // the events up to this number are dealt with
-	Sender   uint32 // the node that sends, or has sent or tried last; 0: this turn had no message
+	Through  uint64 // the events up to this number need no further sending
+	Sender   uint32 // the node that is sending, or that sent or tried last; 0 if this turn had no message
 	Sending  bool
-	Failures uint32 // attempts since the last success
-	Failed   string // why the last of them failed; it has no secrets
+	Failures uint32 // failed attempts since the last success
+	Failed   string // why the last attempt failed; contains no secrets
 }
 
-// receiver is a way to tell people.
+// receiver is a channel for notifications.
 type receiver struct {
 	name string
 	set  func(config.Notify) bool
-	send func(context.Context, config.Notify, *Message) error // the error has no secrets
+	send func(context.Context, config.Notify, *Message) error // the error contains no secrets
 }
 
 var receivers = []receiver{
@@ -73,7 +73,7 @@ var receivers = []receiver{
 // sendLimit is how long a receiver may take to accept a message.
 const sendLimit = 20 * time.Second
 
-func (r receiver) tell(ctx context.Context, conf config.Notify, m *Message) error {
+func (r receiver) sendInTime(ctx context.Context, conf config.Notify, m *Message) error {
 	ctx, cancel := context.WithTimeout(ctx, sendLimit)
 	defer cancel()
 	return r.send(ctx, conf, m)
@@ -85,8 +85,8 @@ type Notifier struct {
 	couriers []*courier
 }
 
-// New returns a Notifier. outage is how long a node may lack the quorum when all is well, as it
-// does during an election.
+// New returns a Notifier. outage is how long a node may lack a quorum in normal operation, such as during an
+// election.
 func New(node Node, outage time.Duration, log *slog.Logger) *Notifier {
 	n := &Notifier{node: node}
 	for _, r := range receivers {
@@ -104,8 +104,8 @@ func (n *Notifier) Run(ctx context.Context) {
 	all.Wait()
 }
 
-// Outcomes returns, for each receiver that the node has, why the latest message could not be
-// delivered, by this node or another one.
+// Outcomes returns an entry for each configured receiver. Its error is why the latest message could not be
+// delivered, by this node or by another one.
 func (n *Notifier) Outcomes() (out []api.Notified) {
 	for _, c := range n.couriers {
 		if !c.set(n.node.Config()) {
@@ -120,7 +120,7 @@ func (n *Notifier) Outcomes() (out []api.Notified) {
 	return out
 }
 
-// Test sends a test message to each receiver that the node has. It waits at most 20 s.
+// Test sends a test message to each configured receiver. It waits at most sendLimit.
 func (n *Notifier) Test(ctx context.Context) []api.Notified {
 	conf, st := n.node.Config(), n.node.Status()
 	m := newMessage(st, []api.Event{{Time: time.Now(), Kind: "test", Code: "test.message", Node: st.Node, Text: "this is a test message"}}, 0)
@@ -133,7 +133,7 @@ func (n *Notifier) Test(ctx context.Context) []api.Notified {
 		out = append(out, api.Notified{Receiver: c.name})
 		outcome := &out[len(out)-1]
 		all.Go(func() {
-			if err := c.tell(ctx, conf, m); err != nil {
+			if err := c.sendInTime(ctx, conf, m); err != nil {
 				outcome.Error = err.Error()
 			} else {
 				c.works.Store(true)

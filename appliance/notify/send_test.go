@@ -28,7 +28,7 @@ import (
 	"petal/appliance/config"
 )
 
-// odd is what must stay text.
+// odd contains markup and control characters that must remain plain text.
 const odd = "<script>alert(\"x\")</script> <!channel> \\ ' =1+1 \x1b[2J ü\r\nBcc: other@example.com\r\n.\r\nQUIT"
 
 func messageOf(text string) *Message {
@@ -87,7 +87,7 @@ func TestWebhook(t *testing.T) {
 		server.URL + "/hush/moved":      "the server answered 302 Found",
 		server.URL + "/hush/none":       "the server answered 404 Not Found",
 		untrusted.URL + "/hush":         "the certificate of the server",
-		"https" + server.URL[4:] + "/x": "does not talk TLS",
+		"https" + server.URL[4:] + "/x": "does not use TLS",
 	} {
 		got := fmt.Sprint(post(t.Context(), config.Notify{Webhook: config.Secret(url)}, messageOf(odd)))
 		if !strings.Contains(got, want) || strings.Contains(got, "hush") || strings.Contains(got, "127.0.0.1") {
@@ -106,12 +106,13 @@ func TestWebhook(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-hanging; cancel() }()
-	if err := post(ctx, config.Notify{Webhook: config.Secret(server.URL + "/hush/hangs")}, messageOf("")); !strings.Contains(fmt.Sprint(err), "did not answer") {
+	err := post(ctx, config.Notify{Webhook: config.Secret(server.URL + "/hush/hangs")}, messageOf(""))
+	if !strings.Contains(fmt.Sprint(err), "did not answer") {
 		t.Error(err)
 	}
 }
 
-// mailServer has one dialogue of SMTP.
+// mailServer serves one SMTP dialogue.
 type mailServer struct {
 	tls, offers string // as in notify.mail_tls; the mechanisms of AUTH
 	secure      *tls.Config
@@ -183,7 +184,7 @@ func TestMail(t *testing.T) {
 		{server: "none", client: "none", arrives: true, want: "<nil>"},
 		{server: "none", offers: "PLAIN", client: "starttls", user: "user", want: "does not offer STARTTLS"},
 		{server: "none", offers: "PLAIN", client: "none", user: "user", want: "no login by password over TLS"},
-		{server: "none", client: "tls", want: "does not talk TLS"},
+		{server: "none", client: "tls", want: "does not use TLS"},
 		{server: "starttls", offers: "PLAIN", client: "starttls", user: "user", untrusted: true, want: "the certificate"},
 		{server: "tls", offers: "PLAIN", client: "tls", user: "other", want: "refused the login (535)"},
 		{server: "none", client: "none", to: "gone@example.com", arrives: true, want: "delivered, but the server refused gone@example.com"},
@@ -204,11 +205,13 @@ func TestMail(t *testing.T) {
 		if c.untrusted {
 			x = mailer{x509.NewCertPool()}
 		}
-		got := fmt.Sprint(x.send(t.Context(), config.Notify{MailTo: strings.Fields("a@example.com " + c.to), MailFrom: "petal@example.com", MailServer: l.Addr().String(),
-			MailTLS: c.client, MailUser: c.user, MailPasswordFile: password}, messageOf(odd)))
+		got := fmt.Sprint(x.send(t.Context(), config.Notify{MailTo: strings.Fields("a@example.com " + c.to), MailFrom: "petal@example.com",
+			MailServer: l.Addr().String(),
+			MailTLS:    c.client, MailUser: c.user, MailPasswordFile: password}, messageOf(odd)))
 		l.Close()
 		<-ended
-		if !strings.Contains(got, c.want) || strings.Contains(got, "hush") || c.arrives != (s.letter != nil) || s.login != "" && (c.server == "none" || c.untrusted) {
+		if !strings.Contains(got, c.want) || strings.Contains(got, "hush") || c.arrives != (s.letter != nil) ||
+			s.login != "" && (c.server == "none" || c.untrusted) {
 			t.Errorf("%+v: %s; the server has the login %q and %d bytes", c, got, s.login, len(s.letter))
 		} else if c.arrives {
 			checkLetter(t, s.letter, messageOf(odd))

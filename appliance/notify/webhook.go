@@ -16,16 +16,16 @@ import (
 	"petal/appliance/config"
 )
 
-// web follows no redirect, since that would turn the POST into a GET without the message.
+// web follows no redirect, because that would turn the POST into a GET without the message.
 var web = &http.Client{
 	Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10},
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
-// chat escapes what Slack and its like take for mentions and links.
+// chat escapes the characters that Slack and similar services interpret as mentions and links.
 var chat = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 
-// post sends a message to the webhook. The error has no part of the URL or of the answer's text.
+// post sends a message to the webhook. The error contains no part of the URL or of the response body.
 func post(ctx context.Context, conf config.Notify, m *Message) error {
 	body, err := json.Marshal(struct {
 		*Message
@@ -51,8 +51,7 @@ func post(ctx context.Context, conf config.Notify, m *Message) error {
 	return nil
 }
 
-// whyUnreached says why a connection has failed. It takes no text from the error, which names the
-// server.
+// whyUnreached describes why a connection failed. It does not quote the error, which names the server.
 func whyUnreached(ctx context.Context, err error) string {
 	var (
 		name   *net.DNSError
@@ -68,9 +67,9 @@ func whyUnreached(ctx context.Context, err error) string {
 	case errors.As(err, &trust):
 		return "the certificate of the server has expired, is for another name, or is from an authority that this machine does not trust"
 	case errors.As(err, &record), errors.Is(err, http.ErrSchemeMismatch):
-		return "the server does not talk TLS at this port"
+		return "the server does not use TLS on this port"
 	case errors.As(err, &errno):
-		return "the server was not reached: " + errno.Error()
+		return "the server could not be reached: " + errno.Error()
 	}
-	return "the server has closed the connection, or talks another protocol"
+	return "the server closed the connection, or uses another protocol"
 }

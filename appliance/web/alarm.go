@@ -2,7 +2,6 @@ package web
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -96,7 +95,7 @@ func alarmOf(st api.Status) alarm {
 	}
 	if !st.Cluster.Quorum {
 		a.Tone, a.Headline = bad, st.Node+" cannot reach a majority of the nodes. It serves no disks, and what it shows may be out of date."
-		a.Fix = slices.Insert(a.Fix, 0, fmt.Sprintf("ask another node first: if the others are running, only %s is cut off, and they continue without it", st.Node))
+		a.Fix = slices.Insert(a.Fix, 0, "ask another node first: if the others are running, only "+st.Node+" is cut off, and they continue without it")
 	}
 	return a
 }
