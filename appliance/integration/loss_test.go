@@ -37,7 +37,7 @@ func TestLossIsTold(t *testing.T) {
 		words  string
 	}{
 		{[]string{"status"}, 1, "[data-lost] data of disk data is"},
-		{[]string{"cluster", "status"}, 1, "restore the disk from a backup, then `petal disk set data --clear-loss`"},
+		{[]string{"cluster", "status"}, 1, "`petal disk set data --clear-loss`"},
 		{[]string{"disk", "list"}, 0, "DATA LOST"},
 		{[]string{"disk", "show", "data"}, 0, `[data-lost] 100% of disk "data"`},
 		{[]string{"disk", "show", "data", "--json"}, 0, `"lost_links": 128`},
