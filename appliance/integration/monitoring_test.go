@@ -139,7 +139,7 @@ func TestDebugBundle(t *testing.T) {
 		map[string]string{"test": "connection refused\nstatus 1", "check": `"webhook": "(secret)"`, "log": "notify.webhook"})
 	search(bundleOf(t, "--config", n.file(), "--cpu", "1s"), map[string]string{"state/status.json": "cluster_id", "state/targets.json": "mutual_user", "state/replications.json": "data",
 		"state/access.json": "viewer", "state/events.json": "disk.created", "metrics.txt": "petal_quorum 1", "node/config.json": "mail_user", "node/log.txt": "set chap", "node/build.txt": "raft",
-		"profiles/goroutines.txt": "followState", "profiles/heap.pprof": "inuse_space", "profiles/cpu.pprof": "nanoseconds", "machine/versions.txt": "Linux", "machine/config.json": "mail_user"})
+		"profiles/goroutines.txt": "(*Exporter).Follow", "profiles/heap.pprof": "inuse_space", "profiles/cpu.pprof": "nanoseconds", "machine/versions.txt": "Linux", "machine/config.json": "mail_user"})
 
 	n.kill()
 	log := filepath.Join(t.TempDir(), "log")
