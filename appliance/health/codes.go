@@ -126,7 +126,7 @@ var wholeCluster = api.Subject{Kind: "cluster"}
 // subjectOf converts a subject of the cluster state to its form in the API.
 func subjectOf(s *meta.State, a meta.About) api.Subject {
 	switch {
-	case a.Type != "" && a.Node != 0:
+	case a.Type != "" && a.Type != "node" && a.Node != 0:
 		return api.Subject{Kind: a.Type, ID: a.ID, Name: a.Name, Node: s.NameOf(a.Node)}
 	case a.Type != "":
 		return api.Subject{Kind: a.Type, ID: a.ID, Name: a.Name}
