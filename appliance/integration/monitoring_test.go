@@ -215,7 +215,7 @@ func TestOddNamesStayText(t *testing.T) {
 	n.start(t)
 	h.await(t, "ATTENTION: brick "+second)
 	eventually(t, healLimit, "the followers have gone on", func() bool {
-		return strings.Contains(lines.String(), `"attention":true`) && strings.Contains(text.String(), `ATTENTION: brick `+root+`/file<b>"\\n=1+1\x1b[2J`)
+		return strings.Contains(lines.String(), `"attention":true`) && strings.Contains(text.String(), `[brick-failed] brick `+root+`/file<b>"\\n=1+1\x1b[2J`)
 	})
 	wantEachEventOnce(t, lines.String(), text.String())
 }

@@ -2,10 +2,7 @@ package load
 
 import (
 	"slices"
-	"strings"
 	"time"
-
-	"petal/target/scsi"
 )
 
 // Result is the result of a run. `petal bench --json` prints it.
@@ -50,6 +47,8 @@ type IOError struct {
 	LBA     uint64    `json:"lba"`
 	Blocks  uint32    `json:"blocks"`
 	Error   string    `json:"error"`
+
+	noSpace bool
 }
 
 // maxErrors limits the errors and the findings in a Result.
@@ -118,9 +117,7 @@ func (r *Result) OK() bool {
 // Full reports whether writes failed because the target has no space left.
 func (r *Result) Full() bool {
 	return slices.ContainsFunc(r.Disks, func(d Disk) bool {
-		return slices.ContainsFunc(d.Errors, func(e IOError) bool {
-			return strings.HasSuffix(e.Error, scsi.KeyDataProtect.String()+" "+scsi.CodeSpaceAllocFailed.String())
-		})
+		return slices.ContainsFunc(d.Errors, func(e IOError) bool { return e.noSpace })
 	})
 }
 

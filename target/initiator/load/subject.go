@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petal/target/initiator"
+	"petal/target/scsi"
 )
 
 var errShortRead = errors.New("load: READ ended with GOOD and too little data")
@@ -175,9 +176,11 @@ func (s *subject) fail(sl *slot, err error) {
 	defer s.mu.Unlock()
 	s.info.ErrorCount++
 	if len(s.info.Errors) < maxErrors {
+		status, ok := errors.AsType[*initiator.StatusError](err)
 		s.info.Errors = append(s.info.Errors, IOError{
 			Time: time.Now(), Command: operationNames[sl.op], LBA: s.lba(sl),
 			Blocks: uint32(uint64(sl.length) / s.blockLength), Error: err.Error(),
+			noSpace: ok && status.Sense.Key == scsi.KeyDataProtect && status.Sense.Code == scsi.CodeSpaceAllocFailed,
 		})
 	}
 }
