@@ -95,7 +95,9 @@ appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/met
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web
-appliance/cli             > cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config
+appliance/setup           > appliance/api, appliance/config, appliance/offline
+appliance/demo            > appliance/api, appliance/config, target/initiator
+appliance/cli             > appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config

@@ -21,7 +21,7 @@ esac
 read -r commit seconds tag <<.
 $facts
 .
-tag=${tag:-v0.1-0-g} # the first release, 46ce3d5, has no tag
+tag=${tag:-v0.2-0-g} # petal 0.1 (46ce3d5) and 0.2 (430552f) have no tags
 version=${tag#v}
 case $version in
 *-*-g*)

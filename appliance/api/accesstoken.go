@@ -35,7 +35,8 @@ func (t AccessToken) String() string {
 func ParseAccessToken(text string) (t AccessToken, err error) {
 	code, ok := strings.CutPrefix(strings.TrimSpace(text), accessPrefix)
 	if !ok && strings.HasPrefix(code, "petal-") {
-		return t, &Error{Kind: Unauthorized, Message: "this token is for nodes that join", Advice: "`petal access create` makes one for people and programs"}
+		return t, &Error{Kind: Unauthorized, Message: "this is a join token for nodes, not an access token",
+			Advice: "`petal access create` creates an access token"}
 	}
 	b := []byte{}
 	if ok && len(code) == base64.RawURLEncoding.EncodedLen(accessBytes) {
@@ -45,7 +46,8 @@ func ParseAccessToken(text string) (t AccessToken, err error) {
 		t.Authority, t.Secret = [32]byte(b[1:]), [32]byte(b[33:])
 	}
 	if len(b) != accessBytes || t.String() != accessPrefix+code {
-		return AccessToken{}, &Error{Kind: Unauthorized, Message: "this is not a complete access token", Advice: "copy it again; `petal access create` makes another"}
+		return AccessToken{}, &Error{Kind: Unauthorized, Message: "this is not a complete access token",
+			Advice: "copy it again, or create a new one with `petal access create`"}
 	}
 	return t, nil
 }

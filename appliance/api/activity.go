@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// Activity is what all nodes are doing at present, and how full they are.
+// Activity is the current load and space usage of all nodes.
 type Activity struct {
 	Time  time.Time      `json:"time"`
 	Total Load           `json:"total"`
-	Nodes []NodeActivity `json:"nodes" doc:"the nodes that have answered, by name"`
-	Disks []NamedLoad    `json:"disks" doc:"the disks that had commands, the busiest first"`
-	Hosts []NamedLoad    `json:"hosts" doc:"the initiators that sent commands, the busiest first"`
+	Nodes []NodeActivity `json:"nodes" doc:"nodes that responded, sorted by name"`
+	Disks []NamedLoad    `json:"disks" doc:"disks that received commands, busiest first"`
+	Hosts []NamedLoad    `json:"hosts" doc:"initiators that sent commands, busiest first"`
 
-	Silent []string `json:"silent,omitempty" doc:"nodes that did not answer in time; their load is in no figure"`
+	Silent []string `json:"silent,omitempty" doc:"nodes that did not respond in time; their load is not included"`
 }
 
-// Load is what hosts have asked for in about the last second.
+// Load is the I/O of hosts in about the last second.
 type Load struct {
 	Read   Flow    `json:"read"`
 	Write  Flow    `json:"write"`
-	Errors float64 `json:"errors" doc:"commands per second that ended with another status than GOOD"`
+	Errors float64 `json:"errors" doc:"commands per second that ended with a status other than GOOD"`
 }
 
-// Flow is the reads or the writes of a Load. Latencies are from a command's arrival to its status,
-// and 0 without commands.
+// Flow is the reads or the writes of a Load. Latencies are measured from a command's arrival to its status, and
+// are 0 if there were no commands.
 type Flow struct {
 	IOPS  float64 `json:"iops" doc:"commands per second"`
-	Bytes float64 `json:"bytes" doc:"per second"`
+	Bytes float64 `json:"bytes" doc:"bytes per second"`
 	P50   float64 `json:"p50_seconds"`
 	P95   float64 `json:"p95_seconds"`
 	P99   float64 `json:"p99_seconds"`
@@ -39,16 +39,16 @@ type NamedLoad struct {
 	Load
 }
 
-// NodeActivity is the load that hosts bring to one node, and the space of its bricks.
+// NodeActivity is the load on one node, and the space of its bricks.
 type NodeActivity struct {
 	Name string `json:"name"`
 	Load
 	Sessions int          `json:"sessions"`
-	Listen   string       `json:"listen,omitempty" doc:"ADDRESS:PORT at which it serves the API and the dashboard; absent: it does not"`
-	Bricks   []BrickSpace `json:"bricks" doc:"those that serve"`
+	Listen   string       `json:"listen,omitempty" doc:"ADDRESS:PORT of the node's API and dashboard; absent if it has none"`
+	Bricks   []BrickSpace `json:"bricks" doc:"bricks that are in service"`
 }
 
-// BrickSpace says how full a brick is, and when it will be if it goes on as it did.
+// BrickSpace describes the space usage of a brick, and forecasts when it will be full.
 type BrickSpace struct {
 	Number    uint32 `json:"number"`
 	Path      string `json:"path"`
@@ -56,33 +56,31 @@ type BrickSpace struct {
 	Available uint64 `json:"available" doc:"bytes"`
 	Total     uint64 `json:"total" doc:"bytes"`
 
-	Growth  float64    `json:"growth" doc:"bytes per second by which used has grown; negative: it has shrunk"`
-	Watched float64    `json:"watched_seconds" doc:"over how long a time growth was taken; 0: too short to say"`
-	FullAt  *time.Time `json:"full_at,omitempty" doc:"absent: it does not grow, or lasts for more than ten years"`
+	Growth  float64    `json:"growth" doc:"growth of used in bytes per second; negative if it has shrunk"`
+	Watched float64    `json:"watched_seconds" doc:"period over which growth was measured; 0 if it is too short"`
+	FullAt  *time.Time `json:"full_at,omitempty" doc:"absent if the brick is not growing or has space for more than ten years"`
 }
 
-// NodeSession is a session and the node that has it.
+// NodeSession is a session together with its node.
 type NodeSession struct {
 	Node string `json:"node"`
 	Session
 }
 
-// ActivityService is the part of Service that asks all nodes what they are doing. Its methods wait
-// at most half a second (a quarter of a lease) for those that do not answer, and not at all for
-// those that are down or Silent.
+// ActivityService collects the current activity of all nodes. Its methods wait at most half a second (a quarter of
+// a lease) for a node to respond, and do not wait for nodes that are down or Silent.
 type ActivityService interface {
-	// Activity takes a fifth of a second if nobody has asked lately.
+	// Activity takes a fifth of a second, unless it was called recently.
 	Activity(ctx context.Context) (Activity, error)
-	// AllSessions lists the sessions of all nodes that answer. Warnings name the others.
 	AllSessions(ctx context.Context) ([]NodeSession, error)
 }
 
-// Activity returns the present load of the whole cluster, and the space of its bricks.
+// Activity returns the current load of the whole cluster, and the space of its bricks.
 func (c *Client) Activity(ctx context.Context) (Activity, error) {
 	return get[Activity](ctx, c, "GET", "/v1/activity", nil)
 }
 
-// AllSessions lists the sessions of all nodes. Warnings name the nodes that do not answer.
+// AllSessions lists the sessions of all nodes. Warnings name the nodes that did not respond.
 func (c *Client) AllSessions(ctx context.Context) ([]NodeSession, error) {
 	return get[[]NodeSession](ctx, c, "GET", "/v1/cluster/sessions", nil)
 }

@@ -20,28 +20,29 @@ import (
 
 const maxAnswer = 64 << 20 // bytes of one answer
 
-// Client talks to a node, through its admin socket or over the network. It implements Service.
-// Its methods wait for the answer. Errors are *Error, except those of Unusable.
+// Client talks to a node through its admin socket or over the network. It implements Service and the optional
+// services, and may be used concurrently. Read-only requests time out after 10 seconds; changes wait until ctx
+// ends. Errors from the node and from the connection are of type *Error.
 type Client struct {
 	http http.Client
-	// OnStale, if not nil, is called when an answer comes from a node that has no majority. Its
-	// information about the cluster may be old.
+	// OnStale, if not nil, is called when a response comes from a node that has no quorum, whose view of the
+	// cluster may be out of date.
 	OnStale func()
-	// OnWarning, if not nil, is called with each warning that an answer contains.
+	// OnWarning, if not nil, is called with each warning in a response.
 	OnWarning func(string)
 
-	timeout  time.Duration // how long to wait for answers to requests that change nothing
+	timeout  time.Duration // for read-only requests
 	token    string        // sent with each request; empty on a socket, which needs none
 	unusable error         // if set, every call fails with it
 }
 
-// errSilent ends a request that is not answered.
-var errSilent = errors.New("no answer")
+// errTimeout is the cause of a context that ended because the node did not respond.
+var errTimeout = errors.New("no answer")
 
 var _ Service = (*Client)(nil)
 
-// NewClient returns a client of the socket at path. It connects for each call, which costs
-// little. So a client that is not used any more leaves nothing open.
+// NewClient returns a client for the admin socket at path. It opens a connection for each call, so it does not
+// need to be closed.
 func NewClient(path string) *Client {
 	return newClient(func(ctx context.Context) (net.Conn, error) { return dial(ctx, path) })
 }
@@ -60,8 +61,8 @@ func Unusable(err error) *Client { return &Client{unusable: err} }
 // Remote reports whether the client talks to the node over the network.
 func (c *Client) Remote() bool { return c.token != "" }
 
-// call sends body, unless it is nil: an io.Reader as it is, anything else as JSON. It decodes the
-// answer into answer, unless that is nil.
+// call sends a request and decodes the response into answer, unless that is nil. A body that is an io.Reader is
+// sent unchanged; any other non-nil body is sent as JSON.
 func (c *Client) call(ctx context.Context, method, path string, body, answer any) error {
 	r, ready := body.(io.Reader)
 	if body != nil && !ready {
@@ -73,7 +74,7 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 	}
 	if method == http.MethodGet {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout, errSilent)
+		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout, errTimeout)
 		defer cancel()
 	}
 	resp, err := c.send(ctx, method, path, r)
@@ -91,7 +92,7 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return c.brokeOff(ctx, err)
+		return c.connectionError(ctx, err)
 	}
 	if resp.StatusCode >= 300 {
 		return restore(answeredError(resp, text), body)
@@ -102,7 +103,7 @@ func (c *Client) call(ctx context.Context, method, path string, body, answer any
 	return json.Unmarshal(text, answer)
 }
 
-// send sends a request and returns the answer's beginning.
+// send sends a request and returns the response, whose body is not read yet.
 func (c *Client) send(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	if c.unusable != nil {
 		return nil, c.unusable
@@ -112,8 +113,8 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("TE", "trailers")       // see routeStream
-	if body != nil && req.GetBody == nil { // what is long is not sent to who refuses it
+	req.Header.Set("TE", "trailers")       // a download reports a late failure in a trailer
+	if body != nil && req.GetBody == nil { // let the server refuse a stream before it is uploaded
 		req.Header.Set("Content-Type", protocol.StreamType)
 		req.Header.Set("Expect", "100-continue")
 	}
@@ -122,23 +123,24 @@ func (c *Client) send(ctx context.Context, method, path string, body io.Reader) 
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.brokeOff(ctx, err)
+		return nil, c.connectionError(ctx, err)
 	}
 	return resp, nil
 }
 
-// brokeOff says what became of a question that has no answer, or half of one.
-func (c *Client) brokeOff(ctx context.Context, err error) error {
+// connectionError converts the error of a request that got no response, or an incomplete one.
+func (c *Client) connectionError(ctx context.Context, err error) error {
 	var e *Error
 	switch {
-	case context.Cause(ctx) == errSilent: // whatever took so long, including the connection
-		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.timeout), Advice: "its process is stopped, or hangs: look at it and its log, or ask another node"}
+	case context.Cause(ctx) == errTimeout: // also if connecting took that long
+		return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has not answered for %v", c.timeout),
+			Advice: "its process is stopped or hung; check the process and its log, or use another node"}
 	case errors.As(err, &e), errors.As(context.Cause(ctx), &e):
 		return e
 	}
-	var asked *url.Error
-	if errors.As(err, &asked) {
-		err = asked.Err // without what was asked
+	var wrapper *url.Error
+	if errors.As(err, &wrapper) {
+		err = wrapper.Err // omit the URL
 	}
 	advice := "see its log; it may be stopping"
 	if c.Remote() {
@@ -147,8 +149,9 @@ func (c *Client) brokeOff(ctx context.Context, err error) error {
 	return &Error{Kind: Unreachable, Message: fmt.Sprintf("the node has closed the connection: %v", err), Advice: advice}
 }
 
-// ErrOlder is returned if the node's release does not support the request.
-var ErrOlder = &Error{Kind: Internal, Message: "this node runs an older release of petal, which can't do that yet", Advice: "upgrade it, and the others; if petal is upgraded there, restart the node"}
+// ErrOlder is returned if the node's version of petal does not support the request.
+var ErrOlder = &Error{Kind: Internal, Message: "this node runs an older version of petal, which does not support this request",
+	Advice: "upgrade all nodes; if the new version is already installed, restart the node"}
 
 func answeredError(resp *http.Response, text []byte) *Error {
 	e := &Error{}
@@ -156,13 +159,14 @@ func answeredError(resp *http.Response, text []byte) *Error {
 		if resp.StatusCode == http.StatusNotFound { // the node has no such route
 			return ErrOlder
 		}
-		e = &Error{Kind: Internal, Message: fmt.Sprintf("the node answered %s", resp.Status), Advice: "does it run another version? compare `petal version` and `petal status`"}
+		e = &Error{Kind: Internal, Message: fmt.Sprintf("the node answered %s", resp.Status),
+			Advice: "it may run a different version; compare `petal version` with `petal status`"}
 	}
 	return e
 }
 
-// restore is the client's counterpart of withhold. It puts the values that the client has sent
-// back into a refusal, except for the secrets, so that the user sees which disk or user is meant.
+// restore reverses the server's redaction of an error for a request with secrets. It replaces placeholders such as
+// <user> with the values that were sent, except for the secrets, so that the user sees which value is meant.
 func restore(e *Error, body any) *Error {
 	if e == ErrOlder || body == nil || !protocol.TakesSecrets(reflect.TypeOf(body)) {
 		return e
@@ -186,12 +190,12 @@ func get[T any](ctx context.Context, c *Client, method, path string, body any) (
 func diskPath(name string) string   { return "/v1/disks/" + url.PathEscape(name) }
 func targetPath(name string) string { return "/v1/targets/" + url.PathEscape(name) }
 
-// Status asks how the node is.
+// Status returns the state of the node and its view of the cluster.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	return get[Status](ctx, c, "GET", "/v1/status", nil)
 }
 
-// Disks lists the disks by name.
+// Disks lists the disks, sorted by name.
 func (c *Client) Disks(ctx context.Context) ([]Disk, error) {
 	return get[[]Disk](ctx, c, "GET", "/v1/disks", nil)
 }
@@ -201,22 +205,22 @@ func (c *Client) Disk(ctx context.Context, name string) (Disk, error) {
 	return get[Disk](ctx, c, "GET", diskPath(name), nil)
 }
 
-// CreateDisk makes a disk.
+// CreateDisk creates an empty disk, a clone or a copy.
 func (c *Client) CreateDisk(ctx context.Context, d NewDisk) (Disk, error) {
 	return get[Disk](ctx, c, "POST", "/v1/disks", d)
 }
 
-// ChangeDisk resizes a disk or changes how it behaves.
+// ChangeDisk renames or resizes a disk, or changes its settings.
 func (c *Client) ChangeDisk(ctx context.Context, name string, change DiskChange) (Disk, error) {
 	return get[Disk](ctx, c, "PATCH", diskPath(name), change)
 }
 
-// DeleteDisk removes a disk and all its data.
+// DeleteDisk deletes a disk and all its data. It refuses a disk that sessions use, unless d.Force is set.
 func (c *Client) DeleteDisk(ctx context.Context, name string, d DeleteDisk) error {
 	return c.call(ctx, "DELETE", fmt.Sprintf("%s?force=%t&snapshots=%t", diskPath(name), d.Force, d.Snapshots), nil, nil)
 }
 
-// Targets lists the targets by name.
+// Targets lists the targets, sorted by name.
 func (c *Client) Targets(ctx context.Context) ([]Target, error) {
 	return get[[]Target](ctx, c, "GET", "/v1/targets", nil)
 }
@@ -226,32 +230,33 @@ func (c *Client) Target(ctx context.Context, name string) (Target, error) {
 	return get[Target](ctx, c, "GET", targetPath(name), nil)
 }
 
-// CreateTarget makes a target without LUNs.
+// CreateTarget creates a target without LUNs.
 func (c *Client) CreateTarget(ctx context.Context, name string) (Target, error) {
 	return get[Target](ctx, c, "POST", "/v1/targets", protocol.NameBody{Name: name})
 }
 
-// DeleteTarget removes a target; its disks stay.
+// DeleteTarget deletes a target, but not its disks.
 func (c *Client) DeleteTarget(ctx context.Context, name string, force bool) error {
 	return c.call(ctx, "DELETE", targetPath(name)+"?force="+strconv.FormatBool(force), nil, nil)
 }
 
-// Logins lists who is logged in to a target, at any node.
+// Logins lists the initiators that are logged in to a target at any node.
 func (c *Client) Logins(ctx context.Context, target string) ([]Login, error) {
 	return get[[]Login](ctx, c, "GET", targetPath(target)+"/logins", nil)
 }
 
-// MapLUN makes a disk a LUN of a target.
+// MapLUN adds a disk to a target. If lun is nil, it uses the lowest free number. If initiators or groups are
+// given, only they see the LUN.
 func (c *Client) MapLUN(ctx context.Context, target string, lun *uint16, disk string, initiators ...string) (Target, error) {
 	return get[Target](ctx, c, "POST", targetPath(target)+"/luns", protocol.MapBody{Disk: disk, LUN: lun, Initiators: initiators})
 }
 
-// UnmapLUN takes a LUN out of a target; the disk stays.
+// UnmapLUN removes a LUN from a target, without deleting the disk.
 func (c *Client) UnmapLUN(ctx context.Context, target string, lun uint16, force bool) error {
 	return c.call(ctx, "DELETE", fmt.Sprintf("%s/luns/%d?force=%t", targetPath(target), lun, force), nil, nil)
 }
 
-// SetACL replaces the initiators that may log in; none means all may.
+// SetACL replaces the list of initiators that may log in. An empty list allows all.
 func (c *Client) SetACL(ctx context.Context, target string, initiators []string) (Target, error) {
 	if initiators == nil {
 		initiators = []string{}
@@ -264,7 +269,7 @@ func (c *Client) SetCHAP(ctx context.Context, target string, account CHAPAccount
 	return get[Target](ctx, c, "PUT", targetPath(target)+"/chap", account)
 }
 
-// DiscoveryCHAP shows the account of discovery sessions.
+// DiscoveryCHAP returns the users of discovery sessions.
 func (c *Client) DiscoveryCHAP(ctx context.Context) (CHAP, error) {
 	return get[CHAP](ctx, c, "GET", "/v1/discovery/chap", nil)
 }
@@ -274,12 +279,12 @@ func (c *Client) SetDiscoveryCHAP(ctx context.Context, account CHAPAccount) erro
 	return c.call(ctx, "PUT", "/v1/discovery/chap", account, nil)
 }
 
-// Sessions lists who is logged in.
+// Sessions lists the sessions of the node.
 func (c *Client) Sessions(ctx context.Context) ([]Session, error) {
 	return get[[]Session](ctx, c, "GET", "/v1/sessions", nil)
 }
 
-// KillSession ends a session; its initiator will normally log in again.
+// KillSession ends a session. Its initiator normally logs in again.
 func (c *Client) KillSession(ctx context.Context, id string) error {
 	return c.call(ctx, "DELETE", "/v1/sessions/"+url.PathEscape(id), nil, nil)
 }
@@ -289,28 +294,29 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	return get[[]Node](ctx, c, "GET", "/v1/nodes", nil)
 }
 
-// RemoveNode takes a node out of the cluster for good.
+// RemoveNode removes a node from the cluster permanently. It refuses to remove the last copy of any data, or the
+// last voter.
 func (c *Client) RemoveNode(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/nodes/"+url.PathEscape(name), nil, nil)
 }
 
-// DrainNode has a node's data move to the others, or ends that.
+// DrainNode starts or stops moving a node's data to the other nodes. It refuses a drain that could not complete.
 func (c *Client) DrainNode(ctx context.Context, name string, on bool) error {
 	return c.call(ctx, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
-// MaintainNode says that a node will be off for a while and back with its data, or that
-// this is over.
+// MaintainNode starts or ends a maintenance, during which a node may be off without its data being recreated
+// elsewhere.
 func (c *Client) MaintainNode(ctx context.Context, name string, on bool) (Maintenance, error) {
 	return get[Maintenance](ctx, c, "PUT", "/v1/nodes/"+url.PathEscape(name)+"/maintenance", protocol.OnBody{On: on})
 }
 
-// DrainBrick has the data of one disk of a node move to others, or ends that.
+// DrainBrick is like DrainNode for the brick with the given number.
 func (c *Client) DrainBrick(ctx context.Context, node string, brick uint32, on bool) error {
 	return c.call(ctx, "PUT", brickPath(node, brick)+"/drain", protocol.OnBody{On: on}, nil)
 }
 
-// RemoveBrick takes an empty disk out of a node.
+// RemoveBrick removes an empty brick from a node.
 func (c *Client) RemoveBrick(ctx context.Context, node string, brick uint32) error {
 	return c.call(ctx, "DELETE", brickPath(node, brick), nil, nil)
 }
@@ -319,48 +325,48 @@ func brickPath(node string, brick uint32) string {
 	return fmt.Sprintf("/v1/nodes/%s/bricks/%d", url.PathEscape(node), brick)
 }
 
-// Reload has the node read its configuration again.
+// Reload makes the node reload its configuration.
 func (c *Client) Reload(ctx context.Context) error {
 	return c.call(ctx, "POST", "/v1/reload", nil, nil)
 }
 
-// Rebalance says whether data also moves for even shares.
+// Rebalance turns automatic rebalancing on or off.
 func (c *Client) Rebalance(ctx context.Context, on bool) error {
 	return c.call(ctx, "PUT", "/v1/rebalance", protocol.OnBody{On: on}, nil)
 }
 
-// RebalanceNow has data move until all nodes have their share, once, and returns when that
-// has begun.
+// RebalanceNow starts to rebalance once. It does not wait for the data to move.
 func (c *Client) RebalanceNow(ctx context.Context) error {
 	return c.call(ctx, "POST", "/v1/rebalance", nil, nil)
 }
 
-// Moves says what moves between nodes.
+// Moves lists the data that is moving between nodes. It waits at most a second for nodes that do not respond.
 func (c *Client) Moves(ctx context.Context) (Moves, error) {
 	return get[Moves](ctx, c, "GET", "/v1/moves", nil)
 }
 
-// ReportEnd says that the process of a node has ended.
+// ReportEnd reports that the process with the given incarnation of a node has ended. Only a supervisor that has
+// seen the process end may call it, and only on the admin socket.
 func (c *Client) ReportEnd(ctx context.Context, name string, incarnation uint64) error {
 	return c.call(ctx, "POST", "/v1/nodes/"+url.PathEscape(name)+"/ended", protocol.EndBody{Incarnation: incarnation}, nil)
 }
 
-// CreateToken makes a token with which nodes join.
+// CreateToken creates a join token.
 func (c *Client) CreateToken(ctx context.Context, t NewToken) (Token, error) {
 	return get[Token](ctx, c, "POST", "/v1/tokens", t)
 }
 
-// AccessTokens lists who may administer the cluster over the network.
+// AccessTokens lists the access tokens, without their secrets.
 func (c *Client) AccessTokens(ctx context.Context) ([]Access, error) {
 	return get[[]Access](ctx, c, "GET", "/v1/access", nil)
 }
 
-// CreateAccess makes an access token. Its text is in this answer and nowhere else.
+// CreateAccess creates an access token. The result is the only place where its secret appears.
 func (c *Client) CreateAccess(ctx context.Context, a NewAccess) (Access, error) {
 	return get[Access](ctx, c, "POST", "/v1/access", a)
 }
 
-// RemoveAccess removes an access token.
+// RemoveAccess revokes an access token.
 func (c *Client) RemoveAccess(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/access/"+url.PathEscape(name), nil, nil)
 }
@@ -370,22 +376,23 @@ func (c *Client) Links(ctx context.Context) ([]Link, error) {
 	return get[[]Link](ctx, c, "GET", "/v1/links", nil)
 }
 
-// ForceLink takes one node's copy for the truth.
+// ForceLink declares one node's copy of a link valid, although it may lack writes.
 func (c *Client) ForceLink(ctx context.Context, id string, f ForceLink) error {
 	return c.call(ctx, "POST", "/v1/links/"+url.PathEscape(id)+"/force", f, nil)
 }
 
-// Events lists what happened after the event of that number.
+// Events returns the latest events whose number is greater than after, oldest first.
 func (c *Client) Events(ctx context.Context, after uint64) ([]Event, error) {
 	return get[[]Event](ctx, c, "GET", fmt.Sprintf("/v1/events?after=%d", after), nil)
 }
 
-// Throttle bounds how fast the node copies what it has missed.
+// Throttle limits how fast the node copies the data that it lacks, in bytes per second, until its next start.
 func (c *Client) Throttle(ctx context.Context, rate int64) error {
 	return c.call(ctx, "PUT", "/v1/throttle", protocol.ThrottleBody{Rate: rate}, nil)
 }
 
-// Cut has the node hear and say nothing to other nodes, or ends that.
+// Cut partitions the node from the other nodes, or ends the partition. It is for experiments, and works only on
+// the admin socket.
 func (c *Client) Cut(ctx context.Context, on bool) error {
 	return c.call(ctx, "PUT", "/v1/debug/cut", protocol.OnBody{On: on}, nil)
 }

@@ -1,6 +1,9 @@
 package api
 
-import "net/http"
+import (
+	"errors"
+	"net/http"
+)
 
 // Kind classifies errors for programs.
 type Kind string
@@ -12,11 +15,11 @@ const (
 	Exists      Kind = "exists"      // 409
 	InUse       Kind = "in_use"      // 409: the request would succeed with force, or later
 	NoSpace     Kind = "no_space"    // 507
-	Unavailable Kind = "unavailable" // 503: the node can't do it at present
-	Unreachable Kind = "unreachable" // never sent: the client could not reach a node
+	Unavailable Kind = "unavailable" // 503: the node cannot do it now
+	Unreachable Kind = "unreachable" // never sent by a node: the client could not reach it
 	Internal    Kind = "internal"    // 500
 
-	Unauthorized Kind = "unauthorized" // 401: no token that the cluster knows
+	Unauthorized Kind = "unauthorized" // 401: the token is missing or unknown
 	Forbidden    Kind = "forbidden"    // 403: the token's role does not allow it
 )
 
@@ -26,22 +29,28 @@ var kindStatus = map[Kind]int{
 	Unauthorized: http.StatusUnauthorized, Forbidden: http.StatusForbidden,
 }
 
-// Error is the body of every answer that reports a failure.
+// Error is the body of every response that reports a failure.
 type Error struct {
 	Kind    Kind   `json:"kind"`
-	Message string `json:"message" doc:"what happened, naming the thing"`
+	Message string `json:"message" doc:"what happened, and to which object"`
 	Advice  string `json:"hint,omitempty" doc:"what to do about it"`
 }
 
 func (e *Error) Error() string { return e.Message }
 
-// Hint says what to do about the error. It may be empty.
+// Hint returns advice on what to do about the error. It may be empty.
 func (e *Error) Hint() string { return e.Advice }
 
-// GetStatus returns the HTTP status. Package huma calls it.
+// GetStatus returns the HTTP status for the error.
 func (e *Error) GetStatus() int {
 	if s, ok := kindStatus[e.Kind]; ok {
 		return s
 	}
 	return http.StatusInternalServerError
+}
+
+// IsKind reports whether err is, or wraps, an *Error of the given kind.
+func IsKind(err error, kind Kind) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Kind == kind
 }

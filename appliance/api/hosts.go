@@ -8,16 +8,16 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// Group is a name for some initiators. It may stand wherever the name of an initiator may.
+// Group is a named set of initiators. Its name can be used wherever an initiator's name can.
 type Group struct {
 	Name       string   `json:"name"`
-	Initiators []string `json:"initiators" doc:"empty: the group stands for nobody"`
-	Targets    []string `json:"targets" doc:"that name it in their access lists, masks or accounts"`
+	Initiators []string `json:"initiators" doc:"its members; an empty group matches no initiator"`
+	Targets    []string `json:"targets" doc:"targets that use the group in their access lists, masks or accounts"`
 }
 
-// GroupChange changes who is in a group.
+// GroupChange adds and removes members of a group.
 type GroupChange struct {
-	Add    []string `json:"add,omitempty" maxItems:"1024" doc:"makes the group if it is missing"`
+	Add    []string `json:"add,omitempty" maxItems:"1024" doc:"initiators to add; the group is created if necessary"`
 	Remove []string `json:"remove,omitempty" maxItems:"1024"`
 }
 
@@ -27,50 +27,44 @@ type CHAPUser struct {
 	CHAP
 }
 
-// TargetLimits replaces those lists of a target that are not nil. An empty list is no limit.
+// TargetLimits replaces those restrictions of a target that are not nil. An empty list means no restriction.
 type TargetLimits struct {
-	Subnets      *[]string `json:"subnets,omitempty" maxItems:"256" doc:"from which initiators may log in, such as 192.0.2.0/24; empty: all"`
-	Nodes        *[]string `json:"nodes,omitempty" maxItems:"256" doc:"that offer the target; empty: all"`
-	PortalGroups *[]uint16 `json:"portal_groups,omitempty" maxItems:"256" doc:"of these nodes, that offer the target; empty: all"`
+	Subnets      *[]string `json:"subnets,omitempty" maxItems:"256" doc:"subnets that may log in, such as 192.0.2.0/24; empty: all"`
+	Nodes        *[]string `json:"nodes,omitempty" maxItems:"256" doc:"nodes that offer the target; empty: all"`
+	PortalGroups *[]uint16 `json:"portal_groups,omitempty" maxItems:"256" doc:"portal groups that offer the target; empty: all"`
 }
 
-// Rename asks for another name of a target.
+// Rename is a request to rename a target.
 type Rename struct {
 	Name  string `json:"name"`
-	Force bool   `json:"force,omitempty" doc:"even if initiators use the target, or may remember other disks under the new name"`
+	Force bool   `json:"force,omitempty" doc:"rename it even if it is in use, or hosts may remember other disks under the new name"`
 }
 
-// Share is what hosts need to know of a disk that they share.
+// Share holds the settings that hosts need to use a shared disk.
 type Share struct {
 	Disk string `json:"disk"`
-	WWID string `json:"wwid" doc:"as of the disk"`
+	WWID string `json:"wwid" doc:"the disk's WWID"`
 	Export
-	Portals    []string `json:"portals" doc:"ADDRESS:PORT of each portal of all nodes that offers the target"`
+	Portals    []string `json:"portals" doc:"ADDRESS:PORT of each portal that offers the target"`
 	Initiators []string `json:"initiators" doc:"the initiators and groups that see the disk"`
-	CHAP       bool     `json:"chap" doc:"they need an account of the target"`
+	CHAP       bool     `json:"chap" doc:"the initiators need a CHAP account"`
 }
 
-// HostService is the part of Service that says which hosts find what, and where. Lists of
-// initiators may name groups. A change that takes a right away ends or narrows sessions at all nodes.
+// HostService controls which hosts can access which disks, and where. Lists of initiators may contain groups. A
+// change that revokes access takes effect on existing sessions at all nodes.
 type HostService interface {
 	Groups(ctx context.Context) ([]Group, error)
 	ChangeGroup(ctx context.Context, name string, c GroupChange) (Group, error)
-	// DeleteGroup refuses a group that a target names.
 	DeleteGroup(ctx context.Context, name string) error
-	// MaskLUN replaces the initiators that see a LUN; none means all that may log in.
 	MaskLUN(ctx context.Context, target string, lun uint16, initiators []string) (Target, error)
-	// SetCHAPUser sets or removes the account of an initiator or a group. It refuses to remove the
-	// last account of a target; ClearCHAP removes all.
 	SetCHAPUser(ctx context.Context, target, who string, account CHAPAccount) (Target, error)
 	ClearCHAP(ctx context.Context, target string) (Target, error)
 	LimitTarget(ctx context.Context, target string, l TargetLimits) (Target, error)
-	// RenameTarget refuses a target that sessions use, unless that is forced.
 	RenameTarget(ctx context.Context, target string, r Rename) (Target, error)
-	// ShareDisk makes a disk exported, write-through and open to exactly these initiators.
 	ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error)
 }
 
-// Groups lists the groups of initiators by name.
+// Groups lists the groups of initiators, sorted by name.
 func (c *Client) Groups(ctx context.Context) ([]Group, error) {
 	return get[[]Group](ctx, c, "GET", "/v1/groups", nil)
 }
@@ -80,17 +74,19 @@ func (c *Client) ChangeGroup(ctx context.Context, name string, change GroupChang
 	return get[Group](ctx, c, "PATCH", "/v1/groups/"+url.PathEscape(name), change)
 }
 
-// DeleteGroup removes a group that no target names.
+// DeleteGroup deletes a group. It refuses a group that a target uses.
 func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 	return c.call(ctx, "DELETE", "/v1/groups/"+url.PathEscape(name), nil, nil)
 }
 
-// MaskLUN replaces the initiators and groups that see a LUN; none means all that may log in.
+// MaskLUN replaces the initiators and groups that see a LUN. With an empty list, all that may log in see it.
 func (c *Client) MaskLUN(ctx context.Context, target string, lun uint16, initiators []string) (Target, error) {
-	return get[Target](ctx, c, "PUT", fmt.Sprintf("%s/luns/%d/mask", targetPath(target), lun), protocol.HostsBody{Initiators: append([]string{}, initiators...)})
+	return get[Target](ctx, c, "PUT", fmt.Sprintf("%s/luns/%d/mask", targetPath(target), lun),
+		protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }
 
-// SetCHAPUser sets or removes the account of an initiator or a group.
+// SetCHAPUser sets or removes the account of an initiator or a group. It refuses to remove a target's last
+// account; use ClearCHAP for that.
 func (c *Client) SetCHAPUser(ctx context.Context, target, who string, account CHAPAccount) (Target, error) {
 	return get[Target](ctx, c, "PUT", targetPath(target)+"/chap/"+url.PathEscape(who), account)
 }
@@ -100,17 +96,17 @@ func (c *Client) ClearCHAP(ctx context.Context, target string) (Target, error) {
 	return get[Target](ctx, c, "DELETE", targetPath(target)+"/chap", nil)
 }
 
-// LimitTarget says from where initiators may log in to a target, and at which portals.
+// LimitTarget restricts the subnets from which initiators may log in to a target, and the portals that offer it.
 func (c *Client) LimitTarget(ctx context.Context, target string, l TargetLimits) (Target, error) {
 	return get[Target](ctx, c, "PATCH", targetPath(target)+"/limits", l)
 }
 
-// RenameTarget gives a target another name.
+// RenameTarget renames a target. It refuses a target that sessions use, unless r.Force is set.
 func (c *Client) RenameTarget(ctx context.Context, target string, r Rename) (Target, error) {
 	return get[Target](ctx, c, "POST", targetPath(target)+"/rename", r)
 }
 
-// ShareDisk makes a disk fit for several hosts at once.
+// ShareDisk exports a disk, makes it write-through, and shows it to exactly these initiators.
 func (c *Client) ShareDisk(ctx context.Context, disk string, initiators []string) (Share, error) {
 	return get[Share](ctx, c, "POST", "/v1/disks/"+url.PathEscape(disk)+"/share", protocol.HostsBody{Initiators: append([]string{}, initiators...)})
 }

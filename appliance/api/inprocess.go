@@ -9,10 +9,10 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// NewHandlerClient returns a client that calls a RemoteHandler in this process, as the holder of
-// a token at the address from would over the network. So roles, checks and the log of changes are
-// the same; the audit says that the requests came through the dashboard. Answers are held in memory:
-// it is not for the contents of disks.
+// NewHandlerClient returns a client that calls the API's network handler within this process, as if the holder of
+// token had sent its requests from the address from. Roles, limits and the audit log apply as usual, and the log
+// attributes the requests to the dashboard. Responses are buffered in memory, so the client is not suitable for
+// the contents of disks.
 func NewHandlerClient(remote http.Handler, token, from string) *Client {
 	return &Client{timeout: protocol.Timeout, token: token, http: http.Client{Transport: handlerTransport{remote, from}}}
 }
@@ -29,17 +29,17 @@ func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Body = http.NoBody
 	}
 	defer r.Body.Close()
-	w := &heldAnswer{header: http.Header{}, status: http.StatusOK}
+	w := &bufferedResponse{header: http.Header{}, status: http.StatusOK}
 	t.handler.ServeHTTP(w, r)
 	return &http.Response{StatusCode: w.status, Status: http.StatusText(w.status), Header: w.header, Body: io.NopCloser(&w.Buffer), Request: r}, nil
 }
 
-// heldAnswer is an http.ResponseWriter that keeps what is written.
-type heldAnswer struct {
+// bufferedResponse is an http.ResponseWriter that stores the response.
+type bufferedResponse struct {
 	bytes.Buffer
 	header http.Header
 	status int
 }
 
-func (w *heldAnswer) Header() http.Header    { return w.header }
-func (w *heldAnswer) WriteHeader(status int) { w.status = status }
+func (w *bufferedResponse) Header() http.Header    { return w.header }
+func (w *bufferedResponse) WriteHeader(status int) { w.status = status }

@@ -1,15 +1,15 @@
 package api
 
-// Limits are those of a disk, for all its hosts at all nodes together.
+// Limits restrict the I/O of a disk, summed over all hosts and nodes.
 type Limits struct {
-	IOPS      uint64 `json:"iops" doc:"reads and writes a second; 0: any number"`
-	Bandwidth uint64 `json:"bandwidth" doc:"bytes a second; 0: any number"`
-	Burst     uint64 `json:"burst" doc:"seconds; what the limits allow in so long is saved up while the disk is used less"`
+	IOPS      uint64 `json:"iops" doc:"reads and writes per second; 0: no limit"`
+	Bandwidth uint64 `json:"bandwidth" doc:"bytes per second; 0: no limit"`
+	Burst     uint64 `json:"burst" doc:"seconds for which unused allowance can accumulate"`
 }
 
-// LimitsChange says which limits of a disk to change; nil fields stay.
+// LimitsChange changes the limits whose fields are not nil.
 type LimitsChange struct {
-	IOPS      *uint64 `json:"iops,omitempty" doc:"reads and writes a second, 10 or more; 0: any number"`
-	Bandwidth *uint64 `json:"bandwidth,omitempty" doc:"bytes a second, a million or more; 0: any number"`
-	Burst     *uint64 `json:"burst,omitempty" doc:"seconds, a day at most"`
+	IOPS      *uint64 `json:"iops,omitempty" doc:"reads and writes per second, at least 10; 0: no limit"`
+	Bandwidth *uint64 `json:"bandwidth,omitempty" doc:"bytes per second, at least a million; 0: no limit"`
+	Burst     *uint64 `json:"burst,omitempty" doc:"seconds, at most one day"`
 }

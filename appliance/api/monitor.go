@@ -8,41 +8,39 @@ import (
 	"time"
 )
 
-// MonitorService is what a Service may offer besides, to those who look after it.
+// MonitorService helps to monitor and diagnose a node.
 type MonitorService interface {
-	// TestNotify sends a test message to each receiver of the node, and waits for the outcomes.
 	TestNotify(ctx context.Context) ([]Notified, error)
-	// Diagnostics returns what only the node's process knows. It does not wait for the cluster.
 	Diagnostics(ctx context.Context) (Diagnostics, error)
 }
 
-// Notified is what has become of a test message.
+// Notified is the result of sending a test message to one receiver.
 type Notified struct {
 	Receiver string `json:"receiver" enum:"webhook,mail"`
-	Error    string `json:"error,omitempty" doc:"absent: the receiver has accepted it"`
+	Error    string `json:"error,omitempty" doc:"absent if the receiver accepted the message"`
 }
 
-// Diagnostics is the part of a debug bundle that no list has. It has no secrets.
+// Diagnostics is the part of a debug bundle that no other request returns. It contains no secrets.
 type Diagnostics struct {
-	Config json.RawMessage `json:"config" doc:"every key of petal.toml, as the node has read it last"`
+	Config json.RawMessage `json:"config" doc:"every key of petal.toml, as last loaded by the node"`
 	Log    string          `json:"log" doc:"the latest lines of the log of this process"`
 	Build  string          `json:"build" doc:"the versions of Go and of the modules in the program"`
 }
 
-// TestNotify has the node send a test message to its receivers.
+// TestNotify makes the node send a test message to each of its receivers, and waits for the results.
 func (c *Client) TestNotify(ctx context.Context) ([]Notified, error) {
 	return get[[]Notified](ctx, c, "POST", "/v1/notify/test", nil)
 }
 
-// Diagnostics returns the node's configuration and recent log.
+// Diagnostics returns the node's configuration and recent log. It works without a quorum.
 func (c *Client) Diagnostics(ctx context.Context) (Diagnostics, error) {
 	return get[Diagnostics](ctx, c, "GET", "/v1/diagnostics", nil)
 }
 
-// Fetch returns the answer to a GET as it is. takes is how long the node is expected to work on
-// it; the client's patience begins after that.
+// Fetch returns the unparsed response to a GET request. takes is how long the node is expected to work on the
+// request, and is added to the client's timeout.
 func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([]byte, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.timeout, errSilent)
+	ctx, cancel := context.WithTimeoutCause(ctx, takes+c.timeout, errTimeout)
 	defer cancel()
 	resp, err := c.send(ctx, http.MethodGet, path, nil)
 	if err != nil {
@@ -51,7 +49,7 @@ func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return nil, c.brokeOff(ctx, err)
+		return nil, c.connectionError(ctx, err)
 	}
 	if resp.StatusCode >= 300 {
 		return nil, answeredError(resp, body)
@@ -59,7 +57,7 @@ func (c *Client) Fetch(ctx context.Context, path string, takes time.Duration) ([
 	return body, nil
 }
 
-// Cause returns " (by WHO)" for an event that somebody has caused, to stand after its text.
+// Cause returns the suffix " (by CALLER)" for the text of an event that a request has caused, or "".
 func (e Event) Cause() string {
 	if e.By == "" {
 		return ""
@@ -67,7 +65,7 @@ func (e Event) Cause() string {
 	return " (by " + e.By + ")"
 }
 
-// Mark returns "ATTENTION: " or "resolved: " for such events, to stand before their text.
+// Mark returns the prefix "ATTENTION: " or "resolved: " for the text of an event, or "".
 func (e Event) Mark() string {
 	switch {
 	case e.Attention:

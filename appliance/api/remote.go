@@ -17,16 +17,16 @@ import (
 // DefaultPort is the port for administration over the network, unless another one is given.
 const DefaultPort = "3261"
 
-// NewRemoteClient returns a client of the node at an address (its admin.listen), with or without
-// a port. token is the text of an access token. The client talks only to nodes of the cluster
-// that the token belongs to. The error says what is wrong with the token.
+// NewRemoteClient returns a client for the node at address (its admin.listen), with or without a port. token is
+// the text of an access token. The client accepts only nodes of the cluster that created the token.
+// NewRemoteClient does not connect, and fails only if the token is malformed.
 func NewRemoteClient(address, token string) (*Client, error) {
 	t, err := ParseAccessToken(token)
 	if err != nil {
 		return nil, err
 	}
 	address = WithPort(address, DefaultPort)
-	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: protocol.Timeout}, Config: onlyOf(t.Authority)}
+	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: protocol.Timeout}, Config: pinnedTLS(t.Authority)}
 	c := newClient(func(ctx context.Context) (net.Conn, error) {
 		conn, err := d.DialContext(ctx, "tcp", address)
 		if err != nil && ctx.Err() == nil {
@@ -56,11 +56,11 @@ func WithPort(address, port string) string {
 
 var errOtherCluster = errors.New("certificate of another cluster")
 
-// onlyOf returns a TLS configuration that accepts only nodes whose certificate was signed by the
+// pinnedTLS returns a TLS configuration that accepts only nodes whose certificate was signed by the
 // authority with that fingerprint.
-func onlyOf(authority [32]byte) *tls.Config {
+func pinnedTLS(authority [32]byte) *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1"},
-		InsecureSkipVerify: true, // of host names, which the certificates do not contain: VerifyConnection verifies
+		InsecureSkipVerify: true, // the certificates have no host names; VerifyConnection does the verification
 		VerifyConnection: func(s tls.ConnectionState) error {
 			chain := s.PeerCertificates
 			if len(chain) != 2 || sha256.Sum256(chain[1].Raw) != authority {
@@ -73,26 +73,27 @@ func onlyOf(authority [32]byte) *tls.Config {
 		}}
 }
 
-// remoteError says why the connection failed.
+// remoteError explains why a connection failed.
 func remoteError(address string, err error) error {
 	var (
 		invalid x509.CertificateInvalidError
 		record  tls.RecordHeaderError
 		network net.Error
 	)
-	message, advice := fmt.Sprintf("no node answers at %s: %v", address, rootCause(err)), "is that its address? see its log"
+	message, advice := fmt.Sprintf("no node answers at %s: %v", address, rootCause(err)), "check the address, and see the node's log"
 	switch {
 	case errors.Is(err, errOtherCluster):
-		message = fmt.Sprintf("the server at %s has no certificate of the cluster that the token was made for", address)
-		advice = "is that the right address? after `petal node remove` the cluster has another authority, and new tokens must be made: `petal access create`"
+		message = fmt.Sprintf("the server at %s has no certificate of the cluster that created the token", address)
+		advice = "check the address; after `petal node remove` the cluster has a new authority, so create a new token with `petal access create`"
 	case errors.As(err, &invalid):
-		message, advice = fmt.Sprintf("the certificate of the node at %s is not valid at present: %v", address, err), "compare the clocks of the two machines"
+		message, advice = fmt.Sprintf("the certificate of the node at %s is not valid at this time: %v",
+			address, err), "compare the clocks of the two machines"
 	case errors.As(err, &record):
 		message, advice = fmt.Sprintf("the server at %s does not use TLS", address), "name the address of admin.listen in that node's petal.toml"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		message, advice = "nobody listens at "+address, "is the node running, with `listen` under [admin] in its petal.toml?"
+		message, advice = "nothing is listening at "+address, "check that the node is running and has `listen` under [admin] in its petal.toml"
 	case errors.As(err, &network) && network.Timeout():
-		message, advice = fmt.Sprintf("nobody answers at %s", address), "is the machine on, and does a firewall let this port through?"
+		message, advice = fmt.Sprintf("there is no response from %s", address), "check that the machine is on, and that no firewall blocks the port"
 	}
 	return &Error{Kind: Unreachable, Message: message, Advice: advice}
 }

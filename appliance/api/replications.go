@@ -6,87 +6,80 @@ import (
 	"time"
 )
 
-// NewReplication has another cluster kept up to date with some disks.
+// NewReplication is a request to replicate disks to another cluster.
 type NewReplication struct {
-	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks to replicate; all are sent as they were at the same moment"`
+	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks to replicate, all as of the same moment"`
 	Names []string `json:"names,omitempty" doc:"names of the replicas, one for each disk; default: the names of the disks"`
-	To    []string `json:"to" minItems:"1" doc:"addresses of nodes of the other cluster (admin.listen); the first node that answers is used"`
-	Every uint64   `json:"every_seconds,omitempty" doc:"seconds between two snapshots that are made for this; default: none are made, and the latest ones that exist are sent"`
+	To    []string `json:"to" minItems:"1" doc:"admin.listen of nodes of the other cluster; the first that responds is used"`
+	Every uint64   `json:"every_seconds,omitempty" doc:"seconds between snapshots; default: create none, and send the latest existing ones"`
 	Keep  int      `json:"keep" doc:"number of snapshots that the other cluster keeps of each disk"`
-	Token string   `json:"token" doc:"access token of the other cluster, with the role operator; default: the present one, if the disks are replicated already"`
+	Token string   `json:"token" doc:"operator token of the other cluster; default: the existing replication's token"`
 
-	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"of replicas that do not exist yet; default: as for a new disk there"`
+	Scheme string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"of new replicas; default: as for any new disk"`
 }
 
-// Replication says how far another cluster is with some disks. It never contains the token.
+// Replication is the state of the replication of some disks. It never contains the token.
 type Replication struct {
 	Disks  []string `json:"disks"`
 	Names  []string `json:"names" doc:"names of the replicas"`
 	To     []string `json:"to"`
 	Every  uint64   `json:"every_seconds,omitempty"`
 	Keep   int      `json:"keep"`
-	Scheme string   `json:"scheme,omitempty" doc:"of replicas that do not exist yet"`
+	Scheme string   `json:"scheme,omitempty" doc:"scheme of new replicas"`
 
 	Snapshot string     `json:"snapshot,omitempty" doc:"the latest snapshot that the other cluster has of all disks"`
-	Made     *time.Time `json:"made,omitempty" doc:"when this snapshot was made; the other cluster lacks what was written later"`
-	Sent     *time.Time `json:"sent,omitempty" doc:"when the other cluster had received it"`
-	Lag      float64    `json:"lag_seconds,omitempty" doc:"seconds since this snapshot was made"`
+	Made     *time.Time `json:"made,omitempty" doc:"creation time of that snapshot; later writes are not replicated yet"`
+	Sent     *time.Time `json:"sent,omitempty" doc:"time when the other cluster received it"`
+	Lag      float64    `json:"lag_seconds,omitempty" doc:"age of that snapshot"`
 	Sending  string     `json:"sending,omitempty" doc:"the snapshot that is being sent"`
 
-	Late     bool       `json:"late,omitempty" doc:"the latest snapshot there is older than the interval of the replication or of its schedule allows"`
-	Error    string     `json:"error,omitempty" doc:"why the last attempt to create or send a snapshot has failed, or that the replication is late; the node will try again"`
+	Late     bool       `json:"late,omitempty" doc:"the latest replicated snapshot is older than the interval allows"`
+	Error    string     `json:"error,omitempty" doc:"why the last attempt failed, or that the replication is late; the node retries"`
 	Hint     string     `json:"hint,omitempty" doc:"what to do about the error"`
 	Failing  *time.Time `json:"failing_since,omitempty"`
-	Failures int        `json:"failures,omitempty" doc:"number of attempts that have failed since then"`
+	Failures int        `json:"failures,omitempty" doc:"number of failed attempts since failing_since"`
 }
 
-// Takeover asks for replicas to become ordinary disks.
+// Takeover is a request to turn replicas into ordinary disks.
 type Takeover struct {
-	Disks    []string `json:"disks" minItems:"1" maxItems:"256" doc:"replicas to take over; they go on from their latest snapshots that were made at the same moment"`
+	Disks    []string `json:"disks" minItems:"1" maxItems:"256" doc:"replicas to take over, as of their latest common snapshot"`
 	NoExport bool     `json:"no_export,omitempty" doc:"do not export them"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"the initiators that may log in to the targets, one for each disk, which must be new; default: the access rules of the source apply, and a disk without any is not exported"`
+	Initiators []string `json:"initiators,omitempty" doc:"initiators that may log in to the new targets; default: the source's access rules; a disk without any is not exported"`
 	Open       bool     `json:"open,omitempty" doc:"export them to every initiator, without the access rules of their sources"`
 }
 
-// Yield asks for disks to become replicas.
+// Yield is a request to turn disks into replicas.
 type Yield struct {
 	Disks []string `json:"disks" minItems:"1" maxItems:"256" doc:"disks that become replicas"`
 	Force bool     `json:"force,omitempty" doc:"do it even if initiators use them"`
 }
 
-// Switched says what became of disks that were taken over or that have yielded.
+// Switched is the result of a takeover or a yield.
 type Switched struct {
 	Disks    []Disk `json:"disks"`
-	Snapshot string `json:"snapshot" doc:"name of the snapshots from which disks go on that were taken over, or which keep what disks held that have yielded"`
+	Snapshot string `json:"snapshot" doc:"after a takeover, the snapshot that the disks start from; after a yield, the snapshot of their old contents"`
 }
 
-// Reached asks how much of a snapshot has come already.
+// Reached is a request for the amount of a snapshot that has been received already.
 type Reached struct {
-	ID    string `query:"id" doc:"contents of the snapshot that is sent"`
-	Since string `query:"since" doc:"contents of the snapshot on which the stream builds; default: the stream has everything"`
+	ID    string `query:"id" doc:"contents ID of the snapshot that is being sent"`
+	Since string `query:"since" doc:"contents ID of the stream's base snapshot; default: a full stream"`
 }
 
-// Offset is where a stream may begin.
+// Offset is the position at which a stream can resume.
 type Offset struct {
-	Offset uint64 `json:"offset" doc:"offset in bytes before which the disk has everything"`
+	Offset uint64 `json:"offset" doc:"offset in bytes up to which the disk has received everything"`
 }
 
-// ReplicationService is what a Service has to have to replicate disks to other clusters, and to
-// take them over there.
+// ReplicationService replicates disks to other clusters, and switches between disks and replicas.
 type ReplicationService interface {
 	Replications(ctx context.Context) ([]Replication, error)
-	// SetReplication makes a replication, or changes that of the same disks.
 	SetReplication(ctx context.Context, n NewReplication) (Replication, error)
-	// DeleteReplication ends the replication that has a disk. What is there stays.
 	DeleteReplication(ctx context.Context, disk string) error
-	// ReplicateNow makes a snapshot, which is sent at once, and returns its name.
 	ReplicateNow(ctx context.Context, disk string) (Snapshot, error)
-	// TakeOver makes ordinary disks of replicas. What is sent to them later is refused.
 	TakeOver(ctx context.Context, t Takeover) (Switched, error)
-	// Yield makes replicas of disks. What they hold stays as a snapshot.
 	Yield(ctx context.Context, y Yield) (Switched, error)
-	// Reached tells who sends a snapshot to a disk where to go on.
 	Reached(ctx context.Context, disk string, r Reached) (Offset, error)
 }
 
@@ -97,32 +90,32 @@ func (c *Client) Replications(ctx context.Context) ([]Replication, error) {
 	return get[[]Replication](ctx, c, "GET", "/v1/replications", nil)
 }
 
-// SetReplication makes a replication, or changes that of the same disks.
+// SetReplication creates a replication, or changes the existing one of the same disks.
 func (c *Client) SetReplication(ctx context.Context, n NewReplication) (Replication, error) {
 	return get[Replication](ctx, c, "PUT", "/v1/replications", n)
 }
 
-// DeleteReplication ends the replication that has a disk.
+// DeleteReplication ends the replication that includes a disk. The replicas remain.
 func (c *Client) DeleteReplication(ctx context.Context, disk string) error {
 	return c.call(ctx, "DELETE", replicationPath(disk), nil, nil)
 }
 
-// ReplicateNow makes a snapshot, which is sent at once.
+// ReplicateNow creates and returns a snapshot, which the cluster starts to send immediately.
 func (c *Client) ReplicateNow(ctx context.Context, disk string) (Snapshot, error) {
 	return get[Snapshot](ctx, c, "POST", replicationPath(disk)+"/now", nil)
 }
 
-// TakeOver makes ordinary disks of replicas.
+// TakeOver turns replicas into ordinary disks. Later streams for them are refused.
 func (c *Client) TakeOver(ctx context.Context, t Takeover) (Switched, error) {
 	return get[Switched](ctx, c, "POST", "/v1/takeover", t)
 }
 
-// Yield makes replicas of disks.
+// Yield turns disks into replicas. Their contents are kept as a snapshot.
 func (c *Client) Yield(ctx context.Context, y Yield) (Switched, error) {
 	return get[Switched](ctx, c, "POST", "/v1/yield", y)
 }
 
-// Reached returns where a stream to a disk may begin.
+// Reached returns the position at which a stream to a disk can resume.
 func (c *Client) Reached(ctx context.Context, disk string, r Reached) (Offset, error) {
 	return get[Offset](ctx, c, "GET", diskPath(disk)+"/reached?id="+url.QueryEscape(r.ID)+"&since="+url.QueryEscape(r.Since), nil)
 }

@@ -22,9 +22,10 @@ func dial(ctx context.Context, path string) (net.Conn, error) {
 			return conn, nil
 		}
 	}
-	advice := "is the node running? `systemctl start petal` starts the service; `petal serve` and `petal demo` say where their socket is: name it with --admin or PETAL_ADMIN"
+	advice := "check that the node is running (`systemctl start petal`); " +
+		"`petal serve` and `petal demo` print their socket, which you can name with --admin or PETAL_ADMIN"
 	if errors.Is(err, fs.ErrPermission) {
-		advice = "only the user that runs the node may; try with sudo"
+		advice = "only the node's user and root may open the socket; try with sudo"
 	}
 	return nil, &Error{Kind: Unreachable, Message: fmt.Sprintf("no node answers at %s: %v", path, rootCause(err)), Advice: advice}
 }

@@ -2,15 +2,14 @@ package api
 
 import "context"
 
-// SyncService is what a Service has to have for programs that act on what they read, and turn to
-// another node when one fails. Without it a node answers from what it has heard so far.
+// SyncService is for programs that act on what they read and switch to another node when one fails. Without it, a
+// node responds from the cluster state that it has received so far.
 type SyncService interface {
-	// Sync returns when the node knows all that the cluster had agreed on before the call. It fails
-	// at a node that has no majority.
 	Sync(ctx context.Context) error
 }
 
-// Sync makes the node's later answers include every change that was done before, at any node.
+// Sync returns when the node has applied every change that was completed at any node before the call. It fails if
+// the node has no quorum.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.call(ctx, "GET", "/v1/sync", nil, nil)
 }

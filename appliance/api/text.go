@@ -11,9 +11,9 @@ import (
 // anyToken matches access tokens, also in lower case, and the tokens with which nodes join.
 var anyToken = regexp.MustCompile(`petal-(access-|A)[\w-]{60,}`)
 
-// Excerpt returns a text that is safe to put into an answer or a log. It replaces tokens, which
-// people sometimes paste in place of a name. If the text then has more than limit bytes, it replaces
-// the middle with a mark that says how many bytes are missing. limit must be at least 64.
+// Excerpt makes a text safe for a response or a log. It hides tokens, which users sometimes paste in place of a
+// name. If the text is then longer than limit bytes, it replaces the middle with a mark that gives the number of
+// omitted bytes. limit must be at least 64.
 func Excerpt(text string, limit int) string {
 	if strings.Contains(text, "petal-") {
 		text = anyToken.ReplaceAllLiteralString(text, "[token]")
@@ -27,8 +27,8 @@ func Excerpt(text string, limit int) string {
 	return fmt.Sprintf("%s[%d bytes cut]%s", head, len(text)-len(head)-len(tail), tail)
 }
 
-// OneLine makes a text safe for a terminal or a header: line ends, escape sequences and all else
-// that can't be printed are spelled out as in Go, such as \n and \x1b.
+// OneLine makes a text safe for a terminal or a header. It writes newlines, escape sequences and other unprintable
+// characters as Go escapes, such as \n and \x1b.
 func OneLine(text string) string {
 	var b strings.Builder
 	for _, r := range text {

@@ -4,50 +4,50 @@ import "time"
 
 // Disk is a virtual disk.
 type Disk struct {
-	ID        string    `json:"id" doc:"UUID; the disk's NAA name and serial number come from it"`
+	ID        string    `json:"id" doc:"UUID from which the disk's NAA name and serial number are derived"`
 	Name      string    `json:"name"`
-	WWID      string    `json:"wwid" doc:"NAA name in hexadecimal: hosts have the disk as /dev/disk/by-id/wwn-0xWWID and scsi-3WWID, multipath as 3WWID"`
+	WWID      string    `json:"wwid" doc:"NAA name in hexadecimal, as in /dev/disk/by-id/wwn-0xWWID and scsi-3WWID"`
 	Size      uint64    `json:"size" doc:"bytes"`
-	Used      uint64    `json:"used" doc:"space in bytes that the data of the disk, its snapshots and its clones take"`
-	Own       uint64    `json:"own" doc:"the part of used that the disk takes by itself: what was written since its last snapshot, and is still kept"`
+	Used      uint64    `json:"used" doc:"bytes used by the disk, its snapshots and its clones"`
+	Own       uint64    `json:"own" doc:"the part of used that was written since the disk's last snapshot"`
 	BlockSize int       `json:"block_size" doc:"logical block length in bytes, 512 or 4096"`
 	WriteBack bool      `json:"write_back" doc:"writes are acknowledged before they are durable"`
 	ReadOnly  bool      `json:"read_only"`
 	Created   time.Time `json:"created"`
-	Scheme    string    `json:"scheme" enum:"stripe,mirror,mirror3,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"stripe: one copy; mirror: two; mirror3: three; parity:K+M: M+1 copies until data is sealed into K data and M parity shards"`
-	Parity    *Parity   `json:"parity,omitempty" doc:"absent if its scheme has none"`
-	Limits    *Limits   `json:"limits,omitempty" doc:"absent if it has none"`
+	Scheme    string    `json:"scheme" enum:"stripe,mirror,mirror3,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"stripe: one copy; mirror: two; mirror3: three; parity:K+M: K data and M parity shards"`
+	Parity    *Parity   `json:"parity,omitempty" doc:"absent unless the scheme has parity"`
+	Limits    *Limits   `json:"limits,omitempty" doc:"absent if the disk has no limits"`
 	Health    Health    `json:"health"`
 	Exports   []Export  `json:"exports" doc:"where initiators find the disk"`
-	URLs      []string  `json:"urls" doc:"iscsi://ADDRESS:PORT/TARGET/LUN of each export at each portal of the node that answers"`
-	Sessions  int       `json:"sessions" doc:"sessions at the node that answers, logged in to a target that exports it"`
+	URLs      []string  `json:"urls" doc:"iscsi://ADDRESS:PORT/TARGET/LUN of each export at each portal of the responding node"`
+	Sessions  int       `json:"sessions" doc:"sessions at the responding node that are logged in to a target of the disk"`
 
-	From          string `json:"from,omitempty" doc:"the snapshot of which it is a clone, as DISK@NAME, unless that is deleted"`
-	Snapshots     int    `json:"snapshots" doc:"number of its snapshots, without those that a copy makes for itself"`
+	From          string `json:"from,omitempty" doc:"the snapshot that it was cloned from, as DISK@NAME, unless that is deleted"`
+	Snapshots     int    `json:"snapshots" doc:"number of snapshots, excluding the internal ones of a copy"`
 	SnapshotsLeft int    `json:"snapshots_left" doc:"how many more snapshots the disk and its clones can have together"`
 
-	Earlier []Health `json:"earlier,omitempty" doc:"the health of its snapshots from before a change of its scheme, which they keep: one for each such scheme"`
+	Earlier []Health `json:"earlier,omitempty" doc:"health of the snapshots that have an earlier scheme of the disk, one entry for each scheme"`
 
 	Replica bool `json:"replica,omitempty" doc:"the disk is a replica of one in another cluster"`
-	Part    bool `json:"part,omitempty" doc:"the disk holds what has come so far of a snapshot that is being received"`
+	Part    bool `json:"part,omitempty" doc:"the disk holds the received part of an incomplete stream"`
 
-	StoredAccess string `json:"stored_access,omitempty" doc:"of a disk that is in no target: the access rules that its clones get, and that a replica gets when it is taken over"`
+	StoredAccess string `json:"stored_access,omitempty" doc:"for a disk in no target: the access rules that its clones inherit, or that a takeover applies"`
 
-	Copy     *Copy  `json:"copy,omitempty" doc:"it is still being copied from another disk; hosts find it when it is whole"`
-	CopiedTo string `json:"copied_to,omitempty" doc:"the disk that is being copied from it; deleting that gives it up"`
-	Clone    bool   `json:"clone,omitempty" doc:"it shares data with the disk that it was made of"`
+	Copy     *Copy  `json:"copy,omitempty" doc:"present while the disk is being copied from another; hosts see it when it is complete"`
+	CopiedTo string `json:"copied_to,omitempty" doc:"the disk that is being copied from this one; deleting that disk cancels the copy"`
+	Clone    bool   `json:"clone,omitempty" doc:"the disk shares data with the disk that it was cloned from"`
 
 	OffloadByMap bool `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot"`
 }
 
-// Copy says how far a disk is that is being copied from another one.
+// Copy is the progress of a disk that is being copied from another one.
 type Copy struct {
-	Of       string `json:"of" doc:"the other one"`
-	Snapshot string `json:"snapshot,omitempty" doc:"of that; empty: as it was when copying began"`
-	Percent  int    `json:"percent" doc:"how much of it is copied"`
-	Replaces bool   `json:"replaces,omitempty" doc:"the other one goes on with the copied data, and this one is gone then"`
-	Pass     int    `json:"pass" doc:"from 2 on, what has changed meanwhile is copied"`
-	Waits    string `json:"waits,omitempty" doc:"why it does not go on; it is tried again"`
+	Of       string `json:"of" doc:"the source disk"`
+	Snapshot string `json:"snapshot,omitempty" doc:"the source snapshot; empty: the disk as it was when the copy started"`
+	Percent  int    `json:"percent" doc:"progress of the current pass"`
+	Replaces bool   `json:"replaces,omitempty" doc:"the copied data will replace that of the source, and this disk will disappear"`
+	Pass     int    `json:"pass" doc:"passes after the first copy the changes made during the previous pass"`
+	Waits    string `json:"waits,omitempty" doc:"why the copy is waiting; it is retried"`
 }
 
 // Export is a place where a disk can be reached.
@@ -56,47 +56,47 @@ type Export struct {
 	LUN    uint16 `json:"lun"`
 }
 
-// AnyParity asks for the scheme with parity that suits the number of nodes.
+// AnyParity selects the parity scheme that suits the number of nodes.
 const AnyParity = "parity"
 
-// NewDisk asks for a disk.
+// NewDisk is a request for a disk.
 type NewDisk struct {
 	Name      string  `json:"name"`
-	Size      uint64  `json:"size,omitempty" doc:"bytes, a multiple of the block size; a clone has that of its snapshot, and a copy that of the disk"`
-	From      string  `json:"from,omitempty" doc:"make it a clone of this snapshot, DISK@NAME; block_size and scheme are those of the snapshot"`
-	Copy      bool    `json:"copy,omitempty" doc:"copy from (DISK or DISK@NAME) in the background instead: the disk has its own data, and may have another scheme"`
+	Size      uint64  `json:"size,omitempty" doc:"bytes, a multiple of the block size; clones and copies have the size of their source"`
+	From      string  `json:"from,omitempty" doc:"clone this snapshot, DISK@NAME, with its block size and scheme"`
+	Copy      bool    `json:"copy,omitempty" doc:"copy from (DISK or DISK@NAME) in the background instead of cloning it; the scheme may differ"`
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
-	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"parity: what the number of nodes allows; default: mirror if there are two nodes with disks, else stripe; a copy: that of the first disk"`
-	Target    string  `json:"target,omitempty" doc:"target that exports it, made if missing; default: the node's IQN base, a colon and the name"`
-	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free one of that target; one that another disk has had only if no other is free"`
+	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: mirror with two or more data nodes, else stripe; for a copy, the source's"`
+	Target    string  `json:"target,omitempty" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
+	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"the initiators and groups that may log in to the target, which must be new, and is deleted with the disk; default: a clone or copy gets the access rules of its source, and otherwise all may"`
-	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not get the access rules of its source: every initiator that may log in to the target can use it"`
+	Initiators []string `json:"initiators,omitempty" doc:"initiators and groups that may log in to the target, which must be new and is deleted with the disk; default: the source's access rules, else all"`
+	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
 }
 
-// DeleteDisk says what may go with a disk.
+// DeleteDisk holds the options for deleting a disk.
 type DeleteDisk struct {
 	Force     bool `query:"force" doc:"delete it even if initiators use it"`
 	Snapshots bool `query:"snapshots" doc:"delete its snapshots, too"`
 }
 
-// DiskChange changes what is not nil.
+// DiskChange changes the settings whose fields are not nil.
 type DiskChange struct {
-	Name      *string `json:"name,omitempty" doc:"a new name; the disk's identity, LUNs and targets stay"`
+	Name      *string `json:"name,omitempty" doc:"a new name; the disk keeps its identity, LUNs and targets"`
 	Size      *uint64 `json:"size,omitempty" doc:"bytes"`
 	Shrink    bool    `json:"shrink,omitempty" doc:"allow a smaller size; the data beyond it is lost"`
 	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
-	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"its data are copied to that in the background, while hosts use it; copied_to tells how far it is"`
-	Flatten   bool    `json:"flatten,omitempty" doc:"a clone gets data of its own, in the same way"`
-	ClearLoss bool    `json:"clear_loss,omitempty" doc:"the data that the disk has lost is restored, or not needed; it counts as healthy again"`
+	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"the data is converted in the background; see copied_to"`
+	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
+	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data, because it was restored or is not needed"`
 
 	Limits       *LimitsChange `json:"limits,omitempty"`
-	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"copies that hosts offload become references to a snapshot, which is kept for them; false: the data are copied"`
+	OffloadByMap *bool         `json:"offload_by_map,omitempty" doc:"offloaded copies become references to a snapshot instead of copying data"`
 }
 
 // LUN is a disk in a target.
@@ -104,7 +104,7 @@ type LUN struct {
 	Number uint16 `json:"lun"`
 	Disk   string `json:"disk" doc:"the disk's name"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"its mask: the initiators and groups that see it; absent: all that may log in"`
+	Initiators []string `json:"initiators,omitempty" doc:"the mask: initiators and groups that see the LUN; absent: all that may log in"`
 }
 
 // Target is an iSCSI target.
@@ -112,16 +112,16 @@ type Target struct {
 	Name       string   `json:"name"`
 	LUNs       []LUN    `json:"luns"`
 	Initiators []string `json:"initiators" doc:"initiators and groups that may log in; empty: all"`
-	CHAP       CHAP     `json:"chap" doc:"the account of the initiators that have none in users"`
-	Sessions   int      `json:"sessions" doc:"sessions at the node that answers"`
+	CHAP       CHAP     `json:"chap" doc:"the account for initiators that have none in users"`
+	Sessions   int      `json:"sessions" doc:"sessions at the responding node"`
 
-	Users        []CHAPUser `json:"users,omitempty" doc:"further accounts; with any, an initiator without an account can't log in"`
-	Subnets      []string   `json:"subnets,omitempty" doc:"from which initiators may log in; absent: all"`
-	Nodes        []string   `json:"nodes,omitempty" doc:"that offer the target; absent: all"`
-	PortalGroups []uint16   `json:"portal_groups,omitempty" doc:"of these nodes, that offer the target; absent: all"`
+	Users        []CHAPUser `json:"users,omitempty" doc:"further accounts; if there are any, an initiator needs an account to log in"`
+	Subnets      []string   `json:"subnets,omitempty" doc:"subnets that may log in; absent: all"`
+	Nodes        []string   `json:"nodes,omitempty" doc:"nodes that offer the target; absent: all"`
+	PortalGroups []uint16   `json:"portal_groups,omitempty" doc:"portal groups that offer the target; absent: all"`
 }
 
-// CHAP says which users authenticate themselves. It never contains secrets.
+// CHAP holds the user names of an account. It never contains secrets.
 type CHAP struct {
 	User       string `json:"user,omitempty" doc:"the initiator's user; empty: no authentication"`
 	MutualUser string `json:"mutual_user,omitempty" doc:"the target's user; empty: the target does not authenticate itself"`
@@ -135,7 +135,7 @@ type CHAPAccount struct {
 	MutualSecret string `json:"mutual_secret,omitempty" doc:"12 to 255 bytes, not the same as secret"`
 }
 
-// Session is one initiator logged in.
+// Session is the session of one initiator.
 type Session struct {
 	ID           string    `json:"id" doc:"the name of the session in other requests"`
 	Target       string    `json:"target"`
@@ -160,9 +160,9 @@ type Login struct {
 type Status struct {
 	Node        string    `json:"node"`
 	Version     string    `json:"version"`
-	State       string    `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: something is listed under problems; suspended: the node may not serve disks now"`
+	State       string    `json:"state" enum:"ok,degraded,suspended,draining" doc:"degraded: there are problems; suspended: the node may not serve disks now"`
 	ClusterID   string    `json:"cluster_id"`
-	Incarnation uint64    `json:"incarnation" doc:"starts of this node so far"`
+	Incarnation uint64    `json:"incarnation" doc:"number of starts of this node"`
 	PID         int       `json:"pid"`
 	Started     time.Time `json:"started"`
 	RecoveryMS  float64   `json:"recovery_ms" doc:"time from start to serving, in milliseconds"`
@@ -174,11 +174,11 @@ type Status struct {
 	Snapshots   int       `json:"snapshots" doc:"number of the snapshots of all disks"`
 	Unhealthy   []Unwell  `json:"unhealthy" doc:"the disks that are not healthy"`
 	Resync      []Resync  `json:"resync" doc:"copies that this node is catching up on"`
-	Scrub       *Scrub    `json:"scrub,omitempty" doc:"without the findings"`
+	Scrub       *Scrub    `json:"scrub,omitempty" doc:"scrub status without the findings"`
 	Targets     int       `json:"targets"`
 	Sessions    int       `json:"sessions"`
-	Config      string    `json:"config,omitempty" doc:"the file that the node reads; empty: it was started without one"`
-	Problems    []string  `json:"problems" doc:"what an operator should look at; empty when all is well"`
+	Config      string    `json:"config,omitempty" doc:"the node's configuration file; empty if it was started without one"`
+	Problems    []string  `json:"problems" doc:"problems that need an administrator; empty if there are none"`
 
 	Conditions []Condition `json:"conditions" doc:"one for each of problems, in the same order; then the nodes and bricks that are out of service"`
 }
@@ -188,15 +188,15 @@ type Portal struct {
 	Listen string `json:"listen"`
 	Group  uint16 `json:"group"`
 	State  string `json:"state" enum:"listening,closed" doc:"closed: the node may not serve disks now"`
-	Error  string `json:"error,omitempty" doc:"why it does not listen though it may"`
+	Error  string `json:"error,omitempty" doc:"why it failed to listen"`
 }
 
-// Brick is one disk of the node.
+// Brick is a directory on a drive in which the node stores data.
 type Brick struct {
 	Path            string `json:"path"`
 	State           string `json:"state" enum:"ok,failed"`
 	Error           string `json:"error,omitempty" doc:"why it has failed"`
-	Opening         bool   `json:"opening,omitempty" doc:"it is not open yet, and counts as failed until then"`
+	Opening         bool   `json:"opening,omitempty" doc:"it is still being opened, and its state is failed until then"`
 	Direct          bool   `json:"direct" doc:"reads and writes bypass the page cache"`
 	Used            uint64 `json:"used" doc:"bytes"`
 	Available       uint64 `json:"available" doc:"bytes"`

@@ -1,94 +1,82 @@
 package cli
 
 import (
-	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
 )
 
 func (s streams) access() *cli.Command {
-	return group("access", "say who may administer the cluster over the network", s.accessCreate(), s.accessList(), s.accessRemove())
+	return group("access", "manage the tokens for administration over the network", s.accessCreate(), s.accessList(), s.accessRemove())
 }
 
 func (s streams) accessCreate() *cli.Command {
 	return s.command(spec{
-		name: "create", usage: "make an access token for a person or a program", args: "NAME", must: "--role ROLE",
-		description: `The token is printed only once, and is a secret. Its holder writes it into the file
-~/.config/petal/token, which only the holder may be able to read, or sets PETAL_ACCESS_TOKEN.
-"petal --node ADDRESS status" then asks a node that has "listen" under [admin] in its
-petal.toml. The token is valid at all nodes. With it, petal also verifies that a node
-belongs to this cluster.
+		name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
+		description: `Prints a new token. The token is a secret and is shown only once. Its holder stores it
+in ~/.config/petal/token, with mode 600, or in PETAL_ACCESS_TOKEN. Commands such as
+"petal --node ADDRESS status" then work with every node that has "listen" under [admin]
+in its petal.toml. The token also lets petal verify that the node belongs to this
+cluster.
 
-A viewer sees everything except secrets. An operator may also change disks, targets,
-sessions and maintenance. An admin may do everything.
+A viewer can see everything except secrets. An operator can also manage disks, targets,
+sessions and maintenance. An admin can do everything.
 
-"petal node remove" makes all tokens invalid, so new ones must be made after it.`,
+"petal node remove" invalidates all tokens. Create new ones after it.`,
 		flags: nodeFlags(
 			&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
-			&cli.StringFlag{Name: "expires", Usage: "good for `TIME`, such as 90d or 12h", DefaultText: "until it is removed"},
+			&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},
 		),
 		run: runAccessCreate,
 	})
 }
 
+var roles = []string{string(api.Viewer), string(api.Operator), string(api.Admin)}
+
 func runAccessCreate(c *call) error {
-	n := api.NewAccess{Name: c.Args().First(), Role: api.Role(c.String("role"))}
-	switch n.Role {
-	case api.Viewer, api.Operator, api.Admin:
-	case "":
-		return usageError{"petal access create: --role is missing", "viewer, operator or admin"}
-	default:
-		return usageError{fmt.Sprintf("petal access create: there is no role %q", n.Role), "viewer, operator or admin"}
+	req := api.NewAccess{Name: c.arg(0), Role: api.Role(c.String("role"))}
+	if req.Role == "" {
+		return c.misuse("--role is missing", "one of: "+strings.Join(roles, ", "))
 	}
-	if text := c.String("expires"); text != "" {
-		life, err := config.ParseDuration(text)
-		if err != nil || life < time.Second {
-			return usageError{fmt.Sprintf("petal access create: --expires %s: this is not a time", text), "write a time such as 90d or 12h"}
-		}
-		n.Seconds = int64(life / time.Second)
-	}
-	a, err := c.node().CreateAccess(c.Context.Context, n)
-	if err != nil {
+	if err := c.oneOf("role", roles); err != nil {
 		return err
 	}
-	c.say("keep it secret; it is not shown again. Its holder writes it into ~/.config/petal/token (mode 600): petal --node ADDRESS status")
-	return c.result(a, func(w io.Writer) { fmt.Fprintln(w, a.Token) })
-}
-
-func (s streams) accessList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the tokens, without their secrets", flags: nodeFlags(), run: func(c *call) error {
-		all, err := c.node().AccessTokens(c.Context.Context)
+	if c.String("expires") != "" {
+		life, err := c.seconds("expires", time.Second, "90d or 12h")
 		if err != nil {
 			return err
 		}
-		return c.result(all, func(w io.Writer) {
-			rows := make([][]string, len(all))
-			for i, a := range all {
-				expires := "never"
-				if a.Expires != nil {
-					expires = a.Expires.Local().Format(time.DateTime)
-				}
-				rows[i] = []string{a.Name, string(a.Role), a.State, a.Created.Local().Format(time.DateTime), expires}
-			}
-			columns(w, []string{"name", "role", "state", "made", "expires"}, rows)
-		})
-	}})
+		req.Seconds = int64(life)
+	}
+	a, err := c.node().CreateAccess(c.ctx(), req)
+	if err == nil {
+		c.say("keep this token secret; it is not shown again. Store it in ~/.config/petal/token (mode 600), then try: petal --node ADDRESS status")
+	}
+	return c.line(a, err, "%s", a.Token)
+}
+
+func (s streams) accessList() *cli.Command {
+	return s.command(spec{name: "list", usage: "list the access tokens, without their secrets", flags: nodeFlags(),
+		run: listing((*api.Client).AccessTokens, showAccessTokens)})
+}
+
+func showAccessTokens(w io.Writer, all []api.Access) {
+	rows := make([][]string, len(all))
+	for i, a := range all {
+		expires := "never"
+		if a.Expires != nil {
+			expires = a.Expires.Local().Format(time.DateTime)
+		}
+		rows[i] = []string{a.Name, string(a.Role), a.State, a.Created.Local().Format(time.DateTime), expires}
+	}
+	columns(w, []string{"name", "role", "state", "made", "expires"}, rows)
 }
 
 func (s streams) accessRemove() *cli.Command {
-	return s.command(spec{
-		name: "remove", usage: "revoke a token: its holder is refused from then on, and running transfers end", args: "NAME", flags: nodeFlags(),
-		run: func(c *call) error {
-			name := c.Args().First()
-			if err := c.node().RemoveAccess(c.Context.Context, name); err != nil {
-				return err
-			}
-			return c.done("removed", name)
-		},
-	})
+	return s.command(spec{name: "remove", usage: "revoke an access token, and end the transfers that use it", args: "NAME", flags: nodeFlags(),
+		run: onName("removed", (*api.Client).RemoveAccess)})
 }

@@ -13,12 +13,13 @@ import (
 // completionFlag is the flag that completion scripts append.
 const completionFlag = "--generate-bash-completion"
 
-// reorder moves flags in front of arguments. Otherwise the flag package would stop at the first
-// argument, and `disk create data --size 10G` would leave the size empty without an error.
-// reorder also refuses unknown commands and flags, and suggests the most similar name. It refuses
-// arguments that begin with a dash, because they are mistyped flags. After a "--" everything is
-// an argument. A command's flag may even stand before the command: `petal --admin SOCKET status`.
-// A request for help anywhere in the command line is answered, whatever else is there.
+// reorder moves flags in front of arguments. Otherwise package flag would stop at the first argument, and `disk
+// create data --size 10G` would silently leave the size empty.
+//
+// It also refuses unknown commands and flags, and suggests the most similar name. An argument that begins with a
+// dash is refused as a mistyped flag, unless it follows "--". A command's flag may precede the command, as in
+// `petal --admin SOCKET status`. A request for help anywhere in the command line takes precedence over everything
+// else.
 func reorder(app *cli.App, argv []string) ([]string, error) {
 	if len(argv) == 0 {
 		return argv, nil
@@ -95,7 +96,7 @@ func takeFlag(command string, known []cli.Flag, word string, next []string, usag
 			return 0, nil
 		}
 		if len(next) == 0 {
-			return 0, usageError{fmt.Sprintf("%s: flag %s needs a value", command, word), valueHint(word, f)}
+			return 0, config.Usage(fmt.Sprintf("%s: flag %s needs a value", command, word), valueHint(word, f))
 		}
 		return 1, nil
 	}
@@ -106,10 +107,10 @@ func takeFlag(command string, known []cli.Flag, word string, next []string, usag
 	if near := config.Nearest(name, names); near != "" {
 		hint = fmt.Sprintf("did you mean --%s?", near)
 	}
-	return 0, usageError{fmt.Sprintf("%s: unknown flag %s", command, word), hint + " (an argument that begins with a dash goes after --)"}
+	return 0, config.Usage(fmt.Sprintf("%s: unknown flag %s", command, word), hint+" (an argument that begins with a dash goes after --)")
 }
 
-// valueHint says which value the flag takes, in the words of its help.
+// valueHint describes the value that a flag takes, using its help text.
 func valueHint(word string, f cli.Flag) string {
 	return word + ": " + strings.ReplaceAll(f.(cli.DocGenerationFlag).GetUsage(), "`", "")
 }
@@ -135,11 +136,11 @@ func unknownCommand(app *cli.App, path []string, commands []*cli.Command, word s
 	if near != "" {
 		hint = fmt.Sprintf("did you mean `%s %s`?", strings.Join(path, " "), near)
 	}
-	return usageError{fmt.Sprintf("%s: unknown command %q", strings.Join(path, " "), word), hint}
+	return config.Usage(fmt.Sprintf("%s: unknown command %q", strings.Join(path, " "), word), hint)
 }
 
-// commandsNamed returns all commands with that name, for a user who has left out their group or
-// used another one.
+// commandsNamed returns all commands with the given name, for a user who has omitted the group or used the wrong
+// one.
 func commandsNamed(name, path string, commands []*cli.Command) (found []string) {
 	for _, c := range commands {
 		here := path + " " + c.Name
@@ -152,4 +153,5 @@ func commandsNamed(name, path string, commands []*cli.Command) (found []string) 
 }
 
 // synonyms lists words that other programs use for the same action.
-var synonyms = [][]string{{"delete", "remove", "rm", "del"}, {"list", "ls"}, {"create", "new", "add"}, {"show", "info", "get"}, {"serve", "now", "start", "run"}}
+var synonyms = [][]string{{"delete", "remove", "rm", "del"}, {"list", "ls"}, {"create", "new", "add"},
+	{"show", "info", "get"}, {"serve", "now", "start", "run"}}

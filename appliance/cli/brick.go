@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 
@@ -10,34 +11,32 @@ import (
 )
 
 func (s streams) brick() *cli.Command {
-	return group("brick", "list the nodes' disks, add one, empty one, take one out, check one", s.brickList(), s.brickAdd(), s.brickDrain(), s.brickRemove(), s.brickCheck())
+	return group("brick", "manage bricks, the directories on drives where nodes store data",
+		s.brickList(), s.brickAdd(), s.brickDrain(), s.brickRemove(), s.brickCheck())
 }
 
 // listedBrick is a brick with the node that it belongs to.
 type listedBrick struct {
 	Node string `json:"node"`
 	api.NodeBrick
-	own bool // it belongs to the node that answers
+	own bool // it belongs to the node that the command talks to
 }
 
-// String names the brick for people.
+// String returns the brick's name for messages.
 func (b listedBrick) String() string {
-	return fmt.Sprintf("brick %s of %s", or(b.Path, fmt.Sprint(b.Number)), b.Node)
+	return fmt.Sprintf("brick %s of %s", cmp.Or(b.Path, fmt.Sprint(b.Number)), b.Node)
 }
 
 func (s streams) brickList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the disks of all nodes", flags: nodeFlags(), run: func(c *call) error {
-		nodes, err := brickNodes(c.Context.Context, c.node())
-		if err != nil {
-			return err
-		}
+	return s.command(spec{name: "list", usage: "list the bricks of all nodes", flags: nodeFlags(), run: func(c *call) error {
+		nodes, err := brickNodes(c.ctx(), c.node())
 		list := []listedBrick{}
 		for _, n := range nodes {
 			for _, b := range n.Bricks {
 				list = append(list, listedBrick{n.Name, b, n.Self})
 			}
 		}
-		return c.result(list, func(w io.Writer) { showBricks(w, list) })
+		return show(c, list, err, showBricks)
 	}})
 }
 

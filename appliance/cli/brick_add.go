@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,27 +15,30 @@ import (
 	"petal/appliance/api"
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/appliance/setup"
 	"petal/cluster/meta"
 )
 
 func (s streams) brickAdd() *cli.Command {
 	return s.command(spec{
-		name: "add", usage: "give this machine's node one more disk", args: "PATH",
-		description: `PATH is a directory on the new disk. It must be empty; if it is missing, it is created.
-The command writes a [[brick]] into the node's petal.toml, and the node uses it at once,
-without a restart. Data of the other disks moves there. Run the command as root, on the
-node's machine. If PATH is outside ` + config.DefaultDir + `, the command lets the service write there.`,
+		name: "add", usage: "add a brick to the local node", args: "PATH",
+		description: `PATH is a directory on the new drive. It must be empty, and is created if it does not
+exist. The command adds a [[brick]] table to the node's petal.toml, and the node starts
+to use the brick without a restart. Data from other bricks then moves to it.
+
+Run the command as root on the node's machine. If PATH is outside ` + config.DefaultDir + `,
+the command also allows the service to write there.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "journal", Usage: "`SIZE` of its journal", DefaultText: "1GiB"},
-			&cli.StringFlag{Name: "capacity", Usage: "`SIZE` that it may take at most, the journal included", DefaultText: "all that there is"},
-			&cli.BoolFlag{Name: "force", Usage: "even if it shares a file system with another brick, or no disk is mounted there"},
+			&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
+			&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
+			&cli.BoolFlag{Name: "force", Usage: "add it even if it shares a file system with another brick, or no drive is mounted there"},
 		),
 		run: runBrickAdd,
 	})
 }
 
 func runBrickAdd(c *call) error {
-	path, err := filepath.Abs(c.Args().First())
+	path, err := filepath.Abs(c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -46,16 +47,16 @@ func runBrickAdd(c *call) error {
 		if text := c.String(name); text != "" {
 			n, err := config.ParseSize(text)
 			if err != nil || n > 1<<62 {
-				return usageError{fmt.Sprintf("petal brick add: --%s %s: this is not a size", name, text), "write a size such as 10GiB"}
+				return c.misuse(fmt.Sprintf("--%s %s: this is not a size", name, text), "write a size such as 10GiB")
 			}
 			*size = int64(n)
 		}
 	}
 	node := c.node()
-	if err := mayAdd(c.Context.Context, node, path); err != nil {
+	if err := checkNewBrick(c.ctx(), node, path); err != nil {
 		return err
 	}
-	f, err := configOf(c.Context.Context, node)
+	f, err := configOf(c.ctx(), node)
 	if err != nil {
 		return err
 	}
@@ -69,55 +70,30 @@ func runBrickAdd(c *call) error {
 	}
 	byHand := fmt.Sprintf("add these lines to it, then `systemctl reload petal`:\n\n%s\n", strings.Join(config.BrickLines(b), "\n"))
 	if err := f.writable(); err != nil {
-		return hinted{err, "run the command as root, or " + byHand}
+		return config.WithHint(err, "run the command as root, or "+byHand)
 	}
-	if err := prepareBrick(c.Context.Context, &machine{run: runProgram}, conf, b, f.pid, c.Bool("force")); err != nil {
+	if err := setup.Local().PrepareBrick(c.ctx(), conf, b, f.pid, c.Bool("force")); err != nil {
 		return err
 	}
 	if err := f.write(next); err != nil {
-		return hinted{err, byHand}
+		return config.WithHint(err, byHand)
 	}
-	ctx, cancel := c.within(openLimit)
+	ctx, cancel := c.within(openTimeout)
 	defer cancel()
-	if err := useBrick(ctx, node, path); err != nil {
-		return undone(f, node, err)
-	}
-	return c.result(map[string]string{"added": path}, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is in use; data moves there in the background, as `petal cluster status` shows\n", path)
-	})
-}
-
-// prepareBrick makes a directory fit for a brick of the node with that process id. If that is the service, its
-// sandbox has to let it write there, too.
-func prepareBrick(ctx context.Context, m *machine, conf *config.Config, b config.Brick, pid int, force bool) error {
-	s := m.sandbox(ctx)
-	if s["MainPID"] != strconv.Itoa(pid) {
-		return offline.PrepareBrick(conf, b, force)
-	}
-	if err := checkServiceDir(b.Path); err != nil && s.obstacle(b.Path, true) != "" {
-		return err
-	}
-	if err := offline.PrepareBrick(conf, b, force); err != nil {
-		return err
-	}
-	if s.obstacle(b.Path, true) != "" {
-		// The sandbox opens only a directory that exists. The node's user may create this one, or it would exist by now.
-		if _, err := os.Stat(b.Path); err != nil {
-			if _, err := m.run(ctx, "", "runuser", "-u", "petal", "--", "mkdir", "-p", "-m", "700", b.Path); err != nil {
-				return hinted{err, "run the command as root"}
-			}
-		}
-		if err := m.letWrite(ctx, append(slices.Clone(conf.Bricks), b)); err != nil {
+	err = useBrick(ctx, node, path)
+	if err != nil && !errors.Is(err, errStillOpening) { // restore the configuration
+		if err := f.write(f.text); err != nil {
 			return err
 		}
+		node.Reload(context.Background()) // the node has loaded this file before
 	}
-	return m.bindIntoService(ctx, resolved(b.Path), pid)
+	return c.line(map[string]string{"added": path}, err, "%s is in use; data moves there in the background, as `petal cluster status` shows", path)
 }
 
-// mayAdd refuses to add a brick if a node runs a release that supports only one. It also refuses
-// a path where the node still has a removed brick open: the node would take that for the new
-// brick, and close it.
-func mayAdd(ctx context.Context, node *api.Client, path string) error {
+// checkNewBrick refuses a new brick while some node runs a version that supports only one. It also refuses a path
+// where the node still has a removed brick open, because the node would mistake the old brick for the new one and
+// close it.
+func checkNewBrick(ctx context.Context, node *api.Client, path string) error {
 	st, err := node.Status(ctx)
 	if err != nil {
 		return err
@@ -127,62 +103,49 @@ func mayAdd(ctx context.Context, node *api.Client, path string) error {
 		return err
 	}
 	if u := upgradeOf(nodes); u != nil && !meta.SeveralBricks.In(st.Cluster.Release) {
-		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a node gets one more brick when all nodes know of such: %v", u), Advice: "`petal cluster status` shows how far the upgrade is"}
+		return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("a brick cannot be added until all nodes are upgraded: %v", u),
+			Advice: "`petal cluster status` shows the progress of the upgrade"}
 	}
 	open := slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path && (b.State == "ok" || b.Opening) })
 	known := slices.ContainsFunc(nodes, func(n api.Node) bool {
 		return n.Self && slices.ContainsFunc(n.Bricks, func(b api.NodeBrick) bool { return b.Path == path })
 	})
 	if open && !known {
-		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %s was removed, and the node has not closed it yet", path), Advice: "try again when `petal status` does not name it any more"}
+		return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("brick %s was removed, and the node has not closed it yet", path),
+			Advice: "try again when `petal status` no longer lists it"}
 	}
 	return nil
 }
 
-// openLimit is how long the command waits for the node to open a brick. A new brick takes a
-// moment.
-const openLimit = time.Minute
+// openTimeout is how long the command waits for the node to open a brick.
+const openTimeout = time.Minute
 
-// useBrick makes the node read its configuration, and waits until the brick is in use.
+var errStillOpening = errors.New("the brick is still being opened")
+
+// useBrick makes the node reload its configuration, and waits until the brick is in use.
 func useBrick(ctx context.Context, node *api.Client, path string) error {
 	if err := node.Reload(ctx); err != nil {
 		return err
 	}
-	poll := time.NewTicker(drainPoll / 5)
-	defer poll.Stop()
-	for {
+	opening := false
+	err := poll(ctx, pollInterval/5, func() (bool, error) {
 		st, err := node.Status(ctx)
-		if err != nil {
-			return err
-		}
 		at := slices.IndexFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path })
 		switch {
+		case err != nil:
+			return false, err
 		case at < 0:
-			return hinted{fmt.Errorf("the node does not know of %s", path), "its log may say why"}
-		case st.Bricks[at].State == "ok":
-			return nil
-		case !st.Bricks[at].Opening:
-			return hinted{fmt.Errorf("brick %s could not be opened: %s", path, st.Bricks[at].Error),
-				"a directory that held a brick has to be emptied first; and the user that runs the node needs to write there"}
+			return false, config.WithHint(fmt.Errorf("the node does not list the brick %s", path), "see the node's log")
+		case st.Bricks[at].State != "ok" && !st.Bricks[at].Opening:
+			return false, config.WithHint(fmt.Errorf("brick %s could not be opened: %s", path, st.Bricks[at].Error),
+				"if the directory held a brick before, empty it; the user that runs the node must be able to write there")
 		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return hinted{fmt.Errorf("brick %s is still being opened", path), "`petal status` shows how it is"}
-		}
+		opening = st.Bricks[at].State != "ok"
+		return !opening, nil
+	})
+	if err != nil && opening && ctx.Err() != nil {
+		return config.WithHint(fmt.Errorf("%s: %w", path, errStillOpening), "`petal status` shows its state")
 	}
-}
-
-// undone restores the configuration file after an error, unless the node is still opening the
-// brick.
-func undone(f *configFile, node *api.Client, err error) error {
-	if strings.Contains(err.Error(), "still being opened") {
-		return err
-	}
-	if back := f.write(f.text); back != nil {
-		return back
-	}
-	node.Reload(context.Background()) // this succeeded before with the same file
 	return err
 }
 
@@ -195,14 +158,16 @@ type configFile struct {
 // configOf reads the petal.toml of a node on this machine.
 func configOf(ctx context.Context, node *api.Client) (*configFile, error) {
 	if node.Remote() {
-		return nil, hinted{errors.New("petal.toml of a node that is asked over the network is on another machine"), "run the command there, without --node and PETAL_NODE"}
+		return nil, config.WithHint(errors.New("the petal.toml of a remote node is on another machine"),
+			"run the command on that machine, without --node and PETAL_NODE")
 	}
 	st, err := node.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if st.Config == "" {
-		return nil, hinted{fmt.Errorf("node %s has no petal.toml: it was started with --dir", st.Node), "write one (`petal config example`), and start the node with --config"}
+		return nil, config.WithHint(fmt.Errorf("node %s has no petal.toml: it was started with --dir", st.Node),
+			"write one (`petal config example`), and start the node with --config")
 	}
 	name, err := filepath.EvalSymlinks(st.Config)
 	if err != nil {
@@ -210,12 +175,12 @@ func configOf(ctx context.Context, node *api.Client) (*configFile, error) {
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
-		return nil, hinted{err, "run the command as root, on the node's machine"}
+		return nil, config.WithHint(err, "run the command as root, on the node's machine")
 	}
 	return &configFile{name, string(text), st.PID}, nil
 }
 
-// writable returns why the file can't be replaced.
+// writable returns an error if the file cannot be replaced.
 func (f *configFile) writable() error {
 	w, err := os.OpenFile(f.name, os.O_WRONLY, 0)
 	if err != nil {
@@ -224,7 +189,7 @@ func (f *configFile) writable() error {
 	return w.Close()
 }
 
-// write replaces the file durably and as a whole. It keeps owner and mode.
+// write replaces the file atomically and durably. It keeps the owner and the mode.
 func (f *configFile) write(text string) error {
 	info, err := os.Stat(f.name)
 	if err != nil {

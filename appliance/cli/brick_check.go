@@ -1,37 +1,41 @@
 package cli
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"io"
 	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
+	"petal/appliance/config"
 	"petal/appliance/offline"
 )
 
 func (s streams) brickCheck() *cli.Command {
 	return s.command(spec{
 		name: "check", usage: "verify a brick's superblock, journal, map and every checksum", args: "DIR",
-		description: "The node must be stopped. The command changes nothing. Its exit status is 6 if it finds a problem.\n" +
-			"Blocks are named by disk and LBA, and shards by disk, where the node's directory is at hand.",
+		description: `Stop the node first. The command changes nothing. Its exit status is 6 if it finds a
+problem.
+
+If the node's directory is available, damaged blocks are reported by disk and LBA, and
+damaged shards by disk.`,
 		flags: []cli.Flag{jsonFlag,
-			&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), which knows the disks' names", DefaultText: "the directory that the brick lies in"}},
+			&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), where the names of disks are stored",
+				DefaultText: "the brick's parent directory"}},
 		run: runBrickCheck,
 	})
 }
 
 func runBrickCheck(c *call) error {
-	dir, err := filepath.Abs(c.Args().First())
+	dir, err := filepath.Abs(c.arg(0))
 	if err != nil {
 		return err
 	}
-	r, err := offline.CheckBrick(dir, or(c.String("node-dir"), filepath.Dir(dir)))
+	r, err := offline.CheckBrick(dir, cmp.Or(c.String("node-dir"), filepath.Dir(dir)))
 	if err != nil {
-		var h interface{ Hint() string }
-		if !errors.As(err, &h) {
-			err = hinted{err, "stop the node first; is this the directory of a brick?"}
+		if config.HintOf(err) == "" {
+			err = config.WithHint(err, "stop the node first, and check that this is the directory of a brick")
 		}
 		return err
 	}
@@ -46,7 +50,11 @@ func runBrickCheck(c *call) error {
 			r.Path, r.Entries, r.Extents, r.Blocks, r.Records, r.Found, r.Seconds)
 	})
 	if err == nil && r.Found > 0 {
-		err = hinted{fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path), "the blocks named here are read from other copies or shards, or else with MEDIUM ERROR until they are written anew; start the node, and `petal scrub now --wait` mends them or lists what is lost"}
+		err = config.WithHint(fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path),
+			"these blocks are read from other copies or shards; if there are none, "+
+				"reads fail with MEDIUM ERROR until the blocks are rewritten. Start the node, "+
+				"then run `petal scrub now --wait` to repair them and list what is lost"+
+				"or else with MEDIUM ERROR until they are written anew; start the node, and `petal scrub now --wait` mends them or lists what is lost")
 	}
 	return err
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -13,103 +12,73 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
-const brickArgs = `NODE is a name or number of petal node list, the brick a path or number of petal brick
-list. `
+const brickArgs = `NODE is a name or ID from "petal node list". The brick is given by its path or number
+from "petal brick list".
+
+`
 
 func (s streams) brickDrain() *cli.Command {
 	return s.command(spec{
-		name: "drain", usage: "move the data of a disk to others, to pull it", args: "NODE PATH|NUMBER",
-		description: brickArgs + `The data moves to the node's other disks and to other nodes, while
-hosts use it. The drain continues even if this command is interrupted; petal cluster
-status shows its progress. After it, petal brick remove removes the disk from the node.`,
+		name: "drain", usage: "move all data off a brick, so that its drive can be removed", args: "NODE PATH|NUMBER",
+		description: brickArgs + `The data moves to the node's other bricks and to other nodes, while hosts
+keep using it. The drain continues if this command is interrupted, and "petal cluster
+status" shows its progress. When it is complete, use "petal brick remove".`,
 		flags: nodeFlags(
-			&cli.BoolFlag{Name: "wait", Usage: "wait until the disk holds no data"},
-			&cli.BoolFlag{Name: "off", Usage: "stop the drain: the disk keeps its data and may get more"},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until the brick holds no data"},
+			&cli.BoolFlag{Name: "off", Usage: "stop the drain; the brick keeps its data and may receive more"},
 		),
 		run: runBrickDrain,
 	})
 }
 
 func runBrickDrain(c *call) error {
-	on := !c.Bool("off")
-	if !on && c.Bool("wait") {
-		return usageError{"petal brick drain: --off and --wait exclude each other", "nothing needs to be waited for after --off"}
+	if err := checkDrainFlags(c); err != nil {
+		return err
 	}
 	node := c.node()
-	b, err := brickCalled(c.Context.Context, node, c.Args().Get(0), c.Args().Get(1))
+	b, err := findBrick(c.ctx(), node, c.arg(0), c.arg(1))
 	if err != nil {
 		return err
 	}
-	if err := node.DrainBrick(c.Context.Context, b.Node, b.Number, on); err != nil {
+	if err := node.DrainBrick(c.ctx(), b.Node, b.Number, !c.Bool("off")); err != nil {
 		return err
 	}
-	switch {
-	case !on:
-		return c.done("kept", b.String())
-	case !c.Bool("wait"):
-		return c.result(map[string]string{"draining": b.String()}, func(w io.Writer) {
-			fmt.Fprintf(w, "%v is drained in the background; `petal cluster status` shows how far it is\n", b)
-		})
+	if !c.Bool("wait") {
+		return c.drainChanged(b.String())
 	}
-	ctx, cancel := c.untilSignal()
-	defer cancel()
-	if err := awaitBrickDrained(ctx, c, node, b); err != nil {
-		return err
-	}
-	return c.result(map[string]string{"drained": b.String()}, func(w io.Writer) { fmt.Fprintln(w, brickFarewell(b)) })
-}
-
-// brickFarewell says what an operator can do with a brick that holds no data.
-func brickFarewell(b listedBrick) string {
+	hint := fmt.Sprintf("`petal brick drain %s %d --off` stops it", b.Node, b.Number)
+	err = c.await("the drain of "+b.String(), hint, func(ctx context.Context) (string, bool, error) {
+		now, err := findBrick(ctx, node, b.Node, fmt.Sprint(b.Number))
+		if err == nil && now.Links > 0 && !now.Draining {
+			err = drainStopped(b.String())
+		}
+		return fmt.Sprintf("%v: %s left", b, phrase.Count(now.Links, "link")), now.Links == 0, err
+	})
+	when := fmt.Sprintf("after `petal brick remove %s %d`", b.Node, b.Number)
 	if b.Number == 0 { // the node needs this brick to start
-		return fmt.Sprintf("%v holds no data: safe to pull when the node is stopped; with an empty disk in its place it starts by `petal serve --accept-loss-of %s`", b, b.Path)
+		when = fmt.Sprintf("when the node is stopped; with an empty drive in its place, start it with `petal serve --accept-loss-of %s`", b.Path)
 	}
-	return fmt.Sprintf("%v holds no data: safe to pull after `petal brick remove %s %d`", b, b.Node, b.Number)
-}
-
-// awaitBrickDrained waits until a brick holds no data, and shows the progress.
-func awaitBrickDrained(ctx context.Context, c *call, node *api.Client, b listedBrick) error {
-	line := progressLine{c: c}
-	defer line.clear()
-	poll := time.NewTicker(drainPoll)
-	defer poll.Stop()
-	for {
-		now, err := brickCalled(ctx, node, b.Node, strconv.Itoa(int(b.Number)))
-		switch {
-		case ctx.Err() != nil:
-			return hinted{fmt.Errorf("interrupted: the drain of %v goes on in the background", b), fmt.Sprintf("`petal brick drain %s %d --off` ends it", b.Node, b.Number)}
-		case err != nil:
-			return err
-		case now.Links == 0:
-			return nil
-		case !now.Draining:
-			return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("the drain of %v was ended, and it still holds data", b), Advice: "`petal events` shows when"}
-		}
-		line.say(fmt.Sprintf("%v: %s left", b, count(now.Links, "link")))
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-		}
-	}
+	return c.line(map[string]string{"drained": b.String()}, err, "%v holds no data: safe to pull %s", b, when)
 }
 
 func (s streams) brickRemove() *cli.Command {
 	return s.command(spec{
-		name: "remove", usage: "take an empty disk, or a lost one, out of a node", args: "NODE PATH|NUMBER",
-		description: brickArgs + `The command is refused while the disk holds data (petal brick drain
-moves that to other disks). The running node closes the disk. On the node's own machine,
-the command waits for that and also removes the [[brick]] from petal.toml. The first disk
-can't be removed, because the node needs it to start.`,
+		name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
+		description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
+first. The running node closes the brick. If you run the command on the node's machine,
+it waits for that and also removes the [[brick]] table from petal.toml. A node's first
+brick cannot be removed, because the node needs it to start.`,
 		flags: nodeFlags(),
 		run:   runBrickRemove,
 	})
 }
 
 func runBrickRemove(c *call) error {
-	ctx, node := c.Context.Context, c.node()
-	b, err := brickCalled(ctx, node, c.Args().Get(0), c.Args().Get(1))
+	ctx, node := c.ctx(), c.node()
+	b, err := findBrick(ctx, node, c.arg(0), c.arg(1))
 	if err != nil {
 		return err
 	}
@@ -117,37 +86,24 @@ func runBrickRemove(c *call) error {
 		return err
 	}
 	if err := forgetBrick(ctx, node, b); err != nil {
-		c.say("petal: take its [[brick]] out of petal.toml of %s, or that node begins anew with %s at its next start: %v", b.Node, b.Path, err)
+		c.say("petal: take its [[brick]] out of petal.toml of %s, or that node creates a new brick in %s at its next start: %v", b.Node, b.Path, err)
 	}
-	farewell := fmt.Sprintf("%v is removed: safe to pull when `petal status` there does not name it any more", b)
-	if b.own {
-		limited, cancel := c.within(closeLimit)
-		defer cancel()
-		if awaitClosed(limited, node, b.Path) {
-			farewell = fmt.Sprintf("%v is removed: safe to pull", b)
-		}
+	when := " when `petal status` on that node no longer lists it"
+	if b.own && c.awaitClosed(node, b.Path) {
+		when = ""
 	}
-	return c.result(map[string]string{"removed": b.String()}, func(w io.Writer) { fmt.Fprintln(w, farewell) })
+	return c.line(map[string]string{"removed": b.String()}, nil, "%v is removed: safe to pull%s", b, when)
 }
 
-// closeLimit is how long the command waits for the node to close a disk.
-const closeLimit = 30 * time.Second
-
-// awaitClosed reports whether the node closes a brick in time.
-func awaitClosed(ctx context.Context, node *api.Client, path string) bool {
-	poll := time.NewTicker(drainPoll)
-	defer poll.Stop()
-	for {
+// awaitClosed reports whether the node closes a brick within 30 seconds.
+func (c *call) awaitClosed(node *api.Client, path string) bool {
+	ctx, cancel := c.within(30 * time.Second)
+	defer cancel()
+	err := poll(ctx, pollInterval, func() (bool, error) {
 		st, err := node.Status(ctx)
-		if err == nil && !slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path }) {
-			return true
-		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return false
-		}
-	}
+		return err == nil && !slices.ContainsFunc(st.Bricks, func(b api.Brick) bool { return b.Path == path }), nil
+	})
+	return err == nil
 }
 
 // forgetBrick removes a brick from petal.toml, if that file is on this machine.
@@ -169,16 +125,13 @@ func forgetBrick(ctx context.Context, node *api.Client, b listedBrick) error {
 	return node.Reload(ctx)
 }
 
-// brickCalled finds a brick by the name that the user has typed.
-func brickCalled(ctx context.Context, node *api.Client, name, brick string) (listedBrick, error) {
+// findBrick returns the brick with the given path or number on the node with the given name or ID.
+func findBrick(ctx context.Context, node *api.Client, name, brick string) (listedBrick, error) {
 	nodes, err := brickNodes(ctx, node)
 	if err != nil {
 		return listedBrick{}, err
 	}
-	at := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == name })
-	if at < 0 {
-		at = slices.IndexFunc(nodes, func(n api.Node) bool { return strconv.Itoa(int(n.ID)) == name })
-	}
+	at := nodeIndex(nodes, name)
 	if at < 0 {
 		return listedBrick{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("there is no node %q", name), Advice: "see `petal node list`"}
 	}
@@ -191,5 +144,6 @@ func brickCalled(ctx context.Context, node *api.Client, name, brick string) (lis
 			return listedBrick{Node: nodes[at].Name, NodeBrick: b, own: nodes[at].Self}, nil
 		}
 	}
-	return listedBrick{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("node %s has no brick %q", nodes[at].Name, brick), Advice: "see `petal brick list`"}
+	return listedBrick{}, &api.Error{Kind: api.NotFound,
+		Message: fmt.Sprintf("node %s has no brick %q", nodes[at].Name, brick), Advice: "see `petal brick list`"}
 }

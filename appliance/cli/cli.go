@@ -1,11 +1,11 @@
-// Package cli is the command line, one file per subcommand: its help, its
-// options, what it does.
+// Package cli implements the petal command. Each file has one group of commands, or one large command, with its
+// help texts and flags.
 //
 //	argv --reorder--> urfave/cli --> run(call) --> exitCode(err)
 //
-// Results go to stdout and messages to stderr, so that a script can separate them. With --json,
-// results have the types of package api, and an error is printed as a failure. Every error ends
-// with a hint. testdata/*.txtar specifies what command lines do.
+// Results go to standard output and messages to standard error, so that a script can separate them. With --json,
+// results have the types of package api, and an error is one line of JSON. Every error ends with a hint. The
+// scripts in testdata specify the behavior of commands.
 package cli
 
 import (
@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/signal"
 	"slices"
@@ -50,7 +51,7 @@ func Run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	return exitCode(err)
 }
 
-// These are the exit statuses. `petal help` prints this list.
+// The exit statuses. exitHelp and manual/tail.8 list them for users.
 const (
 	exitOK          = 0
 	exitFailed      = 1
@@ -62,24 +63,29 @@ const (
 	exitUnavailable = 7
 )
 
-const beginHelp = `petal demo starts a cluster to play with, petal serve runs a node, and petal help
-COMMAND explains a command.
+const beginHelp = `To try petal, run "petal demo". To set up a machine as a node, run "petal setup".
+To get help for a command, run "petal help COMMAND".
 
 `
 
-const exitHelp = `Exit status: 0 done; 1 failed; 2 wrong command line; 3 wrong configuration;
-4 no node answers; 5 refused (no such thing, taken, in use, invalid, not allowed;
-bench of a disk that holds something); 6 damaged or wrong data found (brick check,
-scrub, bench --verify); 7 the node cannot do it now (no quorum): try again, or ask
-another node.
-petal demo --exec CMD exits with the status of CMD.
+const exitHelp = `Exit status:
+  0  success
+  1  failure
+  2  invalid command line
+  3  invalid configuration
+  4  the node cannot be reached
+  5  the request was refused: not found, already exists, in use, invalid, no space
+     or not allowed; or bench found data on the disk
+  6  damaged or wrong data was found (brick check, scrub, bench --verify)
+  7  the node cannot do this now (no quorum); try again, or use another node
+"petal demo --exec CMD" exits with the status of CMD.
 
-With --json an error is one line of JSON on standard error: kind, message, hint and
-exit_status.`
+With --json an error is one line of JSON on standard error, with the keys kind,
+message, hint and exit_status.`
 
 func exitCode(err error) int {
 	var (
-		usage  usageError
+		usage  config.UsageError
 		status statusError
 		refuse *api.Error
 		conf   config.Errors
@@ -111,12 +117,6 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
-// usageError is the error for an invalid command line.
-type usageError struct{ text, hint string }
-
-func (e usageError) Error() string { return e.text }
-func (e usageError) Hint() string  { return e.hint }
-
 // statusError is an exit status without a message, for a command that has already printed
 // everything.
 type statusError int
@@ -126,15 +126,6 @@ func (e statusError) Error() string { return fmt.Sprintf("exit status %d", int(e
 // errDamage is wrapped by errors that report damaged data.
 var errDamage = errors.New("damaged data")
 
-// hinted adds a hint to an error.
-type hinted struct {
-	error
-	hint string
-}
-
-func (e hinted) Hint() string  { return e.hint }
-func (e hinted) Unwrap() error { return e.error }
-
 // call is one run of a command.
 type call struct {
 	*cli.Context
@@ -142,10 +133,18 @@ type call struct {
 	out, err io.Writer
 }
 
+func (c *call) ctx() context.Context { return c.Context.Context }
+func (c *call) arg(i int) string     { return c.Args().Get(i) }
+
+// misuse returns the error for an invalid command line. It begins with the name of the command.
+func (c *call) misuse(problem, hint string) error {
+	return config.Usage(c.Command.HelpName+": "+problem, hint)
+}
+
 // untilSignal returns a context that ends at the first SIGINT or SIGTERM; a
 // second one then has its default effect.
 func (c *call) untilSignal() (context.Context, context.CancelFunc) {
-	ctx, cancel := signal.NotifyContext(c.Context.Context, syscall.SIGINT, syscall.SIGTERM)
+	ctx, cancel := signal.NotifyContext(c.ctx(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, cancel)
 	return ctx, cancel
 }
@@ -157,12 +156,12 @@ func (c *call) within(limit time.Duration) (context.Context, context.CancelFunc)
 	return limited, func() { stop(); cancel() }
 }
 
-// node returns a client of the node that --admin or --node names. If that node has no majority,
-// the user is told that its information about the cluster may be old.
+// node returns a client for the node that --admin or --node names. The client prints the node's warnings, and
+// warns if the node has no quorum.
 func (c *call) node() *api.Client {
 	client := c.client()
 	client.OnStale = sync.OnceFunc(func() {
-		c.say("petal: this node has no quorum: what it says of the cluster may be old; ask another node")
+		c.say("petal: this node has no quorum, so its view of the cluster may be out of date; ask another node")
 	})
 	client.OnWarning = func(text string) { c.say("petal: %s", text) }
 	return client
@@ -180,8 +179,8 @@ type spec struct {
 
 var jsonFlag = &cli.BoolFlag{Name: "json", Usage: "print the result as JSON, and an error as a line of JSON on standard error"}
 
-// nodeFlags returns the flags of all commands that talk to a running node. If a command has a
-// flag --node of its own, PETAL_NODE is the only way to choose a node over the network.
+// nodeFlags returns more, followed by the flags of all commands that talk to a running node. If more has a
+// different flag named --node, PETAL_NODE is the only way to choose a remote node.
 func nodeFlags(more ...cli.Flag) []cli.Flag {
 	if !slices.ContainsFunc(more, func(f cli.Flag) bool { return f.Names()[0] == remoteFlag.Name }) {
 		more = append(more, remoteFlag)
@@ -199,7 +198,7 @@ func (s streams) command(sp spec) *cli.Command {
 			if err := checkArgs(ctx, sp.args, sp.must); err != nil {
 				return err
 			}
-			return misnamed(ctx, sp.run(&call{ctx, s.in, s.out, s.err}))
+			return explainNotFound(ctx, sp.run(&call{ctx, s.in, s.out, s.err}))
 		},
 	}
 }
@@ -212,12 +211,12 @@ func group(name, usage string, subs ...*cli.Command) *cli.Command {
 	}
 	return &cli.Command{Name: name, Usage: usage, Subcommands: subs, HideHelpCommand: true, OnUsageError: onUsageError,
 		Action: func(ctx *cli.Context) error {
-			return usageError{ctx.Command.HelpName + " needs a subcommand", "one of: " + strings.Join(names, ", ")}
+			return config.Usage(ctx.Command.HelpName+" needs a subcommand", "one of: "+strings.Join(names, ", "))
 		}}
 }
 
 func onUsageError(ctx *cli.Context, err error, _ bool) error {
-	return usageError{err.Error(), helpHint(ctx.Command.HelpName)}
+	return config.Usage(err.Error(), helpHint(ctx.Command.HelpName))
 }
 
 func helpHint(command string) string { return fmt.Sprintf("see `%s --help`", command) }
@@ -230,49 +229,50 @@ func checkArgs(ctx *cli.Context, args, must string) error {
 			least++
 		}
 		if strings.Contains(w, "...") {
-			most = int(^uint(0) >> 1)
+			most = math.MaxInt
 		}
 	}
 	n := ctx.NArg()
 	usage := strings.Join(strings.Fields(ctx.Command.HelpName+" "+args+" "+must), " ")
 	if n < least {
-		return usageError{fmt.Sprintf("%s: %s is missing", ctx.Command.HelpName, words[n]), "usage: " + usage}
+		return config.Usage(fmt.Sprintf("%s: %s is missing", ctx.Command.HelpName, words[n]), "usage: "+usage)
 	}
 	if n > most {
 		hint := "usage: " + usage
 		number := ctx.String("size")
 		for _, word := range ctx.Args().Slice() {
 			if _, err := config.ParseSize(number + word); err == nil && isNumber(number) && !isNumber(word) {
-				hint = fmt.Sprintf("a size is one word: %s%s, without a blank", number, word)
+				hint = fmt.Sprintf("a size is one word: write %s%s without a space", number, word)
 			}
 			if isNumber(word) {
 				number = word
 			}
 		}
-		return usageError{fmt.Sprintf("%s: one argument too many: %q", ctx.Command.HelpName, ctx.Args().Get(most)), hint}
+		return config.Usage(fmt.Sprintf("%s: unexpected argument %q", ctx.Command.HelpName, ctx.Args().Get(most)), hint)
 	}
 	return nil
 }
 
 func isNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789.") == "" }
 
-// misnamed adds advice to an error about a thing that was not found, if the user has written the
-// name of another kind of thing.
-func misnamed(ctx *cli.Context, err error) error {
-	var refused *api.Error
-	if !errors.As(err, &refused) || refused.Kind != api.NotFound {
+// explainNotFound improves the hint of a NotFound error if an argument names the wrong kind of object.
+func explainNotFound(ctx *cli.Context, err error) error {
+	if !api.IsKind(err, api.NotFound) {
 		return err
 	}
-	for _, word := range ctx.Args().Slice() {
+	command, kinds := ctx.Command.HelpName, strings.Fields(ctx.Command.ArgsUsage)
+	for i, word := range ctx.Args().Slice() {
+		kind := kinds[min(i, len(kinds)-1)]
+		wantsDisk := (strings.Contains(kind, "DISK") || strings.HasPrefix(command, "petal disk ") && i == 0) && !strings.Contains(kind, "@")
 		disk, name, _ := strings.Cut(word, "@")
 		switch {
-		case strings.Contains(err.Error(), fmt.Sprintf("target %q", word)) && !strings.HasPrefix(word, "iqn."):
-			return hinted{err, "a target has a long name, such as iqn.2026-11.petal:data: `petal target list` shows them"}
-		case name == "" || !strings.Contains(err.Error(), fmt.Sprintf("disk %q", word)):
-		case ctx.Command.HelpName == "petal snapshot create":
-			return hinted{err, fmt.Sprintf("`petal snapshot create %s --name %s` makes the snapshot %s", disk, name, word)}
+		case strings.Trim(kind, "[]") == "IQN" && !iscsiName.MatchString(word):
+			return config.WithHint(err, "a target has a long name, such as iqn.2026-11.petal:data: `petal target list` shows them")
+		case name == "" || !wantsDisk:
+		case command == "petal snapshot create":
+			return config.WithHint(err, fmt.Sprintf("`petal snapshot create %s --name %s` creates the snapshot %s", disk, name, word))
 		default:
-			return hinted{err, "DISK@NAME is a snapshot, and no disk: `petal snapshot --help` lists what can be done with it"}
+			return config.WithHint(err, "DISK@NAME is a snapshot, not a disk; `petal snapshot --help` lists the commands for snapshots")
 		}
 	}
 	return err
@@ -287,12 +287,13 @@ type streams struct {
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 	s := streams{stdin, stdout, stderr}
 	return &cli.App{
-		Name: "petal", HelpName: "petal", Usage: "virtual disks over iSCSI that keep what they were given", Version: appliance.Version,
+		Name: "petal", HelpName: "petal", Usage: "distributed iSCSI storage", Version: appliance.Version,
 		Description: beginHelp + exitHelp, Reader: stdin, Writer: stdout, ErrWriter: stderr,
 		HideHelpCommand: true, OnUsageError: onUsageError,
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
 		Commands: []*cli.Command{
-			s.setup(), s.serve(), s.demo(), s.status(), s.top(), s.disk(), s.snapshot(), s.replicate(), s.target(), s.session(), s.cluster(), s.node(), s.link(), s.scrub(), s.events(), s.notify(), s.access(), s.witness(),
+			s.setup(), s.serve(), s.demo(), s.status(), s.top(), s.disk(), s.snapshot(), s.replicate(), s.target(), s.session(),
+			s.cluster(), s.node(), s.link(), s.scrub(), s.events(), s.notify(), s.access(), s.witness(),
 			s.config(), s.brick(), s.bench(), s.debug(), s.version(), s.completion(), s.man(),
 		},
 	}

@@ -1,47 +1,102 @@
 package cli
 
 import (
+	"fmt"
+	"time"
+
 	"github.com/urfave/cli/v2"
 
-	"petal/appliance/config"
+	"petal/appliance/api"
 	"petal/appliance/offline"
 )
 
-// setupFlags returns the flags that say which node a command prepares. That node must not be
-// running.
-func setupFlags(more ...cli.Flag) []cli.Flag {
-	return append(more,
-		&cli.StringFlag{Name: "config", Usage: "petal.toml `FILE` of the node", DefaultText: config.DefaultFile},
-		&cli.StringFlag{Name: "dir", Usage: "no file: keep everything in `DIR`"},
-		nameFlag,
-		&cli.StringFlag{Name: "listen", Usage: "with --dir: other nodes connect to `ADDRESS:PORT`"},
-		portalFlag,
-		jsonFlag)
+// offlineFlags returns more, followed by the flags that select the stopped node that a command works on.
+func offlineFlags(more ...cli.Flag) []cli.Flag {
+	return append(configFlags(more...), jsonFlag)
 }
-
-var nameFlag = &cli.StringFlag{Name: "name", Usage: "with --dir: the node's `NAME` in the cluster", DefaultText: "the host's name"}
 
 func (s streams) clusterInit() *cli.Command {
 	return s.command(spec{
-		name: "init", usage: "make this node the first of a cluster", args: "[NAME]",
-		description: `Writes the beginnings of a cluster into the node's directory: the cluster's identity,
-its authority for certificates, and this node as the only member. The node must not be
-running. If it has run alone, it keeps its disks. If root runs the command, it acts as
-the user who owns that directory.
+		name: "init", usage: "create a cluster with this node as its first member", args: "[NAME]",
+		description: `Writes the cluster's identity, its certificate authority and its member list into the
+node's directory. The node must be stopped. If it has run as a single node, it keeps its
+disks. When run as root, the command switches to the user who owns that directory.
 
-Start the node after this. To let others join, run "petal cluster token" here and
+Start the node afterwards. To add another node, run "petal cluster token" here and
 "petal node join --token TOKEN" there.`,
-		flags: setupFlags(),
+		flags: offlineFlags(),
 		run: func(c *call) error {
 			conf, err := nodeConfig(c)
 			if err != nil {
 				return err
 			}
-			if err := offline.InitCluster(c.Context.Context, conf, c.Args().First(), c.err); err != nil {
+			if err := offline.InitCluster(c.ctx(), conf, c.arg(0), c.err); err != nil {
 				return err
 			}
-			c.say("next: %s; then make a token for the next node with `petal cluster token`", startIt(c))
+			c.say("next: %s; then create a token for the next node with `petal cluster token`", startAdvice(c))
 			return c.done("first", conf.Node.Name)
+		},
+	})
+}
+
+const longestToken = 30 * 24 * time.Hour
+
+func (s streams) clusterToken() *cli.Command {
+	return s.command(spec{
+		name: "token", usage: "create a token that lets a node join the cluster",
+		description: `Prints a token for "petal node join --token". Keep it secret: anyone who has it can join
+the cluster until the token is used up or expires.`,
+		flags: nodeFlags(
+			durationFlag("expires", "the token expires after `TIME`", time.Hour),
+			&cli.IntFlag{Name: "uses", Usage: "the token can be used `N` times", Value: 1},
+		),
+		run: runClusterToken,
+	})
+}
+
+func runClusterToken(c *call) error {
+	life, uses := c.Duration("expires"), c.Int("uses")
+	if life < time.Second || life > longestToken {
+		return c.misuse(fmt.Sprintf("--expires %v is out of range", life), fmt.Sprintf("give a time from 1s to %v", longestToken))
+	}
+	if err := c.inRange("uses", 1, 1000); err != nil {
+		return err
+	}
+	t, err := c.node().CreateToken(c.ctx(), api.NewToken{Seconds: int64(life / time.Second), Uses: uses})
+	if err != nil {
+		return err
+	}
+	c.say("expires %s; on the new node: petal node join --token TOKEN", t.Expires.Local().Format(time.DateTime))
+	return c.line(t, nil, "%s", t.Token)
+}
+
+func (s streams) clusterRebalance() *cli.Command {
+	return s.command(spec{
+		name: "rebalance", usage: "turn automatic rebalancing on or off, or rebalance now", args: "on|off|now",
+		description: `Rebalancing is on in a new cluster, so a node that joins receives its share of the data
+automatically. While it is off, data moves only to replace missing copies or to drain a
+node.
+
+"now" rebalances once, even if rebalancing is off, and without the usual wait of half a
+minute after a node has joined. Missing copies are replaced first. Rebalancing ends when
+every node has its share of each disk, to within one link. "petal cluster status" shows
+the progress, "petal events" shows the end, and "off" stops it.`,
+		flags: nodeFlags(),
+		run: func(c *call) error {
+			word := c.arg(0)
+			var err error
+			switch word {
+			case "on", "off":
+				err = c.node().Rebalance(c.ctx(), word == "on")
+			case "now":
+				err = c.node().RebalanceNow(c.ctx())
+			default:
+				err = c.misuse(fmt.Sprintf("%q is not on, off or now", word), "usage: petal cluster rebalance on|off|now")
+			}
+			if err != nil {
+				return err
+			}
+			return c.done("rebalance", word)
 		},
 	})
 }

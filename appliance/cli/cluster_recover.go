@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -14,31 +15,32 @@ import (
 
 func (s streams) clusterRecover() *cli.Command {
 	return s.command(spec{
-		name: "recover", usage: "go on from this node when its state, or most other nodes, are lost for good",
-		description: `Use this command in two cases: a node that is alone has lost its directory or got it back
-from a backup, or a cluster has lost so many nodes for good that the rest has no majority.
-Run it while the node is stopped. If root runs it, it acts as the node's user. It first
-shows what would be left: which disks are whole, which lack writes and since when, and
-which are gone. Then it asks for confirmation; in scripts, --accept-loss confirms. Without
-confirmation it changes nothing.
+		name: "recover", usage: "recover from the permanent loss of the cluster state or of most nodes",
+		description: `Use this command if a single node has lost its directory or has restored it from a
+backup, or if a cluster has permanently lost so many nodes that the rest has no quorum.
 
-Every brick has a copy of the cluster state. If the state in the node's directory is missing
-or older, the newest copy is used, so mount all bricks first: if you go on without one, data
-on it that the recovered state does not describe is lost for good. The key to CHAP secrets
-and tokens (seal.key) is not on the bricks. Without it, targets with CHAP refuse all logins
-until their secrets are set again.
+Stop the node first. When run as root, the command switches to the node's user. It shows
+which disks would be complete, which would lack writes and since when, and which would
+be gone. It changes nothing until you confirm; in a script, confirm with --accept-loss.
 
-The lost nodes must be off for good, because two halves that both serve would lose each
-other's writes. The command refuses while one of them answers. If one comes back later,
-the cluster refuses it, and it does not serve.
+Every brick has a copy of the cluster state. If the state in the node's directory is
+missing or older, the newest copy is used, so mount all bricks first. If you continue
+without a brick, its data is lost permanently unless the recovered state describes it.
+The bricks do not hold seal.key, which encrypts CHAP secrets and tokens. Without that
+file, targets with CHAP refuse all logins until their secrets are set again.
 
-If several nodes are left, run the command on the one that knows most (position), name the
-others with --keep, and start them after this one. They keep their data. If the only
-remaining copy lacks writes, petal link force decides whether it is served; petal shows
-the command.`,
-		flags: setupFlags(
-			&cli.StringFlag{Name: "keep", Usage: "other `NODES` that are left, with commas"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "confirm that all other nodes are off for good and that the data which only they or absent bricks had is lost"}),
+The lost nodes must stay off permanently. If both parts of a cluster served, each would
+miss the other's writes. The command is refused while a lost node responds. If one
+returns later, the cluster rejects it and it does not serve.
+
+If several nodes remain, run the command on the one with the highest "position", name
+the others with --keep, and start them after this one. They keep their data. If the only
+remaining copy of some data lacks writes, it is not served until you run "petal link
+force"; petal prints the exact command.`,
+		flags: offlineFlags(
+			&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
+			&cli.BoolFlag{Name: "accept-loss",
+				Usage: "confirm that all other nodes are off permanently, and accept the loss of data that only they or absent bricks had"}),
 		run: runClusterRecover,
 	})
 }
@@ -49,7 +51,7 @@ func runClusterRecover(c *call) (err error) {
 		return err
 	}
 	keep := config.Words(c.String("keep"))
-	p, err := offline.PlanRecovery(c.Context.Context, conf, keep, c.err)
+	p, err := offline.PlanRecovery(c.ctx(), conf, keep, c.err)
 	if err != nil {
 		return err
 	}
@@ -61,19 +63,19 @@ func runClusterRecover(c *call) (err error) {
 		if c.Bool("json") {
 			return c.result(p, nil)
 		}
-		hint := "to go on from this node in a script, say --accept-loss"
+		hint := "to confirm in a script, use --accept-loss"
 		if len(p.Absent) > 0 {
-			hint = "mount " + absentBricks(p) + " and run the command again; to go on without that data, say --accept-loss"
+			hint = "mount " + absentBricks(p) + " and run the command again; to continue without that data, use --accept-loss"
 		}
-		return hinted{fmt.Errorf("petal cluster recover: nothing is changed"), hint}
+		return config.WithHint(errors.New("petal cluster recover: nothing was changed"), hint)
 	}
 	if err := p.Recover(); err != nil {
 		return err
 	}
-	c.say("recovered; %s", startIt(c))
+	c.say("recovered; %s", startAdvice(c))
 	return c.result(p, func(w io.Writer) {
 		for _, next := range p.Next {
-			fmt.Fprintf(w, "then, to serve what lacks writes: %s\n", next)
+			fmt.Fprintf(w, "then, to serve the data that lacks writes: %s\n", next)
 		}
 	})
 }
@@ -88,14 +90,14 @@ func recoverQuestion(p *offline.RecoverPlan) string {
 		from += " WITHOUT the data on " + absentBricks(p)
 	}
 	if len(p.Lost) == 0 {
-		return "\nType yes to go on from " + from + ": "
+		return "\nType yes to recover from " + from + ": "
 	}
-	return "\nType yes if the nodes given up are off for good, and the cluster is to go on from " + from + ": "
+	return "\nType yes to confirm that the lost nodes are off permanently, and to recover from " + from + ": "
 }
 
-// confirm asks the user at the terminal, if there is one.
+// confirm asks the user to type yes. It returns false if standard input is not a terminal.
 func (c *call) confirm(question string) bool {
-	if in, ok := c.in.(io.Writer); !ok || !isTerminal(in) {
+	if !isTerminal(c.in) {
 		return false
 	}
 	fmt.Fprint(c.err, question)
@@ -104,14 +106,14 @@ func (c *call) confirm(question string) bool {
 }
 
 func showRecovery(w io.Writer, p *offline.RecoverPlan) {
-	facts(w, "go on from", p.Node, "position", p.Position, "lost for good", orDash(strings.Join(p.Lost, " ")), "left beside it", orDash(strings.Join(p.Keep, " ")))
+	facts(w, "recover from", p.Node, "position", p.Position, "lost nodes", spaced(p.Lost), "other nodes kept", spaced(p.Keep))
 	if len(p.Disks) > 0 {
 		fmt.Fprintln(w)
 		rows := make([][]string, len(p.Disks))
 		for i, d := range p.Disks {
 			rows[i] = []string{d.Name, d.Text}
 		}
-		columns(w, []string{"disk", "what is left"}, rows)
+		columns(w, []string{"disk", "state after recovery"}, rows)
 	}
 	fmt.Fprintln(w)
 	for _, text := range p.Warnings {

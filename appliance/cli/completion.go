@@ -16,8 +16,11 @@ import (
 func (s streams) completion() *cli.Command {
 	return s.command(spec{
 		name: "completion", usage: "print the completion script of a shell", args: "SHELL",
-		description: `SHELL is bash, zsh or fish. For this shell only: source <(petal completion bash).
-Names of disks, targets and nodes come from the running node.`,
+		description: `SHELL is bash, zsh or fish. To enable completion in the current bash session, run
+
+    source <(petal completion bash)
+
+The names of disks, targets and nodes are completed by asking the running node.`,
 		run: runCompletion,
 	})
 }
@@ -25,8 +28,8 @@ Names of disks, targets and nodes come from the running node.`,
 // The shells ask petal itself which words may come next. They pass all words before the current
 // one, and completionFlag. PETAL_CURRENT contains the beginning of the current word.
 const (
-	// bash takes a colon, which every IQN has, for the end of a word, and the @ of a
-	// snapshot, too.
+	// bash splits words at the colon of an IQN and at the @ of a snapshot, so the script removes the part before
+	// them from each suggestion.
 	bashCompletion = `_petal() {
     local line=${COMP_LINE:0:COMP_POINT} current= words IFS=$' \t\n'
     read -ra words <<< "$line"
@@ -44,7 +47,7 @@ _petal() {
     found=(${(f)"$(PETAL_CURRENT=${words[CURRENT]} "${(@)words[1,CURRENT-1]}" --generate-bash-completion 2>/dev/null)"})
     (( $#found )) && compadd -a found || _files
 }
-# Installed, the file is what runs at the first Tab.
+# If this file is installed in fpath, zsh runs it at the first Tab.
 if [[ $funcstack[1] == _petal ]]; then _petal "$@"; else compdef _petal petal; fi
 `
 	fishCompletion = `function __petal_complete
@@ -63,23 +66,22 @@ complete -c petal -f -a '(__petal_complete)'
 
 func runCompletion(c *call) error {
 	scripts := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}
-	script, ok := scripts[c.Args().First()]
+	script, ok := scripts[c.arg(0)]
 	if !ok {
-		return usageError{fmt.Sprintf("petal completion: no shell %q", c.Args().First()), "bash, zsh or fish"}
+		return c.misuse(fmt.Sprintf("unknown shell %q", c.arg(0)), "bash, zsh or fish")
 	}
 	_, err := io.WriteString(c.out, script)
 	return err
 }
 
-// complete writes the words that may follow, one per line: flags if the current word begins like
-// one, otherwise commands, values or names. No output means a file, or something that only the
-// user knows.
+// complete writes the words that may follow, one on each line. These are flags if the current word begins with a
+// dash, and otherwise commands, values or names. If there is no output, the shell completes file names.
 func complete(w io.Writer, app *cli.App, words []string, current string) {
 	known, commands := appFlags(), app.Commands
 	var (
 		command *cli.Command
 		path    string
-		node    = whomByDefault()
+		node    = endpointFromEnv()
 		args    int
 	)
 	for i := 1; i < len(words); i++ {
@@ -150,13 +152,13 @@ func writeWords(w io.Writer, words []string) {
 	}
 }
 
-// completionLimit limits the wait for a node, because a user has just pressed a key.
-const completionLimit = time.Second
+// completionTimeout limits the wait for a node, because the user is waiting at the keyboard.
+const completionTimeout = time.Second
 
 // valuesOf returns the possible values of a flag or an argument of a command.
-func valuesOf(path, name string, node whom) []string {
+func valuesOf(path, name string, node endpoint) []string {
 	switch path + " " + name {
-	case "disk create NAME", "target create IQN":
+	case "disk create NAME", "target create IQN", "access create NAME":
 		return nil // a new name
 	case "scrub set every":
 		return []string{"7d", "14d", "30d", "off"}
@@ -171,9 +173,7 @@ func valuesOf(path, name string, node whom) []string {
 	case "cluster rebalance on|off|now":
 		return []string{"on", "off", "now"}
 	case "access create role":
-		return []string{string(api.Viewer), string(api.Operator), string(api.Admin)}
-	case "access create NAME":
-		return nil
+		return roles
 	case "access remove NAME":
 		return namesOf(node, (*api.Client).AccessTokens, func(a api.Access) string { return a.Name })
 	case "node maintenance on|off":
@@ -192,7 +192,8 @@ func valuesOf(path, name string, node whom) []string {
 		return namesOf(node, (*api.Client).Groups, func(g api.Group) string { return g.Name })
 	case "target group add INITIATOR", "target group remove INITIATOR":
 		return knownHosts(node, false)
-	case "target acl add", "target acl remove", "target chap for", "target map to", "target mask to", "target share to", "disk create to", "snapshot clone to":
+	case "target acl add", "target acl remove", "target chap for", "target map to",
+		"target mask to", "target share to", "disk create to", "snapshot clone to":
 		return knownHosts(node, true)
 	case "disk create target", "snapshot clone target":
 		name = "IQN"
@@ -210,10 +211,9 @@ func valuesOf(path, name string, node whom) []string {
 	return nil
 }
 
-// namesOf asks the node for the names of existing things. Without an answer there are no
-// suggestions.
-func namesOf[T any](node whom, list func(*api.Client, context.Context) ([]T, error), name func(T) string) (out []string) {
-	ctx, cancel := context.WithTimeout(context.Background(), completionLimit)
+// namesOf returns the names in a list that it requests from the node, or nothing if the node does not respond.
+func namesOf[T any](node endpoint, list func(*api.Client, context.Context) ([]T, error), name func(T) string) (out []string) {
+	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
 	all, _ := list(node.client(), ctx)
 	for _, x := range all {

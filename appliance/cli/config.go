@@ -1,13 +1,14 @@
 package cli
 
 import (
-	"fmt"
+	"cmp"
 	"io"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/appliance/setup"
 )
 
 func (s streams) config() *cli.Command {
@@ -17,12 +18,16 @@ func (s streams) config() *cli.Command {
 func (s streams) configCheck() *cli.Command {
 	return s.command(spec{
 		name: "check", usage: "check a petal.toml and report its errors", args: "[FILE]",
-		description: "FILE is " + config.DefaultFile + " unless given. The command checks the file, and the directories, certificates and passwords that it names, and changes nothing.\nUnder systemd it also checks that the service can reach them. With --json it prints every key with the value that applies.",
-		flags:       []cli.Flag{&cli.StringFlag{Name: "config", Usage: "the same as the argument `FILE`, as with petal serve"}, jsonFlag},
+		description: `The default FILE is ` + config.DefaultFile + `.
+
+The command checks the file and the directories, certificates and passwords that it
+names. Under systemd it also checks that the service can access them. It changes
+nothing. With --json it prints every key with its effective value.`,
+		flags: []cli.Flag{&cli.StringFlag{Name: "config", Usage: "`FILE` to check, as an alternative to the argument"}, jsonFlag},
 		run: func(c *call) error {
-			file := or(c.Args().First(), or(c.String("config"), config.DefaultFile))
+			file := cmp.Or(c.arg(0), c.String("config"), config.DefaultFile)
 			if c.String("config") != "" && c.Args().Present() {
-				return usageError{"petal config check: FILE and --config are the same", "give one of them"}
+				return c.misuse("FILE and --config are the same", "give one of them")
 			}
 			conf, err := config.Load(file)
 			if err != nil {
@@ -31,12 +36,12 @@ func (s streams) configCheck() *cli.Command {
 			if err := offline.CheckConfig(conf, file); err != nil {
 				return err
 			}
-			hidden, err := checkService(c.Context.Context, &machine{run: runProgram}, conf, file)
+			hidden, err := setup.Local().CheckService(c.ctx(), conf, file)
 			if err != nil {
 				return err
 			}
-			doubts, err := offline.CheckMachine(conf)
-			for _, d := range append(hidden, doubts...) {
+			warnings, err := offline.CheckMachine(conf)
+			for _, d := range append(hidden, warnings...) {
 				c.say("petal: %v\nhint: %s", d, d.Advice)
 			}
 			if err != nil {
@@ -45,7 +50,7 @@ func (s streams) configCheck() *cli.Command {
 			if note := offline.TimeoutNote(conf.Time); note != "" {
 				c.say("petal: %s: %s", file, note)
 			}
-			return c.result(conf, func(w io.Writer) { fmt.Fprintf(w, "%s: ok\n", file) })
+			return c.line(conf, nil, "%s: ok", file)
 		},
 	})
 }

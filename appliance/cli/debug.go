@@ -21,16 +21,19 @@ import (
 const longestProfile = 5 * time.Minute
 
 func (s streams) debug() *cli.Command {
-	return group("debug", "collect what helps to find a fault", s.command(spec{
+	return group("debug", "collect information for diagnosing a problem", s.command(spec{
 		name: "bundle", usage: "write a node's state, configuration, log and profiles into one file", args: "[FILE]",
-		description: `FILE is a .tar.gz that must not exist; by default it is petal-debug-TIME.tar.gz. It has
-no secrets and no data of disks, but it has names and addresses. The command takes what it
-can get, also if the node is down or has no quorum; missing.txt in the file names the rest.
-Profiles are only to be had on the node's own machine.`,
+		description: `FILE is a .tar.gz archive that must not exist yet. The default is
+petal-debug-TIME.tar.gz. It contains names and addresses, but no secrets and no data
+from disks.
+
+The command collects as much as it can, even if the node is down or has no quorum. The
+file missing.txt in the archive lists the rest. Profiles can be collected only on the
+node's own machine.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "config", Usage: "the node's petal.toml is `FILE`", DefaultText: config.DefaultFile + ", unless a node is named"},
-			&cli.StringFlag{Name: "log", Usage: "add the end of the log in `FILE`", DefaultText: "that of the service, from journalctl"},
-			durationFlag("cpu", "profile the processors for `TIME`; 0: not at all", 5*time.Second),
+			&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile + ", unless a node is named"},
+			&cli.StringFlag{Name: "log", Usage: "add the end of the log in `FILE`", DefaultText: "the service's log, from journalctl"},
+			durationFlag("cpu", "record a CPU profile for `TIME`; 0 for none", 5*time.Second),
 		),
 		run: runBundle,
 	}))
@@ -40,48 +43,49 @@ Profiles are only to be had on the node's own machine.`,
 type bundleReport struct {
 	File    string            `json:"file"`
 	Files   []string          `json:"files"`
-	Missing map[string]string `json:"missing"` // why, by the name that it would have had
+	Missing map[string]string `json:"missing"` // the reason, by file name
 }
 
 func runBundle(c *call) (err error) {
 	cpu := c.Duration("cpu")
 	if cpu < 0 || cpu > longestProfile {
-		return usageError{fmt.Sprintf("--cpu %v: a profile takes 0 to %v", cpu, longestProfile), "leave the flag out for 5s"}
+		return config.Usage(fmt.Sprintf("--cpu %v: the time must be from 0 to %v", cpu, longestProfile), "the default is 5s")
 	}
 	name := "petal-debug-" + time.Now().UTC().Format("20060102T150405Z")
-	path := cmp.Or(c.Args().First(), name+".tar.gz")
+	path := cmp.Or(c.arg(0), name+".tar.gz")
 	file, err := createFile(path)
 	if errors.Is(err, fs.ErrExist) {
-		return hinted{fmt.Errorf("%s exists", path), "name another file, or remove this one"}
+		return config.WithHint(fmt.Errorf("%s exists", path), "name another file, or remove this one")
 	} else if err != nil {
-		return hinted{err, "name a file in a directory that you may write to"}
+		return config.WithHint(err, "name a file in a directory that you may write to")
 	}
 	defer file.Close()
-	ctx, cancel := c.untilEnded() // what it has by then is written
+	ctx, cancel := c.untilSignalOrHangup() // after a signal, the parts collected so far are written
 	defer cancel()
 	b := collectBundle(ctx, c.bundleSources(), cpu)
 	if err = writeBundle(file, name, b.files); err == nil {
 		err = file.publish()
 	}
 	if err != nil {
-		return hinted{err, "name a file where there is room"}
+		return config.WithHint(err, "name a file on a file system with free space")
 	}
-	for _, lacks := range slices.Sorted(maps.Keys(b.missing)) {
-		c.say("petal: without %s: %s", lacks, b.missing[lacks])
+	for _, part := range slices.Sorted(maps.Keys(b.missing)) {
+		c.say("petal: without %s: %s", part, b.missing[part])
 	}
-	return c.result(bundleReport{path, slices.Sorted(maps.Keys(b.files)), b.missing}, func(w io.Writer) { fmt.Fprintln(w, path) })
+	return c.line(bundleReport{path, slices.Sorted(maps.Keys(b.files)), b.missing}, nil, "%s", path)
 }
 
-// bundleSources returns what the command line says. If it names no node, the service is meant.
+// bundleSources returns the sources that the command line names. If it names no node, they are those of the
+// service.
 func (c *call) bundleSources() bundleSources {
 	from := bundleSources{node: c.client(), config: c.String("config"), log: c.String("log")}
 	switch named := c.IsSet("admin") || c.IsSet("node"); {
 	case named:
 	case from.config != "":
 		if conf, err := config.Load(from.config); err == nil {
-			from.node = whom{admin: conf.Admin.Socket}.client()
+			from.node = endpoint{admin: conf.Admin.Socket}.client()
 		}
-	case whomByDefault() == whom{}:
+	case endpointFromEnv() == endpoint{}:
 		from.config = config.DefaultFile
 	}
 	return from
@@ -92,7 +96,8 @@ func writeBundle(w io.Writer, dir string, files map[string][]byte) error {
 	zipped := gzip.NewWriter(w)
 	archive := tar.NewWriter(zipped)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := archive.WriteHeader(&tar.Header{Name: dir + "/" + name, Mode: 0o600, Size: int64(len(files[name])), ModTime: time.Now().Truncate(time.Second)}); err != nil {
+		if err := archive.WriteHeader(&tar.Header{Name: dir + "/" + name, Mode: 0o600,
+			Size: int64(len(files[name])), ModTime: time.Now().Truncate(time.Second)}); err != nil {
 			return err
 		}
 		if _, err := archive.Write(files[name]); err != nil {

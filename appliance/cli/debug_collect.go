@@ -22,14 +22,14 @@ import (
 	"petal/appliance/config"
 )
 
-// The bounds of what a bundle takes of logs that are not in the node's memory.
+// Limits for reading a log from a file or from journalctl.
 const (
 	bundleLogBytes = 4 << 20
 	journalLines   = "10000"
-	journalLimit   = 30 * time.Second
+	journalTimeout = 30 * time.Second
 )
 
-// bundleSources says where the parts of a bundle come from. The files may be empty.
+// bundleSources lists where the parts of a bundle come from. The file names may be empty.
 type bundleSources struct {
 	node        *api.Client
 	config, log string
@@ -50,7 +50,7 @@ var (
 	arguments = regexp.MustCompile(`(?m)\([{0_.][^()]*\)$`)
 )
 
-// add keeps a part, or why it is missing. Texts lose what looks like a token.
+// add stores a part, or the reason why it is missing. It removes tokens from text.
 func (b *bundle) add(name string, data []byte, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -67,8 +67,8 @@ func (b *bundle) add(name string, data []byte, err error) {
 	}
 }
 
-// collectBundle takes what it can get. It asks for all at once, so that a node that hangs costs
-// the client's patience once or twice, and not for each part.
+// collectBundle collects all parts that are available. It requests them concurrently, so that a node that hangs
+// delays it by one or two timeouts instead of one for each part.
 func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *bundle {
 	b := &bundle{files: map[string][]byte{}, missing: map[string]string{}}
 	var all sync.WaitGroup
@@ -94,14 +94,14 @@ func collectBundle(ctx context.Context, from bundleSources, cpu time.Duration) *
 	return b
 }
 
-// addState adds all that a viewer may ask for without naming a thing. That role sees no secrets,
-// and the node's own description of its API says which requests these are.
+// addState adds the result of every GET request that has no path parameter and is allowed for viewers, who see no
+// secrets. It finds these requests in the node's OpenAPI description.
 func (b *bundle) addState(ctx context.Context, node *api.Client) {
 	var doc struct {
 		Paths map[string]struct {
 			Get *struct {
 				Security  []map[string][]api.Role
-				Responses map[string]*struct{} // without 200 there is nothing to keep
+				Responses map[string]*struct{} // only status 200 has a body
 			}
 		}
 	}
@@ -133,7 +133,7 @@ func needsMoreThanViewer(schemes map[string][]api.Role) bool {
 	return slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(schemes))...), func(r api.Role) bool { return r != api.Viewer })
 }
 
-// addProfiles adds the profiles. They have names of functions and counts, but no contents of memory.
+// addProfiles adds the profiles. They contain function names and counts, but no memory contents.
 func (b *bundle) addProfiles(ctx context.Context, node *api.Client, cpu time.Duration) {
 	if node.Remote() {
 		b.add("profiles/", nil, errors.New("they are only served on the node's admin socket"))
@@ -156,10 +156,11 @@ func (b *bundle) addProfiles(ctx context.Context, node *api.Client, cpu time.Dur
 
 func withoutArguments(stacks []byte) []byte { return arguments.ReplaceAll(stacks, []byte("(...)")) }
 
-// addMachine adds what is to be had without the node. The configuration is parsed and written anew,
-// because its file may have secrets, also in comments.
+// addMachine adds the parts that do not need a running node. The configuration is parsed and encoded again,
+// because its file may contain secrets, even in comments.
 func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
-	about := fmt.Appendf(nil, "time %s\npetal %s\n%s %s/%s, %d processors\n", time.Now().Format(time.RFC3339), appliance.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())
+	about := fmt.Appendf(nil, "time %s\npetal %s\n%s %s/%s, %d processors\n", time.Now().Format(time.RFC3339),
+		appliance.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())
 	for _, path := range []string{"/proc/version", "/etc/os-release", "/proc/loadavg", "/proc/meminfo", "/proc/pressure/io", "/proc/diskstats"} {
 		if text, err := os.ReadFile(path); err == nil {
 			about = fmt.Appendf(about, "\n%s:\n%s", path, text)
@@ -179,9 +180,10 @@ func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
 		text, err := tailOf(from.log)
 		b.add("machine/log.txt", withoutArguments(text), err)
 	case from.config == config.DefaultFile:
-		ctx, cancel := context.WithTimeout(ctx, journalLimit)
+		ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 		defer cancel()
-		text, err := exec.CommandContext(ctx, "journalctl", "--unit=petal", "--lines="+journalLines, "--output=short-iso-precise", "--no-pager").Output()
+		text, err := exec.CommandContext(ctx, "journalctl", "--unit=petal", "--lines="+journalLines,
+			"--output=short-iso-precise", "--no-pager").Output()
 		if err != nil {
 			err = fmt.Errorf("journalctl: %w", err)
 		}
@@ -189,8 +191,8 @@ func (b *bundle) addMachine(ctx context.Context, from bundleSources) {
 	}
 }
 
-// withoutValues reduces the errors of a configuration to their lines. They quote the file, and a
-// secret may stand where it should not.
+// withoutValues reduces a configuration error to its line number. The full error quotes the file, which may
+// contain a misplaced secret.
 func withoutValues(err error) error {
 	var all config.Errors
 	if !errors.As(err, &all) || all[0].Line == 0 {
@@ -208,7 +210,7 @@ func tailOf(path string) ([]byte, error) {
 	defer f.Close()
 	_, short := f.Seek(-bundleLogBytes, io.SeekEnd)
 	text, err := io.ReadAll(io.LimitReader(f, bundleLogBytes))
-	if short == nil { // it begins within a line
+	if short == nil { // the text begins in the middle of a line
 		_, text, _ = bytes.Cut(text, []byte("\n"))
 	}
 	return text, err

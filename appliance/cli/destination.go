@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"petal/appliance/config"
 )
 
 // destination is where a command writes an image or a stream.
@@ -20,12 +22,13 @@ type destination struct {
 	room uint64   // the size of a block device in bytes; otherwise 0
 }
 
-// writeTo has write produce the contents of path, or of standard output if path is "-". When it returns nil they are
-// durable. After an error or the end of ctx there is no new file, and a file on standard output has its old length.
+// writeTo calls write to produce the contents of path, or of standard output if path is "-". If it returns nil,
+// the contents are durable. If write fails or ctx ends, no new file remains, and a file on standard output is
+// truncated to its old length.
 func (c *call) writeTo(ctx context.Context, path string, write func(*destination) error) error {
 	if path == "-" {
 		if isTerminal(c.out) {
-			return usageError{c.Command.HelpName + ": this is nothing to read at a terminal", "name a file, or send the output to another program"}
+			return c.misuse("binary output cannot be written to a terminal", "name a file, or send the output to another program")
 		}
 		if f, ok := c.out.(*os.File); ok {
 			return c.writeOpened(ctx, f, "standard output", write)
@@ -37,9 +40,9 @@ func (c *call) writeTo(ctx context.Context, path string, write func(*destination
 	}
 	f, err := createFile(path)
 	if errors.Is(err, fs.ErrExist) {
-		return usageError{fmt.Sprintf("%s: %s is there already", c.Command.HelpName, path), "choose another name, or remove it first"}
+		return c.misuse(fmt.Sprintf("%s already exists", path), "choose another name, or remove it first")
 	} else if err != nil {
-		return hinted{err, "name a file in a directory that you may write to"}
+		return config.WithHint(err, "name a file in a directory that you may write to")
 	}
 	defer f.Close()
 	if err = c.interruptible(ctx, func() error { return write(&destination{Writer: f, name: path, file: f.File}) }); err == nil {
@@ -60,9 +63,9 @@ func (c *call) writeSpecial(ctx context.Context, path string, mode fs.FileMode, 
 		return err
 	})
 	if errors.Is(err, syscall.EBUSY) {
-		return hinted{fmt.Errorf("%s is in use", path), "unmount it first; `lsblk` shows what uses it"}
+		return config.WithHint(fmt.Errorf("%s is in use", path), "unmount it first; `lsblk` shows what uses it")
 	} else if err != nil {
-		return hinted{err, "name a new file, a pipe or a device that you may write to"}
+		return config.WithHint(err, "name a new file, a pipe or a device that you may write to")
 	}
 	defer f.Close()
 	return c.writeOpened(ctx, f, path, write)
@@ -91,7 +94,8 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 		}
 		out.room = uint64(end)
 	}
-	// Writes to a file or device do not block, so write ends soon after ctx, and must not run on while the file is cut back.
+	// Call write directly, because it must not continue while the file is truncated. Writes to a file or device do
+	// not block, so it returns soon after ctx ends.
 	if err = write(out); err == nil {
 		err = f.Sync()
 	} else if ctx.Err() != nil {
@@ -106,13 +110,13 @@ func (c *call) writeOpened(ctx context.Context, f *os.File, name string, write f
 	return writeHint(err)
 }
 
-// writeHint adds advice to the errors that writing commonly has.
+// writeHint adds advice to common write errors.
 func writeHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, syscall.EFBIG):
-		return hinted{err, "make room there, or write to another file system"}
+		return config.WithHint(err, "free some space, or write to another file system")
 	case errors.Is(err, syscall.EPIPE):
-		return hinted{err, "the program that read the output ended early, and has only a part of it"}
+		return config.WithHint(err, "the program that read the output ended early and received only a part of it")
 	}
 	return err
 }

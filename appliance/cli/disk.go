@@ -3,18 +3,17 @@ package cli
 import (
 	"fmt"
 	"io"
-	"math"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
 )
 
 func (s streams) disk() *cli.Command {
-	return group("disk", "make, list, change and delete virtual disks", s.diskCreate(), s.diskList(), s.diskShow(), s.diskResize(), s.diskSet(), s.diskRename(), s.diskDelete(), s.diskCopy(), s.diskFlatten(), s.diskSeal(), s.diskImport(), s.diskExport())
+	return group("disk", "manage virtual disks", s.diskCreate(), s.diskList(), s.diskShow(), s.diskResize(), s.diskSet(),
+		s.diskRename(), s.diskDelete(), s.diskCopy(), s.diskFlatten(), s.diskSeal(), s.diskImport(), s.diskExport())
 }
 
 func showDisk(w io.Writer, d api.Disk) {
@@ -47,7 +46,7 @@ func showDisk(w io.Writer, d api.Disk) {
 		if x.Snapshot != "" {
 			of += "@" + x.Snapshot
 		}
-		lines = append(lines, "copy of", fmt.Sprintf("%s, %s", of, copyWord(x)))
+		lines = append(lines, "copy of", fmt.Sprintf("%s, %s", of, copyProgress(x)))
 	}
 	if d.CopiedTo != "" {
 		lines = append(lines, "copied to", d.CopiedTo)
@@ -61,7 +60,7 @@ func showDisk(w io.Writer, d api.Disk) {
 	if d.Snapshots > 0 {
 		lines = append(lines, "snapshots", fmt.Sprintf("%d, and %d more possible", d.Snapshots, d.SnapshotsLeft))
 	}
-	if d.WWID != "" { // a node of the first release does not say
+	if d.WWID != "" { // petal 0.1 does not report it
 		lines = append(lines, "at hosts", "/dev/disk/by-id/wwn-0x"+d.WWID, "", "/dev/disk/by-id/scsi-3"+d.WWID)
 	}
 	for i, u := range d.URLs {
@@ -74,36 +73,96 @@ func showDisk(w io.Writer, d api.Disk) {
 	facts(w, lines...)
 }
 
-// sizeOf parses a size given on the command line.
-func sizeOf(command, flag, text string) (uint64, error) {
-	n, err := config.ParseSize(text)
-	if err != nil {
-		return 0, usageError{fmt.Sprintf("%s: %s: %v", command, flag, err), `write a size such as "10GiB" or "10G" (2^30 bytes each) or "10GB" (10^9 bytes each), less than 16EiB`}
-	}
-	return n, nil
+func (s streams) diskList() *cli.Command {
+	return s.command(spec{name: "list", usage: "list all disks", flags: nodeFlags(), run: listing((*api.Client).Disks, showDisks)})
 }
 
-// diskSizeOf is like sizeOf, for the size of a disk. For scripts, a plain number counts bytes. If
-// that is smaller than any disk, the unit is missing.
-func diskSizeOf(command, flag, text string) (uint64, error) {
-	n, err := sizeOf(command, flag, text)
-	if number := strings.TrimSpace(text); err == nil && 0 < n && n < smallestPlain && strings.Trim(number, "0123456789.") == "" {
-		return 0, usageError{fmt.Sprintf("%s: %s %s has no unit, and would be %s", command, flag, number, count(int(n), "byte")), fmt.Sprintf("write %sGiB, or %sB if you mean bytes", number, number)}
+// exportsOf returns the exports of a disk, or the reason why it has none.
+func exportsOf(d api.Disk) string {
+	switch {
+	case d.Part:
+		return "(incomplete transfer)"
+	case d.Replica:
+		return "(replica)"
 	}
-	return n, err
+	return exports(d.Exports)
 }
 
-// smallestPlain is the smallest size of a disk, in bytes, that may be written without a unit. No
-// usable disk is smaller.
-const smallestPlain = 4096
-
-// wholeBlocks rounds the size of a disk up to whole blocks, and tells the user. It leaves an
-// impossible size for the node to refuse.
-func (c *call) wholeBlocks(text string, bytes, block uint64) uint64 {
-	if block != 512 && block != 4096 || bytes%block == 0 || bytes > math.MaxUint64-block {
-		return bytes
+func showDisks(w io.Writer, disks []api.Disk) {
+	headers := []string{"name", ">size", ">used", "scheme", "write", "health", "exports"}
+	withSnapshots := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Snapshots > 0 || d.From != "" })
+	if withSnapshots {
+		headers = append(headers, ">snapshots", "from")
 	}
-	up := bytes - bytes%block + block
-	c.say("petal: %s is %d bytes; rounded up to %d, whole blocks of %d", text, bytes, up, block)
-	return up
+	withParity := slices.ContainsFunc(disks, func(d api.Disk) bool { return d.Parity != nil })
+	if withParity {
+		headers = append(headers, ">hot", ">sealed", ">overhead")
+	}
+	rows := make([][]string, len(disks))
+	for i, d := range disks {
+		cache := "through"
+		if d.WriteBack {
+			cache = "back"
+		}
+		rows[i] = []string{d.Name, size(d.Size), size(d.Used), d.Scheme, cache, diskWord(d), exportsOf(d)}
+		if withSnapshots {
+			rows[i] = append(rows[i], fmt.Sprint(d.Snapshots), orDash(d.From))
+		}
+		if withParity {
+			rows[i] = append(rows[i], paritySizes(d.Parity)...)
+		}
+	}
+	columns(w, headers, rows)
+}
+
+func (s streams) diskShow() *cli.Command {
+	return s.command(spec{name: "show", usage: "show the details of a disk", args: "NAME", flags: nodeFlags(), run: runDiskShow})
+}
+
+func runDiskShow(c *call) error {
+	d, err := c.node().Disk(c.ctx(), c.arg(0))
+	return show(c, d, err, func(w io.Writer, d api.Disk) {
+		showDisk(w, d)
+		if d.Health.State != "healthy" {
+			showHealth(w, []api.Unwell{{Disk: d.Name, Health: d.Health}})
+		}
+	})
+}
+
+func (s streams) diskRename() *cli.Command {
+	return s.command(spec{
+		name: "rename", usage: "rename a disk", args: "NAME NEW",
+		description: `Hosts notice nothing. The disk keeps its contents, identity, LUNs and reservations. The
+target that was created for the disk keeps its old name.`,
+		flags: nodeFlags(),
+		run: func(c *call) error {
+			d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Name: new(c.arg(1))})
+			return show(c, d, err, showDisk)
+		},
+	})
+}
+
+func (s streams) diskDelete() *cli.Command {
+	return s.command(spec{
+		name: "delete", usage: "delete a disk and all its data", args: "NAME",
+		description: `This cannot be undone. The target that was created for the disk is deleted too, unless
+it has been put to another use. Clones of the disk are not affected. A disk that has
+snapshots is deleted only with --snapshots.
+
+The command is refused while initiators are logged in to the disk at any node, or while
+a node that may have such sessions does not respond. With --force, these initiators get
+I/O errors. A new disk with the same name then gets a different LUN, because a returning
+host would write to it as if it were the old disk.`,
+		flags: nodeFlags(
+			&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
+			&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},
+		),
+		run: func(c *call) error {
+			name := c.arg(0)
+			if err := c.node().DeleteDisk(c.ctx(), name, api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")}); err != nil {
+				return err
+			}
+			return c.done("deleted", name)
+		},
+	})
 }

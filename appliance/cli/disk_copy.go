@@ -1,10 +1,9 @@
 package cli
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,52 +13,54 @@ import (
 
 func (s streams) diskCopy() *cli.Command {
 	return s.command(spec{
-		name: "copy", usage: "copy a disk in use, or a snapshot, to a new disk", args: "DISK[@SNAPSHOT] NEW",
-		description: `NEW gets data of its own, as they were when the command was given, and may have another
-scheme. Hosts go on meanwhile, and find NEW when it is whole. Copying continues even if this
-command is interrupted; petal disk list shows how far it is. To give up, delete NEW.
+		name: "copy", usage: "copy a disk or a snapshot to a new disk", args: "DISK[@SNAPSHOT] NEW",
+		description: `NEW is an independent copy of DISK as it was when the command started, and may have a
+different scheme. Hosts can keep using DISK. NEW becomes visible to hosts when the copy
+is complete. It inherits the access rules of DISK (initiators, CHAP, subnets), unless
+you give --to or --open.
 
-NEW gets the access rules of DISK (initiators, CHAP, subnets), unless you give --to or --open.`,
+The copy continues if this command is interrupted, and "petal disk list" shows its
+progress. To cancel it, delete NEW.`,
 		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "that of DISK"},
+			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
 			noWaitFlag,
 		}, exportFlags()...)...),
 		run: func(c *call) error {
 			if err := checkScheme(c); err != nil {
 				return err
 			}
-			return c.makeDisk(api.NewDisk{Name: c.Args().Get(1), From: c.Args().First(), Copy: true, Scheme: c.String("scheme")})
+			return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme")})
 		},
 	})
 }
 
-var noWaitFlag = &cli.BoolFlag{Name: "no-wait", Usage: "return at once: copying goes on in the background"}
+var noWaitFlag = &cli.BoolFlag{Name: "no-wait", Usage: "return immediately and copy in the background"}
 
-// awaitRenewed waits until a disk goes on with data that are being copied from it.
-func (c *call) awaitRenewed(d api.Disk) (api.Disk, error) {
+// awaitReplacement waits until a disk has switched to the new copy of its data, and returns the disk as it is
+// then.
+func (c *call) awaitReplacement(d api.Disk) (api.Disk, error) {
 	if d.CopiedTo == "" || c.Bool("no-wait") {
 		return d, nil
 	}
 	if d.Snapshots > 0 {
-		c.say("petal: the snapshots that %s has stay as they are, and keep their space until they are deleted", d.Name)
+		c.say("petal: the existing snapshots of %s are not changed, and keep their space until they are deleted", d.Name)
 	}
-	to, err := c.node().Disk(c.Context.Context, d.CopiedTo)
+	to, err := c.node().Disk(c.ctx(), d.CopiedTo)
 	if err == nil {
 		_, err = c.awaitCopy(to)
 	}
-	var gone *api.Error
-	if !errors.As(err, &gone) || gone.Kind != api.NotFound {
+	if !api.IsKind(err, api.NotFound) { // the temporary disk disappears when it has replaced the data
 		return d, err
 	}
 	if to.ID != "" {
-		c.sayCopyLoss(to)
+		c.reportCopyLoss(to)
 	}
-	return c.node().Disk(c.Context.Context, d.Name)
+	return c.node().Disk(c.ctx(), d.Name)
 }
 
-// sayCopyLoss prints the event that says that a finished copy has unreadable blocks, if there is one.
-func (c *call) sayCopyLoss(to api.Disk) {
-	events, err := c.node().Events(c.Context.Context, 0)
+// reportCopyLoss prints the event about unreadable blocks in a finished copy, if there is one.
+func (c *call) reportCopyLoss(to api.Disk) {
+	events, err := c.node().Events(c.ctx(), 0)
 	if err != nil {
 		c.say("petal: cannot check whether all blocks could be copied: %v; `petal events` shows it", err)
 	}
@@ -68,53 +69,69 @@ func (c *call) sayCopyLoss(to api.Disk) {
 	}
 }
 
-// awaitCopy waits until a disk is whole that is being copied, and shows the progress.
+// awaitCopy shows the progress of a disk that is being copied, and returns the disk when it is complete.
 func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
-	ctx, cancel := c.untilSignal()
-	defer cancel()
-	node, line := c.node(), progressLine{c: c}
-	defer line.clear()
-	poll := time.NewTicker(drainPoll)
-	defer poll.Stop()
-	name := d.Name
-	if d.Copy != nil && d.Copy.Replaces {
+	if d.Copy == nil {
+		return d, nil
+	}
+	node, name := c.node(), d.Name
+	if d.Copy.Replaces {
 		name = d.Copy.Of
 	}
-	var silent error // why the node does not say how far it is
-	for d.Copy != nil {
-		if silent == nil {
-			line.say(fmt.Sprintf("%s: %s", name, copyWord(d.Copy)))
-		} else {
-			line.say(fmt.Sprintf("%s: copying goes on in the background, but %v", name, silent))
-		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-		}
+	hint := fmt.Sprintf("`petal disk list` shows the progress, and `petal disk delete %s` cancels the copy", d.Name)
+	err := c.await("the copy to "+d.Name, hint, func(ctx context.Context) (string, bool, error) {
 		now, err := node.Disk(ctx, d.Name)
-		var gone *api.Error
 		switch {
+		case api.IsKind(err, api.NotFound):
+			return "", false, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q was deleted before the copy was complete", d.Name),
+				Advice: "`petal events` shows when"}
 		case ctx.Err() != nil:
-			return d, hinted{fmt.Errorf("interrupted: the copying to %s goes on in the background", d.Name),
-				fmt.Sprintf("`petal disk list` shows how far it is, and `petal disk delete %s` gives it up", d.Name)}
-		case errors.As(err, &gone) && gone.Kind == api.NotFound:
-			return d, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("disk %q was deleted before it was whole", d.Name), Advice: "`petal events` shows when"}
-		case err == nil:
-			d = now
+			return "", false, ctx.Err()
+		case err != nil:
+			return fmt.Sprintf("%s: the copy continues in the background, but %v", name, err), false, nil
 		}
-		silent = err
-	}
-	return d, nil
+		if d = now; d.Copy == nil {
+			return "", true, nil
+		}
+		return name + ": " + copyProgress(d.Copy), false, nil
+	})
+	return d, err
 }
 
-// copyWord says how far a copy is.
-func copyWord(x *api.Copy) string {
+// copyProgress describes the progress of a copy.
+func copyProgress(x *api.Copy) string {
 	text := fmt.Sprintf("%d %% copied", x.Percent)
 	if x.Pass > 1 {
-		text += " of what has changed meanwhile"
+		text += " of the changes since the previous pass"
 	}
 	if x.Waits != "" {
-		text += ", waits: " + x.Waits
+		text += ", waiting: " + x.Waits
 	}
 	return text
+}
+
+func (s streams) diskFlatten() *cli.Command {
+	return s.command(spec{
+		name: "flatten", usage: "make a clone independent of its origin", args: "CLONE",
+		description: `A clone shares data with the disk that it was created from. This command copies the
+shared data, so that deleting the other disk frees its space. Hosts can keep using the
+clone.`,
+		flags: nodeFlags(noWaitFlag),
+		run: func(c *call) error {
+			d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})
+			if err == nil {
+				d, err = c.awaitReplacement(d)
+			}
+			if err == nil && d.CopiedTo == "" && d.Clone {
+				return copyCancelled(d)
+			}
+			return show(c, d, err, showDisk)
+		},
+	})
+}
+
+// copyCancelled returns the error for a disk that is unchanged because the copy of its data was cancelled.
+func copyCancelled(d api.Disk) error {
+	return &api.Error{Kind: api.InUse, Message: fmt.Sprintf("disk %q is unchanged, because the copy was cancelled", d.Name),
+		Advice: "`petal events` shows when"}
 }

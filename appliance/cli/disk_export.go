@@ -17,14 +17,14 @@ import (
 
 func (s streams) diskExport() *cli.Command {
 	return s.command(spec{
-		name: "export", usage: "write a disk, or a snapshot of it, to an image", args: "DISK[@SNAPSHOT] FILE",
-		description: `FILE gets a raw image, in which zeros are holes, or a qcow2 image if its name ends in .qcow2.
-It appears only when the image is complete. A file that exists is not overwritten.
-FILE may also be a block device, a pipe, or - for standard output.
+		name: "export", usage: "write a disk or a snapshot to an image file", args: "DISK[@SNAPSHOT] FILE",
+		description: `Writes a sparse raw image, or a qcow2 image if FILE ends in .qcow2. The file appears
+only when the image is complete, and an existing file is never overwritten. FILE may
+also be a block device, a pipe, or - for standard output.
 
-If no snapshot is named, the node makes a temporary one, so hosts can keep writing. It is
-deleted however the command ends.`,
-		flags: nodeFlags(&cli.StringFlag{Name: "format", Usage: "of the image: `FORMAT` raw or qcow2", DefaultText: "by its name"}),
+If you do not name a snapshot, the node creates a temporary one, so hosts can keep
+writing. It is deleted afterwards, even if the command fails.`,
+		flags: nodeFlags(&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
 		run:   runDiskExport,
 	})
 }
@@ -34,34 +34,34 @@ type export struct {
 	c         *call
 	disk      string
 	qcow2     bool
-	temporary atomic.Pointer[exportSnapshot] // nil until it is known, and again when it is gone
+	temporary atomic.Pointer[exportSnapshot] // nil before the snapshot is known and after it is deleted
 }
 
-// exportSnapshot is the snapshot that was made for an export.
+// exportSnapshot is the temporary snapshot of an export.
 type exportSnapshot struct {
 	name   string
-	ofNode bool // the node has made it, and the cluster deletes it even if this command cannot
+	ofNode bool // the node created it, and the cluster deletes it even if this command cannot
 }
 
-// cleanupTimeout is how long a command that has failed or was interrupted tries to delete what it has made.
+// cleanupTimeout is how long a failed or interrupted command tries to delete its temporary objects.
 const cleanupTimeout = 5 * time.Second
 
 func runDiskExport(c *call) error {
-	path, format := c.Args().Get(1), c.String("format")
-	if format != "" && format != "raw" && format != "qcow2" {
-		return usageError{fmt.Sprintf("%s: --format %q", c.Command.HelpName, format), "one of: raw, qcow2"}
+	path, format := c.arg(1), c.String("format")
+	if err := c.oneOf("format", []string{"raw", "qcow2"}); err != nil {
+		return err
 	}
-	disk, snapshot, _ := strings.Cut(c.Args().First(), "@")
+	disk, snapshot, _ := strings.Cut(c.arg(0), "@")
 	x := &export{c: c, disk: disk, qcow2: format == "qcow2" || format == "" && strings.HasSuffix(path, ".qcow2")}
 	if format == "" && !x.qcow2 && !image.LooksRaw(path) {
-		c.say("petal: %s gets a raw image, despite its name; `qemu-img convert` makes other formats of it", path)
+		c.say("petal: %s gets a raw image, despite its name; `qemu-img convert` can convert it to other formats", path)
 	}
-	ctx, cancel := c.untilEnded()
+	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
 	defer x.deleteSnapshot(context.WithoutCancel(ctx))
 	return c.writeTo(ctx, path, func(out *destination) error {
 		if x.qcow2 && out.file == nil {
-			return usageError{c.Command.HelpName + ": qcow2 needs a file or a block device", "name one, or write a raw image"}
+			return c.misuse("qcow2 needs a file or a block device", "name a file or a block device, or write a raw image")
 		}
 		return x.run(ctx, snapshot, out)
 	})
@@ -69,7 +69,7 @@ func runDiskExport(c *call) error {
 
 // run writes a snapshot, or a temporary one if none is named.
 func (x *export) run(ctx context.Context, snapshot string, out *destination) error {
-	err := x.c.receiveFrom(ctx, x.disk, api.Contents{Snapshot: snapshot}, func(p *passing) error {
+	err := x.c.receiveFrom(ctx, x.disk, api.Contents{Snapshot: snapshot}, func(p *checkedStream) error {
 		if snapshot == "" {
 			x.temporary.Store(&exportSnapshot{p.s.Header.Snapshot, true})
 		}
@@ -78,10 +78,11 @@ func (x *export) run(ctx context.Context, snapshot string, out *destination) err
 	if err == nil && snapshot == "" {
 		x.temporary.Store(nil)
 	}
-	if !isKind(err, api.Invalid) || snapshot != "" || x.temporary.Load() != nil {
+	if !api.IsKind(err, api.Invalid) || snapshot != "" || x.temporary.Load() != nil {
 		return err
 	}
-	// Nodes make no temporary snapshots while one of them has an older release.
+	// The cluster cannot create temporary snapshots while a node runs a version before 0.3, so create an ordinary
+	// one.
 	made, err := x.c.node().CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{x.disk}, Labels: map[string]string{"for": "export"}})
 	if err != nil {
 		return err
@@ -98,13 +99,13 @@ func (x *export) deleteSnapshot(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
-	if err := x.c.client().DeleteSnapshot(ctx, x.disk, made.name); err != nil && !isKind(err, api.NotFound) && !made.ofNode {
-		x.c.say("petal: snapshot %s@%s, made for the export, is still there: %v", x.disk, made.name, err)
+	if err := x.c.client().DeleteSnapshot(ctx, x.disk, made.name); err != nil && !api.IsKind(err, api.NotFound) && !made.ofNode {
+		x.c.say("petal: the temporary snapshot %s@%s could not be deleted: %v", x.disk, made.name, err)
 	}
 }
 
 // write writes the stream as an image.
-func (x *export) write(p *passing, out *destination) error {
+func (x *export) write(p *checkedStream, out *destination) error {
 	h := p.s.Header
 	w, err := x.newWriter(out, h.Size)
 	if err != nil {
@@ -139,7 +140,7 @@ func (x *export) write(p *passing, out *destination) error {
 	return nil
 }
 
-// newWriter returns the writer of an image of a disk of so many bytes.
+// newWriter returns the image writer for a disk of the given size.
 func (x *export) newWriter(out *destination, bytes uint64) (image.Writer, error) {
 	switch {
 	case x.qcow2:

@@ -25,63 +25,68 @@ import (
 
 func (s streams) diskImport() *cli.Command {
 	return s.command(spec{
-		name: "import", usage: "make a disk of an image, or of a disk of another iSCSI target", args: "FILE|iscsi://... NAME",
-		description: `FILE is a raw image or a block device, or an image whose name ends in .qcow2, .vmdk, .vhd,
-.vhdx, .vdi, .qed or .qcow. Such images need qemu-img; --format names the format of others.
-Raw data can also come from a pipe, or from standard input if FILE is -. A URL is that of a
-LUN, as for petal bench. Nobody may write to the source meanwhile. Zeros take no space.
+		name: "import", usage: "create a disk from an image or from a LUN of another iSCSI target", args: "FILE|iscsi://... NAME",
+		description: `FILE is a raw image, a block device, or an image whose name ends in .qcow2, .vmdk, .vhd,
+.vhdx, .vdi, .qed or .qcow. Formats other than raw need qemu-img. Use --format if the
+name does not show the format. Raw data can also come from a pipe, or from standard
+input if FILE is -. A URL names a LUN, as for "petal bench".
 
-Archives, compressed files, damaged images and images with a backing file are refused.
+The source must not change during the import. Zeros take no space. Archives, compressed
+files, damaged images and images with a backing file are refused.
 
-The disk appears when it is complete. If the command is interrupted, run it again: it reads
-the whole source, compares it with what has arrived, and writes only what differs.`,
+The disk appears when it is complete. If the command is interrupted, run it again. It
+then reads the whole source, but writes only the blocks that differ from those already
+imported.`,
 		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "format", Usage: "of the image: `FORMAT` " + strings.Join(image.Formats(), ", "), DefaultText: "by its name"},
-			&cli.IntFlag{Name: "block-size", Usage: "logical block length, 512 or 4096", DefaultText: "that of the device, LUN or GPT; otherwise 512"},
+			&cli.StringFlag{Name: "format", Usage: "image `FORMAT`: " + strings.Join(image.Formats(), ", "),
+				DefaultText: "determined by the file name"},
+			&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096",
+				DefaultText: "that of the device, LUN or GPT; otherwise 512"},
 			&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "mirror where there are two nodes"},
+			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
 		}, exportFlags()...)...),
 		run: runDiskImport,
 	})
 }
 
 func runDiskImport(c *call) error {
-	ask, err := c.newReceive()
+	req, err := c.newReceive()
 	if err != nil {
 		return err
 	}
-	from := &importSource{c: c, name: c.Args().First(), close: func() {}}
+	from := &importSource{c: c, name: c.arg(0), close: func() {}}
 	if err := from.parseFlags(); err != nil {
 		return err
 	}
-	ctx, cancel := c.untilEnded()
+	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
 	if err := c.interruptible(ctx, func() error { return from.open(ctx) }); err != nil {
 		return importError(err)
 	}
 	defer from.close()
-	name := c.Args().Get(1)
+	name := c.arg(1)
 	h := stream.Header{Disk: filepath.Base(from.name), ID: rand.Text(), BlockSize: c.Int("block-size"), Created: time.Now()}
 	r, w := io.Pipe()
 	defer r.Close()
 	go func() { w.CloseWithError(from.WriteStream(ctx, w, h)) }()
-	err = c.sendTo(ctx, name, r, ask)
-	if _, bad := errors.AsType[*image.Refusal](err); bad || isKind(err, api.NoSpace) {
+	err = c.sendTo(ctx, name, r, req)
+	if _, bad := errors.AsType[*image.Refusal](err); bad || api.IsKind(err, api.NoSpace) {
 		deletePart(c, transfer.PartName(name, h)) // another attempt would fail in the same way
 	}
-	if isKind(err, api.Invalid) && from.Size == 0 && strings.Contains(err.Error(), "there is no disk of 0 bytes") {
-		return hinted{api.ErrOlder, "this node needs to know the size of a pipe in advance: add --size"}
+	// petal 0.2 cannot receive a stream of unknown size. Only the text of its error shows that.
+	if api.IsKind(err, api.Invalid) && from.Size == 0 && strings.Contains(err.Error(), "there is no disk of 0 bytes") {
+		return config.WithHint(api.ErrOlder, "this node needs to know the size of a pipe in advance: add --size")
 	}
 	return importError(err)
 }
 
-// deletePart deletes what has arrived of an import, if anything has.
+// deletePart deletes the incomplete disk of an import, if it exists.
 func deletePart(c *call, part string) {
 	ctx, cancel := c.within(cleanupTimeout)
 	defer cancel()
 	err := c.client().DeleteDisk(ctx, part, api.DeleteDisk{Force: true, Snapshots: true})
-	if err != nil && !isKind(err, api.NotFound) {
-		c.say("petal: the incomplete disk %s may still be there: %v", part, err)
+	if err != nil && !api.IsKind(err, api.NotFound) {
+		c.say("petal: the incomplete disk %s may still exist: %v", part, err)
 	}
 }
 
@@ -90,22 +95,22 @@ func importError(err error) error {
 	refused, ok := errors.AsType[*image.Refusal](err)
 	switch {
 	case errors.Is(err, image.ErrNoQemu):
-		return hinted{err, "`apt install qemu-utils` or `dnf install qemu-img`; or use a raw image"}
+		return config.WithHint(err, "`apt install qemu-utils` or `dnf install qemu-img`; or use a raw image")
 	case !ok:
 		return err
 	case refused.Damaged:
 		return &api.Error{Kind: api.Invalid, Message: refused.Text, Advice: refused.Advice}
 	}
-	return usageError{"petal disk import: " + refused.Text, refused.Advice}
+	return config.Usage("petal disk import: "+refused.Text, refused.Advice)
 }
 
-// importSource is what the command line of petal disk import says to read.
+// importSource is the source that petal disk import reads.
 type importSource struct {
 	*image.Source
 	c      *call
 	name   string
-	format string // empty: not named
-	size   uint64 // in bytes; 0: not named
+	format string // empty if not specified
+	size   uint64 // in bytes; 0 if not specified
 	close  func()
 }
 
@@ -115,14 +120,14 @@ func (s *importSource) parseFlags() (err error) {
 		s.format = "vhd"
 	}
 	if s.format != "" && !slices.Contains(image.Formats(), s.format) {
-		return usageError{fmt.Sprintf("%s: --format %q", c.Command.HelpName, s.format), "one of: " + strings.Join(image.Formats(), ", ")}
+		return c.misuse(fmt.Sprintf("--format %q", s.format), "one of: "+strings.Join(image.Formats(), ", "))
 	}
 	if block := c.Int("block-size"); c.IsSet("block-size") && block != 512 && block != 4096 {
-		return usageError{fmt.Sprintf("%s: --block-size %d", c.Command.HelpName, block), "--block-size is 512 or 4096"}
+		return c.misuse(fmt.Sprintf("--block-size %d", block), "--block-size is 512 or 4096")
 	}
 	if c.IsSet("size") {
 		if s.size, err = config.ParseSize(c.String("size")); err != nil || s.size == 0 || s.size > uint64(stream.MaxUnsized) {
-			return usageError{fmt.Sprintf("%s: --size %q", c.Command.HelpName, c.String("size")), "give a size such as 10GiB, of at most 1PiB"}
+			return c.misuse(fmt.Sprintf("--size %q", c.String("size")), "give a size such as 10GiB, of at most 1PiB")
 		}
 	}
 	return nil
@@ -159,7 +164,7 @@ func (s *importSource) openFile(ctx context.Context) (err error) {
 	if s.name == "-" {
 		s.name = "standard input"
 	} else if f, err = os.Open(s.name); err != nil {
-		return usageError{fmt.Sprintf("%s: %v", s.c.Command.HelpName, err), hint}
+		return s.c.misuse(fmt.Sprintf("%v", err), hint)
 	} else {
 		s.close = func() { f.Close() }
 	}
@@ -173,7 +178,7 @@ func (s *importSource) openFile(ctx context.Context) (err error) {
 	}
 	switch at, bad := f.Seek(0, io.SeekCurrent); {
 	case info.IsDir() || info.Mode()&fs.ModeCharDevice != 0:
-		return usageError{fmt.Sprintf("%s: %s is a directory, a terminal or a character device", s.c.Command.HelpName, s.name), hint}
+		return s.c.misuse(fmt.Sprintf("%s is a directory, a terminal or a character device", s.name), hint)
 	case bad != nil || at != 0:
 		s.Source, err = image.FromPipe(f, s.name, s.format, s.size)
 	default:
@@ -199,14 +204,14 @@ func (r lunReader) ReadAt(b []byte, offset int64) (int, error) {
 func (s *importSource) openLUN(ctx context.Context) error {
 	u, err := initiator.ParseURL(s.name)
 	if err != nil {
-		return usageError{"petal disk import: " + err.Error(), "`petal disk show` prints the URLs of petal's disks"}
+		return config.Usage("petal disk import: "+err.Error(), "`petal disk show` prints the URLs of petal's disks")
 	}
 	if s.format != "" && s.format != "raw" {
-		return usageError{"petal disk import: a LUN is read as raw data, not as " + s.format, "leave --format out"}
+		return config.Usage("petal disk import: a LUN is read as raw data, not as "+s.format, "leave --format out")
 	}
 	session, err := initiator.Dial(ctx, u, initiator.Options{Reconnect: time.Minute})
 	if err != nil {
-		return hinted{err, "is the target up, and does it let " + initiator.DefaultName + " in?"}
+		return config.WithHint(err, "check that the target is running and allows "+initiator.DefaultName+" to log in")
 	}
 	s.close = session.Close
 	d, err := initiator.OpenDisk(ctx, session)

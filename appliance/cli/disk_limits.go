@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -15,58 +16,52 @@ import (
 
 func limitFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "iops", Usage: "allow all hosts together `N` reads and writes a second; none: any number"},
-		&cli.StringFlag{Name: "bandwidth", Usage: "allow all hosts together `SIZE` a second, in bytes, such as 100MiB; none: any"},
-		&cli.StringFlag{Name: "burst", Usage: "save up what the limits allow in `TIME`, such as 30s, while the disk is used less; needs --iops or --bandwidth; none: nothing"},
+		&cli.StringFlag{Name: "iops", Usage: "limit all hosts together to `N` reads and writes per second, or none"},
+		&cli.StringFlag{Name: "bandwidth", Usage: "limit all hosts together to `SIZE` per second, such as 100MiB, or none"},
+		&cli.StringFlag{Name: "burst",
+			Usage: "let unused allowance accumulate for up to `TIME`, such as 30s, or none; needs --iops or --bandwidth"},
 	}
 }
 
-// limitsChange returns what the flags change of a disk's limits, or nil.
+// limitsChange returns the changes that the flags make to a disk's limits, or nil if there are none.
 func limitsChange(c *call) (*api.LimitsChange, error) {
-	var change api.LimitsChange
-	for _, f := range []struct {
-		name  string
-		to    **uint64
-		parse func(string) (uint64, error)
-	}{{"iops", &change.IOPS, parseIOPS}, {"bandwidth", &change.Bandwidth, parseBandwidth}, {"burst", &change.Burst, parseBurst}} {
-		if !c.IsSet(f.name) {
-			continue
+	iops, errIOPS := limitFlag(c, "iops", func(text string) (uint64, error) {
+		n, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			return 0, c.misuse(fmt.Sprintf("--iops %q is not a number", text), "write only digits, such as 5000, or none")
 		}
-		*f.to = new(uint64)
-		if text := strings.TrimSpace(c.String(f.name)); text != "none" && text != "off" && text != "0" {
-			var err error
-			if **f.to, err = f.parse(text); err != nil {
-				return nil, err
-			}
+		return n, nil
+	})
+	bandwidth, errBandwidth := limitFlag(c, "bandwidth", func(text string) (uint64, error) {
+		return c.size("--bandwidth", strings.TrimSuffix(text, "/s"))
+	})
+	burst, errBurst := limitFlag(c, "burst", func(text string) (uint64, error) {
+		d, err := config.ParseDuration(text)
+		if err != nil || d <= 0 {
+			return 0, c.misuse(fmt.Sprintf("--burst %q is not a time", text), "write a time such as 30s or 5m, or none")
 		}
-	}
-	if change == (api.LimitsChange{}) {
+		return uint64(math.Ceil(d.Seconds())), nil
+	})
+	if iops == nil && bandwidth == nil && burst == nil {
 		return nil, nil
 	}
-	return &change, nil
+	return &api.LimitsChange{IOPS: iops, Bandwidth: bandwidth, Burst: burst}, cmp.Or(errIOPS, errBandwidth, errBurst)
 }
 
-func parseIOPS(text string) (uint64, error) {
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		return 0, usageError{fmt.Sprintf("petal disk set: --iops %q is not a number", text), "write only digits, such as 5000, or none"}
+// limitFlag returns the value of a limit, 0 for no limit, or nil if the flag was not given.
+func limitFlag(c *call, flag string, parse func(string) (uint64, error)) (*uint64, error) {
+	if !c.IsSet(flag) {
+		return nil, nil
 	}
-	return n, nil
-}
-
-func parseBandwidth(text string) (uint64, error) {
-	return sizeOf("petal disk set", "--bandwidth", strings.TrimSuffix(text, "/s"))
-}
-
-func parseBurst(text string) (seconds uint64, err error) {
-	d, err := config.ParseDuration(text)
-	if err != nil || d <= 0 {
-		return 0, usageError{fmt.Sprintf("petal disk set: --burst %q is not a time", text), "write for how long the limits are saved up, such as 30s or 5m, or none"}
+	text := strings.TrimSpace(c.String(flag))
+	if text == "none" || text == "off" || text == "0" {
+		return new(uint64), nil
 	}
-	return uint64(math.Ceil(d.Seconds())), nil
+	n, err := parse(text)
+	return &n, err
 }
 
-// limitsText says a disk's limits in words.
+// limitsText describes a disk's limits.
 func limitsText(l *api.Limits) string {
 	var parts []string
 	if l.IOPS > 0 {

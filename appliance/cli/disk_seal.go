@@ -3,45 +3,45 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 func (s streams) diskSeal() *cli.Command {
 	return s.command(spec{
-		name: "seal", usage: "turn the mirrored data of a disk with parity into shards now", args: "NAME",
-		description: `That also happens by itself, as often as cluster.cold_after says. Hosts go on meanwhile.
-Sealing waits while a node with copies or shards of the disk is away, and continues even
-if this command is interrupted. Small scattered writes stay mirrored.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return at once: sealing goes on in the background"}),
+		name: "seal", usage: "erasure-code the mirrored data of a parity disk now", args: "NAME",
+		description: `A parity disk first stores new data as mirrored copies. Sealing converts them to data
+and parity shards, which take less space. It also happens automatically, at the interval
+set by cluster.cold_after. Small scattered writes stay mirrored.
+
+Hosts can keep using the disk. Sealing pauses while a node that holds a part of the disk
+is down, and continues if this command is interrupted.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return immediately and seal in the background"}),
 		run:   runDiskSeal,
 	})
 }
 
 func runDiskSeal(c *call) error {
-	node, name := c.node(), c.Args().First()
-	x, err := node.SealDisk(c.Context.Context, name)
-	if err == nil && !c.Bool("no-wait") {
-		x, err = await(c, x, func(ctx context.Context) (api.Sealing, error) { return node.Sealing(ctx, name) },
-			func(x api.Sealing) (string, bool) { return name + ": " + sealProgress(x), x.Left == 0 },
-			hinted{fmt.Errorf("interrupted: the sealing of %s goes on in the background", name), "`petal disk list` shows how much is sealed"})
+	node, name := c.node(), c.arg(0)
+	x, err := node.SealDisk(c.ctx(), name)
+	if err == nil && x.Left > 0 && !c.Bool("no-wait") {
+		err = c.await("the sealing of "+name, "`petal disk list` shows how much is sealed", func(ctx context.Context) (_ string, _ bool, err error) {
+			x, err = node.Sealing(ctx, name)
+			return name + ": " + sealProgress(x), x.Left == 0, err
+		})
 	}
-	if err != nil {
-		return err
-	}
-	return c.result(x, func(w io.Writer) { // bricks count the space only some seconds later
-		fmt.Fprintf(w, "%s: %s; `petal disk list` shows what it takes\n", name, sealProgress(x))
-	})
+	// The bricks report the new space usage only a few seconds later.
+	return c.line(x, err, "%s: %s; `petal disk list` shows the space that it uses", name, sealProgress(x))
 }
 
-// sealProgress says how far sealing is, and what it waits for.
+// sealProgress describes the progress of sealing, and why it is waiting.
 func sealProgress(x api.Sealing) string {
-	text := fmt.Sprintf("%d of %s sealed", x.Links-x.Left, count(x.Links, "link"))
+	text := fmt.Sprintf("%d of %s sealed", x.Links-x.Left, phrase.Count(x.Links, "link"))
 	if x.Waits != "" {
-		text += ", waits: " + x.Waits
+		text += ", waiting: " + x.Waits
 	}
 	return text
 }

@@ -1,8 +1,8 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -12,59 +12,46 @@ import (
 
 func (s streams) diskSet() *cli.Command {
 	return s.command(spec{
-		name: "set", usage: "change how a disk behaves", args: "NAME",
+		name: "set", usage: "change the settings of a disk", args: "NAME",
 		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "write", Usage: "acknowledge writes when they are durable (`through`), or before (back)"},
-			&cli.StringFlag{Name: "read-only", Usage: "refuse writes: `yes` or no"},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + ": its data are copied while hosts use it"},
-			&cli.StringFlag{Name: "offload", Usage: "`data|map`: how copies that hosts leave to petal are made; map is at once, from a snapshot that is kept for them, and needs source and destination set to it"},
+			&cli.StringFlag{Name: "write", Usage: "write `MODE`: through acknowledges writes when they are durable, back acknowledges them earlier"},
+			&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
+			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data is converted while hosts use it"},
+			&cli.StringFlag{Name: "offload",
+				Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on both disks"},
 			noWaitFlag,
-			&cli.BoolFlag{Name: "clear-loss", Usage: "status no longer says that the disk has lost data, because that is restored or not needed"},
+			&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data, after it was restored or is not needed"},
 		}, limitFlags()...)...),
 		run: runDiskSet,
 	})
 }
 
 func runDiskSet(c *call) error {
-	var change api.DiskChange
-	var err error
-	if change.WriteBack, err = choice(c, "write", "through", "back"); err != nil {
+	writeBack, errWrite := choice(c, "write", "through", "back")
+	readOnly, errReadOnly := choice(c, "read-only", "no", "yes")
+	byMap, errOffload := choice(c, "offload", "data", "map")
+	limits, errLimits := limitsChange(c)
+	if err := cmp.Or(errWrite, errReadOnly, errOffload, errLimits, checkScheme(c)); err != nil {
 		return err
 	}
-	if change.ReadOnly, err = choice(c, "read-only", "no", "yes"); err != nil {
-		return err
-	}
-	if change.OffloadByMap, err = choice(c, "offload", "data", "map"); err != nil {
-		return err
-	}
-	if change.Limits, err = limitsChange(c); err != nil {
-		return err
-	}
-	change.ClearLoss = c.Bool("clear-loss")
+	change := api.DiskChange{WriteBack: writeBack, ReadOnly: readOnly, OffloadByMap: byMap, Limits: limits, ClearLoss: c.Bool("clear-loss")}
 	if c.IsSet("scheme") {
-		if err := checkScheme(c); err != nil {
-			return err
-		}
-		scheme := c.String("scheme")
-		change.Scheme = &scheme
+		change.Scheme = new(c.String("scheme"))
 	}
 	if change == (api.DiskChange{}) {
-		return usageError{"petal disk set: nothing to set", "give --write, --read-only, --scheme, --offload, --iops, --bandwidth, --burst or --clear-loss"}
+		return c.misuse("nothing to set", "give --write, --read-only, --scheme, --offload, --iops, --bandwidth, --burst or --clear-loss")
 	}
-	d, err := c.node().ChangeDisk(c.Context.Context, c.Args().First(), change)
+	d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), change)
 	if err == nil {
-		d, err = c.awaitRenewed(d)
+		d, err = c.awaitReplacement(d)
 	}
-	if err != nil {
-		return err
+	if err == nil && change.Scheme != nil && d.CopiedTo == "" && !hasScheme(d, *change.Scheme) {
+		return copyCancelled(d)
 	}
-	if change.Scheme != nil && d.CopiedTo == "" && !hasScheme(d, *change.Scheme) {
-		return givenUp(d)
-	}
-	return c.result(d, func(w io.Writer) { showDisk(w, d) })
+	return show(c, d, err, showDisk)
 }
 
-// hasScheme reports whether a disk has the scheme that was asked for, which may be any parity.
+// hasScheme reports whether a disk has the requested scheme. "parity" matches every parity scheme.
 func hasScheme(d api.Disk, asked string) bool { return strings.HasPrefix(d.Scheme+":", asked+":") }
 
 // choice returns the value of a flag that has two possible values, or nil if it was not given.
@@ -74,7 +61,7 @@ func choice(c *call, flag, no, yes string) (*bool, error) {
 	}
 	value := c.String(flag) == yes
 	if !value && c.String(flag) != no {
-		return nil, usageError{fmt.Sprintf("%s: --%s cannot be %q", c.Command.HelpName, flag, c.String(flag)), fmt.Sprintf("write %s or %s", no, yes)}
+		return nil, c.misuse(fmt.Sprintf("--%s cannot be %q", flag, c.String(flag)), fmt.Sprintf("write %s or %s", no, yes))
 	}
 	return &value, nil
 }

@@ -12,12 +12,12 @@ import (
 	"petal/appliance/config"
 )
 
-// runNode runs a node until SIGTERM or SIGINT. After SIGHUP the node reads its configuration
-// again. But if SIGHUP arrives because the node's terminal was closed, the node stops.
+// runNode runs a node until SIGTERM or SIGINT. SIGHUP makes the node reload its configuration, unless the signal
+// means that the node's terminal was closed. In that case the node stops.
 func (c *call) runNode(conf *config.Config, read func() (*config.Config, error)) error {
 	ctx, cancel := c.untilSignal()
 	defer cancel()
-	hangups, asked := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	hangups, requests := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 	go func() {
@@ -31,8 +31,8 @@ func (c *call) runNode(conf *config.Config, read func() (*config.Config, error))
 					return
 				}
 				select {
-				case asked <- s:
-				default: // a reload is already waiting, and will read the present file
+				case requests <- s:
+				default: // a reload is already pending, and will read the current file
 				}
 			}
 		}
@@ -40,7 +40,7 @@ func (c *call) runNode(conf *config.Config, read func() (*config.Config, error))
 	if c.String("dir") != "" {
 		read = nil
 	}
-	return appliance.Run(ctx, conf, appliance.Reload{Requests: asked, Read: read}, c.err)
+	return appliance.Run(ctx, conf, appliance.Reload{Requests: requests, Read: read}, c.err)
 }
 
 // terminalGone reports whether standard error was a terminal that has hung up.

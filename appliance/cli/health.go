@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -149,7 +150,7 @@ func showMoves(w io.Writer, m *api.Moves) {
 			if x.Bytes > 0 {
 				about = size(x.Bytes)
 			}
-			rows[i] = []string{or(strings.TrimSpace(x.From+" "+x.FromBrick), "(missing)"), strings.TrimSpace(x.To + " " + x.ToBrick), fmt.Sprint(x.Links), about}
+			rows[i] = []string{cmp.Or(strings.TrimSpace(x.From+" "+x.FromBrick), "(missing)"), strings.TrimSpace(x.To + " " + x.ToBrick), fmt.Sprint(x.Links), about}
 		}
 		columns(w, []string{"moves from", "to", ">links", ">about"}, rows)
 	}

@@ -9,24 +9,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 func (s streams) link() *cli.Command {
-	return group("link", "show which nodes hold the same data, or decide which copy counts", s.linkList(), s.linkForce())
+	return group("link", "show which nodes hold each part of the data, or force the use of a stale copy", s.linkList(), s.linkForce())
 }
 
 func (s streams) linkList() *cli.Command {
-	return s.command(spec{
-		name: "list", usage: "list the links: groups of nodes that hold the same part of some disks",
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			links, err := c.node().Links(c.Context.Context)
-			if err != nil {
-				return err
-			}
-			return c.result(links, func(w io.Writer) { showLinks(w, links) })
-		},
-	})
+	return s.command(spec{name: "list", usage: "list the links, the groups of nodes that hold the same part of some disks", flags: nodeFlags(),
+		run: listing((*api.Client).Links, showLinks)})
 }
 
 func showLinks(w io.Writer, links []api.Link) {
@@ -40,20 +32,21 @@ func showLinks(w io.Writer, links []api.Link) {
 		if len(l.Filling) > 0 {
 			inSync += " (copying: " + strings.Join(l.Filling, " ") + ")"
 		}
-		rows[i] = []string{l.ID, strings.Join(l.Nodes, " "), inSync, l.Head, fmt.Sprint(l.Version), state, fmt.Sprintf("%d %% of %s", l.Percent, heldDisks(l.Disks))}
+		rows[i] = []string{l.ID, strings.Join(l.Nodes, " "), inSync, l.Head, fmt.Sprint(l.Version),
+			state, fmt.Sprintf("%d %% of %s", l.Percent, heldDisks(l.Disks))}
 	}
 	headers := []string{"link", "nodes", "in sync", "head", ">version", "state", "holds"}
 	if slices.ContainsFunc(links, func(l api.Link) bool { return len(l.Shards) > 0 }) {
 		headers = append(headers, "shards")
 		for i, l := range links {
-			rows[i] = append(rows[i], placeWords(l.Shards))
+			rows[i] = append(rows[i], shardPlacesText(l.Shards))
 		}
 	}
 	columns(w, headers, rows)
 }
 
-// placeWords lists shard places, such as "n1 n2(lacks) n3(away)->n4".
-func placeWords(places []api.ShardPlace) string {
+// shardPlacesText lists shard places, such as "n1 n2(lacks) n3(away)->n4".
+func shardPlacesText(places []api.ShardPlace) string {
 	words := make([]string, len(places))
 	for i, p := range places {
 		switch words[i] = p.Node; {
@@ -68,23 +61,29 @@ func placeWords(places []api.ShardPlace) string {
 			words[i] += "->" + p.To
 		}
 	}
-	return orDash(strings.Join(words, " "))
+	return spaced(words)
 }
 
 func (s streams) linkForce() *cli.Command {
 	return s.command(spec{
-		name: "force", usage: "serve one node's copy, although it lacks writes, when the copies in sync are lost for good", args: "LINK...",
-		description: `LINK is a name that petal link list shows. Data that only the nodes in sync had is lost:
-the writes since the link became degraded and, if the chosen node was still copying then,
-the blocks that it had not copied (petal events shows both). If the chosen node is in sync
-itself, but still copies from a node that is gone, the blocks that it has not copied are
-lost: reading them is an error until they are written. If the other nodes ever return,
-they get all of the data anew. If the chosen copy lacks nothing and the link has parity, a
-rebuild of shards stops waiting for the node that had them: sealed blocks that can't be
-computed without it are lost. An event records who ran the command.`,
+		name: "force", usage: "serve a copy that lacks writes, because the current copies are permanently lost", args: "LINK...",
+		description: `LINK is a name from "petal link list". The command is recorded in an event, with the
+name of the caller.
+
+Data that only the nodes in sync had is lost. This means all writes since the link
+became degraded and, if the chosen node was still catching up at that time, the blocks
+that it had not yet copied. "petal events" shows both. If the other nodes ever return,
+their copies are replaced completely.
+
+If the chosen node is in sync, but is still copying from a node that is gone, the blocks
+that it has not copied are lost. Reading them fails until they are rewritten.
+
+If the chosen copy is complete and the link has parity, a rebuild of shards stops
+waiting for the node that had them. Sealed blocks that cannot be computed without that
+node are lost.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "node", Usage: "the copy of node `NAME`"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "confirm that the writes which this copy lacks are lost"},
+			&cli.StringFlag{Name: "node", Usage: "use the copy on the node `NAME`"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "confirm the loss of the writes that this copy lacks"},
 		),
 		run: runLinkForce,
 	})
@@ -92,17 +91,17 @@ computed without it are lost. An event records who ran the command.`,
 
 func runLinkForce(c *call) error {
 	if c.String("node") == "" {
-		return usageError{"petal link force: --node is missing", "`petal link list` shows which nodes have a copy"}
+		return c.misuse("--node is missing", "`petal link list` shows which nodes have a copy")
 	}
 	if !c.Bool("accept-loss") {
-		return usageError{fmt.Sprintf("petal link force: taking the copy of %s loses the writes that it has not seen", c.String("node")),
-			"start the nodes that are in sync, if that is possible at all; else say --accept-loss"}
+		return c.misuse(fmt.Sprintf("using the copy on %s loses the writes that it has missed", c.String("node")),
+			"if at all possible, start the nodes that are in sync; otherwise use --accept-loss")
 	}
 	node, links := c.node(), c.Args().Slice()
 	for i, id := range links {
-		if err := node.ForceLink(c.Context.Context, id, api.ForceLink{Node: c.String("node"), AcceptLoss: true}); err != nil {
+		if err := node.ForceLink(c.ctx(), id, api.ForceLink{Node: c.String("node"), AcceptLoss: true}); err != nil {
 			if i > 0 {
-				c.say("petal: forced before that: %s", strings.Join(links[:i], " "))
+				c.say("petal: these links were forced before the error: %s", strings.Join(links[:i], " "))
 			}
 			return err
 		}
@@ -113,7 +112,7 @@ func runLinkForce(c *call) error {
 // heldDisks names the disks of a link, or counts them if they would not fit on a line.
 func heldDisks(names []string) string {
 	if len(names) > 10 {
-		return count(len(names), "disk")
+		return phrase.Count(len(names), "disk")
 	}
-	return orDash(strings.Join(names, " "))
+	return spaced(names)
 }

@@ -64,8 +64,8 @@ func writeOption(b *strings.Builder, name string, f cli.DocGenerationFlag) {
 	if value == "" && f.TakesValue() {
 		value = "VALUE"
 	}
-	if without := f.GetDefaultText(); f.TakesValue() && without != "" && without != `"0"` {
-		usage += " (default: " + strings.Trim(without, `"`) + ")"
+	if defaultText := f.GetDefaultText(); f.TakesValue() && defaultText != "" && defaultText != `"0"` {
+		usage += " (default: " + strings.Trim(defaultText, `"`) + ")"
 	}
 	fmt.Fprintf(b, ".TP\n\\fB%s\\fP", roff("--"+name))
 	if value != "" {

@@ -34,7 +34,8 @@ func TestMentionedCommands(t *testing.T) {
 			}
 			return err
 		}
-		if strings.HasSuffix(path, "_test.go") || !slices.Contains([]string{".go", ".md", ".8", ".toml", ".example", ".service", ".conf", ".sh", ""}, filepath.Ext(path)) {
+		if strings.HasSuffix(path, "_test.go") ||
+			!slices.Contains([]string{".go", ".md", ".8", ".toml", ".example", ".service", ".conf", ".sh", ""}, filepath.Ext(path)) {
 			return nil
 		}
 		text, err := os.ReadFile(path)
@@ -44,7 +45,7 @@ func TestMentionedCommands(t *testing.T) {
 		for _, form := range mentions {
 			for _, m := range form.FindAllStringSubmatch(fenced.ReplaceAllStringFunc(string(text), indented), -1) {
 				found++
-				if err := understood(m[1]); err != nil {
+				if err := parseMention(m[1]); err != nil {
 					t.Errorf("%s names `%s`: %v", strings.TrimPrefix(path, "../../"), m[1], err)
 				}
 			}
@@ -57,17 +58,17 @@ func TestMentionedCommands(t *testing.T) {
 	if found < 100 {
 		t.Errorf("only %d commands found: do the patterns still fit?", found)
 	}
-	if understood("petal disk check data") == nil || understood("petal disk list --colour red") == nil {
-		t.Error("what is no command passes for one")
+	if parseMention("petal disk check data") == nil || parseMention("petal disk list --colour red") == nil {
+		t.Error("an invalid command is accepted")
 	}
 }
 
-// word is what a shell takes for one; a quoted text may have blanks.
+// word matches one word of a shell command. Quoted text may contain spaces.
 var word = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
 
-// understood parses a command line like petal, without the parts that belong to a shell or a
+// parseMention parses a command line like petal, without the parts that belong to a shell or a
 // comment.
-func understood(line string) error {
+func parseMention(line string) error {
 	_, line, _ = strings.Cut(line, "petal ")
 	line, _, _ = strings.Cut(strings.ReplaceAll(line, `\-`, "-"), "#")
 	words := []string{"petal"}

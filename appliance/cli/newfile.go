@@ -12,15 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newFile is a file that gets its name only when it is complete. However the process ends before that, nothing stays.
+// newFile is a file that gets its name only when it is complete. If the process ends before that, for any reason,
+// nothing remains.
 type newFile struct {
 	*os.File
-	path   string // the name that it is to get
-	hidden string // its name until then; empty if it has none
+	path   string // the final name
+	hidden string // the temporary name; empty for an unnamed file
 	remove func() // removes the hidden name; nil if it has none
 }
 
-// createFile begins a file with mode 0600. The error is fs.ErrExist if path exists, even as a dangling symbolic link.
+// createFile creates a file with mode 0600. The error is fs.ErrExist if path exists, even as a dangling symbolic
+// link.
 func createFile(path string) (*newFile, error) {
 	if _, err := os.Lstat(path); err == nil {
 		return nil, &fs.PathError{Op: "create", Path: path, Err: fs.ErrExist}
@@ -64,7 +66,8 @@ func createHidden(path string) (*newFile, error) {
 
 func (f *newFile) procPath() string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
-// publish makes the file durable under its name. It does not replace a file that has appeared there meanwhile.
+// publish makes the file durable under its final name. It does not replace a file that has appeared there in the
+// meantime.
 func (f *newFile) publish() error {
 	if err := f.Sync(); err != nil {
 		return err
@@ -97,7 +100,7 @@ func (f *newFile) link() error {
 	return unix.Rename(f.hidden, f.path) // the file system has no hard links
 }
 
-// Close closes the file. One that was not published is gone.
+// Close closes the file, and deletes it unless it was published.
 func (f *newFile) Close() error {
 	err := f.File.Close()
 	if f.remove != nil {

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Both kinds of new files appear only when they are published, replace nothing, and leave no other name.
+// This test checks that both kinds of new files appear only when they are published, replace nothing, and leave no
+// other name behind.
 func TestNewFile(t *testing.T) {
 	for _, create := range []func(string) (*newFile, error){createFile, createHidden} {
 		dir := t.TempDir()

@@ -3,26 +3,33 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
 	"petal/cluster/meta"
+	"petal/cluster/phrase"
 )
 
 func (s streams) node() *cli.Command {
-	return group("node", "list the nodes of a cluster, join one, empty one, take one out, slow one down", s.nodeList(), s.nodeJoin(), s.nodeDrain(), s.nodeMaintenance(), s.nodeRemove(), s.nodeThrottle())
+	return group("node", "manage the nodes of the cluster", s.nodeList(), s.nodeJoin(),
+		s.nodeDrain(), s.nodeMaintenance(), s.nodeRemove(), s.nodeThrottle())
 }
 
 func (s streams) nodeList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the nodes of the cluster", flags: nodeFlags(), run: func(c *call) error {
-		nodes, err := c.node().Nodes(c.Context.Context)
-		if err != nil {
-			return err
-		}
-		return c.result(nodes, func(w io.Writer) { showNodes(w, nodes) })
-	}})
+	return s.command(spec{name: "list", usage: "list the nodes of the cluster", flags: nodeFlags(), run: listing((*api.Client).Nodes, showNodes)})
+}
+
+const nodeArg = `NAME is a name or ID from "petal node list".` + "\n\n"
+
+// nodeIndex returns the index of the node with the given name, or else with that ID, or -1.
+func nodeIndex(nodes []api.Node, name string) int {
+	if i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == name }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(nodes, func(n api.Node) bool { return fmt.Sprint(n.ID) == name })
 }
 
 func showNodes(w io.Writer, nodes []api.Node) {
@@ -39,7 +46,7 @@ func showNodes(w io.Writer, nodes []api.Node) {
 		}
 		switch {
 		case n.Draining && n.Links > 0:
-			state += ", draining: " + count(n.Links, "link") + " left"
+			state += ", draining: " + phrase.Count(n.Links, "link") + " left"
 		case n.Draining:
 			state += ", drained"
 		}
@@ -54,7 +61,7 @@ func showNodes(w io.Writer, nodes []api.Node) {
 		if n.Self {
 			name += " (this one)"
 		}
-		rows[i] = []string{fmt.Sprint(n.ID), name, n.Kind, orDash(n.Site), state, vote, orDash(strings.Join(n.Addresses, " ")), orDash(strings.Join(n.Portals, " ")), orDash(n.Version)}
+		rows[i] = []string{fmt.Sprint(n.ID), name, n.Kind, orDash(n.Site), state, vote, spaced(n.Addresses), spaced(n.Portals), orDash(n.Version)}
 	}
 	headers := []string{">id", "name", "kind", "site", "state", "vote", "address", "portals", "version"}
 	if upgradeOf(nodes) != nil {
@@ -64,4 +71,77 @@ func showNodes(w io.Writer, nodes []api.Node) {
 		}
 	}
 	columns(w, headers, rows)
+}
+
+func (s streams) nodeMaintenance() *cli.Command {
+	return s.command(spec{
+		name: "maintenance", usage: "announce that a node will be off for a while and return with its data", args: "NAME on|off",
+		description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
+recreated on other nodes. During maintenance they are not, and other nodes take over its
+work where they can. The command lists the disks that would be unavailable while the
+node is off.`,
+		flags: nodeFlags(),
+		run: func(c *call) error {
+			name, word := c.arg(0), c.arg(1)
+			if word != "on" && word != "off" {
+				return c.misuse(fmt.Sprintf("%q is neither on nor off", word), "usage: petal node maintenance NAME on|off")
+			}
+			m, err := c.node().MaintainNode(c.ctx(), name, word == "on")
+			return show(c, m, err, showMaintenance)
+		},
+	})
+}
+
+func showMaintenance(w io.Writer, m api.Maintenance) {
+	switch {
+	case !m.On:
+		return
+	case m.Needed:
+		fmt.Fprintf(w, "%s is in maintenance, but the cluster needs its vote: all disks stop while it is off\n", m.Node)
+	case len(m.Stops) > 0:
+		fmt.Fprintf(w, "%s is in maintenance; these disks stop while it is off: %s\n", m.Node, strings.Join(m.Stops, ", "))
+	default:
+		fmt.Fprintf(w, "%s is in maintenance: all disks stay available while it is off\n", m.Node)
+	}
+}
+
+func (s streams) nodeRemove() *cli.Command {
+	return s.command(spec{
+		name: "remove", usage: "remove a node from the cluster permanently", args: "NAME",
+		description: nodeArg + `The command is refused while the node holds data (use "petal node drain"
+first), or if it is the only voter.
+
+The cluster gets a new certificate authority and new keys, so that the removed node's
+drives cannot be used to enter the cluster. The node knew the CHAP secrets, so change
+them. To return, the node must join again with an empty directory.`,
+		flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveNode),
+	})
+}
+
+func (s streams) nodeThrottle() *cli.Command {
+	return s.command(spec{
+		name: "throttle", usage: "limit how fast a node copies the blocks that it has missed", args: "RATE",
+		description: `RATE is in bytes per second, such as 20MiB, or "off" for no limit. It applies to the
+node that the command talks to, until that node restarts and uses resync_rate from its
+petal.toml again. Regardless of the limit, the node slows down while hosts are waiting
+for its drives.`,
+		flags: nodeFlags(), run: runNodeThrottle,
+	})
+}
+
+func runNodeThrottle(c *call) (err error) {
+	const least, most = 1 << 20, 1 << 40 // the minimum of petal.toml, and more than any drive can copy
+	text, rate := c.arg(0), uint64(most)
+	if text != "off" {
+		if rate, err = c.size("RATE", text); err != nil {
+			return err
+		}
+	}
+	if rate < least || rate > most {
+		return c.misuse(text+" is out of range", "give a rate from 1MiB to 1TiB per second")
+	}
+	if err := c.node().Throttle(c.ctx(), int64(rate)); err != nil {
+		return err
+	}
+	return c.done("throttled", text)
 }

@@ -3,108 +3,89 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
-	"slices"
-	"strconv"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 func (s streams) nodeDrain() *cli.Command {
 	return s.command(spec{
-		name: "drain", usage: "move a node's data to the others, to switch it off for good", args: "NAME",
-		description: `NAME is a name or number of petal node list. The disks stay in use and keep all their
-copies. The drain continues even if this command is interrupted; petal cluster status
-shows its progress. It is refused if the other nodes are too few or too small. After it,
-petal node remove removes the node from the cluster.`,
+		name: "drain", usage: "move all data off a node, so that it can be removed", args: "NAME",
+		description: nodeArg + `The disks stay in use and keep their full redundancy. The command is refused
+if the other nodes are too few or too small. The drain continues if this command is
+interrupted, and "petal cluster status" shows its progress. When it is complete, use
+"petal node remove".`,
 		flags: nodeFlags(
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the node holds no data"},
-			&cli.BoolFlag{Name: "off", Usage: "stop the drain: the node keeps its data and may get more"},
+			&cli.BoolFlag{Name: "off", Usage: "stop the drain; the node keeps its data and may receive more"},
 		),
 		run: runNodeDrain,
 	})
 }
 
 func runNodeDrain(c *call) error {
-	node, name, on := c.node(), c.Args().First(), !c.Bool("off")
-	if !on && c.Bool("wait") {
-		return usageError{"petal node drain: --off and --wait exclude each other", "nothing needs to be waited for after --off"}
-	}
-	if err := node.DrainNode(c.Context.Context, name, on); err != nil {
+	if err := checkDrainFlags(c); err != nil {
 		return err
 	}
-	switch {
-	case !on:
-		return c.done("kept", name)
-	case !c.Bool("wait"):
-		return c.result(map[string]string{"draining": name}, func(w io.Writer) {
-			fmt.Fprintf(w, "%s is drained in the background; `petal cluster status` shows how far it is\n", name)
-		})
-	}
-	ctx, cancel := c.untilSignal()
-	defer cancel()
-	n, err := awaitDrained(ctx, c, node, name)
-	if err != nil {
+	node, name := c.node(), c.arg(0)
+	if err := node.DrainNode(c.ctx(), name, !c.Bool("off")); err != nil {
 		return err
 	}
-	return c.result(map[string]string{"drained": n.Name}, func(w io.Writer) { fmt.Fprintln(w, farewell(n)) })
-}
-
-// farewell says what an operator can do with a node that holds no data.
-func farewell(n api.Node) string {
-	if n.Needed {
-		return fmt.Sprintf("%s holds no data, but the cluster needs its vote: `petal node remove %s` before you switch it off", n.Name, n.Name)
+	if !c.Bool("wait") {
+		return c.drainChanged(name)
 	}
-	return n.Name + " holds no data: safe to switch off for good"
-}
-
-const (
-	drainPoll  = 500 * time.Millisecond // how often the command asks the node for its progress
-	drainSpeak = 10 * time.Second       // how often it prints the progress if the output is no terminal
-)
-
-// awaitDrained waits until a node holds no data, and shows the progress.
-func awaitDrained(ctx context.Context, c *call, node *api.Client, name string) (api.Node, error) {
-	line := progressLine{c: c}
-	defer line.clear()
-	poll := time.NewTicker(drainPoll)
-	defer poll.Stop()
-	for {
+	var n api.Node
+	hint := fmt.Sprintf("`petal node drain %s --wait` waits for it again, and `petal node drain %[1]s --off` stops it", name)
+	err := c.await("the drain of "+name, hint, func(ctx context.Context) (string, bool, error) {
 		nodes, err := node.Nodes(ctx)
-		i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == name })
+		if err != nil {
+			return "", false, err
+		}
+		i := nodeIndex(nodes, name)
 		if i < 0 {
-			i = slices.IndexFunc(nodes, func(n api.Node) bool { return strconv.Itoa(int(n.ID)) == name })
+			return "", false, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("node %q has left the cluster", name),
+				Advice: "`petal events` shows when"}
 		}
-		switch {
-		case ctx.Err() != nil:
-			return api.Node{}, hinted{fmt.Errorf("interrupted: the drain of %s goes on in the background", name),
-				fmt.Sprintf("`petal node drain %s --wait` waits for it again, `petal node drain %s --off` ends it", name, name)}
-		case err != nil:
-			return api.Node{}, err
-		case i < 0:
-			return api.Node{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("node %q is no member any more", name), Advice: "`petal events` tells who left"}
-		case nodes[i].Links == 0:
-			return nodes[i], nil
-		case !nodes[i].Draining:
-			return api.Node{}, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("the drain of node %q was ended, and it still holds data", name), Advice: "`petal events` shows when"}
+		switch n = nodes[i]; {
+		case n.Links == 0:
+			return "", true, nil
+		case !n.Draining:
+			return "", false, drainStopped("node " + name)
 		}
-		moves, err := node.Moves(ctx)
-		if err == nil {
-			line.say(drainProgress(nodes[i], moves))
-		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-		}
+		moves, _ := node.Moves(ctx) // without them, the progress has no size and no rate
+		return drainProgress(n, moves), false, nil
+	})
+	next := ": safe to switch off permanently"
+	if n.Needed {
+		next = fmt.Sprintf(", but the cluster needs its vote: `petal node remove %s` before you switch it off", n.Name)
 	}
+	return c.line(map[string]string{"drained": n.Name}, err, "%s holds no data%s", n.Name, next)
 }
 
-// drainProgress says how far a node's drain is.
+func checkDrainFlags(c *call) error {
+	if c.Bool("off") && c.Bool("wait") {
+		return c.misuse("--off and --wait exclude each other", "there is nothing to wait for after --off")
+	}
+	return nil
+}
+
+// drainChanged reports that the drain of a node or a brick was started or stopped.
+func (c *call) drainChanged(name string) error {
+	if c.Bool("off") {
+		return c.done("kept", name)
+	}
+	return c.line(map[string]string{"draining": name}, nil, "%s is being drained in the background; `petal cluster status` shows the progress", name)
+}
+
+func drainStopped(name string) error {
+	return &api.Error{Kind: api.InUse, Message: "the drain of " + name + " was stopped, and it still holds data", Advice: "`petal events` shows when"}
+}
+
+// drainProgress describes the progress of a node's drain.
 func drainProgress(n api.Node, m api.Moves) string {
-	text := fmt.Sprintf("%s: %s left", n.Name, count(n.Links, "link"))
+	text := fmt.Sprintf("%s: %s left", n.Name, phrase.Count(n.Links, "link"))
 	left, rate := uint64(0), 0.0
 	for _, x := range m.Moves {
 		if x.From == n.Name {

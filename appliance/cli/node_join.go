@@ -4,60 +4,51 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/config"
 	"petal/appliance/offline"
+	"petal/cluster/phrase"
 )
 
-// joinLimit is how long a join may take. It needs a few round trips and an agreement.
-const joinLimit = 30 * time.Second
+// joinTimeout limits a join, which needs a few round trips and one change of the cluster state.
+const joinTimeout = 30 * time.Second
 
-// startIt says how to start the node that a command was about. It names the service first, which
-// starts the node again after each boot. A node without a petal.toml is the same one only with the
-// same options.
-func startIt(c *call) string {
+// startAdvice tells the user how to start the node that a command has prepared. It suggests the service first,
+// because that also starts the node at every boot. A node without a petal.toml must be started with the same flags
+// again.
+func startAdvice(c *call) string {
 	dir := c.String("dir")
 	if dir == "" {
 		return "start it with `systemctl start petal`, or `petal serve` where there is no service"
 	}
-	words := []string{"petal serve --dir", quoted(dir)}
+	words := []string{"petal serve --dir", phrase.ShellWord(dir)}
 	for _, name := range []string{"name", "listen"} {
 		if c.IsSet(name) {
-			words = append(words, "--"+name, quoted(c.String(name)))
+			words = append(words, "--"+name, phrase.ShellWord(c.String(name)))
 		}
 	}
 	for _, portal := range c.list("portal") {
-		words = append(words, "--portal", quoted(portal))
+		words = append(words, "--portal", phrase.ShellWord(portal))
 	}
 	return "start it with `" + strings.Join(words, " ") + "`"
 }
 
-// quoted is a word as it has to be typed.
-func quoted(word string) string {
-	if strings.ContainsFunc(word, func(r rune) bool {
-		return !strings.ContainsRune("/._:,@%+=-", r) && !unicode.IsLetter(r) && !unicode.IsDigit(r)
-	}) {
-		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
-	return word
-}
-
 func (s streams) nodeJoin() *cli.Command {
 	return s.command(spec{
-		name: "join", usage: "make this node a member of a cluster", must: "--token TOKEN",
-		description: `Sends the token to the node that made it, and writes the answer into this node's
-directory: a number, a certificate and the addresses of the other nodes. The node must
-not be running, and must hold no disks: it is new, or was only started. If root runs the
-command, it acts as the user who owns that directory. Start the node after this.`,
-		flags: setupFlags(tokenFlag),
+		name: "join", usage: "join this node to a cluster", must: "--token TOKEN",
+		description: `Sends the token to the node that created it, and stores the reply in this node's
+directory: an ID, a certificate and the addresses of the other nodes. This node must be
+stopped and must have no disks. When run as root, the command switches to the user who
+owns that directory. Start the node afterwards.`,
+		flags: offlineFlags(tokenFlag),
 		run:   func(c *call) error { return runJoin(c, false) },
 	})
 }
 
-var tokenFlag = &cli.StringFlag{Name: "token", Usage: "`TOKEN` of petal cluster token; - reads it from standard input", EnvVars: []string{"PETAL_TOKEN"}}
+var tokenFlag = &cli.StringFlag{Name: "token", Usage: "`TOKEN` from petal cluster token; - reads it from standard input",
+	EnvVars: []string{"PETAL_TOKEN"}}
 
 func runJoin(c *call, witness bool) error {
 	conf, err := nodeConfig(c)
@@ -71,13 +62,13 @@ func runJoin(c *call, witness bool) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := c.within(joinLimit)
+	ctx, cancel := c.within(joinTimeout)
 	defer cancel()
 	if err := offline.JoinCluster(ctx, conf, token, c.err); err != nil {
 		return err
 	}
-	c.say("joined; %s", startIt(c))
-	return c.result(map[string]string{"joined": conf.Node.Name}, func(w io.Writer) {})
+	c.say("joined; %s", startAdvice(c))
+	return c.done("joined", conf.Node.Name)
 }
 
 // token returns the value of --token.
@@ -89,11 +80,43 @@ func (c *call) token() (string, error) {
 			return "", err
 		}
 		if token, err = config.Token(text); err != nil {
-			return "", usageError{c.Command.HelpName + ": --token: " + err.Error(), "`petal cluster token` on a node of the cluster prints a token"}
+			return "", c.misuse("--token: "+err.Error(), "`petal cluster token` on a node of the cluster prints a token")
 		}
 	}
 	if token = strings.TrimSpace(token); token == "" {
-		return "", usageError{c.Command.HelpName + ": --token is missing", "`petal cluster token` on a node of the cluster makes one"}
+		return "", c.misuse("--token is missing", "`petal cluster token` on a node of the cluster prints a token")
 	}
 	return token, nil
+}
+
+func (s streams) witness() *cli.Command {
+	return s.command(spec{
+		name: "witness", usage: "run a node that only votes",
+		description: `A cluster of two nodes needs a third vote, or the failure of either node stops both. A
+witness votes, but holds no data and serves no disks, so any small machine is
+sufficient. If possible, place it at a third site.
+
+With --token, the node first joins the cluster. Otherwise the command is the same as
+"petal serve" with cluster.witness = true.`,
+		flags: offlineFlags(tokenFlag),
+		run: func(c *call) error {
+			if c.String("token") != "" {
+				if err := runJoin(c, true); err != nil {
+					return err
+				}
+			}
+			read := func() (*config.Config, error) {
+				conf, err := nodeConfig(c)
+				if err == nil {
+					conf.MakeWitness()
+				}
+				return conf, err
+			}
+			conf, err := read()
+			if err != nil {
+				return err
+			}
+			return c.runNode(conf, read)
+		},
+	})
 }

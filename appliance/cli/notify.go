@@ -11,19 +11,18 @@ import (
 )
 
 func (s streams) notify() *cli.Command {
-	return group("notify", "try the webhook and the mail that tell of events", s.command(spec{
-		name: "test", usage: "have the node send a test message to its webhook and by mail",
-		description: "The receivers are those under [notify] in the node's petal.toml. Any node may be the one\nthat sends, so try it on each. Exit status 1 if a receiver has not accepted the message.",
-		flags:       nodeFlags(), run: runNotifyTest,
+	return group("notify", "test the notifications about events", s.command(spec{
+		name: "test", usage: "send a test message to the node's webhook and mail recipients",
+		description: `The receivers are configured under [notify] in the node's petal.toml. Any node may send
+notifications, so test each node. The exit status is 1 if a receiver did not accept the
+message.`,
+		flags: nodeFlags(), run: runNotifyTest,
 	}))
 }
 
 func runNotifyTest(c *call) error {
-	outcomes, err := c.client().TestNotify(c.Context.Context)
-	if err != nil {
-		return err
-	}
-	err = c.result(outcomes, func(w io.Writer) {
+	outcomes, err := c.client().TestNotify(c.ctx())
+	err = show(c, outcomes, err, func(w io.Writer, outcomes []api.Notified) {
 		var lines []string
 		for _, o := range outcomes {
 			lines = append(lines, o.Receiver, cmp.Or(api.OneLine(o.Error), "delivered"))

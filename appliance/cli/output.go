@@ -2,6 +2,8 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,7 +14,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"petal/appliance/api"
-	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 // result prints v as JSON if --json was given. Otherwise it calls human to print text.
@@ -26,14 +28,45 @@ func (c *call) result(v any, human func(w io.Writer)) error {
 	return e.Encode(v)
 }
 
-// done prints, with --json, what was done to which thing. Without --json it prints nothing, which
-// means success.
+// done reports a successful change. It prints {what: thing} with --json, and nothing otherwise.
 func (c *call) done(what, thing string) error {
 	return c.result(map[string]string{what: thing}, func(io.Writer) {})
 }
 
-// columns prints a table; a header that begins with ">" is aligned right. A cell is one line. The
-// table goes out with one write, since it may have tens of thousands of rows.
+// show returns err if it is not nil. Otherwise it prints v as JSON, or as text by calling human.
+func show[T any](c *call, v T, err error, human func(io.Writer, T)) error {
+	if err != nil {
+		return err
+	}
+	return c.result(v, func(w io.Writer) { human(w, v) })
+}
+
+// line is like show for a result whose text is one line.
+func (c *call) line(v any, err error, format string, args ...any) error {
+	return show(c, v, err, func(w io.Writer, _ any) { fmt.Fprintf(w, format+"\n", args...) })
+}
+
+// listing returns the function of a command that prints the result of one request without arguments.
+func listing[T any](fetch func(*api.Client, context.Context) (T, error), human func(io.Writer, T)) func(*call) error {
+	return func(c *call) error {
+		v, err := fetch(c.node(), c.ctx())
+		return show(c, v, err, human)
+	}
+}
+
+// onName returns the function of a command that passes its only argument to one request, and reports
+// success like done.
+func onName(what string, request func(*api.Client, context.Context, string) error) func(*call) error {
+	return func(c *call) error {
+		if err := request(c.node(), c.ctx(), c.arg(0)); err != nil {
+			return err
+		}
+		return c.done(what, c.arg(0))
+	}
+}
+
+// columns prints a table. A column whose header begins with ">" is aligned to the right. Cells must not contain
+// newlines. The table is written with one call, because it may have tens of thousands of rows.
 func columns(w io.Writer, headers []string, rows [][]string) {
 	head, widths := make([]string, len(headers)), make([]int, len(headers))
 	for i, h := range headers {
@@ -59,7 +92,7 @@ func columns(w io.Writer, headers []string, rows [][]string) {
 	w.Write(out)
 }
 
-// cellWidth returns how many columns of a terminal a text takes.
+// cellWidth returns the width of a text in terminal columns.
 func cellWidth(cell string) int {
 	for i := range len(cell) {
 		if cell[i] >= utf8.RuneSelf {
@@ -69,7 +102,7 @@ func cellWidth(cell string) int {
 	return len(cell)
 }
 
-// facts prints names and values, one line each.
+// facts prints pairs of names and values, one pair on each line.
 func facts(w io.Writer, pairs ...string) {
 	width := 0
 	for i := 0; i < len(pairs); i += 2 {
@@ -80,7 +113,7 @@ func facts(w io.Writer, pairs ...string) {
 	}
 }
 
-func size(n uint64) string { return config.FormatSize(n) }
+func size(n uint64) string { return phrase.CompactSize(n) }
 
 func yesNo(b bool) string {
 	if b {
@@ -99,9 +132,7 @@ func exports(list []api.Export) string {
 	return orDash(strings.Join(parts, " "))
 }
 
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }
+
+// spaced joins words for a table cell.
+func spaced(words []string) string { return orDash(strings.Join(words, " ")) }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// countingWriter is a text that knows in how many parts it came.
+// countingWriter collects text and counts the writes.
 type countingWriter struct {
 	strings.Builder
 	writes int
@@ -16,7 +16,7 @@ func (w *countingWriter) Write(b []byte) (int, error) {
 	return w.Builder.Write(b)
 }
 
-// TestColumns: a table is aligned, and a long one takes neither a write nor an allocation for each row.
+// TestColumns checks that a table is aligned, and that a long table needs no write or allocation for each row.
 func TestColumns(t *testing.T) {
 	headers, rows := []string{"name", "", ">size", "note"}, [][]string{{"日本", "x", "1", ""}, {"é", "", "12345", "a b"}}
 	var w countingWriter

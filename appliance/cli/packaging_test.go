@@ -20,7 +20,7 @@ import (
 
 const packaging = "../../packaging/"
 
-// unitFile reads a systemd unit: key -> values in their order.
+// unitFile reads a systemd unit, and returns the values of each key in order.
 func unitFile(t *testing.T, name string) map[string][]string {
 	t.Helper()
 	text, err := os.ReadFile(packaging + name)
@@ -53,10 +53,10 @@ func TestUnit(t *testing.T) {
 		t.Errorf("the service is not started again after status %s, but %d is that of a wrong configuration", never, exitConfig)
 	}
 	if r := unit["ExecReload"]; len(r) != 2 || !strings.HasSuffix(r[1], " config check "+config.DefaultFile) || r[0] != "/bin/sh -c 'kill -HUP $MAINPID'" {
-		t.Errorf("systemctl reload runs %q, not the check and the signal that has a node read its configuration", r)
+		t.Errorf("systemctl reload runs %q, not the check and the signal that makes a node reload its configuration", r)
 	}
 	if unit["Type"][0] != "notify" || unit["WatchdogSec"] == nil {
-		t.Error("Type=notify and WatchdogSec= belong together with what serve tells")
+		t.Error("serve sends notifications, so the unit needs Type=notify and WatchdogSec=")
 	}
 	stop, err := time.ParseDuration(unit["TimeoutStopSec"][0] + "s")
 	if need := config.DefaultDrainTimeout + appliance.CloseLimit; err != nil || stop < need {
@@ -221,7 +221,7 @@ func TestVersion(t *testing.T) {
 	facts := regexp.MustCompile(`\$Format:.*\$`)
 	script := filepath.Join(t.TempDir(), "version.sh")
 	for described, want := range map[string]string{
-		"":                    "0.2~dev20270101000000.0123456",
+		"":                    "0.3~dev20270101000000.0123456",
 		"v0.2":                "0.2",
 		"v0.2-14-g0123456":    "0.3~dev20270101000000.0123456",
 		"v1.9.9-1-g0123456":   "1.9.10~dev20270101000000.0123456",

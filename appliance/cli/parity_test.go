@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestParityAndDamageAreShown checks what people read of a cluster with sealed and damaged data.
+// TestParityAndDamageAreShown checks the output for a cluster with sealed and damaged data.
 func TestParityAndDamageAreShown(t *testing.T) {
 	const parity = `"parity":{"hot":1024,"sealed":4096,"overhead":4096,"estimated":true,"waits":"n2 is away"}`
 	const disk = `{"name":"p","scheme":"parity:4+2",` + parity + `}`
@@ -24,10 +24,12 @@ func TestParityAndDamageAreShown(t *testing.T) {
 		line, want string
 		status     int
 	}{
-		{"status", "1.80 times the data in all n2 is away room 2KiB as stripe, 1KiB as mirror scrub 3 of 8 links left to check, 2 waiting for 22:00-06:00 UTC", exitOK},
+		{"status", "1.80 times the data in all n2 is away room 2KiB as stripe, " +
+			"1KiB as mirror scrub 3 of 8 links left to check, 2 waiting for 22:00-06:00 UTC", exitOK},
 		{"disk list", "~1KiB ~4KiB ~4KiB", exitOK},
 		{"disk set p --scheme parity", "parity ~1KiB hot, ~4KiB sealed, ~4KiB overhead", exitOK},
-		{"disk seal p", "p: 5 of 8 links sealed, waits: shards are moving p: 8 of 8 links sealed", exitOK},
+		{"disk seal p --no-wait", "p: 5 of 8 links sealed, waiting: shards are moving", exitOK},
+		{"disk seal p", "p: 8 of 8 links sealed", exitOK},
 		{"link list", "n1(lacks) n2(away)->n4 (lost)", exitOK},
 		{"scrub status", "p@s 264 8 lost n1 p petal: damaged data: 4KiB lost", exitDamage},
 	} {

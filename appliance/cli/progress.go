@@ -4,30 +4,47 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"petal/appliance/config"
 )
 
-// await polls for how far some work in the background is, beginning with x, and shows that until it
-// is done. After a signal it returns interrupted.
-func await[T any](c *call, x T, poll func(context.Context) (T, error), progress func(T) (text string, done bool), interrupted error) (_ T, err error) {
+const (
+	pollInterval  = 500 * time.Millisecond // between two requests for the progress of background work
+	printInterval = 10 * time.Second       // between two progress lines if the output is not a terminal
+)
+
+// poll calls check immediately and then at intervals, until check is done or fails, or ctx ends.
+func poll(ctx context.Context, interval time.Duration, check func() (done bool, err error)) error {
+	for {
+		if done, err := check(); done || err != nil {
+			return err
+		}
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// await polls work that runs in the background, and shows its progress until it is done. If a signal
+// interrupts the wait, the error says that the work continues, with the given hint.
+func (c *call) await(work, hint string, check func(context.Context) (progress string, done bool, err error)) error {
 	ctx, cancel := c.untilSignal()
 	defer cancel()
 	line := progressLine{c: c}
 	defer line.clear()
-	for err == nil {
-		text, done := progress(x)
-		if done {
-			return x, nil
+	err := poll(ctx, pollInterval, func() (bool, error) {
+		progress, done, err := check(ctx)
+		if !done && err == nil {
+			line.say(progress)
 		}
-		line.say(text)
-		select {
-		case <-time.After(drainPoll):
-		case <-ctx.Done():
-		}
-		if x, err = poll(ctx); ctx.Err() != nil {
-			return x, interrupted
-		}
+		return done, err
+	})
+	if err != nil && ctx.Err() != nil {
+		return config.WithHint(fmt.Errorf("interrupted: %s continues in the background", work), hint)
 	}
-	return x, err
+	return err
 }
 
 // progressLine is a line that is overwritten at a terminal. Elsewhere it is printed at intervals,
@@ -42,7 +59,7 @@ func (p *progressLine) say(text string) {
 	switch {
 	case isTerminal(p.c.err) && !p.c.Bool("json"):
 		fmt.Fprintf(p.c.err, "\r%s\x1b[K", text)
-	case text != p.last && time.Since(p.at) >= drainSpeak:
+	case text != p.last && time.Since(p.at) >= printInterval:
 		p.c.say("petal: %s", text)
 		p.last, p.at = text, time.Now()
 	}

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// answering starts a node that gives these answers, by method and path. It returns the path of
-// its admin socket.
+// answering starts a fake node that returns fixed responses by method and path, and returns its admin socket.
 func answering(t *testing.T, answers map[string]string) (socket string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "admin.sock")
@@ -28,9 +27,9 @@ func answering(t *testing.T, answers map[string]string) (socket string) {
 	return socket
 }
 
-// TestNodeOfTheFirstRelease checks the situation after an upgrade: the command is new, while the
-// node still runs the first release, which has no /logins and no wwid.
-func TestNodeOfTheFirstRelease(t *testing.T) {
+// TestNodeOfVersion01 checks that the commands work with a node that runs petal 0.1, which has no /logins and no
+// wwid.
+func TestNodeOfVersion01(t *testing.T) {
 	socket := answering(t, map[string]string{
 		"GET /v1/targets/iqn.2026-11.petal:x":     `{"name":"iqn.2026-11.petal:x"}`,
 		"PUT /v1/targets/iqn.2026-11.petal:x/acl": `{"name":"iqn.2026-11.petal:x","initiators":["iqn.2026-11.host:a"]}`,
@@ -40,10 +39,11 @@ func TestNodeOfTheFirstRelease(t *testing.T) {
 		{"target acl iqn.2026-11.petal:x --add iqn.2026-11.host:a", "iqn.2026-11.host:a", "all"},
 		{"disk show x", "name", "wwn-0x"},
 	} {
-		var out, talk bytes.Buffer
+		var out, stderr bytes.Buffer
 		args := append([]string{"petal", "--admin", socket}, strings.Fields(c.line)...)
-		if status := Run(args, strings.NewReader(""), &out, &talk); status != 0 || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), c.not) {
-			t.Errorf("%s: exit status %d\n%s%s", c.line, status, &out, &talk)
+		if status := Run(args, strings.NewReader(""), &out, &stderr); status != 0 ||
+			!strings.Contains(out.String(), c.want) || strings.Contains(out.String(), c.not) {
+			t.Errorf("%s: exit status %d\n%s%s", c.line, status, &out, &stderr)
 		}
 	}
 }
@@ -55,11 +55,12 @@ func TestNewCommandsAtAnOldNode(t *testing.T) {
 		"GET /v1/status": `{"node":"n1","cluster":{"release":2}}`,
 		"GET /v1/nodes":  `[{"id":1,"name":"n1","self":true,"release":2}]`,
 	})
-	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick list", "brick drain n1 0", "brick remove n1 0", "brick add /b", "snapshot list", "snapshot create data", "scrub status", "disk seal data"} {
-		var out, talk bytes.Buffer
+	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick list", "brick drain n1 0",
+		"brick remove n1 0", "brick add /b", "snapshot list", "snapshot create data", "scrub status", "disk seal data"} {
+		var out, stderr bytes.Buffer
 		args := append([]string{"petal", "--admin", socket}, strings.Fields(line)...)
-		if status := Run(args, strings.NewReader(""), &out, &talk); status == 0 || !strings.Contains(talk.String(), "this node runs an older release") {
-			t.Errorf("%s: exit status %d\n%s%s", line, status, &out, &talk)
+		if status := Run(args, strings.NewReader(""), &out, &stderr); status == 0 || !strings.Contains(stderr.String(), "this node runs an older version") {
+			t.Errorf("%s: exit status %d\n%s%s", line, status, &out, &stderr)
 		}
 	}
 }
@@ -77,14 +78,15 @@ func TestHalfUpgraded(t *testing.T) {
 		"cluster status --json": `"left": [`,
 		"node list":             "RELEASE",
 	} {
-		var out, talk bytes.Buffer
+		var out, stderr bytes.Buffer
 		args := append([]string{"petal", "--admin", socket}, strings.Fields(line)...)
-		if status := Run(args, strings.NewReader(""), &out, &talk); status != 0 || !strings.Contains(out.String(), want) {
-			t.Errorf("%s: exit status %d, want %q\n%s%s", line, status, want, &out, &talk)
+		if status := Run(args, strings.NewReader(""), &out, &stderr); status != 0 || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: exit status %d, want %q\n%s%s", line, status, want, &out, &stderr)
 		}
 	}
-	var out, talk bytes.Buffer
-	if Run([]string{"petal", "--admin", socket, "brick", "add", "/b"}, strings.NewReader(""), &out, &talk) == 0 || !strings.Contains(talk.String(), "upgrade the others: n2 n3") {
-		t.Errorf("a further brick:\n%s%s", &out, &talk)
+	var out, stderr bytes.Buffer
+	if Run([]string{"petal", "--admin", socket, "brick", "add", "/b"}, strings.NewReader(""), &out, &stderr) == 0 ||
+		!strings.Contains(stderr.String(), "upgrade the others: n2 n3") {
+		t.Errorf("a further brick:\n%s%s", &out, &stderr)
 	}
 }

@@ -12,10 +12,7 @@ import (
 	"petal/appliance/config"
 )
 
-// hinter is an error with advice.
-type hinter interface{ Hint() string }
-
-// report prints an error and its hint, as text or as a failure in JSON.
+// report prints an error and its hint, as text or as a line of JSON.
 func report(w io.Writer, err error, asJSON bool) {
 	var status statusError
 	if err == nil || errors.As(err, &status) {
@@ -30,9 +27,8 @@ func report(w io.Writer, err error, asJSON bool) {
 		text = "petal: " + strings.TrimPrefix(text, "petal: ")
 	}
 	fmt.Fprintln(w, text)
-	var h hinter
-	if errors.As(err, &h) && h.Hint() != "" {
-		fmt.Fprintf(w, "hint: %s\n", h.Hint())
+	if hint := config.HintOf(err); hint != "" {
+		fmt.Fprintf(w, "hint: %s\n", hint)
 	}
 }
 
@@ -52,14 +48,7 @@ const (
 )
 
 func failureOf(err error) failure {
-	f := failure{Error: api.Error{Kind: kindFailed, Message: err.Error()}, ExitStatus: exitCode(err)}
-	var (
-		h       hinter
-		refused *api.Error
-	)
-	if errors.As(err, &h) {
-		f.Advice = h.Hint()
-	}
+	f := failure{Error: api.Error{Kind: kindFailed, Message: err.Error(), Advice: config.HintOf(err)}, ExitStatus: exitCode(err)}
 	switch f.ExitStatus {
 	case exitUsage:
 		f.Kind = kindUsage
@@ -71,7 +60,7 @@ func failureOf(err error) failure {
 	case exitRefused:
 		f.Kind = api.InUse
 	}
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*api.Error](err); ok {
 		f.Kind = refused.Kind
 	}
 	return f

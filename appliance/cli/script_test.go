@@ -28,18 +28,18 @@ import (
 // TestScripts runs testdata/*.txtar, which specify what command lines do. In addition to the
 // commands of package testscript, there are these:
 //
-//	start DIR      a node below DIR, at $PORT; PETAL_ADMIN then names it. It writes DIR.log
+//	start DIR      start a node in DIR at $PORT, with the log DIR.log, and set PETAL_ADMIN
 //	halt DIR       SIGTERM, and wait
 //	crash DIR      SIGKILL, and wait
-//	login IQN      an initiator logs in and stays, and comes back when it has lost its connection
+//	login IQN      log an initiator in; it reconnects if it loses its connection
 //	logout
-//	sees IQN HOST [USER SECRET]  print the LUNs of the initiator iqn.2026-11.host:HOST; with !, why it is refused
+//	luns IQN HOST [USER SECRET]  print the LUNs of the initiator iqn.2026-11.host:HOST; with !, why it is refused
 //	wwid IQN       print the NAA name that an initiator reads from LUN 0
 //	put FILE IQN   an initiator writes FILE, and zeros up to 4 KiB, to the beginning of LUN 0
-//	get IQN        the text at the beginning of LUN 0, on standard output
-//	rot FILE       overwrite all of FILE with garbage
+//	get IQN        print the text at the beginning of LUN 0
+//	corrupt FILE   overwrite all of FILE with garbage
 //	newer FILE     change the superblock FILE to format 99, with correct checksums
-//	occupy PORT    listen there
+//	occupy PORT    listen on PORT
 //	status ARGS    print the exit status of petal ARGS
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{Dir: "testdata", UpdateScripts: *rewrite, RequireExplicitExec: true,
@@ -53,7 +53,8 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"start": cmdStart, "halt": cmdStop(syscall.SIGTERM), "crash": cmdStop(syscall.SIGKILL),
-			"sees": cmdSees, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID, "rot": cmdRot, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus,
+			"luns": cmdLUNs, "login": cmdLogin, "logout": cmdLogout, "put": cmdPut, "get": cmdGet, "wwid": cmdWWID,
+			"corrupt": cmdCorrupt, "newer": cmdNewer, "occupy": cmdOccupy, "status": cmdStatus,
 		}})
 }
 
@@ -144,7 +145,8 @@ func cmdStop(sig syscall.Signal) func(*testscript.TestScript, bool, []string) {
 }
 
 func cmdLogin(ts *testscript.TestScript, neg bool, args []string) {
-	s, err := initiator.Dial(context.Background(), initiator.URL{Host: "127.0.0.1:" + ts.Getenv("PORT"), Target: args[0]}, initiator.Options{Name: "iqn.2026-11.petal:script", Reconnect: time.Minute})
+	s, err := initiator.Dial(context.Background(), initiator.URL{Host: "127.0.0.1:" + ts.Getenv("PORT"), Target: args[0]},
+		initiator.Options{Name: "iqn.2026-11.petal:script", Reconnect: time.Minute})
 	ts.Check(err)
 	of(ts).session = s
 	ts.Defer(s.Close)
@@ -155,7 +157,7 @@ func cmdLogin(ts *testscript.TestScript, neg bool, args []string) {
 func cmdLogout(ts *testscript.TestScript, neg bool, args []string) {
 	if neg {
 		of(ts).session.Close()
-		for there := true; there; there = strings.Contains(ts.ReadFile("stdout"), "iqn.") {
+		for listed := true; listed; listed = strings.Contains(ts.ReadFile("stdout"), "iqn.") {
 			ts.Check(ts.Exec("petal", "session", "list"))
 		}
 		return
@@ -206,7 +208,7 @@ func cmdWWID(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("%s has no NAA name", args[0])
 }
 
-func cmdRot(ts *testscript.TestScript, neg bool, args []string) {
+func cmdCorrupt(ts *testscript.TestScript, neg bool, args []string) {
 	info, err := os.Stat(ts.MkAbs(args[0]))
 	ts.Check(err)
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), bytes.Repeat([]byte("rot!"), int(info.Size()/4)), 0o600))

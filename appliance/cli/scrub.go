@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"io"
 	"math"
@@ -12,65 +12,59 @@ import (
 
 	"petal/appliance/api"
 	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 func (s streams) scrub() *cli.Command {
-	return group("scrub", "have all stored data read, checked and mended, and see what was found", s.scrubNow(), s.scrubStatus(), s.scrubSet())
+	return group("scrub", "verify and repair all stored data", s.scrubNow(), s.scrubStatus(), s.scrubSet())
 }
 
 func (s streams) scrubStatus() *cli.Command {
 	return s.command(spec{
-		name: "status", usage: "show how far the scrub is, and the damage that it has found",
-		description: `Damage that was not mended is listed by disk and LBA, and the exit status is 6. It stays
-listed until the next scrub.`,
+		name: "status", usage: "show the progress of the scrub and the damage that it has found",
+		description: `Damage that could not be repaired is listed by disk and LBA until the next scrub, and
+the exit status is 6.`,
 		flags: nodeFlags(),
 		run: func(c *call) error {
-			x, err := c.node().Scrub(c.Context.Context)
-			if err != nil {
-				return err
-			}
-			return c.scrubResult(x)
+			return c.scrubResult(c.node().Scrub(c.ctx()))
 		},
 	})
 }
 
 func (s streams) scrubNow() *cli.Command {
 	return s.command(spec{
-		name: "now", usage: "begin a scrub of all data, at any time of day",
-		description: `Every copy and every shard is read and checked, and what is damaged is mended from the
-others. Hosts go on meanwhile. The scrub continues even if this command is interrupted.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "wait", Usage: "wait for the end and show the result; exit status 6 if damage is left"}),
+		name: "now", usage: "start a scrub of all data, regardless of the schedule",
+		description: `A scrub reads and verifies every copy and every shard, and repairs damaged ones from the
+others. Hosts can keep using the disks. The scrub continues if this command is
+interrupted.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "wait", Usage: "wait for the result; the exit status is 6 if damage remains"}),
 		run:   runScrubNow,
 	})
 }
 
 func runScrubNow(c *call) error {
+	const hint = "`petal scrub status` shows the progress"
 	node := c.node()
-	x, err := node.ScrubNow(c.Context.Context)
-	if err != nil {
-		return err
+	x, err := node.ScrubNow(c.ctx())
+	if err != nil || !c.Bool("wait") {
+		return c.line(x, err, "the scrub runs in the background; "+hint)
 	}
-	if !c.Bool("wait") {
-		return c.result(x, func(w io.Writer) {
-			fmt.Fprintln(w, "the scrub runs in the background; `petal scrub status` shows how far it is")
-		})
-	}
-	x, err = await(c, x, node.Scrub, func(x api.Scrub) (string, bool) { return scrubProgress(x), x.Asked == 0 },
-		hinted{errors.New("interrupted: the scrub goes on in the background"), "`petal scrub status` shows how far it is"})
-	if err != nil {
-		return err
-	}
-	return c.scrubResult(x)
+	err = c.await("the scrub", hint, func(ctx context.Context) (_ string, _ bool, err error) {
+		x, err = node.Scrub(ctx)
+		return scrubProgress(x), x.Asked == 0, err
+	})
+	return c.scrubResult(x, err)
 }
 
 func (s streams) scrubSet() *cli.Command {
 	return s.command(spec{
-		name: "set", usage: "say how often, how fast and at which hours the cluster scrubs",
-		description: "A new cluster scrubs every 14 days, at 64MiB a second for each brick, at any time of day.",
+		name: "set", usage: "set the interval, rate and hours of automatic scrubs",
+		description: `A new cluster scrubs every 14 days, at 64MiB per second for each brick, at any time of
+day.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "every", Usage: "check all data once in `TIME`, such as 7d; off: only when asked"},
-			&cli.StringFlag{Name: "rate", Usage: "read at most `SIZE` a second for each brick, such as 20MiB"},
-			&cli.StringFlag{Name: "between", Usage: "scrub only in these `HOURS` of UTC, such as 22:00-06:00; or always"},
+			&cli.StringFlag{Name: "every", Usage: "scrub all data every `TIME`, such as 7d, or off"},
+			&cli.StringFlag{Name: "rate", Usage: "read at most `SIZE` per second from each brick, such as 20MiB"},
+			&cli.StringFlag{Name: "between", Usage: "scrub only during these `HOURS` in UTC, such as 22:00-06:00, or always"},
 		),
 		run: runScrubSet,
 	})
@@ -81,14 +75,14 @@ func runScrubSet(c *call) error {
 	if text := c.String("every"); text == "off" {
 		change.Every = new(uint32)
 	} else if c.IsSet("every") {
-		every, err := config.ParseDuration(text)
-		if err != nil || every < time.Minute {
-			return usageError{fmt.Sprintf("petal scrub set: --every %q is not a time of a minute or more", text), "write a time such as 12h or 14d, or off"}
+		every, err := c.seconds("every", time.Minute, "12h or 14d, or off")
+		if err != nil {
+			return err
 		}
-		change.Every = new(uint32(min(every/time.Second, math.MaxUint32)))
+		change.Every = new(uint32(min(every, math.MaxUint32)))
 	}
 	if c.IsSet("rate") {
-		rate, err := sizeOf("petal scrub set", "--rate", strings.TrimSuffix(c.String("rate"), "/s"))
+		rate, err := c.size("--rate", strings.TrimSuffix(c.String("rate"), "/s"))
 		if err != nil {
 			return err
 		}
@@ -98,30 +92,28 @@ func runScrubSet(c *call) error {
 		change.Between = new(c.String("between"))
 	}
 	if change == (api.ScrubChange{}) {
-		return usageError{"petal scrub set: nothing to set", "give --every, --rate or --between"}
+		return c.misuse("nothing to set", "give --every, --rate or --between")
 	}
-	x, err := c.node().ChangeScrub(c.Context.Context, change)
-	if err != nil {
-		return err
-	}
-	return c.result(x, func(w io.Writer) { fmt.Fprintln(w, scrubSchedule(x)) })
+	x, err := c.node().ChangeScrub(c.ctx(), change)
+	return c.line(x, err, "%s", scrubSchedule(x))
 }
 
-// scrubResult prints what scrubs have found, and fails if damage is left.
-func (c *call) scrubResult(x api.Scrub) error {
-	if err := c.result(x, func(w io.Writer) { showScrub(w, x) }); err != nil || x.Lost+x.Differing+x.Unmended == 0 {
+// scrubResult prints the results of scrubs unless err is set. It fails if damage remains.
+func (c *call) scrubResult(x api.Scrub, err error) error {
+	if err := show(c, x, err, showScrub); err != nil || x.Lost+x.Differing+x.Unmended == 0 {
 		return err
 	}
-	return hinted{fmt.Errorf("%w: %s lost, %s with copies that differ, %s not mended", errDamage, size(x.Lost), size(x.Differing), size(x.Unmended)), "`petal status` says what to do"}
+	return config.WithHint(fmt.Errorf("%w: %s lost, %s with copies that differ, %s not repaired", errDamage,
+		size(x.Lost), size(x.Differing), size(x.Unmended)), "`petal status` shows what to do")
 }
 
 func showScrub(w io.Writer, x api.Scrub) {
 	lines := []string{"schedule", scrubSchedule(x), "state", scrubProgress(x)}
 	if x.Scrubbed > 0 {
-		lines = append(lines, "read", size(x.Read), "mended", size(x.Mended))
+		lines = append(lines, "read", size(x.Read), "repaired", size(x.Mended))
 	}
 	if x.Partial > 0 {
-		lines = append(lines, "left out", fmt.Sprintf("copies or shards of %s, which were away", count(x.Partial, "link")))
+		lines = append(lines, "skipped", fmt.Sprintf("copies or shards of %s, which were unavailable", phrase.Count(x.Partial, "link")))
 	}
 	facts(w, lines...)
 	if len(x.Findings) == 0 {
@@ -129,19 +121,19 @@ func showScrub(w io.Writer, x api.Scrub) {
 	}
 	rows := make([][]string, len(x.Findings))
 	for i, f := range x.Findings {
-		rows[i] = []string{f.Disk, fmt.Sprint(f.LBA), fmt.Sprint(f.Blocks), f.Kind, orDash(strings.Join(f.Nodes, " ")), orDash(someNames(f.Also))}
+		rows[i] = []string{f.Disk, fmt.Sprint(f.LBA), fmt.Sprint(f.Blocks), f.Kind, spaced(f.Nodes), orDash(phrase.Some(f.Also))}
 	}
 	fmt.Fprintln(w)
 	columns(w, []string{"disk", ">lba", ">blocks", "damage", "nodes", "may also be in"}, rows)
 }
 
-// scrubSchedule puts the settings into words.
+// scrubSchedule describes the scrub settings.
 func scrubSchedule(x api.Scrub) string {
 	const day = 24 * 60 * 60
-	when := "every " + everyWord(uint64(x.Every))
+	when := "every " + formatSeconds(uint64(x.Every))
 	switch {
 	case x.Every == 0:
-		when = "only when asked"
+		when = "only on request"
 	case x.Every%day == 0:
 		when = fmt.Sprintf("every %dd", x.Every/day)
 	}
@@ -151,15 +143,15 @@ func scrubSchedule(x api.Scrub) string {
 	return fmt.Sprintf("%s, at most %s/s for each brick", when, size(uint64(x.Rate)))
 }
 
-// scrubProgress says how far the scrub is, and what it waits for.
+// scrubProgress describes the progress of the scrub, and why it is waiting.
 func scrubProgress(x api.Scrub) string {
 	switch {
 	case x.Due == 0 && x.Oldest == nil:
-		return "none was due yet"
+		return "no scrub has been due yet"
 	case x.Due == 0:
-		return fmt.Sprintf("%d of %s checked since %s", x.Scrubbed, count(x.Links, "link"), x.Oldest.Local().Format(time.DateTime))
+		return fmt.Sprintf("%d of %s checked since %s", x.Scrubbed, phrase.Count(x.Links, "link"), x.Oldest.Local().Format(time.DateTime))
 	}
-	text := fmt.Sprintf("%d of %s left to check", x.Due, count(x.Links, "link"))
+	text := fmt.Sprintf("%d of %s left to check", x.Due, phrase.Count(x.Links, "link"))
 	if x.Overdue > 0 {
 		text += fmt.Sprintf(", %d overdue", x.Overdue)
 	}

@@ -17,46 +17,44 @@ import (
 
 const maxSecretFile = 4096
 
-// readSecret returns the secret of a user from the file that a flag names. With "-" it reads a
-// line of standard input. A person at a terminal is asked for it, and twice if the secret is new.
+// readSecret reads the secret of a user from the file that a flag names. With "-" it reads one line of standard
+// input. At a terminal it prompts for the secret, twice if fresh is true.
 func (c *call) readSecret(flag, user string, fresh bool) (string, error) {
 	path := c.String(flag)
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return "", usageError{fmt.Sprintf("%s: --%s: %v", c.Command.HelpName, flag, err), "write the secret into a file that only you can read"}
+			return "", c.misuse(fmt.Sprintf("--%s: %v", flag, err), "write the secret into a file that only you can read")
 		}
 		defer f.Close()
 		return c.secretOf(flag, path, f)
 	}
 	if tty := c.terminal(); tty != nil {
-		return c.ask(tty, user, fresh)
+		return c.promptSecret(tty, user, fresh)
 	}
 	return c.secretOf(flag, "standard input", oneLine{c.in})
 }
 
 // terminal returns standard input if it is a terminal, or nil.
 func (c *call) terminal() *os.File {
-	if tty, ok := c.in.(*os.File); ok {
-		if _, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS); err == nil {
-			return tty
-		}
+	if isTerminal(c.in) {
+		return c.in.(*os.File)
 	}
 	return nil
 }
 
-// secretOf reads a secret from a file as people save it. It removes surrounding white space, and
-// refuses text that could never match.
+// secretOf reads a secret from a file in any of the encodings that editors commonly use. It removes surrounding
+// white space, and refuses text that could never match.
 func (c *call) secretOf(flag, name string, r io.Reader) (string, error) {
 	refuse := func(problem, hint string) (string, error) {
-		return "", usageError{fmt.Sprintf("%s: --%s: %s %s", c.Command.HelpName, flag, name, problem), hint}
+		return "", c.misuse(fmt.Sprintf("--%s: %s %s", flag, name, problem), hint)
 	}
 	data, err := io.ReadAll(io.LimitReader(r, maxSecretFile))
 	if err != nil {
 		return "", err
 	}
 	if _, piped := r.(oneLine); piped && (bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))) {
-		return refuse("is UTF-16, whose lines are not told apart there", "name the file itself, or save it as UTF-8")
+		return refuse("is UTF-16, which cannot be read line by line", "name the file itself, or save it as UTF-8")
 	}
 	text, err := config.Text(data)
 	if err != nil {
@@ -68,19 +66,19 @@ func (c *call) secretOf(flag, name string, r io.Reader) (string, error) {
 	case secret == "":
 		return refuse("holds no secret", "write it into the first line")
 	case strings.ContainsAny(secret, "\r\n"):
-		return refuse("has several lines", "a secret is one line; leave the others out")
+		return refuse("has several lines", "a secret is one line; remove the other lines")
 	case !utf8.ValidString(secret):
 		return refuse("has characters in an encoding such as Windows-1252", "save it as UTF-8")
 	case len(data) == maxSecretFile:
-		return refuse("is too long for a secret", "is this the right file?")
+		return refuse("is too long for a secret", "check that this is the right file")
 	case secret != line:
-		c.say("petal: %s: the blanks around the secret are left out", name)
+		c.say("petal: %s: the white space around the secret is ignored", name)
 	}
 	return secret, nil
 }
 
-// ask asks the person at a terminal, without showing the answer.
-func (c *call) ask(tty *os.File, user string, fresh bool) (string, error) {
+// promptSecret reads a secret from a terminal, with echo turned off.
+func (c *call) promptSecret(tty *os.File, user string, fresh bool) (string, error) {
 	fd := int(tty.Fd())
 	shown, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {
@@ -100,7 +98,7 @@ func (c *call) ask(tty *os.File, user string, fresh bool) (string, error) {
 	}
 	again, err := c.answer(ctx, tty, "once more: ")
 	if err == nil && again != secret {
-		return "", usageError{c.Command.HelpName + ": the two secrets differ", "nothing was changed; try again"}
+		return "", c.misuse("the two secrets differ", "nothing was changed; try again")
 	}
 	return secret, err
 }
@@ -122,11 +120,11 @@ func (c *call) answer(ctx context.Context, tty *os.File, prompt string) (string,
 	case l := <-typed:
 		return strings.TrimRight(string(l.text), "\r\n"), l.err
 	case <-ctx.Done():
-		return "", hinted{errors.New("interrupted"), "nothing was changed"}
+		return "", config.WithHint(errors.New("interrupted"), "nothing was changed")
 	}
 }
 
-// oneLine reads up to a newline, byte by byte. So the next reader begins with the next line.
+// oneLine reads up to a newline. It reads one byte at a time, so that the next reader starts at the next line.
 type oneLine struct{ r io.Reader }
 
 func (l oneLine) Read(p []byte) (int, error) {

@@ -23,8 +23,7 @@ func secretCall(t *testing.T, file string, in io.Reader, err io.Writer) *call {
 	return &call{ctx, in, io.Discard, err}
 }
 
-// TestSecretFiles checks that a secret file saved in any usual way yields the intended secret or
-// is refused.
+// TestSecretFiles checks that a secret file in any common encoding yields the intended secret or is refused.
 func TestSecretFiles(t *testing.T) {
 	const secret = "open sesame 1234"
 	wide := func(s string, order int) string {

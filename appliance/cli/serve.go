@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,24 +20,24 @@ func (s streams) serve() *cli.Command {
 	return s.command(spec{
 		name: "serve", usage: "run a node",
 		description: `The node runs until SIGTERM or SIGINT. It then completes the commands in flight and
-stops. A second signal stops it at once; acknowledged writes are never lost. After SIGHUP
-(systemctl reload petal) the node reads the file again. It applies what can change while
-it runs, and logs which changes take effect only at the next start. Logs go to standard
-error.
+stops. A second signal stops it immediately, without losing acknowledged writes. Logs go
+to standard error. When run as root, the command switches to the user who owns the
+node's directory.
 
-With --dir instead of --config, a single node keeps everything below DIR. It listens on
-` + config.DefaultPortal + ` unless --portal is given. To use several nodes,
-first make a cluster: see petal cluster init and petal node join. If root runs the
-command, it acts as the user who owns the node's directory.`,
-		flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Usage: "`FILE`; see petal config example", DefaultText: config.DefaultFile},
-			&cli.StringFlag{Name: "dir", Usage: "no file: keep everything in `DIR`"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "start although acknowledged writes are lost: the journal is damaged and unknown blocks hold older data, or the brick is empty or older than before and no other node has all of its data"},
-			&cli.StringSliceFlag{Name: "accept-loss-of", Usage: "the same, but only for the brick at `PATH` (may be repeated); other missing bricks are not started anew"},
-			nameFlag,
-			portalFlag,
-			&cli.StringFlag{Name: "listen", Usage: "with --dir: other nodes connect to `ADDRESS:PORT`"},
-		},
+SIGHUP ("systemctl reload petal") makes the node reload its configuration. It applies
+the changes that are possible while it runs, and logs those that need a restart.
+
+With --dir instead of --config, the node needs no configuration file and keeps
+everything below DIR. Unless --portal is given, it listens on ` + config.DefaultPortal + `.
+
+To use several nodes, see "petal setup", or "petal cluster init" and "petal node join".`,
+		flags: configFlags(
+			&cli.BoolFlag{Name: "accept-loss",
+				Usage: "start even though acknowledged writes are lost, because the journal is damaged, " +
+					"or a brick is empty or outdated and no other node has all of its data"},
+			&cli.StringSliceFlag{Name: "accept-loss-of",
+				Usage: "like --accept-loss, but only for the brick at `PATH` (may be repeated); other missing bricks are not recreated"},
+		),
 		run: runServe,
 	})
 }
@@ -51,7 +52,8 @@ func runServe(c *call) error {
 	for _, path := range c.StringSlice("accept-loss-of") {
 		at := slices.IndexFunc(conf.Bricks, func(b config.Brick) bool { return filepath.Clean(b.Path) == filepath.Clean(path) })
 		if at < 0 {
-			return usageError{fmt.Sprintf("petal serve: --accept-loss-of %s: the node has no such brick", path), "name the path of a [[brick]] of its configuration"}
+			return c.misuse(fmt.Sprintf("--accept-loss-of %s: the node has no such brick", path),
+				"give the path of a [[brick]] in the node's configuration")
 		}
 		conf.AcceptLossOf = append(conf.AcceptLossOf, conf.Bricks[at].Path)
 	}
@@ -61,15 +63,23 @@ func runServe(c *call) error {
 	return c.runNode(conf, read)
 }
 
-// keepTwoProcessors sees to it that one call that blocks, such as a sync of the map, does not hold up all
-// other goroutines of a machine with one core. GOMAXPROCS in the environment overrides that.
+// keepTwoProcessors makes sure that, on a machine with one core, a blocking call such as a sync of the map does
+// not delay all other goroutines. GOMAXPROCS in the environment overrides it.
 func keepTwoProcessors() {
 	if os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) < 2 {
 		runtime.GOMAXPROCS(2)
 	}
 }
 
-var portalFlag = &cli.StringSliceFlag{Name: "portal", Usage: "with --dir: initiators connect to `ADDRESS:PORT` (may be repeated)"}
+// configFlags returns more, followed by the flags that nodeConfig reads.
+func configFlags(more ...cli.Flag) []cli.Flag {
+	return append(more,
+		&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`; see petal config example", DefaultText: config.DefaultFile},
+		&cli.StringFlag{Name: "dir", Usage: "use no configuration file, and keep everything in `DIR`"},
+		&cli.StringFlag{Name: "name", Usage: "with --dir: `NAME` of the node in the cluster", DefaultText: "the machine's name"},
+		&cli.StringFlag{Name: "listen", Usage: "with --dir: other nodes connect to `ADDRESS:PORT`"},
+		&cli.StringSliceFlag{Name: "portal", Usage: "with --dir: initiators connect to `ADDRESS:PORT` (may be repeated)"})
+}
 
 // flagPortals returns the portals that --portal names.
 func flagPortals(command string, addresses []string) (portals []config.Portal, err error) {
@@ -78,17 +88,17 @@ func flagPortals(command string, addresses []string) (portals []config.Portal, e
 			continue
 		}
 		if err := config.CheckPortal(a); err != nil {
-			return nil, usageError{fmt.Sprintf("%s: --portal %s: %v", command, a, err), `write ADDRESS:PORT, such as "192.0.2.10:3260"`}
+			return nil, config.Usage(fmt.Sprintf("%s: --portal %s: %v", command, a, err), `write ADDRESS:PORT, such as "192.0.2.10:3260"`)
 		}
 		for _, p := range portals {
 			if config.Overlap(p.Listen, a) {
-				return nil, usageError{fmt.Sprintf("%s: --portal %s: %s is there already", command, a, p.Listen), "leave out one of the two"}
+				return nil, config.Usage(fmt.Sprintf("%s: --portal %s overlaps with %s", command, a, p.Listen), "leave out one of the two")
 			}
 		}
 		portals = append(portals, config.Portal{Listen: a, Group: config.DefaultPortalGroup})
 	}
 	if len(portals) > config.MaxPortals {
-		return nil, usageError{fmt.Sprintf("%s: %d portals", command, len(portals)), fmt.Sprintf("at most %d", config.MaxPortals)}
+		return nil, config.Usage(fmt.Sprintf("%s: %d portals", command, len(portals)), fmt.Sprintf("at most %d", config.MaxPortals))
 	}
 	return portals, nil
 }
@@ -98,17 +108,17 @@ func nodeConfig(c *call) (*config.Config, error) {
 	file, dir, command := c.String("config"), c.String("dir"), c.Command.HelpName
 	switch {
 	case file != "" && dir != "":
-		return nil, usageError{command + ": --config contradicts --dir", "leave one of them out"}
+		return nil, config.Usage(command+": --config contradicts --dir", "leave one of them out")
 	case c.IsSet("portal") && dir == "":
-		return nil, usageError{command + ": --portal goes with --dir", "portals of a configuration are in its [[portal]] tables"}
+		return nil, config.Usage(command+": --portal needs --dir", "in a configuration file, use [[portal]] tables")
 	case c.IsSet("listen") && dir == "":
-		return nil, usageError{command + ": --listen goes with --dir", "in a configuration it is cluster.listen"}
+		return nil, config.Usage(command+": --listen needs --dir", "in a configuration file, set cluster.listen")
 	case c.IsSet("name") && dir == "":
-		return nil, usageError{command + ": --name goes with --dir", "in a configuration it is node.name"}
+		return nil, config.Usage(command+": --name needs --dir", "in a configuration file, set node.name")
 	case dir == "":
-		conf, err := config.Load(or(file, config.DefaultFile))
+		conf, err := config.Load(cmp.Or(file, config.DefaultFile))
 		if errors.Is(err, fs.ErrPermission) {
-			err = hinted{err, "run the command as root: it then acts as the user whose node this is"}
+			err = config.WithHint(err, "run the command as root; it switches to the node's user")
 		}
 		return conf, err
 	}
@@ -126,22 +136,23 @@ func nodeConfig(c *call) (*config.Config, error) {
 	}
 	if name := c.String("name"); name != "" {
 		if err := config.CheckNodeName(name); err != nil {
-			return nil, usageError{fmt.Sprintf("%s: --name %s: %v", command, name, err), `choose something like "petal-1"`}
+			return nil, config.Usage(fmt.Sprintf("%s: --name %s: %v", command, name, err), `choose something like "petal-1"`)
 		}
 		conf.Node.Name = name
 	}
 	if listen := c.String("listen"); listen != "" {
 		if err := config.CheckAddress(listen); err != nil {
-			return nil, usageError{fmt.Sprintf("%s: --listen %s: %v", command, listen, err), `write the address that the other nodes reach, such as "192.0.2.11:3259"`}
+			return nil, config.Usage(fmt.Sprintf("%s: --listen %s: %v", command, listen, err),
+				`write the address that the other nodes reach, such as "192.0.2.11:3259"`)
 		}
 		conf.Cluster.Listen = listen
 	}
 	return conf, nil
 }
 
-// collectSooner lets the heap grow by a quarter between collections, not to twice its size. Most of
-// it is Pebble's cache and tables, which have no pointers, and commands allocate nothing, so
-// collections stay cheap and rare. GOGC in the environment overrides that.
+// collectSooner lets the heap grow by only a quarter between garbage collections, instead of doubling. Collections
+// are still cheap and rare, because most of the heap is Pebble's cache and tables, which have no pointers, and
+// SCSI commands allocate nothing. GOGC in the environment overrides it.
 func collectSooner() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(25)

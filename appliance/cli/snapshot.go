@@ -14,30 +14,31 @@ import (
 )
 
 func (s streams) snapshot() *cli.Command {
-	return group("snapshot", "keep disks as they are now, go back to that, or make other disks of it",
-		s.snapshotCreate(), s.snapshotList(), s.snapshotShow(), s.snapshotDelete(), s.snapshotRollback(), s.snapshotClone(), s.snapshotExport(), s.snapshotSchedule(),
+	return group("snapshot", "create, restore, clone and transfer snapshots",
+		s.snapshotCreate(), s.snapshotList(), s.snapshotShow(), s.snapshotDelete(), s.snapshotRollback(),
+		s.snapshotClone(), s.snapshotExport(), s.snapshotSchedule(),
 		s.snapshotDiff(), s.snapshotSend(), s.snapshotReceive())
 }
 
-// snapshotArg takes an argument DISK@NAME apart.
+// snapshotArg parses an argument of the form DISK@NAME.
 func snapshotArg(c *call, text string) (disk, name string, err error) {
 	disk, name, err = api.ParseSnapshot(text)
 	if err != nil {
-		return "", "", usageError{fmt.Sprintf("%s: %q is no snapshot", c.Command.HelpName, text), "a snapshot is written DISK@NAME: `petal snapshot list` shows them"}
+		return "", "", c.misuse(fmt.Sprintf("%q is not a snapshot", text), "a snapshot is written DISK@NAME: `petal snapshot list` shows them")
 	}
 	return disk, name, nil
 }
 
-// labelWords are labels as they are written at the command line, in order.
-func labelWords(labels map[string]string) string {
+// labelsText returns sorted labels in the form KEY=VALUE.
+func labelsText(labels map[string]string) string {
 	var words []string
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		words = append(words, key+"="+labels[key])
 	}
-	return orDash(strings.Join(words, " "))
+	return spaced(words)
 }
 
-// age is how long ago something was, in its greatest unit.
+// age returns the time since t in its largest unit.
 func age(t time.Time) string {
 	d := time.Since(t)
 	switch {
@@ -51,24 +52,55 @@ func age(t time.Time) string {
 	return fmt.Sprintf("%ds", max(0, d/time.Second))
 }
 
-// showSnapshots prints a table. branches, which may be nil, has what stands before each name.
+// showSnapshots prints a table of snapshots. branches, which may be nil, has a prefix for each name.
 func showSnapshots(w io.Writer, list []api.Snapshot, branches map[string]string) {
 	rows := make([][]string, len(list))
 	for i, s := range list {
 		moment, _, _ := strings.Cut(s.Cut, "-")
-		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own), size(s.Shared), age(s.Created), moment, labelWords(s.Labels), clonesOf(s)}
+		rows[i] = []string{branches[s.String()] + s.String(), size(s.Size), size(s.Own),
+			size(s.Shared), age(s.Created), moment, labelsText(s.Labels), clonesOf(s)}
 	}
 	columns(w, []string{"snapshot", ">size", ">own", ">shared", ">age", "moment", "labels", "clones"}, rows)
 }
 
-// clonesOf names the clones of a snapshot, and what hosts have copied from it by map.
+// clonesOf lists the clones of a snapshot, and the amount of data that offloaded copies read from it.
 func clonesOf(s api.Snapshot) string {
 	words := slices.Clone(s.Clones)
 	switch {
 	case s.Deleting:
-		words = append(words, "(being deleted; "+size(s.Referenced)+" of copies get their own data)")
+		words = append(words, "(being deleted; "+size(s.Referenced)+" of offloaded copies is being written out)")
 	case s.Referenced > 0:
 		words = append(words, "("+size(s.Referenced)+" of copies by map)")
 	}
-	return orDash(strings.Join(words, " "))
+	return spaced(words)
+}
+
+func (s streams) snapshotDelete() *cli.Command {
+	return s.command(spec{
+		name: "delete", usage: "delete snapshots", args: "DISK@NAME...",
+		description: `This cannot be undone. The disk, its other snapshots and its clones are not affected.
+
+If offloaded copies ("--offload map") refer to a snapshot, it stays in the list until
+their data has been written out. That takes time and space.`,
+		flags: nodeFlags(),
+		run: func(c *call) error {
+			all := c.Args().Slice()
+			for _, text := range all { // none is deleted if one is mistyped
+				disk, name, err := snapshotArg(c, text)
+				if err == nil {
+					_, err = c.node().Snapshot(c.ctx(), disk, name)
+				}
+				if err != nil {
+					return err
+				}
+			}
+			for _, text := range all {
+				disk, name, _ := snapshotArg(c, text)
+				if err := c.node().DeleteSnapshot(c.ctx(), disk, name); err != nil {
+					return err
+				}
+			}
+			return c.result(map[string][]string{"deleted": all}, func(io.Writer) {})
+		},
+	})
 }

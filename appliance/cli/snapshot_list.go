@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"fmt"
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,18 +13,20 @@ import (
 func (s streams) snapshotList() *cli.Command {
 	return s.command(spec{
 		name: "list", usage: "list the snapshots of a disk, or of all disks", args: "[DISK]",
-		description: `Those of each disk are in order of time, oldest first. Snapshots with the same MOMENT
-were made together. SIZE is the disk's size at that time. OWN is the space that the
-snapshot takes by itself: what was written since the one before it and is still kept.
-SHARED is the space of the earlier ones on which it builds.
-Those with the label petal-offload were made by petal, for hosts' copies by map; CLONES
-says how much of such copies refers to each.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "tree", Usage: "put each snapshot below the one on which it builds; clones and rollbacks make branches"}), run: runSnapshotList,
+		description: `The snapshots of each disk are listed oldest first. Snapshots with the same MOMENT were
+created together. SIZE is the size of the disk at that time. OWN is the space that only
+this snapshot adds: data that was written since the previous snapshot and is still kept.
+SHARED is the space of the earlier snapshots that it depends on.
+
+petal creates the snapshots with the label petal-offload for offloaded copies. For
+these, CLONES shows how much copied data refers to them.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "tree",
+			Usage: "show each snapshot below its parent; clones and rollbacks create branches"}), run: runSnapshotList,
 	})
 }
 
 func runSnapshotList(c *call) error {
-	list, err := c.node().Snapshots(c.Context.Context, c.Args().First())
+	list, err := c.node().Snapshots(c.ctx(), c.arg(0))
 	if err != nil {
 		return err
 	}
@@ -33,8 +37,8 @@ func runSnapshotList(c *call) error {
 	return c.result(list, func(w io.Writer) { showSnapshots(w, list, branches) })
 }
 
-// asTree puts each snapshot after the one on which it builds, and returns the lines to be drawn
-// before each name. An only child stands right below its parent, so that a long chain stays narrow.
+// asTree sorts each snapshot after its parent, and returns the branch lines to draw before each name. An only
+// child is not indented, so that a long chain stays narrow.
 func asTree(list []api.Snapshot) (ordered []api.Snapshot, branches map[string]string) {
 	ordered, branches = []api.Snapshot{}, map[string]string{}
 	for _, s := range list {
@@ -64,4 +68,44 @@ func asTree(list []api.Snapshot) (ordered []api.Snapshot, branches map[string]st
 	}
 	walk("", "")
 	return ordered, branches
+}
+
+func (s streams) snapshotShow() *cli.Command {
+	return s.command(spec{name: "show", usage: "show the details of a snapshot", args: "DISK@NAME", flags: nodeFlags(), run: runSnapshotShow})
+}
+
+func runSnapshotShow(c *call) error {
+	disk, name, err := snapshotArg(c, c.arg(0))
+	if err != nil {
+		return err
+	}
+	node := c.node()
+	s, err := node.Snapshot(c.ctx(), disk, name)
+	if err != nil {
+		return err
+	}
+	var with []string
+	if !c.Bool("json") {
+		all, err := node.Snapshots(c.ctx(), "")
+		if err != nil {
+			return err
+		}
+		for _, other := range all {
+			if other.Cut == s.Cut && other.String() != s.String() {
+				with = append(with, other.String())
+			}
+		}
+	}
+	return c.result(s, func(w io.Writer) {
+		facts(w,
+			"snapshot", s.String(),
+			"size", fmt.Sprintf("%s (%d bytes)", size(s.Size), s.Size),
+			"own", size(s.Own),
+			"shared", size(s.Shared),
+			"builds on", orDash(s.Parent),
+			"created", fmt.Sprintf("%s (%s ago)", s.Created.Local().Format(time.RFC3339), age(s.Created)),
+			"labels", labelsText(s.Labels),
+			"same moment", spaced(with),
+			"clones", clonesOf(s))
+	})
 }

@@ -13,19 +13,20 @@ import (
 
 func (s streams) snapshotReceive() *cli.Command {
 	return s.command(spec{
-		name: "receive", usage: "make a disk of a stream, or take one on to the next snapshot", args: "[FILE] NAME",
-		description: `It reads what ` + "`petal snapshot send`" + ` has written, from FILE or standard input.
+		name: "receive", usage: "create or update a disk from a snapshot stream", args: "[FILE] NAME",
+		description: `Reads the output of "petal snapshot send" from FILE or from standard input.
 
-A stream of a whole snapshot makes the disk NAME, which has a snapshot of the same name, and
-is not exported without --export. A stream of what has changed since a snapshot is for a disk
-that has that one, and has not changed since: it gets the later contents, and that snapshot.
+A full stream creates the disk NAME, with a snapshot that has the name of the original.
+The disk is exported only with --export. An incremental stream updates a disk that has
+the base snapshot and has not changed since then. The disk gets the new contents and the
+new snapshot.
 
-Until all has come, the disk is not there, or as it was. What has come so far is in a disk
-NAME.part-... meanwhile. If the command is cut short, give it again with the same snapshot:
-it goes on where it was. To give up, delete that disk.`,
+The disk is created or updated only when the stream is complete. Until then the data is
+stored in a disk named NAME.part-.... If the command is interrupted, run it again with
+the same snapshot to resume. To cancel, delete that disk.`,
 		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "scheme", Usage: "of a new disk: " + schemeUsage, DefaultText: "mirror where there are two nodes"},
-			&cli.BoolFlag{Name: "export", Usage: "export a new disk; --to, --open, --target and --lun do so, too"},
+			&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
+			&cli.BoolFlag{Name: "export", Usage: "export a new disk (implied by --to, --open, --target and --lun)"},
 			&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
 		}, newDiskFlags()...)...),
 		run: runSnapshotReceive,
@@ -33,58 +34,59 @@ it goes on where it was. To give up, delete that disk.`,
 }
 
 func runSnapshotReceive(c *call) error {
-	ask, err := c.newReceive()
+	req, err := c.newReceive()
 	if err != nil {
 		return err
 	}
-	ask.Export, ask.Force = c.Bool("export") || c.Bool("open") || c.IsSet("to") || c.IsSet("target") || c.IsSet("lun"), c.Bool("force")
-	from, name := c.in, c.Args().Get(c.NArg()-1)
-	if path := c.Args().First(); c.NArg() == 2 && path != "-" {
+	req.Export, req.Force = c.Bool("export") || c.Bool("open") || c.IsSet("to") || c.IsSet("target") || c.IsSet("lun"), c.Bool("force")
+	from, name := c.in, c.arg(c.NArg()-1)
+	if path := c.arg(0); c.NArg() == 2 && path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return usageError{fmt.Sprintf("%s: %v", c.Command.HelpName, err), "name a file that `petal snapshot send -o` has written"}
+			return c.misuse(fmt.Sprintf("%v", err), "name a file that `petal snapshot send -o` has written")
 		}
 		defer f.Close()
 		from = f
 	} else if c.terminal() != nil {
-		return usageError{c.Command.HelpName + ": there is no stream", "name a file, or have `petal snapshot send` write to this command"}
+		return c.misuse("there is no stream", "name a file, or pipe the output of `petal snapshot send` into this command")
 	}
-	ctx, cancel := c.untilEnded()
+	ctx, cancel := c.untilSignalOrHangup()
 	defer cancel()
-	return c.sendTo(ctx, name, from, ask)
+	return c.sendTo(ctx, name, from, req)
 }
 
-// newReceive asks for a new disk that behaves and is exported as the flags say.
+// newReceive returns a request with the settings of the flags for a new disk.
 func (c *call) newReceive() (api.Receive, error) {
 	if err := checkScheme(c); err != nil {
 		return api.Receive{}, err
 	}
 	var d api.NewDisk
-	err := c.describe(&d)
-	ask := api.Receive{Scheme: c.String("scheme"), Export: !d.NoExport, Target: d.Target, Initiators: d.Initiators, Open: d.Open, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
+	err := c.applyExportFlags(&d)
+	req := api.Receive{Scheme: c.String("scheme"), Export: !d.NoExport, Target: d.Target,
+		Initiators: d.Initiators, Open: d.Open, WriteBack: d.WriteBack, ReadOnly: d.ReadOnly}
 	if d.LUN != nil {
-		ask.LUN = fmt.Sprint(*d.LUN)
+		req.LUN = fmt.Sprint(*d.LUN)
 	}
-	return ask, err
+	return req, err
 }
 
-// sendTo has the node make a disk of a stream, and prints the disk.
-func (c *call) sendTo(ctx context.Context, name string, from io.Reader, ask api.Receive) error {
+// sendTo uploads a stream to the node, and prints the resulting disk.
+func (c *call) sendTo(ctx context.Context, name string, from io.Reader, req api.Receive) error {
 	var d api.Disk
 	err := c.interruptible(ctx, func() error {
-		p, err := c.pass(from)
+		p, err := c.checkStream(from)
 		if err != nil {
 			return err
 		}
 		defer p.line.clear()
-		d, err = c.node().Receive(ctx, name, ask, untilError{p})
-		if bad := p.bad.Load(); err != nil && bad != nil { // the node only knows that no more has come
+		d, err = c.node().Receive(ctx, name, req, untilError{p})
+		if bad := p.bad.Load(); err != nil && bad != nil { // the node knows only that the stream ended early
 			return *bad
 		}
 		return err
 	})
 	if err != nil {
-		return err
+		return err // after an interrupt, the upload may still assign d
 	}
-	return c.result(d, func(w io.Writer) { fmt.Fprintf(w, "%s %s %s\n", d.Name, size(d.Size), exports(d.Exports)) })
+	return show(c, d, nil, showNewDisk)
 }

@@ -8,21 +8,21 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
 )
 
 func (s streams) snapshotRollback() *cli.Command {
 	return s.command(spec{
-		name: "rollback", usage: "take a disk back to a snapshot", args: "DISK@NAME",
-		description: `The disk gets the contents and the size that it had then. What was written since is lost,
-unless --keep-as keeps it as one more snapshot. All snapshots stay, the later ones too.
+		name: "rollback", usage: "restore a disk to the state of a snapshot", args: "DISK@NAME",
+		description: `The disk gets the contents and the size of the snapshot. All later writes are lost,
+unless --keep-as saves them in another snapshot. All snapshots remain, including later
+ones. At a terminal the command asks for confirmation.
 
-Unmount the disk at its hosts and log them out first. While one is logged in, at any node,
-the command is refused without --force: a host that has the disk mounted still has parts
-of the later contents in memory, and damages the file system with them.
-
-At a terminal it asks first.`,
+First unmount the disk on its hosts and log them out. While a host is logged in at any
+node, the command is refused without --force. A host that has the disk mounted still
+caches parts of the newer contents, and would corrupt the file system.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "keep-as", Usage: "keep the disk as it is until then as the snapshot DISK@`NAME`"},
+			&cli.StringFlag{Name: "keep-as", Usage: "save the current contents as the snapshot DISK@`NAME`"},
 			&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
 		),
@@ -31,13 +31,13 @@ At a terminal it asks first.`,
 }
 
 func runSnapshotRollback(c *call) error {
-	disk, name, err := snapshotArg(c, c.Args().First())
+	disk, name, err := snapshotArg(c, c.arg(0))
 	if err != nil {
 		return err
 	}
 	node, keep := c.node(), c.String("keep-as")
 	if !c.Bool("yes") && c.terminal() != nil {
-		s, err := node.Snapshot(c.Context.Context, disk, name)
+		s, err := node.Snapshot(c.ctx(), disk, name)
 		if err != nil {
 			return err
 		}
@@ -45,18 +45,16 @@ func runSnapshotRollback(c *call) error {
 		if keep != "" {
 			what = "is kept as " + disk + "@" + keep
 		}
-		if !c.confirm(fmt.Sprintf("Disk %s goes back to how it was %s ago. What was written since %s. Type yes to go on: ", disk, age(s.Created), what)) {
-			return hinted{errors.New("petal snapshot rollback: nothing is changed"), "--yes goes on without a question"}
+		if !c.confirm(fmt.Sprintf("Disk %s will be restored to its state of %s ago. Data written since then %s. Type yes to continue: ",
+			disk, age(s.Created), what)) {
+			return config.WithHint(errors.New("petal snapshot rollback: nothing was changed"), "--yes skips the question")
 		}
 	}
-	d, err := node.RollBack(c.Context.Context, disk, api.Rollback{Snapshot: name, KeepAs: keep, Force: c.Bool("force")})
-	if err != nil {
-		return err
-	}
-	return c.result(d, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is as it was in %s@%s\n", disk, disk, name)
+	d, err := node.RollBack(c.ctx(), disk, api.Rollback{Snapshot: name, KeepAs: keep, Force: c.Bool("force")})
+	return show(c, d, err, func(w io.Writer, _ api.Disk) {
+		fmt.Fprintf(w, "%s has the contents of %s@%s\n", disk, disk, name)
 		if keep != "" {
-			fmt.Fprintf(w, "%s@%s is how it was until now\n", disk, keep)
+			fmt.Fprintf(w, "its previous contents are in %s@%s\n", disk, keep)
 		}
 	})
 }

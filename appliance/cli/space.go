@@ -7,13 +7,13 @@ import (
 	"petal/appliance/api"
 )
 
-// space returns what the cluster holds and could hold. It is nil if the node can't know that without
-// a majority, or runs an older release.
+// space returns the cluster's used and available space. It returns nil if the node has no quorum or runs petal
+// 0.1.
 func (c *call) space(node *api.Client, st api.Status) *api.Space {
 	if !st.Cluster.Quorum {
 		return nil
 	}
-	space, err := node.Space(c.Context.Context)
+	space, err := node.Space(c.ctx())
 	if err != nil {
 		return nil
 	}
@@ -32,7 +32,7 @@ func paritySizes(p *api.Parity) []string {
 	return []string{about + size(p.Hot), about + size(p.Sealed), about + size(p.Overhead)}
 }
 
-// parityFacts returns the facts about what disks with parity hold, if there are any.
+// parityFacts returns the facts about the space of parity disks, or nil if there are none.
 func parityFacts(p *api.Parity) []string {
 	if p == nil {
 		return nil
@@ -48,7 +48,8 @@ func parityFacts(p *api.Parity) []string {
 	return []string{"parity", text}
 }
 
-// spaceFacts returns the facts about a cluster's space. A lone node's bricks say it all.
+// spaceFacts returns the facts about a cluster's space. It returns nil for a single node, whose bricks already
+// show them.
 func spaceFacts(s *api.Space) []string {
 	if s == nil || len(s.Capacity) < 2 {
 		return nil

@@ -12,49 +12,44 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/appliance/config"
 	"petal/appliance/stream"
 )
 
-// passing is a stream on its way through: it is checked, and a terminal shows how far it is.
-type passing struct {
+// checkedStream verifies a stream while it is read, and shows the progress at a terminal.
+type checkedStream struct {
 	s    *stream.Reader
 	line progressLine
-	rest []byte                // of the last frame
-	bad  atomic.Pointer[error] // why it can't be read; who sends it elsewhere may read on for a moment
+	rest []byte                // unread part of the last frame
+	bad  atomic.Pointer[error] // why the stream is unreadable; atomic because an upload may still be reading
 
 	began, shown time.Time
 	bytes        uint64
 }
 
-// pass begins to read a stream.
-func (c *call) pass(r io.Reader) (*passing, error) {
+// checkStream reads the header of a stream.
+func (c *call) checkStream(r io.Reader) (*checkedStream, error) {
 	s, err := stream.NewReader(r)
 	if err != nil {
 		return nil, streamError(err)
 	}
-	return &passing{s: s, line: progressLine{c: c}, began: time.Now()}, nil
+	return &checkedStream{s: s, line: progressLine{c: c}, began: time.Now()}, nil
 }
 
-// streamError is a refusal if the stream is not what it should be.
+// streamError converts the error of an invalid stream to a refusal.
 func streamError(err error) error {
 	var damage *stream.Damage
 	switch {
 	case errors.As(err, &damage):
 		return &api.Error{Kind: api.Invalid, Message: damage.Error(), Advice: damage.Hint()}
 	case errors.Is(err, stream.ErrNewer), errors.Is(err, stream.ErrNoStream):
-		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "`petal disk import` takes images of other programs"}
+		return &api.Error{Kind: api.Invalid, Message: err.Error(), Advice: "to import an image from another program, use `petal disk import`"}
 	}
 	return err
 }
 
-// isKind reports whether err is an error of the API of that kind.
-func isKind(err error, kind api.Kind) bool {
-	refused, ok := errors.AsType[*api.Error](err)
-	return ok && refused.Kind == kind
-}
-
-// Read returns the stream as it is.
-func (p *passing) Read(b []byte) (int, error) {
+// Read returns the bytes of the stream unchanged.
+func (p *checkedStream) Read(b []byte) (int, error) {
 	if len(p.rest) == 0 {
 		f, err := p.s.Next()
 		if err != nil {
@@ -73,8 +68,8 @@ func (p *passing) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-func (p *passing) show(offset uint64) {
-	if !isTerminal(p.line.c.err) || time.Since(p.shown) < drainPoll {
+func (p *checkedStream) show(offset uint64) {
+	if !isTerminal(p.line.c.err) || time.Since(p.shown) < pollInterval {
 		return
 	}
 	p.shown = time.Now()
@@ -86,8 +81,8 @@ func (p *passing) show(offset uint64) {
 	p.line.say(fmt.Sprintf("%s: %s, %s sent, %s/s", p.s.Header, done, size(p.bytes), size(uint64(rate))))
 }
 
-// untilError ends a reader at its first error as if that were its end. A node that gets a stream without an end
-// answers when it has stopped working on it, which it cannot do if the connection is closed.
+// untilError turns the first error of a reader into io.EOF. When a node receives a truncated stream, it responds
+// after it has stopped processing it. It could not do that if the connection were closed.
 type untilError struct{ io.Reader }
 
 func (r untilError) Read(b []byte) (int, error) {
@@ -98,9 +93,10 @@ func (r untilError) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// untilEnded is untilSignal for commands that move data. They also stop at SIGHUP, unless nohup has made that ignored.
-// A closed pipe makes their writes fail instead of ending the process, so that they can clean up.
-func (c *call) untilEnded() (context.Context, context.CancelFunc) {
+// untilSignalOrHangup is like untilSignal for commands that transfer data. The context also ends at SIGHUP, unless
+// nohup ignores that. Writes to a closed pipe fail instead of ending the process, so that the command can clean
+// up.
+func (c *call) untilSignalOrHangup() (context.Context, context.CancelFunc) {
 	ctx, cancel := c.untilSignal()
 	stopHangups := func() {}
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -126,5 +122,5 @@ func (c *call) interruptible(ctx context.Context, do func() error) error {
 }
 
 func (c *call) interrupted() error {
-	return hinted{errors.New(c.Command.HelpName + ": interrupted"), "run the command again"}
+	return config.WithHint(errors.New(c.Command.HelpName+": interrupted"), "run the command again")
 }

@@ -13,17 +13,14 @@ import (
 )
 
 func (s streams) target() *cli.Command {
-	return group("target", "list targets, map disks, say who may log in",
+	return group("target", "manage iSCSI targets, their LUNs and their access rules",
 		s.targetList(), s.targetShow(), s.targetCreate(), s.targetRename(), s.targetDelete(), s.targetMap(), s.targetUnmap(), s.targetMask(),
 		s.targetACL(), s.targetCHAP(), s.targetGroup(), s.targetOffer(), s.targetShare())
 }
 
 // targetResult prints a target that a request has returned, or returns the request's error.
 func (c *call) targetResult(t api.Target, err error) error {
-	if err != nil {
-		return err
-	}
-	return c.result(t, func(w io.Writer) { showTarget(w, t) })
+	return show(c, t, err, showTarget)
 }
 
 func showTarget(w io.Writer, t api.Target) {
@@ -50,8 +47,8 @@ func showTarget(w io.Writer, t api.Target) {
 	facts(w, append(lines, "sessions", fmt.Sprintf("%d at this node", t.Sessions))...)
 }
 
-// listFlag returns the words of a flag that replaces a list as a whole, or nil if it was not given.
-// Only the word "all" gives the empty list, so that an empty variable of a script opens nothing.
+// listFlag returns the words of a flag that replaces a whole list, or nil if it was not given. Only the word "all"
+// gives the empty list, so that an unset variable in a script does not remove a restriction.
 func (c *call) listFlag(name string) (*[]string, error) {
 	if !c.IsSet(name) {
 		return nil, nil
@@ -61,7 +58,8 @@ func (c *call) listFlag(name string) (*[]string, error) {
 	case slices.Equal(words, []string{"all"}):
 		return &[]string{}, nil
 	case len(words) == 0 || slices.Contains(words, "") || slices.Contains(words, "all"):
-		return nil, usageError{fmt.Sprintf("%s: --%s %q", c.Command.HelpName, name, strings.Join(words, ",")), "give a list with commas and without empty entries, or only the word all"}
+		return nil, c.misuse(fmt.Sprintf("--%s %q", name, strings.Join(words, ",")),
+			"give a comma-separated list without empty entries, or the single word all")
 	}
 	return &words, nil
 }
@@ -71,10 +69,10 @@ func luns(t api.Target) string {
 	for i, l := range t.LUNs {
 		parts[i] = fmt.Sprintf("%d=%s", l.Number, l.Disk)
 	}
-	return orDash(strings.Join(parts, " "))
+	return spaced(parts)
 }
 
-// hostNames writes a list of initiators and groups.
+// hostNames formats a list of initiators and groups.
 func hostNames(list []string) string {
 	if len(list) == 0 {
 		return "all"
@@ -88,7 +86,7 @@ func hostNames(list []string) string {
 	return strings.Join(names, " ")
 }
 
-// targetCHAPText says in a few words which accounts a target has.
+// targetCHAPText summarizes the CHAP accounts of a target.
 func targetCHAPText(t api.Target) string {
 	switch {
 	case len(t.Users) == 0:
@@ -107,4 +105,67 @@ func chapText(a api.CHAP) string {
 		return "user " + a.User
 	}
 	return "user " + a.User + ", mutual user " + a.MutualUser
+}
+
+func (s streams) targetList() *cli.Command {
+	return s.command(spec{name: "list", usage: "list all targets", flags: nodeFlags(), run: listing((*api.Client).Targets, showTargets)})
+}
+
+func showTargets(w io.Writer, targets []api.Target) {
+	rows := make([][]string, len(targets))
+	for i, t := range targets {
+		initiators := "all"
+		if n := len(t.Initiators); n > 0 {
+			initiators = fmt.Sprint(n)
+		}
+		rows[i] = []string{t.Name, luns(t), initiators, targetCHAPText(t), fmt.Sprint(t.Sessions)}
+	}
+	columns(w, []string{"name", "luns", ">initiators", "chap", ">sessions here"}, rows)
+}
+
+func (s streams) targetShow() *cli.Command {
+	return s.command(spec{name: "show", usage: "show the details of a target", args: "IQN", flags: nodeFlags(), run: runTargetShow})
+}
+
+func runTargetShow(c *call) error {
+	return c.targetResult(c.node().Target(c.ctx(), c.arg(0)))
+}
+
+func (s streams) targetCreate() *cli.Command {
+	return s.command(spec{name: "create", usage: "create a target without LUNs", args: "IQN", flags: nodeFlags(), run: runTargetCreate})
+}
+
+func runTargetCreate(c *call) error {
+	return c.targetResult(c.node().CreateTarget(c.ctx(), c.arg(0)))
+}
+
+func (s streams) targetRename() *cli.Command {
+	return s.command(spec{
+		name: "rename", usage: "rename a target", args: "IQN NEW",
+		description: `The target keeps its LUNs, access list, accounts and portals, and its disks keep their
+WWIDs. Hosts must discover it again.
+
+Without --force, the command is refused while initiators are logged in to the target at
+any node, or if hosts may remember other disks under the new name.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "rename it even while it is in use; its sessions end"}),
+		run: func(c *call) error {
+			return c.targetResult(c.node().RenameTarget(c.ctx(), c.arg(0), api.Rename{Name: c.arg(1), Force: c.Bool("force")}))
+		},
+	})
+}
+
+func (s streams) targetDelete() *cli.Command {
+	return s.command(spec{
+		name: "delete", usage: "delete a target, but not its disks", args: "IQN",
+		description: `Without --force, the command is refused while initiators are logged in to the target at
+any node.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"}),
+		run: func(c *call) error {
+			name := c.arg(0)
+			if err := c.node().DeleteTarget(c.ctx(), name, c.Bool("force")); err != nil {
+				return err
+			}
+			return c.done("deleted", name)
+		},
+	})
 }

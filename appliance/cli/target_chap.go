@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"io"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,38 +10,41 @@ import (
 
 func (s streams) targetCHAP() *cli.Command {
 	return s.command(spec{
-		name: "chap", usage: "show or set CHAP of a target, or of discovery", args: "[IQN]",
-		description: `Without flags the command shows the users. It reads secrets from files or, with "-", from
-standard input, one per line; at a terminal it asks for them. It never takes them from the
-command line, where every user of the machine could see them.
-Both directions are always set together: without --mutual-user, targets do not
-authenticate themselves to initiators any more.
+		name: "chap", usage: "show or set the CHAP accounts of a target or of discovery", args: "[IQN]",
+		description: `Without flags, the command shows the users. Secrets are read from files, or with "-"
+from standard input, one on each line. At a terminal the command prompts for them. They
+are never accepted on the command line, where all users of the machine could see them.
 
-With --for, the account is that of one initiator or group. An initiator must use its own
-account if it has one, else that of one of its groups, else the target's. If the target
-has accounts and none is for the initiator, it is refused. Removing an account ends the
-sessions that logged in with it, unless it was the last; nothing else here ends any.`,
+Both directions are always set together. If you omit --mutual-user, the target stops
+authenticating itself to initiators.
+
+With --for, the account belongs to one initiator or group. An initiator must use its own
+account if it has one, else the account of one of its groups, else the target's account.
+If the target has accounts and none applies, the initiator is refused.
+
+Removing an account ends the sessions that logged in with it, unless it was the last
+account. Other changes do not end sessions.`,
 		flags: nodeFlags(
-			&cli.BoolFlag{Name: "discovery", Usage: "of discovery sessions, instead of a target"},
+			&cli.BoolFlag{Name: "discovery", Usage: "use the account of discovery sessions instead of a target"},
 			&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
 			&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the initiator's secret, 12 to 255 bytes; - for standard input"},
 			&cli.StringFlag{Name: "mutual-user", Usage: "the target's `USER`, for mutual authentication"},
 			&cli.StringFlag{Name: "mutual-secret-file", Usage: "`FILE` with the target's secret"},
 			&cli.BoolFlag{Name: "off", Usage: "remove the account; if the target has no other, initiators log in without authentication"},
 			&cli.StringFlag{Name: "for", Usage: "the account of `INITIATOR|GROUP`, instead of the target's own"},
-			&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, and let initiators in without authentication"},
+			&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, so that initiators log in without authentication"},
 		),
 		run: runTargetCHAP,
 	})
 }
 
 func runTargetCHAP(c *call) error {
-	name, discovery := c.Args().First(), c.Bool("discovery")
+	name, discovery := c.arg(0), c.Bool("discovery")
 	if (name == "") != discovery {
-		return usageError{"petal target chap: either a target or --discovery", "usage: petal target chap IQN, or petal target chap --discovery"}
+		return c.misuse("give either a target or --discovery", "usage: petal target chap IQN, or petal target chap --discovery")
 	}
 	if discovery && (c.IsSet("for") || c.Bool("clear")) {
-		return usageError{"petal target chap: discovery has only one account", "leave --for and --clear out; --off removes it"}
+		return c.misuse("discovery has only one account", "leave --for and --clear out; --off removes it")
 	}
 	if c.Bool("clear") {
 		return clearCHAP(c, name)
@@ -51,18 +53,15 @@ func runTargetCHAP(c *call) error {
 	if err != nil {
 		return err
 	}
-	node, ctx := c.node(), c.Context.Context
+	node, ctx := c.node(), c.ctx()
 	if discovery {
 		now, err := c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { return node.DiscoveryCHAP(ctx) },
 			func() error { return node.SetDiscoveryCHAP(ctx, account) })
-		if err != nil {
-			return err
-		}
-		return c.result(now, func(w io.Writer) { facts(w, "discovery chap", chapText(now)) })
+		return c.line(now, err, "discovery chap  %s", chapText(now))
 	}
 	who := c.String("for")
-	if c.IsSet("for") && who == "" { // a variable of a script, perhaps: all would get the account
-		return usageError{"petal target chap: --for names nobody", "give the name of an initiator or a group"}
+	if c.IsSet("for") && who == "" { // an unset variable in a script must not give the account to all initiators
+		return c.misuse("--for is empty", "give the name of an initiator or a group")
 	}
 	var t api.Target
 	_, err = c.changeCHAP(change, account.User != "", func() (api.CHAP, error) { t, err = node.Target(ctx, name); return accountFor(t, who), err },
@@ -77,7 +76,7 @@ func runTargetCHAP(c *call) error {
 	return c.targetResult(t, err)
 }
 
-// accountFor returns the account of an initiator or a group, or, without one, the target's own.
+// accountFor returns the account of an initiator or a group, or the target's own account if who is empty.
 func accountFor(t api.Target, who string) api.CHAP {
 	if who == "" {
 		return t.CHAP
@@ -93,15 +92,14 @@ func accountFor(t api.Target, who string) api.CHAP {
 func clearCHAP(c *call, target string) error {
 	for _, flag := range []string{"for", "user", "secret-file", "mutual-user", "mutual-secret-file"} {
 		if c.IsSet(flag) {
-			return usageError{"petal target chap: --clear contradicts --" + flag, "--clear removes all accounts, and --off one"}
+			return c.misuse("--clear contradicts --"+flag, "--clear removes all accounts; --off removes one")
 		}
 	}
-	return c.targetResult(c.node().ClearCHAP(c.Context.Context, target))
+	return c.targetResult(c.node().ClearCHAP(c.ctx(), target))
 }
 
-// changeCHAP changes an account if the flags require it, and returns the account that applies
-// afterwards. An account is always set as a whole. If that ends the authentication of the target,
-// while initiators still authenticate themselves, the user is told.
+// changeCHAP calls set if change is true, and returns the resulting account. An account is always replaced as a
+// whole, so changeCHAP warns if that turns off mutual authentication while one-way authentication stays on.
 func (c *call) changeCHAP(change, on bool, get func() (api.CHAP, error), set func() error) (api.CHAP, error) {
 	before, err := get()
 	if err != nil || !change {
@@ -123,18 +121,18 @@ func chapAccount(c *call) (a api.CHAPAccount, change bool, err error) {
 	user, mutual := c.String("user"), c.String("mutual-user")
 	if c.Bool("off") {
 		if user != "" || mutual != "" {
-			return a, false, usageError{"petal target chap: --off contradicts --user", "leave one of them out"}
+			return a, false, c.misuse("--off contradicts --user", "leave one of them out")
 		}
 		return a, true, nil
 	}
 	for _, pair := range [][2]string{{"user", "secret-file"}, {"mutual-user", "mutual-secret-file"}} {
 		if (c.String(pair[0]) == "") != (c.String(pair[1]) == "") {
-			return a, false, usageError{fmt.Sprintf("petal target chap: --%s and --%s go together", pair[0], pair[1]), "give both"}
+			return a, false, c.misuse(fmt.Sprintf("--%s and --%s must be given together", pair[0], pair[1]), "give both")
 		}
 	}
 	if user == "" {
 		if mutual != "" {
-			return a, false, usageError{"petal target chap: mutual authentication needs the one-way one too", "give --user and --secret-file"}
+			return a, false, c.misuse("mutual authentication also needs an account for the initiator", "give --user and --secret-file")
 		}
 		return a, false, nil
 	}

@@ -1,16 +1,23 @@
 package cli
 
-import "github.com/urfave/cli/v2"
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+)
 
 func (s streams) targetMap() *cli.Command {
 	return s.command(spec{
-		name: "map", usage: "make a disk a LUN of a target", args: "IQN DISK",
-		description: `Hosts may still take a LUN for the disk that had it before. So without --lun, a LUN that
-another disk has had is used only if no other is free, or if the target is empty and not
-in use. A LUN that was removed with --force is avoided even then.`,
+		name: "map", usage: "add a disk to a target as a LUN", args: "IQN DISK",
+		description: `A host may mistake a new disk for the one that had the same LUN before. So without
+--lun, petal reuses a LUN only if no other is free, or if the target is empty and not in
+use. Even then it avoids a LUN that was removed with --force.`,
 		flags: nodeFlags(
-			&cli.IntFlag{Name: "lun", Usage: "as LUN `N`, 0 to 255", DefaultText: "the lowest that is free", Value: -1},
-			&cli.StringSliceFlag{Name: "to", Usage: "only `INITIATOR|GROUP`[,...] see it", DefaultText: "all that may log in"},
+			&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
+			&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
 		),
 		run: runTargetMap,
 	})
@@ -29,5 +36,78 @@ func runTargetMap(c *call) error {
 	if to != nil {
 		mask = *to
 	}
-	return c.targetResult(c.node().MapLUN(c.Context.Context, c.Args().Get(0), lun, c.Args().Get(1), mask...))
+	return c.targetResult(c.node().MapLUN(c.ctx(), c.arg(0), lun, c.arg(1), mask...))
+}
+
+func (s streams) targetUnmap() *cli.Command {
+	return s.command(spec{
+		name: "unmap", usage: "remove a LUN from a target, without deleting the disk", args: "IQN LUN",
+		description: `Without --force, the command is refused while initiators are logged in to the target at
+any node.`,
+		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "remove it even while it is in use"}),
+		run:   runTargetUnmap,
+	})
+}
+
+// lunArg returns the LUN that is the second argument.
+func lunArg(c *call) (uint16, error) {
+	lun, err := strconv.ParseUint(c.arg(1), 10, 8)
+	if err != nil {
+		return 0, c.misuse(fmt.Sprintf("LUN %q", c.arg(1)), "a LUN is a number from 0 to 255")
+	}
+	return uint16(lun), nil
+}
+
+func runTargetUnmap(c *call) error {
+	lun, err := lunArg(c)
+	if err != nil {
+		return err
+	}
+	if err := c.node().UnmapLUN(c.ctx(), c.arg(0), lun, c.Bool("force")); err != nil {
+		return err
+	}
+	return c.done("unmapped", fmt.Sprintf("%s/%d", c.arg(0), lun))
+}
+
+func (s streams) targetMask() *cli.Command {
+	return s.command(spec{
+		name: "mask", usage: "set which initiators see a LUN", args: "IQN LUN", must: "--to INITIATOR|GROUP,...",
+		description: `The list replaces the LUN's current mask. With --to all, every initiator that may log in
+sees the LUN. It has the same number for all of them.
+
+Hosts that are logged in at any node are notified. The command lists those that would
+lose the LUN, and asks for confirmation at a terminal.`,
+		flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...], or to all"}),
+		run:   runTargetMask,
+	})
+}
+
+func runTargetMask(c *call) error {
+	lun, err := lunArg(c)
+	if err != nil {
+		return err
+	}
+	to, err := c.listFlag("to")
+	if err != nil {
+		return err
+	}
+	if to == nil {
+		return c.misuse("--to is missing", "name initiators or groups, or all; `petal target show` shows the masks")
+	}
+	node, name := c.node(), c.arg(0)
+	if err := confirmLUNLoss(c, node, name, lun, *to); err != nil {
+		return err
+	}
+	return c.targetResult(node.MaskLUN(c.ctx(), name, lun, *to))
+}
+
+// confirmLUNLoss is confirmLostAccess for a new mask of a LUN.
+func confirmLUNLoss(c *call, node *api.Client, target string, lun uint16, hosts []string) error {
+	t, err := node.Target(c.ctx(), target)
+	for _, l := range t.LUNs {
+		if l.Number == lun {
+			return confirmLostAccess(c, node, target, l.Initiators, hosts, "this takes disk "+l.Disk+" away from initiators that are logged in")
+		}
+	}
+	return err
 }

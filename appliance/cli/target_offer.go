@@ -11,13 +11,16 @@ import (
 
 func (s streams) targetOffer() *cli.Command {
 	return s.command(spec{
-		name: "offer", usage: "show or say at which nodes and portals hosts find a target", args: "IQN",
-		description: `A portal offers the target if both its node and its group are chosen. Discovery and
-multipath know only these portals, and a login at another one is redirected to one of them.
-Sessions at other portals are ended. While all chosen nodes are down, no host reaches the target.`,
+		name: "offer", usage: "show or set the nodes and portals that offer a target", args: "IQN",
+		description: `A portal offers the target if both its node and its portal group are selected. Discovery
+and multipath see only these portals. A login at another portal is redirected to one of
+them, and existing sessions at other portals are ended.
+
+While all selected nodes are down, no host can reach the target.`,
 		flags: nodeFlags(
-			&cli.StringSliceFlag{Name: "nodes", Usage: "only at `NODE`[,...], or at all"},
-			&cli.StringSliceFlag{Name: "portal-groups", Usage: "only at portals whose group in petal.toml is `N`[,...] (not the tag that discovery prints), or at all"},
+			&cli.StringSliceFlag{Name: "nodes", Usage: "offer it only at `NODE`[,...], or at all nodes with the value all"},
+			&cli.StringSliceFlag{Name: "portal-groups",
+				Usage: "offer it only at portals whose group in petal.toml (not the tag that discovery prints) is `N`[,...], or all"},
 		),
 		run: runTargetOffer,
 	})
@@ -35,7 +38,7 @@ func runTargetOffer(c *call) error {
 	if nodes == nil && groups == nil {
 		return runTargetShow(c)
 	}
-	return c.targetResult(c.node().LimitTarget(c.Context.Context, c.Args().First(), api.TargetLimits{Nodes: nodes, PortalGroups: groups}))
+	return c.targetResult(c.node().LimitTarget(c.ctx(), c.arg(0), api.TargetLimits{Nodes: nodes, PortalGroups: groups}))
 }
 
 func portalGroupsFlag(c *call) (*[]uint16, error) {
@@ -47,7 +50,7 @@ func portalGroupsFlag(c *call) (*[]uint16, error) {
 	for _, word := range *words {
 		n, err := strconv.ParseUint(word, 10, 16)
 		if err != nil {
-			return nil, usageError{fmt.Sprintf("petal target offer: portal group %q", word), "a portal group is a number: the group of a [[portal]] in petal.toml"}
+			return nil, c.misuse(fmt.Sprintf("portal group %q", word), "a portal group is a number: the group of a [[portal]] in petal.toml")
 		}
 		groups = append(groups, uint16(n))
 	}

@@ -3,18 +3,21 @@ package cli
 import (
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
 )
 
 func (s streams) targetShare() *cli.Command {
 	return s.command(spec{
-		name: "share", usage: "make a disk fit for several hosts at once", args: "DISK", must: "--to INITIATOR|GROUP,...",
-		description: `For cluster file systems and failover clusters. The disk is exported if it is not, its writes
-are acknowledged when they are durable, and exactly these hosts see it: by the access list of
-its target or, if that has other disks, by the mask of its LUN. The command prints what the
-hosts need. To add or remove a host, run it again with the whole list, or change the group.`,
+		name: "share", usage: "prepare a disk for concurrent use by several hosts", args: "DISK", must: "--to INITIATOR|GROUP,...",
+		description: `Use this command for cluster file systems and failover clusters. It exports the disk if
+necessary, turns off write-back, and makes the disk visible to exactly the given hosts.
+It does that with the target's access list or, if the target has other disks, with the
+LUN's mask. It then prints the settings that the hosts need.
+
+To add or remove a host, run the command again with the whole list, or change the group.`,
 		flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}),
 		run:   runTargetShare,
 	})
@@ -26,26 +29,23 @@ func runTargetShare(c *call) error {
 		return err
 	}
 	if to == nil || len(*to) == 0 {
-		return usageError{"petal target share: --to must name the hosts", "give initiators or groups, with commas between them"}
+		return c.misuse("--to must name the hosts", "give initiators or groups, separated by commas")
 	}
-	node, ctx := c.node(), c.Context.Context
-	d, err := node.Disk(ctx, c.Args().First())
+	node, ctx := c.node(), c.ctx()
+	d, err := node.Disk(ctx, c.arg(0))
 	if err == nil && len(d.Exports) == 1 {
-		err = askWhoLosesLUN(c, node, d.Exports[0].Target, d.Exports[0].LUN, *to)
+		err = confirmLUNLoss(c, node, d.Exports[0].Target, d.Exports[0].LUN, *to)
 	}
 	if err != nil {
 		return err
 	}
 	share, err := node.ShareDisk(ctx, d.Name, *to)
-	if err != nil {
-		return err
-	}
-	return c.result(share, func(w io.Writer) {
+	return show(c, share, err, func(w io.Writer, share api.Share) {
 		chap := "off"
 		if share.CHAP {
 			chap = "needed; `petal target chap " + share.Target + "` shows the users"
 		}
-		facts(w, "disk", share.Disk, "target", share.Target, "lun", fmt.Sprint(share.LUN), "portals", orDash(strings.Join(share.Portals, " ")),
+		facts(w, "disk", share.Disk, "target", share.Target, "lun", fmt.Sprint(share.LUN), "portals", spaced(share.Portals),
 			"wwid", share.WWID, "device", "/dev/disk/by-id/wwn-0x"+share.WWID, "initiators", hostNames(share.Initiators), "chap", chap)
 	})
 }

@@ -24,16 +24,19 @@ func (s streams) top() *cli.Command {
 	return s.command(spec{
 		name: "top", usage: "watch the load of the whole cluster by disk, host or node",
 		description: `Shows the reads and writes of about the last second, at all nodes. P50 and P99 are the
-times within which half and 99 % of the commands were answered, from their arrival at a
+median and the 99th percentile of the latency, measured from a command's arrival at a
 node. Disks and hosts without reads, writes or errors are not listed.
 
-At a terminal the table is renewed each second. The keys d, h and n show disks, hosts and
-nodes, s changes the order, and q quits. A narrow terminal shows fewer columns.
-Elsewhere, and with --once or --json, petal prints one sample. The JSON has all three lists.`,
+At a terminal the table is refreshed every second. The keys d, h and n switch to disks,
+hosts and nodes, s changes the sort order, and q quits. A narrow terminal shows fewer
+columns.
+
+Without a terminal, or with --once or --json, petal prints one sample. The JSON contains
+all three lists.`,
 		flags: nodeFlags(
-			&cli.StringFlag{Name: "by", Value: topKinds[0], Usage: "list by `WHAT`: " + strings.Join(topKinds, ", ")},
+			&cli.StringFlag{Name: "by", Value: topKinds[0], Usage: "list by `KIND`: " + strings.Join(topKinds, ", ")},
 			&cli.StringFlag{Name: "sort", Value: topOrders[0], Usage: "sort by `ORDER`: " + strings.Join(topOrders, ", ")},
-			&cli.BoolFlag{Name: "once", Usage: "print one sample, also at a terminal"},
+			&cli.BoolFlag{Name: "once", Usage: "print one sample, even at a terminal"},
 		),
 		run: runTop,
 	})
@@ -42,19 +45,19 @@ Elsewhere, and with --once or --json, petal prints one sample. The JSON has all 
 func runTop(c *call) error {
 	for flag, known := range map[string][]string{"by": topKinds, "sort": topOrders} {
 		if !slices.Contains(known, c.String(flag)) {
-			return usageError{fmt.Sprintf("%s: --%s %q is not known", c.Command.HelpName, flag, c.String(flag)), "one of: " + strings.Join(known, ", ")}
+			return c.misuse(fmt.Sprintf("--%s cannot be %q", flag, c.String(flag)), "one of: "+strings.Join(known, ", "))
 		}
 	}
 	view, tty, node := topView{by: c.String("by"), order: c.String("sort")}, c.terminal(), c.node()
 	live := tty != nil && isTerminal(c.out) && os.Getenv("TERM") != "dumb" && !c.Bool("once") && !c.Bool("json")
 	if live {
-		node.OnStale, node.OnWarning = nil, nil // they would write into the table, whose first line says the same
+		node.OnStale, node.OnWarning = nil, nil // they would overwrite the table, whose first line has the same information
 	}
-	if view.topSample = sampleTop(c.Context.Context, node); view.err != nil {
+	if view.topSample = sampleTop(c.ctx(), node); view.err != nil {
 		return view.err
 	}
 	if live {
-		return view.watch(c.Context.Context, node, &fullScreen{in: tty, out: c.out.(*os.File)})
+		return view.watch(c.ctx(), node, &fullScreen{in: tty, out: c.out.(*os.File)})
 	}
 	return c.result(view.activity, func(w io.Writer) { fmt.Fprintln(w, strings.Join(view.lines(0), "\n")) })
 }
@@ -66,8 +69,8 @@ func sampleTop(ctx context.Context, node *api.Client) (s topSample) {
 	return s
 }
 
-// watch shows the view until the user or a signal ends that. Samples are taken beside it, so that
-// keys work while a node is slow to answer.
+// watch shows the view until the user quits or a signal arrives. It takes samples in another goroutine, so that
+// keys work while a node is slow to respond.
 func (v *topView) watch(ctx context.Context, node *api.Client, screen *fullScreen) error {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH)
@@ -79,16 +82,16 @@ func (v *topView) watch(ctx context.Context, node *api.Client, screen *fullScree
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	keys, samples, tick := screen.keys(ctx), make(chan topSample, 1), time.Tick(topEvery)
-	for asking := false; ; {
+	for sampling := false; ; {
 		screen.draw(v.frame(screen.size()))
 		select {
 		case <-tick:
-			if v.late = asking; !asking {
-				asking = true
+			if v.late = sampling; !sampling {
+				sampling = true
 				go func() { samples <- sampleTop(ctx, node) }()
 			}
 		case v.topSample = <-samples:
-			asking = false
+			sampling = false
 		case key, open := <-keys:
 			if !open || key == 'q' {
 				return nil
@@ -111,10 +114,10 @@ func (v *topView) watch(ctx context.Context, node *api.Client, screen *fullScree
 	}
 }
 
-// fullScreen is a terminal that one program draws on, and whose keys arrive one by one.
+// fullScreen is a terminal in full-screen mode, which delivers each key immediately.
 type fullScreen struct {
 	in, out *os.File
-	before  *unix.Termios // the modes to go back to; nil unless it has been entered
+	before  *unix.Termios // the modes to restore; nil outside full-screen mode
 }
 
 func (s *fullScreen) enter() (err error) {
@@ -129,11 +132,11 @@ func (s *fullScreen) enter() (err error) {
 	if err := unix.IoctlSetTermios(int(s.in.Fd()), unix.TCSETS, &modes); err != nil {
 		return err
 	}
-	fmt.Fprint(s.out, "\x1b[?1049h\x1b[?25l") // the second screen, without a cursor
+	fmt.Fprint(s.out, "\x1b[?1049h\x1b[?25l") // switch to the alternate screen and hide the cursor
 	return nil
 }
 
-// leave puts the terminal back as it was.
+// leave restores the terminal.
 func (s *fullScreen) leave() {
 	if s.before != nil {
 		fmt.Fprint(s.out, "\x1b[?25h\x1b[?1049l")
@@ -144,7 +147,7 @@ func (s *fullScreen) leave() {
 
 func (s *fullScreen) size() (width, height int) {
 	size, err := unix.IoctlGetWinsize(int(s.out.Fd()), unix.TIOCGWINSZ)
-	if err != nil || size.Col == 0 || size.Row == 0 { // a serial line does not know
+	if err != nil || size.Col == 0 || size.Row == 0 { // a serial line has no size
 		return 80, 24
 	}
 	return int(size.Col), int(size.Row)
@@ -157,7 +160,7 @@ func (s *fullScreen) draw(lines []string) {
 	}
 }
 
-// keys returns what is typed. The channel is closed when the terminal is gone.
+// keys returns a channel of the typed keys. It is closed when the terminal is closed.
 func (s *fullScreen) keys(ctx context.Context) <-chan byte {
 	keys := make(chan byte)
 	go func() {

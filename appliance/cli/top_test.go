@@ -19,7 +19,8 @@ func someTop() *topView {
 	slow := api.Load{Write: api.Flow{IOPS: 70, Bytes: 70 << 20, P50: 0.25, P99: 1.5}, Errors: 2}
 	v := &topView{by: "disk", order: "iops"}
 	v.status = api.Status{Node: "n1", Disks: 2, Cluster: api.Cluster{Nodes: 3, Up: 3, Quorum: true}}
-	v.activity = api.Activity{Total: api.Load{Read: busy.Read, Write: slow.Write, Errors: 2}, Disks: []api.NamedLoad{{Name: "db", Load: busy}, {Name: "backup", Load: slow}},
+	v.activity = api.Activity{Total: api.Load{Read: busy.Read, Write: slow.Write, Errors: 2},
+		Disks: []api.NamedLoad{{Name: "db", Load: busy}, {Name: "backup", Load: slow}},
 		Nodes: []api.NodeActivity{{Name: "n1", Load: busy}},
 		Hosts: []api.NamedLoad{{Name: "iqn.2026-11.example:" + strings.Repeat("日本", 30) + ":end", Load: busy}, {Name: "\x1b]0;x\a\r\n\u009b2J\u202e\xff"}}}
 	return v
@@ -47,7 +48,8 @@ backup       0      0B      -      -       70     70MiB  250ms   1.5s        2`
 	}
 }
 
-// TestTopFits: in a terminal of any size no line is too long, and names stay text.
+// TestTopFits checks that no line is too long for a terminal of any size, and that names cannot inject escape
+// sequences.
 func TestTopFits(t *testing.T) {
 	v := someTop()
 	v.press('h')
@@ -67,7 +69,7 @@ func TestTopFits(t *testing.T) {
 	}
 }
 
-// TestTopTerminal: keys take effect at once, and the terminal is left as it was found.
+// TestTopTerminal checks that keys take effect immediately, and that the terminal is restored at the end.
 func TestTopTerminal(t *testing.T) {
 	for name, end := range map[string]func(keys *os.File){
 		"q":       func(keys *os.File) { fmt.Fprint(keys, "q") },

@@ -11,15 +11,16 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
-// What petal top lists, and in which order. The key of a kind is its first letter.
+// The kinds of rows and the sort orders. The key that selects a kind is its first letter.
 var (
 	topKinds  = []string{"disk", "host", "node"}
 	topOrders = []string{"iops", "bytes", "latency", "errors", "name"}
 )
 
-// topSample is what a node has answered.
+// topSample is one response of the node.
 type topSample struct {
 	activity api.Activity
 	status   api.Status
@@ -41,11 +42,11 @@ func (v *topView) press(key byte) {
 	}
 }
 
-// topColumn is a column of figures. Its width is fixed, so that the table stands still.
+// topColumn is a column of figures. Its width is fixed, so that the table does not shift between samples.
 type topColumn struct {
 	header string
 	width  int
-	need   int // a narrow terminal drops those with the lowest first
+	need   int // priority; a narrow terminal drops the lowest first
 	cell   func(api.Load) string
 }
 
@@ -78,7 +79,7 @@ func latency(s float64) string {
 	return fmt.Sprintf("%.1fs", s)
 }
 
-// fitName makes a name exactly so wide. It keeps the end, where the names of hosts differ.
+// fitName pads or shortens a name to the given width. It keeps the end, where the names of hosts differ.
 func fitName(name string, width int) string {
 	if text.StringWidth(name) > width {
 		rest := []rune(name)
@@ -90,7 +91,7 @@ func fitName(name string, width int) string {
 	return name + strings.Repeat(" ", max(width-text.StringWidth(name), 0))
 }
 
-// health says in one line how the cluster is, the worst first.
+// health summarizes the health of the cluster in one line, with the worst problem first.
 func (v *topView) health() string {
 	st, c := v.status, v.status.Cluster
 	var bad []string
@@ -101,14 +102,15 @@ func (v *topView) health() string {
 	}
 	add(v.late, "NO ANSWER, these figures are old")
 	add(!c.Quorum, "NO QUORUM")
-	add(len(v.activity.Silent) > 0, "no answer from "+someNames(v.activity.Silent))
-	add(len(st.Unhealthy) > 0, count(len(st.Unhealthy), "disk")+" not healthy")
-	add(len(st.Problems) > 0, count(len(st.Problems), "problem")+" (petal status)")
+	add(len(v.activity.Silent) > 0, "no answer from "+phrase.Some(v.activity.Silent))
+	add(len(st.Unhealthy) > 0, phrase.Count(len(st.Unhealthy), "disk")+" not healthy")
+	add(len(st.Problems) > 0, phrase.Count(len(st.Problems), "problem")+" (petal status)")
 	add(len(bad) == 0, "healthy")
-	return fmt.Sprintf("%s %s: %s; %d of %s up, %s", v.activity.Time.Local().Format(time.TimeOnly), st.Node, strings.Join(bad, ", "), c.Up, count(c.Nodes, "node"), count(st.Disks, "disk"))
+	return fmt.Sprintf("%s %s: %s; %d of %s up, %s", v.activity.Time.Local().Format(time.TimeOnly), st.Node,
+		strings.Join(bad, ", "), c.Up, phrase.Count(c.Nodes, "node"), phrase.Count(st.Disks, "disk"))
 }
 
-// rows returns the total, and then the list that is chosen, in the order that is chosen.
+// rows returns the total, followed by the selected rows in the selected order.
 func (v *topView) rows() []api.NamedLoad {
 	rows := slices.Clone(map[string][]api.NamedLoad{"disk": v.activity.Disks, "host": v.activity.Hosts}[v.by])
 	if v.by == "node" {
@@ -135,9 +137,9 @@ func (v *topView) rows() []api.NamedLoad {
 	return slices.Insert(rows, 0, api.NamedLoad{Name: "(all)", Load: v.activity.Total})
 }
 
-// fitColumns returns the columns that fit beside the names, and the width that is left for these.
+// fitColumns returns the columns that fit beside the names, and the width that remains for the names.
 func fitColumns(width, names int) (columns []topColumn, left int) {
-	const enough = 20 // of a name, to tell it from others
+	const enough = 20 // characters to distinguish a name from others
 	columns = slices.Clone(topColumns)
 	for need := 0; ; need++ {
 		left = width
@@ -154,7 +156,7 @@ func fitColumns(width, names int) (columns []topColumn, left int) {
 // topHeader is the index of the table's header among the lines.
 const topHeader = 2
 
-// lines returns the health and the table for a terminal so wide, or whole with 0.
+// lines returns the health line and the table for a terminal of the given width. A width of 0 means no limit.
 func (v *topView) lines(width int) []string {
 	if v.err != nil {
 		return []string{api.OneLine(v.err.Error()), "trying again each second"}
@@ -181,7 +183,7 @@ func (v *topView) lines(width int) []string {
 	return lines
 }
 
-// frame returns all lines of a terminal. The last names the keys.
+// frame returns all lines of the screen. The last line lists the keys.
 func (v *topView) frame(width, height int) []string {
 	lines, room := v.lines(width), max(height-1, 1)
 	if more := len(lines) - room; more > 0 && room > topHeader+2 {

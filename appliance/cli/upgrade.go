@@ -10,12 +10,12 @@ import (
 	"petal/cluster/meta"
 )
 
-// upgrade describes the progress of a cluster that gets a new release, one node after the other.
+// upgrade describes the progress of a rolling upgrade.
 type upgrade struct {
 	Release uint32   `json:"release"` // the newest among the nodes
 	Left    []string `json:"left"`    // the nodes that run an older release
 	nodes   int
-	restart bool // the nodes that are left have the new program, but skipped a release with it
+	restart bool // the remaining nodes run the new program, but skipped a version and need another restart
 }
 
 // upgradeOf returns the progress of an upgrade, or nil if all nodes run the same release.

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"fmt"
-	"io"
 	"runtime"
 
 	"github.com/urfave/cli/v2"
@@ -19,5 +17,5 @@ func runVersion(c *call) error {
 		Version string `json:"version"`
 		Go      string `json:"go"`
 	}{appliance.Version, runtime.Version()}
-	return c.result(v, func(w io.Writer) { fmt.Fprintf(w, "petal %s (%s)\n", v.Version, v.Go) })
+	return c.line(v, nil, "petal %s (%s)", v.Version, v.Go)
 }

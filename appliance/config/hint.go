@@ -1,5 +1,7 @@
 package config
 
+import "errors"
+
 // WithHint returns err together with advice for the administrator, which its Hint method returns.
 func WithHint(err error, hint string) error { return hintedError{err, hint} }
 
@@ -10,3 +12,21 @@ type hintedError struct {
 
 func (e hintedError) Hint() string  { return e.hint }
 func (e hintedError) Unwrap() error { return e.error }
+
+// HintOf returns the advice that err or an error that it wraps carries, or "".
+func HintOf(err error) string {
+	var hinted interface{ Hint() string }
+	if errors.As(err, &hinted) {
+		return hinted.Hint()
+	}
+	return ""
+}
+
+// UsageError reports an invalid command line.
+type UsageError struct{ Text, Advice string }
+
+// Usage returns a UsageError.
+func Usage(text, hint string) error { return UsageError{text, hint} }
+
+func (e UsageError) Error() string { return e.Text }
+func (e UsageError) Hint() string  { return e.Advice }

@@ -103,7 +103,7 @@ func plantSecrets(t *testing.T, n *node) (secrets []string) {
 		t.Fatal(err)
 	}
 	token := file(n.ask(t, "access", "create", "me", "--role", "viewer"))
-	if files := bundleOf(t, "--node", here, "--token-file", token); !strings.Contains(files["state/disks.json"], "data") || !strings.Contains(files["missing.txt"], "node/log.txt: show diagnostics: this is for the role admin") {
+	if files := bundleOf(t, "--node", here, "--token-file", token); !strings.Contains(files["state/disks.json"], "data") || !strings.Contains(files["missing.txt"], "node/log.txt: show diagnostics: this needs the role admin") {
 		t.Errorf("a viewer's bundle lacks: %s", files["missing.txt"])
 	}
 	return append(secrets, hookSecret)

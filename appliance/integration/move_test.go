@@ -46,7 +46,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	n4.kill()
 	l.flows()
 	n4.start(t)
-	if o := d.petal("node", "drain", "3", "--wait"); o.status != 0 || !strings.Contains(o.stdout, "n3 holds no data: safe to switch off for good") {
+	if o := d.petal("node", "drain", "3", "--wait"); o.status != 0 || !strings.Contains(o.stdout, "n3 holds no data: safe to switch off permanently") {
 		t.Fatalf("status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	if gone, came := d.node(3), d.node(4); gone.Links != 0 || !gone.Draining || came.Links == 0 {

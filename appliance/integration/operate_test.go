@@ -162,7 +162,7 @@ func TestWithoutQuorum(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"node", "list"}, {"link", "list"}, {"disk", "list"}, {"disk", "show", "demo"}, {"events"}, {"target", "list"}, {"session", "list"}} {
-		if o := d.at(1, args...); o.status != 0 || !strings.Contains(o.stderr, "no quorum: what it says of the cluster may be old") || o.stdout == "" {
+		if o := d.at(1, args...); o.status != 0 || !strings.Contains(o.stderr, "no quorum, so its view of the cluster may be out of date") || o.stdout == "" {
 			t.Errorf("petal %v: status %d\n%s%s", args, o.status, o.stdout, o.stderr)
 		}
 		if o := d.at(1, append(args, "--json")...); o.status != 0 || !json.Valid([]byte(o.stdout)) {

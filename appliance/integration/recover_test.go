@@ -47,7 +47,7 @@ func TestRecoverSurvivor(t *testing.T) {
 		t.Errorf("while the node runs: status %d\n%s", o.status, o.stderr)
 	}
 	d.play("kill", 2)
-	if o := d.recover(2); o.status == 0 || !strings.Contains(o.stderr, "nothing is changed") || !strings.Contains(o.stdout, "whole") {
+	if o := d.recover(2); o.status == 0 || !strings.Contains(o.stderr, "nothing was changed") || !strings.Contains(o.stdout, "whole") {
 		t.Errorf("unasked: status %d\n%s%s", o.status, o.stdout, o.stderr)
 	}
 	o := d.recover(2, "--accept-loss", "--json")

@@ -91,7 +91,7 @@ func TestReplicaAccess(t *testing.T) {
 	first.replicate("data,free", second)
 	first.do("replicate now data")
 	first.do("target group remove hosts iqn.2026-11.host:b")
-	name := strings.TrimSuffix(first.do("replicate now data").stdout, " is there\n")
+	name := strings.TrimSuffix(first.do("replicate now data").stdout, " is replicated\n")
 
 	second.do("snapshot clone " + name + " look")
 	second.admits("look", "a+")

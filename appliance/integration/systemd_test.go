@@ -46,7 +46,7 @@ systemd-analyze verify --man=no petal.service
 fails systemctl is-active petal`},
 		{"petal setup replaces the empty node of a service that was started first", `systemctl enable --now petal
 printf 's\n/dev/ubdc\n0.0.0.0\n127.0.0.1:443\nyes\n' | script -qec 'petal setup' said
-grep 'empty node in /var/lib/petal/brick (on the system disk)' said
+grep 'empty node in /var/lib/petal/brick (on the system drive)' said
 [ "$(grep -c '^path' /etc/petal/petal.toml)" = 1 ]
 [ "$(du -sm /var/lib/petal/brick | cut -f1)" -lt 10 ]
 findmnt /var/lib/petal/disk1

@@ -162,7 +162,7 @@ func (d *demo) refusesRelease3(upgraded, older int) {
 	second := filepath.Join(d.dir, "second")
 	for _, line := range []string{"node drain n1", "node maintenance n1 on", "cluster rebalance off", "brick drain n1 0", "brick remove n1 0", "brick add " + second} {
 		d.refuses(upgraded, 5, []string{"upgrade"}, strings.Fields(line)...)
-		d.refuses(older, 1, []string{"this node runs an older release"}, strings.Fields(line)...)
+		d.refuses(older, 1, []string{"this node runs an older version"}, strings.Fields(line)...)
 	}
 }
 

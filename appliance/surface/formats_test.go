@@ -63,7 +63,7 @@ func TestJSON(t *testing.T) {
 		}
 		f.addFields(name+" ", found)
 	}
-	resultKey := regexp.MustCompile(`(?:\.done\(|\.result\(map\[string\][\w\[\]]+\{)"(\w+)"`)
+	resultKey := regexp.MustCompile(`(?:\.done\(|onName\(|\.(?:result|line)\(map\[string\][\w\[\]]+\{)"(\w+)"`)
 	for _, match := range resultKey.FindAllStringSubmatch(shippedText(t, "petal/appliance/cli"), -1) {
 		f.add("cli result .%s", match[1])
 	}

@@ -7,6 +7,7 @@ package phrase
 import (
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 type integer interface {
@@ -99,3 +100,14 @@ func Size[N integer](bytes N) string {
 
 // CompactSize is like Size, but returns one word, for a table column or a command line: "93.1GiB".
 func CompactSize[N integer](bytes N) string { return strings.Replace(Size(bytes), " ", "", 1) }
+
+// ShellWord quotes word if a shell would need that, so that a suggested command can be pasted.
+func ShellWord(word string) string {
+	special := func(r rune) bool {
+		return !strings.ContainsRune("/._:,@%+=-", r) && !unicode.IsLetter(r) && !unicode.IsDigit(r)
+	}
+	if !strings.ContainsFunc(word, special) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

@@ -27,6 +27,7 @@ func TestPhrases(t *testing.T) {
 		{And(names), "a, b, c, d, e, f and g"}, // Some has not overwritten f
 		{Named("disk", names[:1]), "disk a"},
 		{Named("disk", names[:2]), "disks a and b"},
+		{ShellWord("/srv/a-1") + " " + ShellWord("it's here"), `/srv/a-1 'it'\''s here'`},
 		{Size(0), "0 B"},
 		{Size(100_000_000_000), "93.1 GiB"},
 		{Size(1<<20 - 1), "1 MiB"},

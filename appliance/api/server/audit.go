@@ -12,10 +12,9 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// Change is a record of the audit: who sent a request from where, and the result. If a Service has
-// a method Audited, that is called for each request to change something, each read that is more
-// than a list (contents, differences, diagnostics and profiles), and each request that is refused
-// before it reaches the Service.
+// Change is an audit record: who sent a request, from where, and with which result. If the Service has a method
+// Audited(Change), it is called for every change, every read that is more than a listing (contents, differences,
+// diagnostics and profiles), and every request that is refused before it reaches the Service.
 type Change struct {
 	Who     string
 	What    string      // the operation, for example "create disk"
@@ -25,12 +24,12 @@ type Change struct {
 	From    string // the sender's address and port, or "admin socket" and the sender's process
 	Via     string // "dashboard" if the request came from one of its forms
 	Read    bool   // the request changes nothing
-	Started bool   // the request may take long; a download or an upload has a second record at its end
-	Bytes   int64  // what a download or an upload has transferred
+	Started bool   // the request may take long; a transfer gets a second record when it ends
+	Bytes   int64  // bytes moved by a download or an upload
 }
 
-// The limits for one value in the audit, in bytes. Each text of a request that was accepted fits,
-// but not each list.
+// The limits for one value in an audit record, in bytes. Every string of an accepted request fits, but a list may
+// not.
 const (
 	maxAuditValue   = 4096
 	maxRefusedValue = 256
@@ -44,8 +43,7 @@ func auditorOf(s api.Service) func(Change) {
 	return func(Change) {}
 }
 
-// recordOf begins the record of a request. It has the request's URL, without the query if that may
-// hold a secret.
+// recordOf starts the audit record of a request. It includes the URL, with the query only if withQuery is true.
 func recordOf(r *http.Request, what string, withQuery bool) Change {
 	o := originOf(r.Context())
 	c := Change{Who: o.Name, From: o.from, What: what, Read: r.Method == http.MethodGet || r.Method == http.MethodHead,
@@ -59,11 +57,11 @@ func recordOf(r *http.Request, what string, withQuery bool) Change {
 	return c
 }
 
-// bodyKey is the name of the field that holds the body in the types of requests.
+// bodyKey is the name of the field that holds the body in request types.
 const bodyKey = "Body"
 
-// requestOf returns the parts of a request (path, query and body) for the audit, without secrets.
-// tree is the result of treeOf. Values of more than limit bytes are cut, with a mark.
+// requestOf returns the path, query and body values of a request for the audit log, without secrets. tree is the
+// result of protocol.TreeOf. Values longer than limit bytes are shortened.
 func requestOf(tree map[string]any, limit int) (out []slog.Attr) {
 	parts := map[string]any{}
 	for key, value := range tree {
@@ -73,7 +71,7 @@ func requestOf(tree map[string]any, limit int) (out []slog.Attr) {
 	}
 	body, _ := tree[bodyKey].(map[string]any)
 	for key, value := range body {
-		if _, inURL := parts[key]; inURL { // the URL has the present name, and the body the new one
+		if _, inURL := parts[key]; inURL { // the URL has the current name, and the body the new one
 			key = "new_" + key
 		}
 		parts[key] = value
@@ -123,7 +121,7 @@ func auditOthers(s api.Service, mux *http.ServeMux) http.Handler {
 		if n := len(r.URL.EscapedPath()); n > maxPath {
 			err := overLimit(fmt.Sprintf("a path of %d bytes", n), maxPath)
 			refused(err)
-			answerError(w, err)
+			writeError(w, err)
 			return
 		}
 		switch _, pattern := mux.Handler(r); {

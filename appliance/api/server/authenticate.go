@@ -13,36 +13,35 @@ import (
 	"petal/appliance/api"
 )
 
-// Authenticator admits requests over the network that show a valid token. Its fields are set
-// before the first request.
+// Authenticator admits network requests that have a valid access token. Its fields must be set before the first
+// request.
 type Authenticator struct {
-	// Known returns the holder of the secret with that SHA-256, or an *Error that says why the
-	// request is refused.
+	// Known returns the holder of the secret with the given SHA-256, or an *api.Error with the reason for refusing
+	// it.
 	Known func(hash [32]byte) (api.Caller, error)
 	// Refused is called for each request without a valid token. why begins with its method and path.
 	Refused func(from netip.Addr, why string)
-	// Current, if not nil, returns an *Error if the node can't know whether tokens were removed.
-	// Tokens are then accepted only for the status, the metrics and the description of the API.
+	// Current, if not nil, returns an *api.Error if the node cannot know whether tokens have been revoked. Tokens
+	// are then accepted only for the status, the metrics and /openapi.json.
 	Current func(context.Context) error
 
 	mu    sync.Mutex
-	wrong map[netip.Addr]*rate.Limiter // for addresses that have shown wrong tokens
+	wrong map[netip.Addr]*rate.Limiter // for addresses that have sent wrong tokens
 }
 
-// These are the limits for wrong tokens: how many an address may show at once, how many per
-// second after that before all its requests must wait, and for how many addresses this is
-// remembered.
+// An address may send wrongBurst wrong tokens, and then wrongPerSecond. Beyond that, all its requests are refused
+// for a while. At most maxWrongAddrs addresses are tracked.
 const (
-	wrongAtOnce   = 30
-	wrongASecond  = 1
-	maxWrongAddrs = 4096
+	wrongBurst     = 30
+	wrongPerSecond = 1
+	maxWrongAddrs  = 4096
 )
 
 func (g *Authenticator) wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, err := g.admit(r, r.Header.Get("Authorization"))
 		if err != nil {
-			answerError(w, err)
+			writeError(w, err)
 			return
 		}
 		hash, _ := hashOf(r.Header.Get("Authorization")) // admit has parsed it before
@@ -57,8 +56,8 @@ func (g *Authenticator) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// Admit returns the holder of a token that came with r in another way than in its header. Wrong
-// tokens count against the sender's address as they do there. The error is an *Error.
+// Admit returns the holder of a token that arrived with r somewhere other than in its Authorization header. Wrong
+// tokens count against the sender's address in the same way. The error is an *api.Error.
 func (g *Authenticator) Admit(r *http.Request, token string) (api.Caller, error) {
 	return g.admit(r, "Bearer "+token)
 }
@@ -76,8 +75,8 @@ func addressOf(r *http.Request) netip.Addr {
 	return at.Addr().Unmap().WithZone("")
 }
 
-// sender returns the address that a request came from. All addresses of an IPv6 network count as
-// one, because whoever has one of them can use them all.
+// sender returns the address against which wrong tokens are counted. For IPv6 it is the /64 network, because a
+// machine can use any address in its network.
 func sender(r *http.Request) netip.Addr {
 	ip := addressOf(r)
 	if ip.Is6() {
@@ -90,7 +89,8 @@ func sender(r *http.Request) netip.Addr {
 func (g *Authenticator) authenticate(from netip.Addr, header string) (api.Caller, error) {
 	tries := g.tries(from)
 	if tries != nil && tries.Tokens() < 1 {
-		return api.Caller{}, &api.Error{Kind: api.Unavailable, Message: "too many wrong tokens have come from this address", Advice: "wait a moment, and stop the program that sends them"}
+		return api.Caller{}, &api.Error{Kind: api.Unavailable, Message: "too many wrong tokens have come from this address",
+			Advice: "wait a moment, and stop the program that sends them"}
 	}
 	hash, err := hashOf(header)
 	var who api.Caller
@@ -107,7 +107,8 @@ func (g *Authenticator) authenticate(from netip.Addr, header string) (api.Caller
 func hashOf(header string) ([32]byte, error) {
 	kind, text, _ := strings.Cut(header, " ")
 	if !strings.EqualFold(kind, "Bearer") {
-		return [32]byte{}, &api.Error{Kind: api.Unauthorized, Message: "a request without a token", Advice: "send the header Authorization: Bearer TOKEN; `petal access create` makes one"}
+		return [32]byte{}, &api.Error{Kind: api.Unauthorized, Message: "the request has no access token",
+			Advice: "send the header Authorization: Bearer TOKEN; `petal access create` creates a token"}
 	}
 	token, err := api.ParseAccessToken(text)
 	return sha256.Sum256(token.Secret[:]), err
@@ -126,7 +127,7 @@ func (g *Authenticator) count(from netip.Addr) {
 		g.wrong = map[netip.Addr]*rate.Limiter{}
 	}
 	if g.wrong[from] == nil {
-		g.wrong[from] = rate.NewLimiter(wrongASecond, wrongAtOnce)
+		g.wrong[from] = rate.NewLimiter(wrongPerSecond, wrongBurst)
 	}
 	g.wrong[from].Allow()
 }

@@ -15,7 +15,7 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// The limits of a request and of its refusal. docs/api.md states them.
+// The limits for a request and for the error that refuses it. docs/api.md lists them.
 const (
 	maxBody     = 1 << 20             // bytes of a body, exclusive; an access list of 1024 names fits
 	bodyTimeout = 5 * time.Second     // for the arrival of a body
@@ -25,12 +25,13 @@ const (
 	maxValues   = 16384               // keys and values of a whole body
 	maxDepth    = 8                   // lists and objects inside each other
 	maxMessage  = protocol.MaxMessage // bytes of a message, a hint or a warning
-	maxFaults   = 5                   // faults that one refusal lists
+	maxFaults   = 5                   // validation errors that one response lists
 )
 
-// overLimit returns the refusal of a request that exceeds a limit.
+// overLimit returns the error for a request that exceeds a limit.
 func overLimit(what string, limit int) *api.Error {
-	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the request has %s; the limit is %d", what, limit), Advice: "correct the request; docs/api.md lists the limits"}
+	return &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the request has %s; the limit is %d", what, limit),
+		Advice: "correct the request; docs/api.md lists the limits"}
 }
 
 func checkText(text, where string) error {
@@ -74,7 +75,8 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	case len(body) == maxBody:
 		return nil, tooLong
 	case err != nil:
-		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the body of the request was incomplete, or took longer than %v", bodyTimeout), Advice: "send it again"}
+		return nil, &api.Error{Kind: api.Invalid, Message: fmt.Sprintf("the body of the request was incomplete, or took longer than %v", bodyTimeout),
+			Advice: "send it again"}
 	case len(body) == 0: // the validation refuses it if the operation needs one
 		return nil, nil
 	}

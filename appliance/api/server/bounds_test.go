@@ -50,7 +50,7 @@ func refuseAndQuote(w http.ResponseWriter, r *http.Request) {
 	for _, f := range protocol.FieldsOf(tree) {
 		message = append(message, fmt.Sprintf("%q or %q", f.Value, strings.ToLower(f.Value)))
 	}
-	answerError(w, &api.Error{Kind: api.Invalid, Message: strings.Join(message, " "), Advice: message[len(message)-1]})
+	writeError(w, &api.Error{Kind: api.Invalid, Message: strings.Join(message, " "), Advice: message[len(message)-1]})
 }
 
 // roles lists the roles that a token can have, from the lowest to the highest.
@@ -172,7 +172,7 @@ func unknownKeys(n int) string {
 	return "{" + strings.Join(keys, ",") + "}"
 }
 
-// The most that one request may cause, in bytes. memoryCap counts all allocations, freed or not.
+// The most that one request may cost, in bytes. memoryCap counts all allocations, whether freed or not.
 const (
 	memoryCap = 32 << 20
 	answerCap = 32 << 10 // two texts of maxMessage bytes, each of which JSON may spell with six
@@ -193,12 +193,13 @@ func (a *testAPI) wantSmallRefusal(t *testing.T, r testRoute, name, value, body 
 	}
 }
 
-// TestEveryRouteIsBounded sends each route the requests that cost most.
+// TestEveryRouteIsBounded checks that the most expensive requests to each route cost little and are refused.
 func TestEveryRouteIsBounded(t *testing.T) {
 	a := newTestAPI(t)
 	longest, tooLong := strings.Repeat("\x01", maxText), strings.Repeat("x", 15<<10)
 	bodies := []string{unknownKeys(2000), unknownKeys(maxValues/2 - 1), unknownKeys(90_000), strings.Repeat("[", maxBody-1), strings.Repeat("x", maxBody-1),
-		"[" + strings.Repeat("{},", 300_000) + "{}]", strings.Repeat("[", 9000) + strings.Repeat("]", 9000), strings.Repeat("9", maxBody-1), strings.Repeat(" ", 2*maxBody)}
+		"[" + strings.Repeat("{},", 300_000) + "{}]", strings.Repeat("[", 9000) + strings.Repeat("]",
+			9000), strings.Repeat("9", maxBody-1), strings.Repeat(" ", 2*maxBody)}
 	for _, r := range a.routes {
 		for _, text := range []string{longest, tooLong} {
 			a.wantSmallRefusal(t, r, text, "", "{}")
@@ -256,8 +257,8 @@ func TestRoleComesFirst(t *testing.T) {
 	}
 }
 
-// TestSecretsAreNeverQuoted makes the mistakes with which a secret gets to another place in a
-// request, on each route that takes one.
+// TestSecretsAreNeverQuoted checks that a secret in the wrong place of a request never appears in a response or in
+// the audit log.
 func TestSecretsAreNeverQuoted(t *testing.T) {
 	const secret, digits = "Xq7-open-sesame", "98765432109876543210987"
 	a, found := newTestAPI(t), 0
@@ -277,9 +278,9 @@ func TestSecretsAreNeverQuoted(t *testing.T) {
 		for _, body := range bodies {
 			for _, role := range []api.Role{api.Viewer, api.Admin} {
 				w := a.send(role, r.method, r.target("t", "")+"secret="+secret, strings.NewReader(body))
-				said := strings.ToLower(w.Body.String() + a.audit())
-				if w.Code < 400 || len(a.records) != 1 || strings.Contains(said, "sesame") || strings.Contains(said, digits[:8]) {
-					t.Errorf("%s %s %s: %d %s", r.method, r.path, body, w.Code, said)
+				output := strings.ToLower(w.Body.String() + a.audit())
+				if w.Code < 400 || len(a.records) != 1 || strings.Contains(output, "sesame") || strings.Contains(output, digits[:8]) {
+					t.Errorf("%s %s %s: %d %s", r.method, r.path, body, w.Code, output)
 				}
 			}
 		}
@@ -306,11 +307,11 @@ func TestErrOlderWithSecrets(t *testing.T) {
 	}
 }
 
-// TestPastedTokenIsHidden gives a token where its name belongs.
+// TestPastedTokenIsHidden checks that a token that is given in place of a name is not quoted.
 func TestPastedTokenIsHidden(t *testing.T) {
 	a, token := newTestAPI(t), tokenOf(api.Operator)
 	w := a.send(api.Admin, "DELETE", "/v1/access/"+token, nil)
-	if said := w.Body.String() + a.audit(); strings.Contains(said, token[60:]) || strings.Count(said, "[token]") < 2 {
-		t.Error(said)
+	if output := w.Body.String() + a.audit(); strings.Contains(output, token[60:]) || strings.Count(output, "[token]") < 2 {
+		t.Error(output)
 	}
 }

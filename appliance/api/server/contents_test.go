@@ -13,7 +13,7 @@ import (
 	"petal/appliance/api"
 )
 
-// ranges is a Service whose disks have changed in so many ranges, and then fail.
+// ranges is a Service whose disks have n changed ranges. Its methods then return err.
 type ranges struct {
 	recorder
 	n   int
@@ -39,7 +39,7 @@ func (r *ranges) Send(_ context.Context, disk string, of api.Contents, to io.Wri
 }
 
 func (r *ranges) Receive(_ context.Context, disk string, x api.Receive, from io.Reader) (api.Disk, error) {
-	if r.err != nil { // before it has read all
+	if r.err != nil { // fail before the end of the stream
 		_, err := io.CopyN(io.Discard, from, int64(r.n))
 		return api.Disk{}, errors.Join(r.err, err)
 	}
@@ -47,7 +47,8 @@ func (r *ranges) Receive(_ context.Context, disk string, x api.Receive, from io.
 	return api.Disk{Name: disk, Size: uint64(n)}, errors.Join(r.note("Receive", disk, x), err)
 }
 
-// TestStreams: bodies of any length go both ways, and who is refused hears why at once.
+// TestStreams checks that long bodies pass in both directions, and that a refused client learns the reason
+// immediately.
 func TestStreams(t *testing.T) {
 	r, ctx := &ranges{n: 5000}, t.Context()
 	c := api.NewClient(serve(t, r))
@@ -80,15 +81,15 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// unwanted is what nobody should read.
+// unwanted is a reader that must not be read.
 type unwanted struct{ t *testing.T }
 
 func (u unwanted) Read(b []byte) (int, error) {
-	u.t.Error("what is refused is sent")
+	u.t.Error("the body of a refused request was read")
 	return 0, io.EOF
 }
 
-// TestChanges: an answer of any length arrives whole, or with the reason why it does not.
+// TestChanges checks that a response of any length arrives either complete or with the reason why it is not.
 func TestChanges(t *testing.T) {
 	fails := &api.Error{Kind: api.Unavailable, Message: "node \"é\" is down\n", Advice: "wait"}
 	for _, x := range []struct {
@@ -117,7 +118,8 @@ func TestChanges(t *testing.T) {
 	if err := c.Changes(t.Context(), "x", api.Contents{}, func(api.Range) error { return enough }); err != enough {
 		t.Error(err)
 	}
-	if err := api.NewClient(serve(t, &recorder{})).Changes(t.Context(), "x", api.Contents{}, nil); err == nil || !strings.Contains(err.Error(), "older release") {
-		t.Errorf("a node that knows nothing of it: %v", err)
+	if err := api.NewClient(serve(t, &recorder{})).Changes(t.Context(), "x", api.Contents{}, nil); err == nil ||
+		!strings.Contains(err.Error(), "older version") {
+		t.Errorf("a node without this operation: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"petal/appliance/api"
 )
 
-// bounded returns a copy that is fit to be answered and logged. See Excerpt.
+// bounded returns a copy of e that is safe to send and to log. See api.Excerpt.
 func bounded(e *api.Error) *api.Error {
 	return &api.Error{Kind: e.Kind, Message: api.Excerpt(e.Message, maxMessage), Advice: api.Excerpt(e.Advice, maxMessage)}
 }
@@ -46,8 +46,8 @@ func newHumaError(h huma.Context, status int, message string, errs ...error) hum
 	return c.end(describeFaults(status, message, errs, c.secret))
 }
 
-// describeFaults lists the first faults that huma has found in a request. It quotes no value. With
-// secret it does not quote unknown keys either, because a mistake can turn a secret into a key.
+// describeFaults lists the first validation errors that huma has found in a request. It never quotes values. If
+// secret is true it does not quote unknown keys either, because a typing error can turn a secret into a key.
 func describeFaults(status int, message string, errs []error, secret bool) *api.Error {
 	kind := api.Internal
 	switch {
@@ -88,14 +88,14 @@ func describeFault(err error, secret bool) string {
 	return fmt.Sprintf("%s (%s)", api.Excerpt(what, maxRefusedValue), api.Excerpt(where, maxRefusedValue/2))
 }
 
-// answerError answers a request that is refused before it reaches the Service. The connection is
-// closed afterwards, because the request's body may not have been read.
-func answerError(w http.ResponseWriter, err error) {
+// writeError responds to a request that is refused before it reaches the Service. The connection is closed
+// afterwards, because the request's body may be unread.
+func writeError(w http.ResponseWriter, err error) {
 	e := asError(err)
 	if e.Kind == api.Unauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
-	text, _ := json.Marshal(e) // strings only
+	text, _ := json.Marshal(e) // cannot fail
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(text)+1))
 	w.Header().Set("Connection", "close")
@@ -106,8 +106,8 @@ func answerError(w http.ResponseWriter, err error) {
 // lingerLimit is how long the rest of a refused request is discarded.
 const lingerLimit = time.Second
 
-// lingering sends the answer of answerError at once, and then discards what the client still sends.
-// If the connection were closed first, the client could see a broken pipe instead of the answer.
+// lingering flushes the response of writeError, and then discards what the client is still sending. If the
+// connection were closed first, the client could see a broken pipe instead of the response.
 func lingering(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r)

@@ -13,8 +13,8 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// Listen opens a socket at path with mode 0600. It replaces a socket that a dead process has left
-// behind, but not one that answers.
+// Listen opens a socket at path with mode 0600. It replaces a socket that a dead process has left behind, but not
+// one that accepts connections.
 func Listen(path string) (net.Listener, error) {
 	short, release, err := protocol.ShortPath(path)
 	if err != nil {
@@ -23,17 +23,19 @@ func Listen(path string) (net.Listener, error) {
 	defer release()
 	if conn, err := net.Dial("unix", short); err == nil {
 		conn.Close()
-		return nil, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("admin socket %s: another process answers there", path), Advice: "stop the other node, or choose another admin.socket"}
+		return nil, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("admin socket %s: another process is listening there", path),
+			Advice: "stop the other node, or choose another admin.socket"}
 	}
 	if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSocket == 0 {
-		return nil, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("admin socket %s: there is a file of that name which is no socket", path), Advice: "choose another admin.socket"}
+		return nil, &api.Error{Kind: api.InUse, Message: fmt.Sprintf("admin socket %s: a file with that name exists and is not a socket", path),
+			Advice: "choose another admin.socket"}
 	} else if err == nil {
 		if err := os.Remove(path); err != nil {
 			return nil, err
 		}
 	}
-	// The file of a socket gets the mode that the socket has when it is bound. So nobody can connect
-	// before a later chmod, and the umask of the process need not change.
+	// The socket file gets the mode that the socket has when it is bound. Setting the mode first leaves no window
+	// before a chmod, and needs no change of the umask.
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		return errors.Join(c.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) }), err)
@@ -42,6 +44,6 @@ func Listen(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("admin socket %s: %w", path, err)
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false) // its name for the path may be invalid by then
+	l.(*net.UnixListener).SetUnlinkOnClose(false) // the short path may be invalid by then
 	return l, nil
 }

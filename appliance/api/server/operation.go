@@ -27,7 +27,7 @@ type router struct {
 	huma.API
 	audited   func(Change)
 	settled   func(context.Context)                                     // is called before each change
-	attribute func(context.Context, string, netip.Addr) context.Context // tells the Service who calls it
+	attribute func(context.Context, string, netip.Addr) context.Context // attaches the caller to the context
 }
 
 const (
@@ -36,16 +36,16 @@ const (
 	statusPath = "/v1/status"
 )
 
-// operation has the rules for the requests of one route. They follow from its role and its types.
+// operation holds the rules for the requests of one route. They are derived from its role and its types.
 type operation struct {
 	router        *router
-	may           api.Role
+	required      api.Role
 	path, summary string
 
-	hasBody  bool // of JSON
+	hasBody  bool // it takes a JSON body
 	secret   bool // it takes a secret, so refusals must not quote its body
 	transfer bool // it is a download or an upload, which may take any time
-	audited  bool // it is audited even if it reaches the Service; refusals always are
+	audited  bool // all its requests are audited; otherwise only those refused before the Service
 }
 
 // register returns the handler that registers f as the operation of a route.
@@ -56,7 +56,8 @@ func register[I, O any](f func(context.Context, *I, *[]string) (*O, error)) hand
 		_, hasBody := input.FieldByName(bodyKey)
 		_, uploads := input.FieldByName("upload")
 		_, downloads := any(new(O)).(*huma.StreamResponse)
-		rules := &operation{router: r, may: route.role, path: path, summary: route.summary, hasBody: hasBody, secret: protocol.TakesSecrets(input),
+		rules := &operation{router: r, required: route.role, path: path, summary: route.summary,
+			hasBody: hasBody, secret: protocol.TakesSecrets(input),
 			transfer: uploads || downloads, audited: method != http.MethodGet || route.role != api.Viewer || downloads}
 		op := huma.Operation{Method: method, Path: path, OperationID: strings.ReplaceAll(route.summary, " ", "-"), Summary: route.summary,
 			MaxBodyBytes: maxBody, BodyReadTimeout: -1, Middlewares: huma.Middlewares{rules.serve}} // serve reads the body before huma does
@@ -91,7 +92,7 @@ type call struct {
 
 	record  Change
 	reached bool           // the request has reached the Service
-	request map[string]any // as treeOf returns it; nil unless the request has reached the Service and is audited
+	request map[string]any // from protocol.TreeOf; nil unless the request has reached the Service and is audited
 	bytes   atomic.Int64   // of a transfer
 }
 
@@ -115,7 +116,7 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	defer c.cancel(nil)
 	defer c.audit()
 	if err := c.admit(w, r); err != nil {
-		answerError(w, c.end(err))
+		writeError(w, c.end(err))
 		return
 	}
 	if o.transfer && c.recheck != nil {
@@ -124,12 +125,12 @@ func (o *operation) serve(h huma.Context, next func(huma.Context)) {
 	next(huma.WithContext(h, c.ctx))
 }
 
-// admit makes the checks that come before a request is parsed. It reads nothing from a sender who
-// may not use the operation.
+// admit makes the checks that precede parsing. It reads nothing from a caller who may not use the operation.
 func (c *call) admit(w http.ResponseWriter, r *http.Request) error {
-	if !includes(c.Role, c.may) {
-		return &api.Error{Kind: api.Forbidden, Message: fmt.Sprintf("%s: this is for the role %s, and %s has the role %s", c.summary, c.may, c.Name, c.Role),
-			Advice: "`petal access create NAME --role " + string(c.may) + "` makes a token that may"}
+	if !includes(c.Role, c.required) {
+		return &api.Error{Kind: api.Forbidden,
+			Message: fmt.Sprintf("%s: this needs the role %s, but %s has the role %s", c.summary, c.required, c.Name, c.Role),
+			Advice:  "`petal access create NAME --role " + string(c.required) + "` creates a token with that role"}
 	}
 	if err := c.checkToken(); err != nil {
 		return err
@@ -161,9 +162,9 @@ func (c *call) checkToken() error {
 	return nil
 }
 
-// A transfer checks its token with the data, and also every watchInterval, because it may be
-// waiting for the sender or the Service. If the token is no longer accepted, the transfer has
-// watchGrace to send the reason before its connection fails.
+// A transfer checks its token as data flows, and also every watchInterval, because it may be waiting for the
+// client or the Service. If the token is no longer accepted, the transfer has watchGrace to send the reason before
+// its connection fails.
 const (
 	watchInterval = 200 * time.Millisecond
 	watchGrace    = 500 * time.Millisecond
@@ -195,7 +196,7 @@ func (c *call) watch(control *http.ResponseController) (stop func()) {
 	return func() { close(stopped); watcher.Wait() }
 }
 
-// begin notes that a valid request goes to the Service.
+// begin records that a valid request is being passed to the Service.
 func (c *call) begin(in any) {
 	if c.reached = true; c.audited || c.secret {
 		c.request = protocol.TreeOf(in)
@@ -207,7 +208,7 @@ func (c *call) begin(in any) {
 	}
 }
 
-// end notes the result of the call. It returns the error as it may be answered, or nil.
+// end records the result of the call. It returns the error in the form that may be sent, or nil.
 func (c *call) end(err error) *api.Error {
 	if err == nil {
 		c.record.Err = nil
@@ -218,14 +219,14 @@ func (c *call) end(err error) *api.Error {
 		e = cause
 	}
 	if c.secret {
-		e = &api.Error{Kind: e.Kind, Message: withhold(e.Message, c.request[bodyKey]), Advice: withhold(e.Advice, c.request[bodyKey])}
+		e = &api.Error{Kind: e.Kind, Message: redact(e.Message, c.request[bodyKey]), Advice: redact(e.Advice, c.request[bodyKey])}
 	}
 	e = bounded(e)
 	c.record.Err = e
 	return e
 }
 
-// described returns the request for a record of the audit with that result.
+// described returns the request's values for an audit record with the given result.
 func (c *call) described(result error) []slog.Attr {
 	switch {
 	case c.request == nil, c.secret && result != nil:

@@ -18,17 +18,17 @@ const onSocket api.Role = "socket"
 // includes reports whether the role have allows the operations that require the role need.
 func includes(have, need api.Role) bool { return have == onSocket || have.May(need) }
 
-// Attributor is a Service that wants to know who calls it.
+// Attributor is a Service that needs to know its callers.
 type Attributor interface {
 	// Attribute returns the context for one request. who is the Name of its Caller, and from is the
 	// zero Addr on the admin socket.
 	Attribute(ctx context.Context, who string, from netip.Addr) context.Context
 }
 
-// origin says who has sent a request, and from where.
+// origin identifies the sender of a request.
 type origin struct {
 	api.Caller
-	from    string     // for the audit
+	from    string     // for the audit log
 	address netip.Addr // zero on the socket
 	// recheck returns an error if the token is no longer accepted. It is nil on the socket.
 	recheck func(context.Context) error
@@ -49,7 +49,7 @@ func (o origin) serve(next http.Handler, w http.ResponseWriter, r *http.Request)
 	next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), originKey{}, o)))
 }
 
-// ConnContext records who is connected. It is for the http.Server of an admin socket.
+// ConnContext records the credentials of the connected process. It is for the http.Server of an admin socket.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	unix, ok := c.(*net.UnixConn)
 	if !ok {
@@ -67,7 +67,7 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// fromSocket admits every request, because whoever can open the socket is the administrator.
+// fromSocket admits every request, because any process that can open the socket has full access.
 func fromSocket(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		o := origin{Caller: api.Caller{Name: "admin socket", Role: onSocket}, from: "admin socket"}

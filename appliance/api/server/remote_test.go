@@ -66,7 +66,8 @@ func serveRemote(t *testing.T) *remote {
 // fingerprint of the latter.
 func certificate(t *testing.T) (c tls.Certificate, authority [32]byte) {
 	t.Helper()
-	ca := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	ca := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
 	leaf := &x509.Certificate{SerialNumber: big.NewInt(2), NotAfter: time.Now().Add(time.Hour), ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
 	caKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -104,11 +105,14 @@ func (r *remote) client(t *testing.T, role api.Role) *api.Client {
 func TestRoles(t *testing.T) {
 	r := serveRemote(t)
 	changes := map[api.Role][]string{
-		api.Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget", "MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
+		api.Operator: {"CreateDisk", "ChangeDisk", "DeleteDisk", "CreateTarget", "DeleteTarget",
+			"MapLUN", "UnmapLUN", "SetACL", "SetCHAP", "SetDiscoveryCHAP", "KillSession",
 			"MaskLUN", "LimitTarget", "RenameTarget", "SetCHAPUser", "ClearCHAP", "ChangeGroup", "DeleteGroup", "ShareDisk",
-			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode", "Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
-		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload", "CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
-		onSocket:  {"ReportEnd", "Cut"},
+			"SetSchedule", "DeleteSchedule", "CreateSnapshots", "DeleteSnapshot", "RollBack", "MaintainNode",
+			"Rebalance", "RebalanceNow", "Throttle", "ScrubNow", "SealDisk"},
+		api.Admin: {"RemoveNode", "DrainNode", "DrainBrick", "RemoveBrick", "Reload",
+			"CreateToken", "CreateAccess", "RemoveAccess", "ForceLink", "ChangeScrub"},
+		onSocket: {"ReportEnd", "Cut"},
 	}
 	for _, role := range []api.Role{api.Viewer, api.Operator, api.Admin} {
 		c := r.client(t, role)
@@ -123,17 +127,18 @@ func TestRoles(t *testing.T) {
 			for _, a := range x.args {
 				in = append(in, reflect.ValueOf(a))
 			}
-			r.asked, r.changes = "", nil
+			r.called, r.changes = "", nil
 			out := reflect.ValueOf(c).MethodByName(x.method).Call(in)
 			err, _ := out[len(out)-1].Interface().(error)
 			e, _ := errors.AsType[*api.Error](err)
 			switch {
-			case role.May(need) != (err == nil) || role.May(need) != (r.asked == x.method):
-				t.Errorf("%s asks for %s, which is for %s: %v, reached %q", role, x.method, need, err, r.asked)
+			case role.May(need) != (err == nil) || role.May(need) != (r.called == x.method):
+				t.Errorf("%s asks for %s, which is for %s: %v, reached %q", role, x.method, need, err, r.called)
 			case err != nil && need != onSocket && (e == nil || e.Kind != api.Forbidden || !strings.Contains(e.Advice, string(need))):
 				t.Errorf("%s asks for %s: %#v", role, x.method, err)
-			case need != api.Viewer && need != onSocket && (len(r.changes) != 1 || r.changes[0].Who != "token "+string(role) || (r.changes[0].Err == nil) != (err == nil)):
-				t.Errorf("%s asks for %s: written down as %+v", role, x.method, r.changes)
+			case need != api.Viewer && need != onSocket &&
+				(len(r.changes) != 1 || r.changes[0].Who != "token "+string(role) || (r.changes[0].Err == nil) != (err == nil)):
+				t.Errorf("%s asks for %s: audited as %+v", role, x.method, r.changes)
 			}
 		}
 	}
@@ -193,7 +198,7 @@ func TestRolesAreDocumented(t *testing.T) {
 // TestRemoteErrors checks that a refused client learns why, and what to do.
 func TestRemoteErrors(t *testing.T) {
 	r := serveRemote(t)
-	closed, err := net.Listen("tcp", "127.0.77.1:0") // an address where nobody else uses the port
+	closed, err := net.Listen("tcp", "127.0.77.1:0") // no other test uses this address
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +214,7 @@ func TestRemoteErrors(t *testing.T) {
 	}{
 		{r.address, api.AccessToken{Authority: good.Authority, Secret: [32]byte{99}}, api.Unauthorized, "unknown"},
 		{r.address, api.AccessToken{Authority: [32]byte{1}, Secret: good.Secret}, api.Unreachable, "has no certificate of the cluster"},
-		{closed.Addr().String(), good, api.Unreachable, "nobody listens at"},
+		{closed.Addr().String(), good, api.Unreachable, "nothing is listening at"},
 		{plain.Listener.Addr().String(), good, api.Unreachable, "does not use TLS"},
 	} {
 		c, err := api.NewRemoteClient(x.address, x.token.String())
@@ -221,8 +226,8 @@ func TestRemoteErrors(t *testing.T) {
 			t.Errorf("%s: %#v", x.want, err)
 		}
 	}
-	if len(r.refused) != 1 || r.asked != "" {
-		t.Errorf("refused %q, asked %q", r.refused, r.asked)
+	if len(r.refused) != 1 || r.called != "" {
+		t.Errorf("refused %q, asked %q", r.refused, r.called)
 	}
 	text := good.String()
 	for _, bad := range []string{"", "petal-AQ", text[:len(text)-1], text + "A", strings.Replace(text, "AA", "AB", 1)} {
@@ -243,7 +248,7 @@ func TestWrongTokens(t *testing.T) {
 		return api.Caller{}, errors.New("unknown")
 	}}
 	one, other := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	for range 10 * wrongAtOnce {
+	for range 10 * wrongBurst {
 		if _, err := g.authenticate(one, "Bearer "+api.AccessToken{}.String()); err == nil {
 			t.Fatal("a wrong token is let in")
 		}
@@ -256,9 +261,9 @@ func TestWrongTokens(t *testing.T) {
 	}
 }
 
-// TestChangesAreWrittenDown checks that changes through the socket are logged, with who requested
-// them and what, but without secrets.
-func TestChangesAreWrittenDown(t *testing.T) {
+// TestChangesAreAudited checks that changes through the socket are recorded with their caller and values, but
+// without secrets.
+func TestChangesAreAudited(t *testing.T) {
 	r := &remote{}
 	c := api.NewClient(serve(t, r))
 	if _, err := c.SetCHAP(context.Background(), "a\nb", api.CHAPAccount{User: "u", Secret: "open sesame"}); err != nil {

@@ -53,11 +53,11 @@ type revocable struct {
 	server         *httptest.Server
 	client         *api.Client
 	removed, stale atomic.Bool
-	asked          chan struct{} // gets an element when Current is called
+	called         chan struct{} // gets an element when Current is called
 }
 
 func serveRevocable(t *testing.T) *revocable {
-	s := &revocable{transfers: &transfers{running: make(chan struct{}), ended: make(chan error, 10)}, asked: make(chan struct{}, 1)}
+	s := &revocable{transfers: &transfers{running: make(chan struct{}), ended: make(chan error, 10)}, called: make(chan struct{}, 1)}
 	gate := &Authenticator{Refused: func(netip.Addr, string) {}, Known: func([32]byte) (api.Caller, error) {
 		if s.removed.Load() {
 			return api.Caller{}, &api.Error{Kind: api.Unauthorized, Message: "removed"}
@@ -65,7 +65,7 @@ func serveRevocable(t *testing.T) *revocable {
 		return api.Caller{Name: "token x", Role: api.Admin}, nil
 	}, Current: func(context.Context) error {
 		select {
-		case s.asked <- struct{}{}:
+		case s.called <- struct{}{}:
 		default:
 		}
 		if s.stale.Load() {
@@ -97,8 +97,8 @@ func (s *revocable) wantEnd(t *testing.T, why string) {
 	}
 }
 
-// TestRemovalEndsTransfers removes a token while data flows, and while a transfer waits for the
-// client or for the Service.
+// TestRemovalEndsTransfers checks that revoking a token ends a transfer, whether data is flowing or the transfer
+// is waiting.
 func TestRemovalEndsTransfers(t *testing.T) {
 	for name, transfer := range map[string]func(context.Context, *api.Client, *io.PipeReader, *io.PipeWriter) error{
 		"download": func(ctx context.Context, c *api.Client, _ *io.PipeReader, _ *io.PipeWriter) error {
@@ -141,7 +141,7 @@ func TestRemovalWhileBodyArrives(t *testing.T) {
 	s := serveRevocable(t)
 	r, w := io.Pipe()
 	go func() {
-		<-s.asked
+		<-s.called
 		s.removed.Store(true)
 		io.Copy(w, strings.NewReader(`{"name":"a"}`))
 		w.Close()
@@ -159,7 +159,7 @@ func TestOnlyStatusWithoutQuorum(t *testing.T) {
 	<-s.running
 	s.stale.Store(true)
 	s.wantEnd(t, "no quorum")
-	for range 2 * wrongAtOnce { // these refusals do not count as wrong tokens
+	for range 2 * wrongBurst { // these refusals do not count as wrong tokens
 		_, err := s.client.Disks(ctx)
 		if e, ok := errors.AsType[*api.Error](err); !ok || e.Kind != api.Unavailable {
 			t.Fatal(err)

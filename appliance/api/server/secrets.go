@@ -9,13 +9,13 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
-// minBare is the length from which a value is recognized in a message without quotes around it.
-// Shorter ones could be words of the message itself, and no secret that is accepted is so short.
+// minBare is the shortest value that is recognized in a message without quotes around it. A shorter value could be
+// a word of the message itself, and no valid secret is that short.
 const minBare = 8
 
-// withhold replaces the values of a request's body in a message with their places, such as <user>.
-// It does so for all fields, because the sender may have put a secret into the wrong one.
-func withhold(message string, body any) string {
+// redact replaces the values of a request's body in a message with placeholders such as <user>. It does this for
+// all fields, because the sender may have put a secret into the wrong one.
+func redact(message string, body any) string {
 	var found []protocol.Field
 	for _, f := range protocol.FieldsOf(body) {
 		trimmed := strings.TrimSpace(f.Value)
@@ -28,7 +28,7 @@ func withhold(message string, body any) string {
 			}
 		}
 	}
-	rank := func(f protocol.Field) int { // the longest match counts, and among equal ones a secret
+	rank := func(f protocol.Field) int { // the longest match wins, and a secret wins a tie
 		if f.Secret {
 			return 2*len(f.Value) + 1
 		}

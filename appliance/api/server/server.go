@@ -14,6 +14,7 @@ import (
 	"petal/appliance/api/internal/protocol"
 )
 
+// replaceErrors makes huma report its errors as an api.Error. huma offers only global hooks for that.
 var replaceErrors = sync.OnceFunc(func() {
 	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
 		return describeFaults(status, message, errs, true)
@@ -21,7 +22,7 @@ var replaceErrors = sync.OnceFunc(func() {
 	huma.NewErrorWithContext = newHumaError
 })
 
-// Handler serves s on an admin socket. It serves metrics under /metrics.
+// Handler serves s on an admin socket, together with metrics under /metrics and profiles under /debug/pprof/.
 func Handler(s api.Service, version string, metrics http.Handler) http.Handler {
 	mux := newMux(s, version, metrics, onSocket)
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
@@ -32,12 +33,12 @@ func Handler(s api.Service, version string, metrics http.Handler) http.Handler {
 	return lingering(fromSocket(boundBodies(withQuorum(s, auditOthers(s, mux)))))
 }
 
-// RemoteHandler serves s over the network to requests that the gate admits.
+// RemoteHandler serves s over the network to the requests that g admits.
 func RemoteHandler(s api.Service, version string, metrics http.Handler, g *Authenticator) http.Handler {
 	return lingering(g.wrap(boundBodies(withQuorum(s, auditOthers(s, newMux(s, version, metrics, api.Admin))))))
 }
 
-// newMux returns the operations that a role may use.
+// newMux returns a mux with the operations that the role most may use.
 func newMux(s api.Service, version string, metrics http.Handler, most api.Role) *http.ServeMux {
 	replaceErrors()
 	mux := http.NewServeMux()
@@ -46,7 +47,7 @@ func newMux(s api.Service, version string, metrics http.Handler, most api.Role) 
 	cfg.SchemasPath = ""  // everything is in /openapi.json
 	cfg.CreateHooks = nil // no $schema links in the answers
 	cfg.Components.SecuritySchemes = map[string]*huma.SecurityScheme{tokenScheme: {Type: "http", Scheme: "bearer",
-		Description: "A token of `petal access create`, whose role is at least the one that an operation names: viewer, operator or admin. The admin socket asks for none."}}
+		Description: "A token from `petal access create`, with at least the role that the operation names. The admin socket needs no token."}}
 	r := &router{API: humago.New(mux, cfg), audited: auditorOf(s), settled: func(context.Context) {},
 		attribute: func(ctx context.Context, _ string, _ netip.Addr) context.Context { return ctx }}
 	if a, ok := s.(Attributor); ok {
@@ -64,6 +65,7 @@ func newMux(s api.Service, version string, metrics http.Handler, most api.Role) 
 	return mux
 }
 
+// withQuorum marks the responses of a node that has no quorum.
 func withQuorum(s api.Service, next http.Handler) http.Handler {
 	q, ok := s.(interface{ Quorum() bool })
 	if !ok {

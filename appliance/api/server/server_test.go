@@ -23,29 +23,36 @@ import (
 
 // recorder is a Service that records its calls and answers with fixed values.
 type recorder struct {
-	asked string
-	args  []any
-	err   error
+	called string
+	args   []any
+	err    error
 }
 
 var (
-	aDisk     = api.Disk{ID: "id", Name: "data", Size: 1<<63 + 4096, BlockSize: 512, Created: time.Unix(1e9, 0).UTC(), Exports: []api.Export{{Target: "iqn.2026-11.petal:data"}}}
-	aSnapshot = api.Snapshot{Disk: "data", Name: "s", Size: 1 << 40, Created: time.Unix(1e9, 0).UTC(), Labels: map[string]string{"k": "v"}, Cut: "id", Clones: []string{"c"}}
+	aDisk = api.Disk{ID: "id", Name: "data", Size: 1<<63 + 4096, BlockSize: 512,
+		Created: time.Unix(1e9, 0).UTC(), Exports: []api.Export{{Target: "iqn.2026-11.petal:data"}}}
+	aSnapshot = api.Snapshot{Disk: "data", Name: "s", Size: 1 << 40, Created: time.Unix(1e9, 0).UTC(),
+		Labels: map[string]string{"k": "v"}, Cut: "id", Clones: []string{"c"}}
 	aSchedule = api.Schedule{Name: "nightly", Disks: []string{"data"}, Every: 86400, Keep: api.Keep{Daily: 7}, Last: &then}
-	aTarget   = api.Target{Name: "iqn.2026-11.petal:data", LUNs: []api.LUN{{Number: 3, Disk: "data", Initiators: []string{"esx"}}}, Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: api.CHAP{User: "u"}}
-	aSession  = api.Session{ID: "7", Target: "t", TSIH: 7, Since: time.Unix(1e9, 0).UTC()}
-	then      = time.Unix(1e9, 0).UTC()
-	aNode     = api.Node{ID: 2, Name: "n2", Kind: "data", State: "down", Since: &then, Vote: "voter", Addresses: []string{"192.0.2.2:3259"}, Portals: []string{"192.0.2.2:3260"}, Joined: then,
+	aTarget   = api.Target{Name: "iqn.2026-11.petal:data", LUNs: []api.LUN{{Number: 3, Disk: "data", Initiators: []string{"esx"}}},
+		Initiators: []string{"iqn.1993-08.org.debian:01:abc"}, CHAP: api.CHAP{User: "u"}}
+	aSession = api.Session{ID: "7", Target: "t", TSIH: 7, Since: time.Unix(1e9, 0).UTC()}
+	then     = time.Unix(1e9, 0).UTC()
+	aNode    = api.Node{ID: 2, Name: "n2", Kind: "data", State: "down", Since: &then, Vote: "voter",
+		Addresses: []string{"192.0.2.2:3259"}, Portals: []string{"192.0.2.2:3260"}, Joined: then,
 		Bricks: []api.NodeBrick{{Number: 1, Path: "/b", State: "failed", Since: &then, Total: 1 << 40, Full: 95, Links: 3}}}
-	aToken    = api.Token{Token: "petal-1-secret", Expires: then, Uses: 3}
-	anAccess  = api.Access{Name: "ci", Role: api.Viewer, Created: then, Expires: &then, State: "good", Token: "petal-access-secret"}
-	aLink     = api.Link{ID: "1.3", Nodes: []string{"n1", "n2"}, InSync: []string{"n1"}, Head: "n1", Version: 7, State: "degraded", Since: &then, Disks: []string{"data"}, Percent: 25}
-	someMoves = api.Moves{Moves: []api.Move{{From: "n1", To: "n4", Links: 3, Bytes: 1 << 30}}, Copying: []api.Copying{{Node: "n4", Links: 1, Left: 5, Rate: 2.5, Seconds: 2}}}
-	anEvent   = api.Event{Number: 8, Time: then, Kind: "link", Node: "n2", Text: "n2 is out"}
-	aStatus   = api.Status{Node: "n", State: "ok", Portals: []api.Portal{}, Bricks: []api.Brick{{Path: "/b", State: "ok"}}, Problems: []string{}, Started: time.Unix(1e9, 0).UTC()}
+	aToken   = api.Token{Token: "petal-1-secret", Expires: then, Uses: 3}
+	anAccess = api.Access{Name: "ci", Role: api.Viewer, Created: then, Expires: &then, State: "good", Token: "petal-access-secret"}
+	aLink    = api.Link{ID: "1.3", Nodes: []string{"n1", "n2"}, InSync: []string{"n1"}, Head: "n1",
+		Version: 7, State: "degraded", Since: &then, Disks: []string{"data"}, Percent: 25}
+	someMoves = api.Moves{Moves: []api.Move{{From: "n1", To: "n4", Links: 3, Bytes: 1 << 30}},
+		Copying: []api.Copying{{Node: "n4", Links: 1, Left: 5, Rate: 2.5, Seconds: 2}}}
+	anEvent = api.Event{Number: 8, Time: then, Kind: "link", Node: "n2", Text: "n2 is out"}
+	aStatus = api.Status{Node: "n", State: "ok", Portals: []api.Portal{}, Bricks: []api.Brick{{Path: "/b", State: "ok"}},
+		Problems: []string{}, Started: time.Unix(1e9, 0).UTC()}
 )
 
-func (r *recorder) note(what string, args ...any) error { r.asked, r.args = what, args; return r.err }
+func (r *recorder) note(what string, args ...any) error { r.called, r.args = what, args; return r.err }
 
 func (r *recorder) Status(context.Context) (api.Status, error) { return aStatus, r.note("Status") }
 func (r *recorder) Disks(context.Context) ([]api.Disk, error) {
@@ -219,8 +226,8 @@ func TestNothingLeftOpen(t *testing.T) {
 	}
 }
 
-// asked is a call of a method of Service, with its answer.
-type asked struct {
+// invocation is a call of a Service method, with its expected result.
+type invocation struct {
 	method string
 	args   []any
 	answer any
@@ -229,14 +236,15 @@ type asked struct {
 const odd = "na/me?x=1 %41"
 
 // requests returns calls of all methods of Service.
-func requests() []asked {
+func requests() []invocation {
 	five, size, yes, name := uint16(5), uint64(1)<<63+512, true, odd
 	account := api.CHAPAccount{User: "u", Secret: "s\x01ecret\"<&é", MutualUser: "m", MutualSecret: "t"}
-	return []asked{
+	return []invocation{
 		{"Status", nil, aStatus},
 		{"Disks", nil, []api.Disk{aDisk}},
 		{"Disk", []any{odd}, aDisk},
-		{"CreateDisk", []any{api.NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true, ReadOnly: true, Target: "t", LUN: &five, Initiators: []string{"a"}}}, aDisk},
+		{"CreateDisk", []any{api.NewDisk{Name: "data", Size: size, BlockSize: 4096, WriteBack: true,
+			ReadOnly: true, Target: "t", LUN: &five, Initiators: []string{"a"}}}, aDisk},
 		{"CreateDisk", []any{api.NewDisk{Name: "data", Size: size, NoExport: true}}, aDisk},
 		{"ChangeDisk", []any{"data", api.DiskChange{Name: &name, Size: &size, Shrink: true, WriteBack: &yes, ReadOnly: &yes}}, aDisk},
 		{"ChangeDisk", []any{"data", api.DiskChange{}}, aDisk},
@@ -311,8 +319,8 @@ func requests() []asked {
 	}
 }
 
-// TestRoundTrip sends every request of Service through client, socket and handler. It checks that
-// arguments and answers arrive unchanged.
+// TestRoundTrip checks that the arguments and results of every Service method pass unchanged through the client,
+// the socket and the handler.
 func TestRoundTrip(t *testing.T) {
 	ctx, r := context.Background(), &recorder{}
 	c := api.NewClient(serve(t, r))
@@ -326,8 +334,8 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("%s%v: %v", x.method, x.args, err)
 			continue
 		}
-		if r.asked != x.method {
-			t.Errorf("%s arrived as %s", x.method, r.asked)
+		if r.called != x.method {
+			t.Errorf("%s arrived as %s", x.method, r.called)
 		}
 		if diff := cmp.Diff(x.args, r.args); diff != "" {
 			t.Errorf("%s: arguments (-sent +arrived):\n%s", x.method, diff)
@@ -373,7 +381,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// newcomer is a Service of a node that has to hear from its cluster first.
+// newcomer is the Service of a node that has not heard from its cluster yet.
 type newcomer struct {
 	recorder
 	settled int
@@ -381,24 +389,24 @@ type newcomer struct {
 
 func (n *newcomer) Settled(context.Context) { n.settled++ }
 
-// TestChangesWait: what changes something comes after the node has heard from its cluster;
-// questions are answered at once.
+// TestChangesWait checks that changes wait until the node has heard from its cluster, and that reads do not.
 func TestChangesWait(t *testing.T) {
 	n := &newcomer{}
 	c := api.NewClient(serve(t, n))
 	if _, err := c.Status(t.Context()); err != nil || n.settled != 0 {
-		t.Errorf("a question: waited %d times, %v", n.settled, err)
+		t.Errorf("a read: waited %d times, %v", n.settled, err)
 	}
-	if _, err := c.CreateDisk(t.Context(), api.NewDisk{Name: "data", Size: 1 << 20}); err != nil || n.settled != 1 || n.asked != "CreateDisk" {
+	if _, err := c.CreateDisk(t.Context(), api.NewDisk{Name: "data", Size: 1 << 20}); err != nil || n.settled != 1 || n.called != "CreateDisk" {
 		t.Errorf("a change: waited %d times, %v", n.settled, err)
 	}
 }
 
-// TestErrors: an error arrives with its kind and hint, and another one as Internal.
+// TestErrors checks that an *api.Error arrives with its kind and hint, and any other error as Internal.
 func TestErrors(t *testing.T) {
 	ctx, r := context.Background(), &recorder{}
 	c := api.NewClient(serve(t, r))
-	for _, kind := range []api.Kind{api.Invalid, api.NotFound, api.Exists, api.InUse, api.NoSpace, api.Unavailable, api.Internal, api.Unauthorized, api.Forbidden} {
+	for _, kind := range []api.Kind{api.Invalid, api.NotFound, api.Exists, api.InUse, api.NoSpace,
+		api.Unavailable, api.Internal, api.Unauthorized, api.Forbidden} {
 		r.err = &api.Error{Kind: kind, Message: "disk \"x\": no", Advice: "do this"}
 		_, err := c.Disk(ctx, "x")
 		if diff := cmp.Diff(r.err, err); diff != "" {
@@ -430,16 +438,17 @@ func TestRefused(t *testing.T) {
 		{"POST", "/v1/disks", `{"name": "` + strings.Repeat("a", maxBody) + `"}`},
 	} {
 		status, body := request(t, path, x.method, x.path, x.body)
-		if status < 400 || status >= 500 || r.asked != "" {
-			t.Errorf("%s %s %.60s: status %d, reached %q, %.200s", x.method, x.path, x.body, status, r.asked, body)
+		if status < 400 || status >= 500 || r.called != "" {
+			t.Errorf("%s %s %.60s: status %d, reached %q, %.200s", x.method, x.path, x.body, status, r.called, body)
 		}
-		r.asked = ""
+		r.called = ""
 	}
 }
 
 func request(t *testing.T, socket, method, path, body string) (status int, answer string) {
 	t.Helper()
-	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return net.Dial("unix", socket) }, DisableKeepAlives: true}}
+	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return net.Dial("unix", socket) },
+		DisableKeepAlives: true}}
 	req, err := http.NewRequest(method, "http://petal"+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)

@@ -24,21 +24,21 @@ type upload struct {
 // Resolve is called by huma.
 func (u *upload) Resolve(ctx huma.Context) []error {
 	r, w := humago.Unwrap(ctx)
-	u.body = &patientReader{callOf(ctx.Context()), r.Body, http.NewResponseController(w)}
+	u.body = &uploadReader{callOf(ctx.Context()), r.Body, http.NewResponseController(w)}
 	return nil
 }
 
-// patientReader reads a request for as long as the client keeps sending and its token is accepted.
-type patientReader struct {
+// uploadReader reads a request body for as long as the client keeps sending and its token is accepted.
+type uploadReader struct {
 	call    *call
 	r       io.Reader
 	control *http.ResponseController
 }
 
-func (p *patientReader) Read(b []byte) (int, error) {
+func (p *uploadReader) Read(b []byte) (int, error) {
 	p.control.SetReadDeadline(time.Now().Add(protocol.IdleTimeout))
 	n, err := p.r.Read(b)
-	p.control.SetWriteDeadline(time.Now().Add(protocol.IdleTimeout)) // for the answer
+	p.control.SetWriteDeadline(time.Now().Add(protocol.IdleTimeout)) // for the response
 	if refused := p.call.checkToken(); refused != nil {
 		return 0, refused
 	}
@@ -46,25 +46,25 @@ func (p *patientReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// wholeAnswer keeps an answer until it can say how long that is. Who still sends the request then
-// knows at once that it has all of the answer.
-type wholeAnswer struct {
+// bufferedResponse holds a response back until its length is known. With a Content-Length, a client that is still
+// uploading can tell that it has received the whole response.
+type bufferedResponse struct {
 	http.ResponseWriter
 	status int
 	body   bytes.Buffer
 }
 
-func (a *wholeAnswer) WriteHeader(status int)      { a.status = status }
-func (a *wholeAnswer) Write(b []byte) (int, error) { return a.body.Write(b) }
-func (a *wholeAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *bufferedResponse) WriteHeader(status int)      { a.status = status }
+func (a *bufferedResponse) Write(b []byte) (int, error) { return a.body.Write(b) }
+func (a *bufferedResponse) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-func (a *wholeAnswer) send() {
+func (a *bufferedResponse) send() {
 	a.Header().Set("Content-Length", strconv.Itoa(a.body.Len()))
 	a.ResponseWriter.WriteHeader(a.status)
 	a.ResponseWriter.Write(a.body.Bytes())
 }
 
-// boundBodies bounds what requests may send, but for uploads.
+// boundBodies limits the size of request bodies, except for uploads.
 func boundBodies(next http.Handler) http.Handler {
 	bounded := http.MaxBytesHandler(next, maxBody)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,33 +74,33 @@ func boundBodies(next http.Handler) http.Handler {
 		}
 		control := http.NewResponseController(w)
 		control.EnableFullDuplex()
-		answer := &wholeAnswer{ResponseWriter: w, status: http.StatusOK}
+		answer := &bufferedResponse{ResponseWriter: w, status: http.StatusOK}
 		next.ServeHTTP(answer, r)
 		control.SetWriteDeadline(time.Now().Add(protocol.Timeout))
 		answer.send()
-		// Who is still sending hears of a refusal only if the connection stays open until then.
+		// A client that is still uploading sees the response only if the connection stays open.
 		control.Flush()
 		control.SetReadDeadline(time.Now().Add(protocol.Timeout))
 		io.Copy(io.Discard, r.Body)
 	})
 }
 
-// readsTrailers reports whether a client looks at trailers. The Client of releases up to 3 does so without a TE header.
+// readsTrailers reports whether a client reads trailers. The Go client of petal 0.2 does, but sends no TE header.
 func readsTrailers(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("TE"), "trailers") || strings.HasPrefix(r.UserAgent(), "Go-http-client/")
 }
 
-// patientWriter writes an answer for as long as the client keeps reading and its token is accepted.
-type patientWriter struct {
+// downloadWriter writes a response for as long as the client keeps reading and its token is accepted.
+type downloadWriter struct {
 	call        *call
-	checkAt     int64 // the token is checked again when so many bytes are written
+	checkAt     int64 // byte count at which the token is checked again
 	w           http.ResponseWriter
 	control     *http.ResponseController
 	contentType string
 	begun       bool
 }
 
-func (p *patientWriter) begin() {
+func (p *downloadWriter) begin() {
 	if !p.begun {
 		p.begun = true
 		p.w.Header().Set("Content-Type", p.contentType)
@@ -109,7 +109,7 @@ func (p *patientWriter) begin() {
 	}
 }
 
-func (p *patientWriter) Write(b []byte) (int, error) {
+func (p *downloadWriter) Write(b []byte) (int, error) {
 	const checkEvery = 64 << 10
 	if written := p.call.bytes.Load(); written >= p.checkAt {
 		if err := p.call.checkToken(); err != nil {
@@ -131,12 +131,12 @@ func download[I any](contentType string, f func(context.Context, *I, io.Writer) 
 	return register(func(ctx context.Context, in *I, _ *[]string) (*huma.StreamResponse, error) {
 		return &huma.StreamResponse{Body: func(c huma.Context) {
 			r, w := humago.Unwrap(c)
-			out := &patientWriter{call: callOf(ctx), w: w, control: http.NewResponseController(w), contentType: contentType}
+			out := &downloadWriter{call: callOf(ctx), w: w, control: http.NewResponseController(w), contentType: contentType}
 			switch failed := out.call.end(f(ctx, in, out)); {
 			case failed == nil:
 				out.begin()
 			case !out.begun:
-				answerError(w, failed)
+				writeError(w, failed)
 			case !readsTrailers(r):
 				panic(http.ErrAbortHandler)
 			default:

@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// IsSecret reports whether a field of that name holds a secret. The name is all that marks a field
-// as secret, and with it every operation that takes the field.
+// IsSecret reports whether a field with the given name holds a secret. The name is the only thing that marks a
+// field as secret, and with it every operation that takes the field.
 func IsSecret(field string) bool {
 	field = strings.ToLower(field)
 	return strings.Contains(field, "secret") || strings.Contains(field, "password") || strings.HasSuffix(field, "token")
 }
 
-// TakesSecrets reports whether a type of request has a secret field at any depth.
+// TakesSecrets reports whether a request type has a secret field at any depth.
 func TakesSecrets(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map:
@@ -32,7 +32,7 @@ func TakesSecrets(t reflect.Type) bool {
 	return false
 }
 
-// TreeOf returns a struct as the tree of its JSON encoding, or nil if it has none.
+// TreeOf returns the JSON encoding of a struct as a tree of maps and slices, or nil if it cannot be encoded.
 func TreeOf(v any) (tree map[string]any) {
 	text, err := json.Marshal(v)
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -43,7 +43,7 @@ func TreeOf(v any) (tree map[string]any) {
 	return tree
 }
 
-// Field is a text in the body of a request.
+// Field is a string in the body of a request.
 type Field struct {
 	Place  string // such as "<disks[2]>"
 	Value  string

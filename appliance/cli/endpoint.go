@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+)
+
+var (
+	adminFlag = &cli.StringFlag{Name: "admin", Usage: "admin `SOCKET` of the node",
+		DefaultText: "PETAL_ADMIN, else admin.socket of " + config.DefaultFile + ", else " + config.DefaultSocket}
+	remoteFlag = &cli.StringFlag{Name: "node", Usage: "use the node at `ADDRESS` (its admin.listen) over the network; needs an access token",
+		DefaultText: "PETAL_NODE, else the local node"}
+	tokenFile = &cli.StringFlag{Name: "token-file", Usage: "read the access token from `FILE`, which other users must not be able to read",
+		DefaultText: "PETAL_ACCESS_TOKEN, else ~/.config/petal/token"}
+)
+
+// endpoint identifies the node to talk to, by its admin socket or by its network address. If neither is set, it is
+// the local node.
+type endpoint struct{ admin, node, tokenFile string }
+
+func endpointFromEnv() endpoint {
+	return endpoint{admin: os.Getenv("PETAL_ADMIN"), node: os.Getenv("PETAL_NODE")}
+}
+
+// client returns a client for the node that the flags name, or else the environment.
+func (c *call) client() *api.Client {
+	w, socket := endpointFromEnv(), c.IsSet("admin")
+	network := c.IsSet("node") && slices.Contains(c.Command.Flags, cli.Flag(remoteFlag)) // the command may have a flag --node with another meaning
+	if socket || network {
+		w = endpoint{}
+	}
+	if socket {
+		w.admin = c.String("admin")
+	}
+	if network {
+		w.node = c.String("node")
+	}
+	w.tokenFile = c.String("token-file")
+	return w.client()
+}
+
+// client returns a client. If the node cannot be determined, every call of the client returns the reason.
+func (w endpoint) client() *api.Client {
+	switch {
+	case w.node != "" && w.admin != "":
+		return api.Unusable(config.Usage("both an admin socket and a network address are given (PETAL_ADMIN, PETAL_NODE)",
+			"choose one with --admin or --node"))
+	case w.node != "":
+		token, err := w.token()
+		if err != nil {
+			return api.Unusable(err)
+		}
+		client, err := api.NewRemoteClient(w.node, token)
+		if err != nil {
+			return api.Unusable(err)
+		}
+		return client
+	case w.admin != "":
+		return api.NewClient(w.admin)
+	}
+	if conf, err := config.Load(config.DefaultFile); err == nil {
+		return api.NewClient(conf.Admin.Socket)
+	}
+	return api.NewClient(config.DefaultSocket)
+}
+
+// token reads the token from the environment or a file. It never comes from the command line,
+// because other users can see that.
+func (w endpoint) token() (string, error) {
+	path := w.tokenFile
+	if path == "" {
+		if token := os.Getenv("PETAL_ACCESS_TOKEN"); token != "" {
+			return config.Token([]byte(token))
+		}
+		dir, err := os.UserConfigDir()
+		if err != nil {
+			return "", config.Usage("there is no access token: "+err.Error(), "name its file with --token-file")
+		}
+		path = filepath.Join(dir, "petal", "token")
+	}
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", config.Usage("there is no access token in "+path,
+			"create one with `petal access create` on the node, and write it there or set PETAL_ACCESS_TOKEN; only --node and PETAL_NODE need a token")
+	} else if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	if info.Mode().Perm()&0o077 != 0 {
+		return "", config.Usage(fmt.Sprintf("%s has mode %04o: others can read the access token", path, info.Mode().Perm()),
+			"chmod 600 "+path+"; if another user may have read the token, revoke it with `petal access remove`")
+	}
+	text, err := io.ReadAll(io.LimitReader(f, maxSecretFile))
+	if err != nil {
+		return "", err
+	}
+	token, err := config.Token(text)
+	if err != nil {
+		return "", config.Usage(path+": "+err.Error(), "the file must contain the one line that `petal access create` prints")
+	}
+	return token, nil
+}

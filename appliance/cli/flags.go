@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+// durationFlag returns a flag for a length of time in the forms of config.ParseDuration. Its value
+// is read with Context.Duration.
+func durationFlag(name, usage string, value time.Duration) cli.Flag {
+	return &cli.GenericFlag{Name: name, Usage: usage, Value: new(durationValue(value))}
+}
+
+type durationValue time.Duration
+
+func (v *durationValue) String() string { return time.Duration(*v).String() }
+
+func (v *durationValue) Set(text string) error {
+	d, err := config.ParseDuration(text)
+	*v = durationValue(d)
+	return err
+}
+
+// list returns the words of a flag that may be repeated.
+func (c *call) list(flag string) []string { return c.split(c.StringSlice(flag), nil) }
+
+// split splits lists that the user has typed into words. An empty entry gives an empty word, so that the caller
+// can refuse an unset variable in a script. An entry that equals one of the names in whole is not split.
+//
+// An initiator name may contain spaces, because QEMU appends the name of its virtual machine. So a word that
+// follows an iSCSI name after a space is a part of that name, unless it is an iSCSI name or a group itself.
+func (c *call) split(entries, whole []string) (words []string) {
+	groups := sync.OnceValue(func() []api.Group {
+		groups, _ := c.client().Groups(c.ctx()) // the command's own request reports a failure
+		return groups
+	})
+	isName := func(word string) bool {
+		return iscsiName.MatchString(word) || slices.ContainsFunc(groups(), func(g api.Group) bool { return sameName(word)(g.Name) })
+	}
+	for _, entry := range entries {
+		if len(config.Words(entry)) == 0 {
+			words = append(words, "")
+		} else if slices.ContainsFunc(whole, sameName(entry)) {
+			words = append(words, entry)
+			continue
+		}
+		for _, part := range strings.FieldsFunc(entry, func(r rune) bool { return strings.ContainsRune(",;\n", r) }) {
+			for i, word := range config.Words(part) {
+				if i > 0 && iscsiName.MatchString(words[len(words)-1]) && !isName(word) {
+					words[len(words)-1] += " " + word
+				} else {
+					words = append(words, word)
+				}
+			}
+		}
+	}
+	return words
+}
+
+var iscsiName = regexp.MustCompile(`^(?i)(iqn|eui|naa)\.`)
+
+// inRange returns a usage error if the value of an integer flag is outside a range.
+func (c *call) inRange(flag string, least, most int) error {
+	if n := c.Int(flag); n < least || n > most {
+		return c.misuse(fmt.Sprintf("--%s %d is out of range", flag, n), fmt.Sprintf("give a number from %d to %d", least, most))
+	}
+	return nil
+}
+
+// oneOf returns a usage error if a flag has a value other than the allowed ones or the empty string.
+func (c *call) oneOf(flag string, allowed []string) error {
+	if value := c.String(flag); value != "" && !slices.Contains(allowed, value) {
+		return c.misuse(fmt.Sprintf("--%s cannot be %q", flag, value), "one of: "+strings.Join(allowed, ", "))
+	}
+	return nil
+}
+
+// seconds returns the value of a string flag that holds a duration of at least least.
+func (c *call) seconds(flag string, least time.Duration, examples string) (uint64, error) {
+	d, err := config.ParseDuration(c.String(flag))
+	switch {
+	case err != nil:
+		return 0, c.misuse(fmt.Sprintf("--%s %s: this is not a time", flag, c.String(flag)), "write a time such as "+examples)
+	case d < least:
+		return 0, c.misuse(fmt.Sprintf("--%s %s is too short", flag, c.String(flag)), "the shortest time is "+formatSeconds(uint64(least.Seconds())))
+	}
+	return uint64(d / time.Second), nil
+}
+
+// size parses a size. what names the flag or argument in an error.
+func (c *call) size(what, text string) (uint64, error) {
+	n, err := config.ParseSize(text)
+	if err != nil {
+		return 0, c.misuse(fmt.Sprintf("%s: %v", what, err),
+			`write a size such as "10GiB" or "10G" (2^30 bytes each) or "10GB" (10^9 bytes each), less than 16EiB`)
+	}
+	return n, nil
+}
+
+// diskSize is like size for the size of a disk. A plain number means bytes, for scripts. If it is smaller
+// than any usable disk, the user has forgotten the unit.
+func (c *call) diskSize(what, text string) (uint64, error) {
+	const smallestDisk = 4096
+	n, err := c.size(what, text)
+	if number := strings.TrimSpace(text); err == nil && 0 < n && n < smallestDisk && isNumber(number) {
+		return 0, c.misuse(fmt.Sprintf("%s %s has no unit, and would be %s", what, number, phrase.Count(n, "byte")),
+			fmt.Sprintf("write %sGiB, or %sB if you mean bytes", number, number))
+	}
+	return n, err
+}
+
+// wholeBlocks rounds the size of a disk up to whole blocks, and reports that. It leaves an impossible size
+// for the node to refuse.
+func (c *call) wholeBlocks(text string, bytes, block uint64) uint64 {
+	if block != 512 && block != 4096 || bytes%block == 0 || bytes > math.MaxUint64-block {
+		return bytes
+	}
+	up := bytes - bytes%block + block
+	c.say("petal: %s is %d bytes; rounded up to %d, whole blocks of %d", text, bytes, up, block)
+	return up
+}

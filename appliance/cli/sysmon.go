@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"os"
+	"runtime"
+	"sync"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// monitorSlack is how late the Go runtime's monitor thread may wake up. While any goroutine runs, the
+// monitor looks for system calls that keep a processor. It intends to do so every 20 us, and with the
+// kernel's default slack it does so every 70 us. With one write after the other, that takes a fifth
+// of a cluster's CPU time. Reads and writes of data give up their processors themselves (package
+// vfs), so the monitor need not hurry. Rarer calls do not, so it must not be much later.
+const (
+	// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. While any goroutine runs, the
+	// monitor looks for system calls that block a processor. It tries to do so every 20 us, which the kernel's
+	// default timer slack stretches to 70 us. With one write at a time, that costs a fifth of a cluster's CPU
+	// time. Reads and writes of data release their processors themselves (see package vfs), so they do not depend
+	// on the monitor. Less frequent calls do, so the slack must stay small.
+	monitorSlack  = time.Millisecond
+	defaultSlack  = 50 * time.Microsecond // the kernel's
+	relaxedMarker = "PETAL_RELAXED"       // set in the environment of the re-executed process
+)
+
+// parentDeath is the signal that the process gets when its parent ends, or 0. Only the first thread
+// has it, and packages are initialized on that one.
+var parentDeath = func() (signal int32) {
+	unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0)
+	return signal
+}()
+
+// relaxMonitor gives the monitor more slack. A thread inherits its slack from its creator, and
+// the monitor is the first thread that the runtime creates. So the process increases its slack
+// and executes itself again, with the same process id and arguments. After that, the other
+// threads restore their default. If any of this is not possible, nothing changes.
+func relaxMonitor() {
+	if os.Getenv(relaxedMarker) != "" {
+		os.Unsetenv(relaxedMarker)
+		tightenThreads()
+		return
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	now, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
+	if err != nil || now != int(defaultSlack) {
+		return // the user has chosen the slack
+	}
+	self, err := os.Executable()
+	if err != nil || unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(monitorSlack), 0, 0, 0) != nil {
+		return
+	}
+	unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeath), 0, 0, 0) // only this thread survives the exec, and it may not be the first
+	unix.Exec(self, os.Args, append(os.Environ(), relaxedMarker+"=1"))
+	setSlack() // the exec has failed
+}
+
+// setSlack gives the calling thread the kernel's default.
+func setSlack() { unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(defaultSlack), 0, 0, 0) }
+
+// tightenThreads restores the kernel's default slack for the threads that currently run goroutines, and so for the
+// threads that they create. The runtime's own one or two threads keep the monitor's slack. Worker threads need the
+// default because they sleep briefly before they steal work, and more slack would delay that work.
+func tightenThreads() {
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		return
+	}
+	var all, over sync.WaitGroup
+	all.Add(len(threads))
+	for range threads {
+		over.Go(func() {
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			setSlack()
+			all.Done()
+			all.Wait() // forces each goroutine onto a separate thread
+		})
+	}
+	over.Wait()
+	setSlack()
+}

@@ -1,0 +1,131 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"petal/appliance/config"
+)
+
+// killTimeout is how long a killed process may take to end.
+const killTimeout = 10 * time.Second
+
+// NodeIn returns the node with a name such as "3" or "n3" of the demo in dir, or nil if there is none.
+func NodeIn(dir, name string) *Node {
+	i, err := strconv.Atoi(strings.TrimPrefix(name, "n"))
+	if err != nil || i < 1 || !isNode(dir, i) {
+		return nil
+	}
+	return &Node{index: i, dir: nodeDir(dir, i)}
+}
+
+// Find returns the directory of a demo: the named one if named is not empty, else that of the node in PETAL_ADMIN,
+// else that of the only running demo.
+func Find(named string) (string, error) {
+	if named != "" {
+		dir, err := filepath.Abs(named)
+		if err == nil && !isNode(dir, 1) {
+			err = config.WithHint(fmt.Errorf("directory %s: there is no demo", dir), "give the directory that was passed to petal demo as --dir")
+		}
+		return dir, err
+	}
+	if dir := filepath.Dir(filepath.Dir(os.Getenv("PETAL_ADMIN"))); isNode(dir, 1) && filepath.IsAbs(dir) {
+		return dir, nil
+	}
+	all, err := filepath.Glob(filepath.Join(os.TempDir(), "petal-demo-*", "lock"))
+	if err != nil {
+		return "", err
+	}
+	var running []string
+	for _, lock := range all {
+		if locked(lock) {
+			if dir, err := filepath.EvalSymlinks(filepath.Dir(lock)); err == nil && !slices.Contains(running, dir) {
+				running = append(running, dir)
+			}
+		}
+	}
+	switch len(running) {
+	case 0:
+		return "", config.Usage("no petal demo is running", "start one with `petal demo`, or name its directory with --dir or PETAL_DIR")
+	case 1:
+		return running[0], nil
+	}
+	return "", config.Usage(fmt.Sprintf("%d demos are running: %s", len(running), strings.Join(running, ", ")), "choose one with --dir or PETAL_DIR")
+}
+
+// locked reports whether a process holds the lock of a demo's directory.
+func locked(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil
+}
+
+// open returns a handle of the node's process.
+func (n *Node) open() (process, error) {
+	p, err := process{}, os.ErrProcessDone
+	if pid := n.successor(); pid != 0 {
+		p, err = openProcess(pid)
+	}
+	if errors.Is(err, os.ErrProcessDone) {
+		err = config.WithHint(fmt.Errorf("node %d is not running", n.index), fmt.Sprintf("start it: petal demo start %d", n.index))
+	}
+	return p, err
+}
+
+// Signal sends sig to the node's process.
+func (n *Node) Signal(sig syscall.Signal) error {
+	p, err := n.open()
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	return p.signal(sig)
+}
+
+// Kill kills the node's process and waits until it has ended and its addresses are free.
+func (n *Node) Kill() error {
+	p, err := n.open()
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	if err := p.signal(syscall.SIGKILL); err != nil {
+		return err
+	}
+	if !p.wait(killTimeout) {
+		return config.WithHint(fmt.Errorf("node %d was killed but has not ended within %v", n.index, killTimeout),
+			"its drive may have stalled; see dmesg")
+	}
+	return nil
+}
+
+// Restart starts nodes with the configurations that the demo has written, and waits until they serve. It starts
+// all of them before it waits, because one node alone may have no quorum. The processes outlive the caller; the
+// demo stops them.
+func Restart(ctx context.Context, nodes []*Node) error {
+	for _, n := range nodes {
+		if pid := n.successor(); pid != 0 {
+			return config.WithHint(fmt.Errorf("node %d is running, with pid %d", n.index, pid), "kill it first; if it is paused, resume it")
+		}
+		if err := n.launch(os.O_APPEND, &syscall.SysProcAttr{Setsid: true}); err != nil {
+			return err
+		}
+	}
+	for _, n := range nodes {
+		if err := n.waitServing(ctx, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,226 @@
+package setup
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+// brickLabel is the label of the file systems that setup creates. Setup never reformats a file system with this
+// label, because it comes from an interrupted setup or holds a brick with data.
+const brickLabel = "petal-brick"
+
+// device is a block device as lsblk describes it.
+type device struct {
+	Path     string      `json:"name"`
+	Kernel   string      `json:"kname"` // the path that symbolic links lead to
+	Type     string      `json:"type"`
+	Size     json.Number `json:"size"` // bytes
+	Serial   string      `json:"serial"`
+	Model    string      `json:"model"`
+	Mounted  string      `json:"mountpoint"`
+	Children []device    `json:"children"`
+
+	signatures []signature
+}
+
+// signature is something that wipefs finds on a device, such as a partition table, a file system or RAID metadata.
+type signature struct {
+	Type  string `json:"type"`
+	Label string `json:"label"`
+	UUID  string `json:"uuid"`
+}
+
+func (d *device) empty() bool { return len(d.signatures) == 0 && d.user() == "" }
+
+// brick returns the file system that setup has created on the device, or nil.
+func (d *device) brick() *signature {
+	if len(d.signatures) == 1 && d.signatures[0].Label == brickLabel && slices.Contains([]string{"xfs", "ext4"}, d.signatures[0].Type) {
+		return &d.signatures[0]
+	}
+	return nil
+}
+
+// user describes what is using the device, or returns "". Unused partitions are not a use.
+func (d *device) user() string {
+	if d.Mounted != "" {
+		return "mounted at " + d.Mounted
+	}
+	for i := range d.Children {
+		c := &d.Children[i]
+		if c.Type != "part" {
+			return fmt.Sprintf("part of %s (%s)", c.Path, c.Type)
+		}
+		if use := c.user(); use != "" {
+			return fmt.Sprintf("%s is %s", c.Path, use)
+		}
+	}
+	return ""
+}
+
+func (d *device) bytes() uint64 {
+	n, _ := d.Size.Int64() // lsblk --bytes prints an integer
+	return uint64(n)
+}
+
+func (d *device) String() string {
+	words := strings.Fields(fmt.Sprintf("%s %s", d.Model, d.Serial))
+	return fmt.Sprintf("%s (%s)", d.Path, strings.Join(append([]string{phrase.CompactSize(d.bytes())}, words...), " "))
+}
+
+// contents describes the signatures on the device.
+func (d *device) contents() string {
+	var words []string
+	for _, s := range d.signatures {
+		word := s.Type
+		if s.Label != "" {
+			word += fmt.Sprintf(" %q", s.Label)
+		}
+		if !slices.Contains(words, word) {
+			words = append(words, word)
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
+// emptyDrives returns the paths of the whole drives that are empty and unused.
+func emptyDrives(all []device) (paths []string) {
+	for _, d := range all {
+		if d.Type == "disk" && d.bytes() >= config.MinJournal && d.empty() {
+			paths = append(paths, d.Path)
+		}
+	}
+	return paths
+}
+
+// planDrives returns the steps that create and mount a file system on each drive, and the mount points. It refuses
+// a drive that is in use. It also refuses a drive that is not empty, unless the drive was named by its serial
+// number.
+func planDrives(f *facts, names []string) (steps []step, places []string, err error) {
+	table := f.fstab
+	for _, name := range names {
+		d, err := findDevice(f.devices, name)
+		if err != nil {
+			return nil, nil, err
+		}
+		fs := d.brick()
+		if fs == nil {
+			if use := d.user(); use != "" {
+				return nil, nil, config.WithHint(fmt.Errorf("%s is in use: %s", d, use), "choose another drive")
+			}
+			if !d.empty() && name != d.Serial {
+				hint := "if its contents are not needed, erase it with wipefs"
+				if d.Serial != "" {
+					hint = fmt.Sprintf("to erase it, name the drive by its serial number: --disk %s", d.Serial)
+				}
+				return nil, nil, config.WithHint(fmt.Errorf("%s is not empty: %s", d, d.contents()), hint)
+			}
+			fs = &signature{Type: "ext4", UUID: f.uuid()}
+			if f.xfs {
+				fs.Type = "xfs"
+			}
+			steps = append(steps, makeFS(d, fs)...)
+		}
+		place := mountPoint(table, fs.UUID)
+		if place == "" {
+			place = freeMountPoint(table)
+			// The machine boots even if the drive is missing. The node starts after the drive is mounted.
+			line := fmt.Sprintf("UUID=%s %s %s noatime,nofail,x-systemd.before=petal.service,%s 0 0\n", fs.UUID, place, fs.Type, setupMark)
+			if table != "" && !strings.HasSuffix(table, "\n") {
+				line = "\n" + line
+			}
+			table += line
+			steps = append(steps,
+				step{description: fmt.Sprintf("mount %s at %s and add it to %s", d.Path, place, fstab),
+					run: []string{"tee", "-a", fstab}, input: line})
+			if f.systemd {
+				steps = append(steps, step{run: []string{"systemctl", "daemon-reload"}})
+			}
+		}
+		if d.Mounted == "" { // owned by root, so that the node cannot write there while the drive is not mounted
+			steps = append(steps, step{run: []string{"install", "-d", "-m", "700", place}}, step{run: []string{"mount", place}})
+		}
+		steps = append(steps, step{run: []string{"install", "-d", "-o", f.user, "-g", f.user, "-m", "700", place}})
+		places = append(places, place)
+	}
+	return steps, places, nil
+}
+
+// makeFS returns the steps that create a file system. They erase the drive first, because mkfs.xfs refuses one
+// that is not empty.
+func makeFS(d *device, fs *signature) (steps []step) {
+	if !d.empty() {
+		steps = append(steps, step{description: fmt.Sprintf("ERASE %s, which contains %s", d, d.contents()),
+			erases: true, run: []string{"wipefs", "--all", d.Path}})
+	}
+	mkfs := []string{"mkfs.ext4", "-q", "-m", "0", "-L", brickLabel, "-U", fs.UUID, d.Path}
+	if fs.Type == "xfs" {
+		mkfs = []string{"mkfs.xfs", "-q", "-L", brickLabel, "-m", "uuid=" + fs.UUID, d.Path}
+	}
+	return append(steps, step{description: fmt.Sprintf("create an %s file system on %s", fs.Type, d), run: mkfs})
+}
+
+// findDevice returns the device with the given path or serial number.
+func findDevice(all []device, name string) (found *device, err error) {
+	var walk func(list []device)
+	walk = func(list []device) {
+		for i := range list {
+			d := &list[i]
+			if d.Path == name || d.Kernel == name || d.Serial == name && d.Type == "disk" {
+				if found != nil && found.Path != d.Path {
+					err = config.WithHint(fmt.Errorf("%s and %s are both %s", found.Path, d.Path, name),
+						"they are two paths to one drive; name the dm-multipath device")
+				}
+				found = d
+			}
+			walk(d.Children)
+		}
+	}
+	walk(all)
+	if found == nil {
+		return nil, config.WithHint(fmt.Errorf("there is no drive %s", name), "`lsblk -o PATH,SIZE,SERIAL` lists the drives of this machine")
+	}
+	return found, err
+}
+
+// mountPoint returns the directory where fstab mounts the file system with the given UUID, or "".
+func mountPoint(table, uuid string) string {
+	for line := range strings.Lines(table) {
+		if words := strings.Fields(line); len(words) > 1 && words[0] == "UUID="+uuid {
+			return words[1]
+		}
+	}
+	return ""
+}
+
+// freeMountPoint returns the first of the directories disk1, disk2, ... that fstab does not use.
+func freeMountPoint(table string) string {
+	for i := 1; ; i++ {
+		place := filepath.Join(config.DefaultDir, fmt.Sprint("disk", i))
+		if !slices.Contains(strings.Fields(table), place) {
+			return place
+		}
+	}
+}
+
+// parseDevices parses the output of lsblk --json.
+func parseDevices(text string) ([]device, error) {
+	var out struct{ BlockDevices []device }
+	err := json.Unmarshal([]byte(text), &out)
+	return out.BlockDevices, err
+}
+
+// parseSignatures parses the output of wipefs --json, which is empty if there are no signatures.
+func parseSignatures(text string) ([]signature, error) {
+	var out struct{ Signatures []signature }
+	if strings.TrimSpace(text) == "" {
+		return nil, nil
+	}
+	err := json.Unmarshal([]byte(text), &out)
+	return out.Signatures, err
+}

@@ -1,0 +1,241 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/appliance/offline"
+)
+
+// Machine is the computer to set up. It is changed only by running programs, which tests replace.
+type Machine struct {
+	root string // prefix of the files that it reads; empty except in tests
+	run  func(ctx context.Context, input string, words ...string) (output string, err error)
+}
+
+// Local returns the machine that this process runs on.
+func Local() *Machine { return &Machine{run: runProgram} }
+
+// runProgram runs a program and returns its standard output. The error contains its standard error. The name
+// "petal" means this executable.
+func runProgram(ctx context.Context, input string, words ...string) (string, error) {
+	name := words[0]
+	if name == "petal" {
+		self, err := os.Executable()
+		if err != nil {
+			return "", err
+		}
+		name = self
+	}
+	var out, stderr strings.Builder
+	cmd := exec.CommandContext(ctx, name, words[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &out, &stderr
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	if err := cmd.Run(); err != nil {
+		text := strings.TrimSpace(stderr.String())
+		if words[0] != "petal" {
+			return "", fmt.Errorf("%s: %s", strings.Join(words, " "), cmp.Or(text, err.Error()))
+		}
+		text = text[strings.LastIndex("\n"+text, "\npetal: "):] // skip the log lines
+		text, hint, _ := strings.Cut(strings.TrimPrefix(text, "petal: "), "\nhint: ")
+		return "", config.WithHint(errors.New(cmp.Or(text, err.Error())), hint)
+	}
+	return out.String(), nil
+}
+
+// inspect collects the facts that are relevant for the options.
+func (m *Machine) inspect(ctx context.Context, o *Options) (*facts, error) {
+	f := &facts{user: "petal", uuid: newUUID, member: offline.Member(m.root + config.DefaultDir)}
+	if _, err := m.run(ctx, "", "id", "-u", f.user); err != nil {
+		return nil, config.WithHint(errors.New("there is no user petal"), "install petal's package first, or see `Install` in docs/administration.md")
+	}
+	var errs [3]error
+	if len(o.Hosts) == 0 || o.Nodes == "" && o.Role != RoleSingle { // setup may have to suggest an address
+		f.addresses, errs[2] = config.OwnAddresses(false)
+	}
+	f.config, errs[0] = m.readFile(config.DefaultFile)
+	f.fstab, errs[1] = m.readFile(fstab)
+	if err := errors.Join(errs[:]...); err != nil {
+		return nil, err
+	}
+	f.systemd, f.kept = m.exists("/run/systemd/system"), m.exists(keptConfig)
+	if conf, err := config.Parse(config.DefaultFile, f.config); err == nil {
+		f.bricks = slices.DeleteFunc(conf.Bricks, func(b config.Brick) bool {
+			return !strings.HasPrefix(f.config, headerPrefix) && !m.exists(filepath.Join(b.Path, "super"))
+		})
+	}
+	_, err := m.node(f.config).Status(ctx)
+	f.running = err == nil
+	if f.systemd && !f.running { // it may be about to start
+		state, _ := m.run(ctx, "", "systemctl", "show", "--property=ActiveState", "petal")
+		f.running = !slices.Contains([]string{"ActiveState=inactive", "ActiveState=failed"}, strings.TrimSpace(state))
+	}
+	f.unused = m.unused(ctx, f)
+	for _, b := range f.bricks {
+		if m.onSystemDisk(b.Path) {
+			f.onSystem = append(f.onSystem, b.Path)
+		}
+	}
+	_, err = exec.LookPath("mkfs.xfs")
+	f.xfs = err == nil
+	if o.Dir != "" {
+		names, err := os.ReadDir(m.root + o.Dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		for _, n := range names {
+			if n.Name() != "lost+found" {
+				f.entries = append(f.entries, n.Name())
+			}
+		}
+		above := filepath.Dir(o.Dir)
+		for above != "/" && !m.exists(above) {
+			above = filepath.Dir(above)
+		}
+		if above != config.DefaultDir { // setup makes the user the owner of that directory
+			if _, err := m.run(ctx, "", "runuser", "-u", f.user, "--", "test", "-x", above); err != nil {
+				f.inaccessible = above
+			}
+		}
+		return f, nil
+	}
+	f.devices, err = m.devices(ctx)
+	return f, err
+}
+
+// node returns a client for the node whose petal.toml has the given text.
+func (m *Machine) node(text string) *api.Client {
+	socket := config.DefaultSocket
+	if conf, err := config.Parse(config.DefaultFile, text); err == nil {
+		socket = conf.Admin.Socket
+	}
+	return api.NewClient(m.root + socket)
+}
+
+// devices returns the block devices with their signatures.
+func (m *Machine) devices(ctx context.Context) ([]device, error) {
+	text, err := m.run(ctx, "", "lsblk", "--json", "--bytes", "--paths", "--output", "NAME,KNAME,TYPE,SIZE,SERIAL,MODEL,MOUNTPOINT")
+	if err != nil {
+		return nil, err
+	}
+	all, err := parseDevices(text)
+	if err != nil {
+		return nil, fmt.Errorf("lsblk: %w", err)
+	}
+	m.readSignatures(ctx, all)
+	return all, nil
+}
+
+// readSignatures fills in the signatures of devices. An unreadable device is treated as not empty.
+func (m *Machine) readSignatures(ctx context.Context, all []device) {
+	for i := range all {
+		d := &all[i]
+		if d.bytes() == 0 || d.Type == "rom" {
+			continue
+		}
+		text, err := m.run(ctx, "", "wipefs", "--no-act", "--json", d.Path)
+		if err == nil {
+			d.signatures, err = parseSignatures(text)
+		}
+		if err != nil {
+			d.signatures = []signature{{Type: "something unreadable"}}
+		}
+		m.readSignatures(ctx, d.Children)
+	}
+}
+
+// apply runs the steps, and calls progress before each one. If a step fails after the node was stopped, apply
+// starts the node again.
+func (m *Machine) apply(ctx context.Context, steps []step, progress func(string)) error {
+	stopped := false
+	for _, s := range steps {
+		if s.description != "" {
+			progress(s.description)
+		}
+		stopped = stopped || slices.Equal(s.run, stopNode)
+		if _, err := m.run(ctx, s.input, s.run...); err != nil {
+			if stopped {
+				m.run(context.WithoutCancel(ctx), "", "systemctl", "start", "petal") // if this fails, the node's log has the reason
+			}
+			hint := "then run the same `petal setup` command again; it continues from this step"
+			if first := config.HintOf(err); first != "" {
+				hint = first + "; " + hint
+			}
+			return config.WithHint(err, hint)
+		}
+	}
+	return nil
+}
+
+// readFile returns the contents of a file, or "" if it does not exist.
+func (m *Machine) readFile(path string) (string, error) {
+	text, err := os.ReadFile(m.root + path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return string(text), err
+}
+
+func (m *Machine) exists(path string) bool {
+	_, err := os.Stat(m.root + path)
+	return err == nil
+}
+
+// onSystemDisk reports whether a directory is in the root file system.
+func (m *Machine) onSystemDisk(dir string) bool {
+	var root, st syscall.Stat_t
+	return syscall.Stat(m.root+"/", &root) == nil && syscall.Stat(m.root+dir, &st) == nil && st.Dev == root.Dev
+}
+
+// RealPath resolves symbolic links such as those below /dev/disk. It returns a serial number unchanged.
+func RealPath(name string) string {
+	if real, err := filepath.EvalSymlinks(name); err == nil && filepath.IsAbs(name) {
+		return real
+	}
+	return name
+}
+
+// newUUID returns a random UUID (RFC 9562, version 4).
+func newUUID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}
+
+// awaitServing waits until hosts can reach the node.
+func awaitServing(ctx context.Context, node *api.Client) error {
+	poll := time.NewTicker(100 * time.Millisecond)
+	defer poll.Stop()
+	for {
+		st, err := node.Status(ctx)
+		closed := slices.IndexFunc(st.Portals, func(p api.Portal) bool { return p.State != "listening" })
+		switch {
+		case err != nil:
+		case closed < 0 && st.State != "suspended":
+			return nil
+		case closed >= 0 && st.Portals[closed].Error != "":
+			return config.WithHint(fmt.Errorf("the node does not listen at %s: %s", st.Portals[closed].Listen, st.Portals[closed].Error),
+				"run `petal setup` again with another --hosts")
+		}
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return config.WithHint(errors.Join(errors.New("the node is not serving yet"), err),
+				"`petal status` or `journalctl -u petal` shows the reason; then run `petal setup` again")
+		}
+	}
+}

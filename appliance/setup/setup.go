@@ -1,0 +1,215 @@
+// Package setup turns a machine into a node, and undoes that.
+//
+// It inspects the machine, completes the Options, plans a list of steps, and applies them. Each
+// step runs one program and may be repeated, so an interrupted setup continues when it is run
+// again. Planning changes nothing, so tests cover it without root.
+//
+// The questions are in this package because they depend on the drives and addresses that it finds.
+// Package cli provides the flags and the terminal.
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"petal/appliance/api"
+	"petal/appliance/config"
+	"petal/cluster/phrase"
+)
+
+// Defaults for the Options.
+const (
+	ISCSIPort    = "3260"
+	PeerPort     = "3259"
+	DefaultBrick = config.DefaultDir + "/brick"
+)
+
+const (
+	serveTimeout = 2 * time.Minute // for the node to start
+	tokenUses    = 5               // nodes that may join with the token in a Result
+)
+
+// Dialog connects a setup to its user.
+type Dialog struct {
+	Ask      Asker             // nil if no questions may be asked
+	Defaults bool              // without Ask: use defaults instead of refusing incomplete Options
+	Progress func(step string) // called before each step
+}
+
+// Result describes the node after a setup.
+type Result struct {
+	Node    string     `json:"node"`
+	Config  string     `json:"config"`
+	Hosts   []string   `json:"hosts"`
+	Nodes   string     `json:"nodes,omitempty"`
+	Admin   string     `json:"dashboard,omitempty"`
+	Bricks  []string   `json:"bricks"`
+	Done    []string   `json:"done"`
+	Serving bool       `json:"serving"`
+	Start   string     `json:"start,omitempty"` // command that starts the node, if setup cannot
+	Token   *api.Token `json:"token,omitempty"` // join token for further nodes
+	Next    string     `json:"next,omitempty"`  // command to run on further machines
+
+	members  []api.Node
+	onSystem []string // bricks on the system drive
+	empty    []string // unused drives
+}
+
+// Setup makes the machine the node that o describes, and waits until the node serves. It needs root.
+func (m *Machine) Setup(ctx context.Context, o *Options, dialog Dialog) (*Result, error) {
+	f, err := m.inspect(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	o.recall(f)
+	if dialog.Ask != nil {
+		err = o.interview(f, dialog.Ask)
+	} else {
+		err = o.assume(f, dialog.Defaults)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := o.Check(); err != nil {
+		return nil, err
+	}
+	steps, err := m.confirmedPlan(ctx, o, dialog.Ask)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.apply(ctx, steps, dialog.Progress); err != nil {
+		return nil, err
+	}
+	r, err := m.result(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.Done = descriptions(steps)
+	if devices, err := m.devices(ctx); err == nil { // needed only for a hint
+		r.empty = emptyDrives(devices)
+	}
+	return r, nil
+}
+
+// confirmedPlan returns the steps, after the user has confirmed them if ask is not nil. It inspects
+// the machine again after the answer, because a drive may have come into use in the meantime.
+func (m *Machine) confirmedPlan(ctx context.Context, o *Options, ask Asker) ([]step, error) {
+	plan := func() ([]step, error) {
+		f, err := m.inspect(ctx, o)
+		if err != nil {
+			return nil, err
+		}
+		return planSetup(f, o)
+	}
+	steps, err := plan()
+	if err != nil || ask == nil {
+		return steps, err
+	}
+	shown, answers := descriptions(steps), []string{"yes", "no"}
+	if slices.ContainsFunc(steps, func(s step) bool { return s.erases }) {
+		slices.Reverse(answers) // the first answer is the default
+	}
+	answer, err := choose(ask, "This will\n  "+strings.Join(shown, "\n  ")+"\nContinue?", answers...)
+	if err != nil {
+		return nil, err
+	}
+	if answer == "no" {
+		return nil, config.WithHint(errors.New("nothing was changed"), "`petal setup --help` lists the options")
+	}
+	if steps, err = plan(); err == nil && !slices.Equal(shown, descriptions(steps)) {
+		err = config.WithHint(errors.New("the machine has changed since the plan was shown"), "run `petal setup` again")
+	}
+	return steps, err
+}
+
+func descriptions(steps []step) []string {
+	out := []string{}
+	for _, s := range steps {
+		if s.description != "" {
+			out = append(out, s.description)
+		}
+	}
+	return out
+}
+
+// result waits until the node serves, and creates a join token for further nodes. Without systemd
+// it does not wait for a stopped node, because the user has to start it.
+func (m *Machine) result(ctx context.Context) (*Result, error) {
+	conf, err := config.Load(config.DefaultFile)
+	if err != nil {
+		return nil, err
+	}
+	r := &Result{Node: conf.Node.Name, Config: config.DefaultFile, Nodes: conf.Cluster.Listen, Admin: conf.Admin.Listen}
+	for _, b := range conf.Bricks {
+		r.Bricks = append(r.Bricks, b.Path)
+		if m.onSystemDisk(b.Path) {
+			r.onSystem = append(r.onSystem, b.Path)
+		}
+	}
+	for _, p := range conf.Portals {
+		r.Hosts = append(r.Hosts, p.Listen)
+	}
+	node := api.NewClient(conf.Admin.Socket)
+	if _, err := node.Status(ctx); err != nil && !m.exists("/run/systemd/system") {
+		r.Start = "runuser -u petal -- petal serve"
+		return r, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, serveTimeout)
+	defer cancel()
+	if err := awaitServing(ctx, node); err != nil {
+		return nil, err
+	}
+	r.Serving = true
+	if r.Nodes == "" {
+		return r, nil
+	}
+	if r.members, err = node.Nodes(ctx); err != nil {
+		return nil, err
+	}
+	token, err := node.CreateToken(ctx, api.NewToken{Seconds: int64(time.Hour / time.Second), Uses: tokenUses})
+	if err != nil {
+		return nil, err
+	}
+	r.Token, r.Next = &token, "petal setup --token -"
+	return r, nil
+}
+
+// Print writes a summary and the next steps for the user.
+func (r *Result) Print(w io.Writer) {
+	fmt.Fprintf(w, "\nThe data is in %s.\n", describeBricks(r.Bricks, r.onSystem))
+	if len(r.onSystem) > 0 && len(r.empty) > 0 {
+		fmt.Fprintf(w, "These drives are empty and not used: %s. `petal setup --disk PATH` adds one.\n", strings.Join(r.empty, ", "))
+	}
+	if len(r.onSystem) > 0 && len(r.Bricks) > len(r.onSystem) {
+		fmt.Fprintf(w, "`petal brick drain %s %s` moves the data off the system drive.\n", r.Node, phrase.ShellWord(r.onSystem[0]))
+	}
+	if !r.Serving {
+		fmt.Fprintf(w, "\n%s is ready. This machine has no systemd, so start the node yourself:\n\n    %s\n\n", r.Node, r.Start)
+		fmt.Fprintln(w, "Then run `petal setup --yes` to see the next steps.")
+		return
+	}
+	fmt.Fprintf(w, "\n%s is running.\n", r.Node)
+	if r.Admin != "" {
+		fmt.Fprintf(w, "\nIts dashboard is at https://%s/. To get a token to log in with, run\n\n    petal access create me --role admin\n", r.Admin)
+	}
+	create := "Create"
+	if r.Token != nil {
+		fmt.Fprintf(w, "\nOn each further machine (up to %d, until %s), run\n\n    %s\n\nand enter this token when it asks:\n\n    %s\n",
+			tokenUses, r.Token.Expires.Local().Format(time.TimeOnly), r.Next, r.Token.Token)
+		if withData := slices.DeleteFunc(slices.Clone(r.members), func(n api.Node) bool { return n.Kind == "witness" }); len(withData) < 2 {
+			create = "Once there are two nodes, new disks are mirrored. Then create"
+		}
+	}
+	fmt.Fprintf(w, `
+%s the first disk and restrict access to it:
+
+    petal disk create data --size 1TiB
+    petal target chap iqn.2026-11.petal:data --user host1 --secret-file -
+    petal disk show data                    # where hosts find it
+`, create)
+}
