@@ -100,7 +100,7 @@ func (c *call) awaitCopy(d api.Disk) (api.Disk, error) {
 
 // copyProgress describes the progress of a copy.
 func copyProgress(x *api.Copy) string {
-	text := fmt.Sprintf("%d %% copied", x.Percent)
+	text := fmt.Sprintf("%d%% copied", x.Percent)
 	if x.Pass > 1 {
 		text += " of the changes since the previous pass"
 	}

@@ -12,10 +12,10 @@ import (
 	"petal/cluster/phrase"
 )
 
-// diskWord returns how a disk is as a word for a table.
+// diskWord returns a disk's entry in the health column: its health, or the progress of its copy.
 func diskWord(d api.Disk) string {
 	if d.Copy != nil && d.Health.State == api.DiskHealthy {
-		return fmt.Sprintf("%d %% copied", d.Copy.Percent)
+		return fmt.Sprintf("%d%% copied", d.Copy.Percent)
 	}
 	return healthWord(d.Health)
 }
@@ -24,7 +24,7 @@ func diskWord(d api.Disk) string {
 func healthWord(h api.Health) string {
 	switch {
 	case h.State == api.DiskUnavailable:
-		return fmt.Sprintf("UNAVAILABLE, %d %% served", h.Served)
+		return fmt.Sprintf("UNAVAILABLE, %d%% served", h.Served)
 	case h.LostLinks > 0:
 		return "DATA LOST"
 	}
@@ -89,14 +89,6 @@ func problemFacts(problems []string, conditions []api.Condition) (lines []string
 	return lines
 }
 
-// someNames lists names for use in a sentence: at most five of them.
-func someNames(names []string) string {
-	if more := len(names) - 5; more > 1 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:5], ", "), more)
-	}
-	return strings.Join(names, ", ")
-}
-
 func riskText(r api.Risk) string {
 	text := fmt.Sprintf("if %s fails too, %d%% of the disk becomes unavailable", r.Node, r.Percent)
 	if r.Majority {
@@ -108,8 +100,8 @@ func riskText(r api.Risk) string {
 	return text
 }
 
-// showResync shows one progress bar for all copies that are catching up, because a server may
-// have a hundred of them.
+// showResync shows one progress bar for all copies that are catching up, because a node may
+// have hundreds of them.
 func showResync(w io.Writer, list []api.Resync) {
 	all := list[0]
 	for _, r := range list[1:] {
@@ -138,7 +130,7 @@ func seconds(s float64) string {
 func showMoves(w io.Writer, m *api.Moves) {
 	switch {
 	case m.Rebalancing:
-		fmt.Fprintln(w, "\nrebalancing: data moves until all nodes have their share")
+		fmt.Fprintln(w, "\nrebalancing: data is moving until it is spread evenly over the nodes")
 	case !m.Rebalance:
 		fmt.Fprintln(w, "\nrebalance is off: data moves only where a copy is missing or a node is drained")
 	}
@@ -150,7 +142,8 @@ func showMoves(w io.Writer, m *api.Moves) {
 			if x.Bytes > 0 {
 				about = size(x.Bytes)
 			}
-			rows[i] = []string{cmp.Or(strings.TrimSpace(x.From+" "+x.FromBrick), "(missing)"), strings.TrimSpace(x.To + " " + x.ToBrick), fmt.Sprint(x.Links), about}
+			from := cmp.Or(strings.TrimSpace(x.From+" "+x.FromBrick), "(missing)")
+			rows[i] = []string{from, strings.TrimSpace(x.To + " " + x.ToBrick), fmt.Sprint(x.Links), about}
 		}
 		columns(w, []string{"moves from", "to", ">links", ">about"}, rows)
 	}
