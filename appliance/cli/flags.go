@@ -93,7 +93,8 @@ func (c *call) seconds(flag string, least time.Duration, examples string) (uint6
 	case err != nil:
 		return 0, c.misuse(fmt.Sprintf("--%s %s: this is not a time", flag, c.String(flag)), "write a time such as "+examples)
 	case d < least:
-		return 0, c.misuse(fmt.Sprintf("--%s %s is too short", flag, c.String(flag)), "the shortest time is "+formatSeconds(uint64(least.Seconds())))
+		return 0, c.misuse(fmt.Sprintf("--%s %s is too short", flag, c.String(flag)),
+			"the shortest time is "+formatSeconds(uint64(least.Seconds()))+"; write a time such as "+examples)
 	}
 	return uint64(d / time.Second), nil
 }

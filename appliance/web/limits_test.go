@@ -54,7 +54,7 @@ func TestDashboardIsAudited(t *testing.T) {
 	s.as(api.Viewer)
 	want("logged in")
 	s.send("POST", "/ui/do/delete?disk=data", url.Values{"confirm": {"data"}})
-	want("This needs the role operator")
+	want("This is for the role operator")
 	s.send("POST", "/ui/logout", nil)
 	want("logged out")
 	s.as(api.Operator)
