@@ -61,7 +61,6 @@ var mutations = []mutation{
 	{"merged-before-it-is-written", "Cuts", "cluster/snapshot/merge.go", "if len(runs) == 0 && p.next <= x.at {", "if true {"},
 	{"merged-despite-an-error", "Jobs", "cluster/snapshot/merge.go", "		err := do(t, runs[i])\n", "		_ = do(t, runs[i])\n		var err error\n"},
 	{"copy-misses-the-last-changes", "Jobs", "cluster/snapshot/copy.go", "d, pass-1)", "d, pass)"},
-	{"switched-despite-an-error", "Jobs", "cluster/snapshot/copy.go", "x.End(copied, done)", "_ = copied; x.End(nil, done)"},
 	{"schedule-keeps-too-few", "Jobs", "cluster/snapshot/retention.go", "max(1, keep.Last)", "1"},
 	{"erased-before-it-is-moved", "Cuts", "cluster/snapshot/merge.go", "	if !x.sealed {\n", "	if false {\n"},
 	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},

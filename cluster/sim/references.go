@@ -266,9 +266,11 @@ func (x *mapper) deleteSnapshot(a *area) {
 	}
 }
 
+// mappersSnapshots returns the snapshots of a disk that belong neither to the history nor to a job.
 func (s *Sim) mappersSnapshots(disk meta.ID) []*meta.Snapshot {
 	return slices.DeleteFunc(s.state().Snapshots(disk), func(x *meta.Snapshot) bool {
-		return slices.ContainsFunc(s.snapshots, func(o *snapshot) bool { return o.name == x.Name })
+		ofJob := x.ForCopy() || slices.Contains(x.Labels, meta.ScheduleLabel+scheduleName)
+		return ofJob || slices.ContainsFunc(s.snapshots, func(o *snapshot) bool { return o.name == x.Name })
 	})
 }
 
