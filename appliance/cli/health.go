@@ -105,7 +105,7 @@ func riskText(r api.Risk) string {
 func showResync(w io.Writer, list []api.Resync) {
 	all := list[0]
 	for _, r := range list[1:] {
-		all.Link, all.Copied, all.Left, all.Rate = count(len(list), "link"), all.Copied+r.Copied, all.Left+r.Left, all.Rate+r.Rate
+		all.Link, all.Copied, all.Left, all.Rate = phrase.Count(len(list), "link"), all.Copied+r.Copied, all.Left+r.Left, all.Rate+r.Rate
 	}
 	if all.Seconds = 0; all.Rate > 0 {
 		all.Seconds = float64(all.Left) / all.Rate
@@ -151,7 +151,7 @@ func showMoves(w io.Writer, m *api.Moves) {
 		fmt.Fprintln(w)
 		rows := make([][]string, len(m.Copying))
 		for i, x := range m.Copying {
-			rows[i] = copyRow(fmt.Sprintf("%s, %s", x.Node, count(x.Links, "link")), x.Copied, x.Left, x.Rate, x.Seconds)
+			rows[i] = copyRow(fmt.Sprintf("%s, %s", x.Node, phrase.Count(x.Links, "link")), x.Copied, x.Left, x.Rate, x.Seconds)
 		}
 		columns(w, copyColumns, rows)
 	}

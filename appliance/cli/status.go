@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 func (s streams) status() *cli.Command {
@@ -42,14 +43,6 @@ func runStatus(c *call) error {
 	return nil
 }
 
-// count returns a number with its noun: "1 disk" or "2 disks".
-func count(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprintf("%d %s", n, noun)
-}
-
 func showStatus(w io.Writer, st statusReport) {
 	lines := []string{
 		"node", fmt.Sprintf("%s, version %s, pid %d", st.Node, st.Version, st.PID),
@@ -59,12 +52,12 @@ func showStatus(w io.Writer, st statusReport) {
 		"cluster", clusterName(st.Cluster),
 	}
 	lines = append(lines, agreement(st.Cluster)...)
-	disks := count(st.Disks, "disk")
+	disks := phrase.Count(st.Disks, "disk")
 	if st.Snapshots > 0 {
-		disks += " with " + count(st.Snapshots, "snapshot")
+		disks += " with " + phrase.Count(st.Snapshots, "snapshot")
 	}
 	lines = append(lines,
-		"serving", fmt.Sprintf("%s, %s, %s", disks, count(st.Targets, "target"), count(st.Sessions, "session")),
+		"serving", fmt.Sprintf("%s, %s, %s", disks, phrase.Count(st.Targets, "target"), phrase.Count(st.Sessions, "session")),
 		"cache", fmt.Sprintf("%s of %s, %s", size(st.Cache.Used), size(st.Cache.Budget), hitRate(st.Cache)))
 	for _, p := range st.Portals {
 		state := p.State

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // actions are the forms, by the last part of their paths.
@@ -106,7 +107,7 @@ func deleteDisk(_ *view, d api.Disk) form {
 			return "Disk " + d.Name + " was deleted.", link("disks"), c.DeleteDisk(ctx, d.Name, api.DeleteDisk{Force: in.ticked("force"), Snapshots: in.ticked("snapshots")})
 		}}
 	if d.Snapshots > 0 {
-		f.Fields = append(f.Fields, field{Name: "snapshots", Label: "With its " + count(d.Snapshots, "snapshot"), Check: true, Required: true})
+		f.Fields = append(f.Fields, field{Name: "snapshots", Label: "With its " + phrase.Count(d.Snapshots, "snapshot"), Check: true, Required: true})
 	}
 	return f
 }
@@ -168,7 +169,7 @@ func makeSnapshot(_ *view, d api.Disk) form {
 			for _, s := range made {
 				names = append(names, s.String())
 			}
-			return "Taken: " + some(names) + ".", diskLink(d.Name), err
+			return "Taken: " + phrase.Some(names) + ".", diskLink(d.Name), err
 		}}
 }
 
@@ -237,7 +238,7 @@ func maintainNode(v *view, n api.Node, on bool) form {
 	case fate.Majority:
 		f.About = append(f.About, "As things are now, the other nodes have no majority without it, and nothing is served while it is off.")
 	case fate.Lost.Count+fate.Stops.Count > 0:
-		f.About = append(f.About, fmt.Sprintf("As things are now, %s would not be served while it is off.", count(fate.Lost.Count+fate.Stops.Count, "disk")))
+		f.About = append(f.About, fmt.Sprintf("As things are now, %s would not be served while it is off.", phrase.Count(fate.Lost.Count+fate.Stops.Count, "disk")))
 	}
 	if !on {
 		f.Button, f.About = "End the maintenance", []string{"If the node is down for long from now on, other nodes get its copies."}
@@ -249,7 +250,7 @@ func maintainNode(v *view, n api.Node, on bool) form {
 		case on && m.Needed:
 			done = n.Name + " is in maintenance. Do not stop it yet: without it the others have no majority, and nothing is served."
 		case on && len(m.Stops) > 0:
-			done = fmt.Sprintf("%s is in maintenance. While it is off, these disks are not served: %s.", n.Name, some(m.Stops))
+			done = fmt.Sprintf("%s is in maintenance. While it is off, these disks are not served: %s.", n.Name, phrase.Some(m.Stops))
 		case on:
 			done = n.Name + " is in maintenance. All disks go on without it."
 		}

@@ -5,48 +5,27 @@ import (
 	"html/template"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"petal/appliance/config"
+	"petal/cluster/phrase"
 )
 
 // functions are those of the templates. None returns template.HTML or its like, so that everything
 // is escaped.
 var functions = template.FuncMap{
-	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": count, "number": number, "span": span,
+	"size": size, "rate": byteRate, "iops": iops, "latency": latency, "count": phrase.Count[int], "number": phrase.Number[int], "span": span,
 	"when": when, "link": link, "static": static, "spans": spans, "percent": percent, "state": stateOf, "tone": toneOf,
 	"join": strings.Join, "lower": strings.ToLower,
 	"sum": func(a, b float64) float64 { return a + b },
 }
 
-// size writes bytes with a space that does not break before the unit.
-func size(bytes uint64) string {
-	text := config.FormatSize(bytes)
-	i := strings.LastIndexAny(text, "0123456789") + 1
-	return text[:i] + "\u00a0" + text[i:]
-}
+// size formats bytes with a non-breaking space before the unit.
+func size(bytes uint64) string { return strings.Replace(phrase.Size(bytes), " ", "\u00a0", 1) }
 
 func byteRate(bytes float64) string { return size(uint64(max(bytes, 0))) + "/s" }
 
-func iops(n float64) string { return number(int(n + 0.5)) }
-
-// number writes n, which is not negative, in groups of three digits.
-func number(n int) string {
-	text := strconv.Itoa(n)
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
-func count(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return number(n) + " " + noun
-}
+func iops(n float64) string { return phrase.Number(int(n + 0.5)) }
 
 // latency writes seconds; 0 says that there was no command.
 func latency(seconds float64) string {
@@ -68,10 +47,10 @@ func span(seconds float64) string {
 		seconds float64
 	}{{"year", 365 * 86400}, {"month", 30 * 86400}, {"day", 86400}, {"hour", 3600}, {"minute", 60}} {
 		if seconds >= 2*u.seconds {
-			return count(int(seconds/u.seconds+0.5), u.name)
+			return phrase.Count(int(seconds/u.seconds+0.5), u.name)
 		}
 	}
-	return count(int(max(seconds, 0)+0.5), "second")
+	return phrase.Count(int(max(seconds, 0)+0.5), "second")
 }
 
 // when writes a time in the node's zone, as the messages of the cluster do.
@@ -113,18 +92,6 @@ func spans(message string) (out []textSpan) {
 		out = append(out, textSpan{p, i%2 == 1})
 	}
 	return out
-}
-
-// some lists the first few names.
-func some(names []string) string {
-	const most = 3
-	switch n := len(names); {
-	case n > most+1:
-		return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), number(n-most))
-	case n > 1:
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
-	}
-	return strings.Join(names, "")
 }
 
 // appendNew appends the strings that the list does not contain yet.

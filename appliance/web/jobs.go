@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // job is work that the cluster does in the background.
@@ -27,7 +28,7 @@ func (v *view) jobs() (out []job) {
 		out = append(out, drainJobs(n)...)
 	}
 	for _, m := range moves.Moves {
-		detail := count(m.Links, "link")
+		detail := phrase.Count(m.Links, "link")
 		if m.Bytes > 0 {
 			detail += ", about " + size(m.Bytes)
 		}
@@ -40,7 +41,7 @@ func (v *view) jobs() (out []job) {
 	}
 	for _, r := range read(v, &l.replications) {
 		if r.Sending != "" || r.Error != "" {
-			out = append(out, job{Title: "Replication of " + some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + some(r.To)), Percent: unknownShare, Trouble: r.Error})
+			out = append(out, job{Title: "Replication of " + phrase.Some(r.Disks), Detail: strings.TrimSpace(r.Sending + " to " + phrase.Some(r.To)), Percent: unknownShare, Trouble: r.Error})
 		}
 	}
 	if s := read(v, &l.status).Scrub; s != nil && s.Due > 0 {
@@ -66,7 +67,7 @@ func copyingJob(c api.Copying) job {
 
 func drainJobs(n api.Node) (out []job) {
 	drain := func(what string, links int, next string) {
-		j := job{Title: "Drain of " + what, Link: link("node", "name", n.Name), Percent: unknownShare, Detail: count(links, "link") + " left"}
+		j := job{Title: "Drain of " + what, Link: link("node", "name", n.Name), Percent: unknownShare, Detail: phrase.Count(links, "link") + " left"}
 		if links == 0 {
 			j.Percent, j.Detail = 100, "it is empty: `"+next+"` removes it"
 		}
@@ -104,12 +105,12 @@ func diskCopyJob(d api.Disk) job {
 }
 
 func scrubJob(s api.Scrub) job {
-	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)), Detail: fmt.Sprintf("%d of %s are due", s.Due, count(s.Links, "link"))}
+	j := job{Title: "Scrub", Percent: percent(uint64(max(s.Links-s.Due, 0)), uint64(s.Links)), Detail: fmt.Sprintf("%d of %s are due", s.Due, phrase.Count(s.Links, "link"))}
 	if s.Paused > 0 {
 		j.Detail += fmt.Sprintf("; %d wait for %s UTC", s.Paused, s.Between)
 	}
 	if s.Unserved > 0 {
-		j.Trouble = count(s.Unserved, "link") + " can't be scrubbed until a node is back"
+		j.Trouble = phrase.Count(s.Unserved, "link") + " can't be scrubbed until a node is back"
 	}
 	return j
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // fewRows is the length of the lists that a page has beside its main matter.
@@ -192,9 +193,9 @@ func (v *view) mappings(d api.Disk) (out []mapping) {
 			continue
 		}
 		lun, _ := find(t.LUNs, func(l api.LUN) bool { return l.Number == x.LUN })
-		who := cmp.Or(some(lun.Initiators), some(t.Initiators), "every host")
+		who := cmp.Or(phrase.Some(lun.Initiators), phrase.Some(t.Initiators), "every host")
 		if len(t.Subnets) > 0 {
-			who += ", from " + some(t.Subnets)
+			who += ", from " + phrase.Some(t.Subnets)
 		}
 		if t.CHAP.User != "" || len(t.Users) > 0 {
 			who += ", with CHAP"

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // ring is the drawing of a cluster, in the units of an SVG whose origin is its centre. Each node
@@ -264,7 +265,7 @@ func (p picture) drawLinks(nodes []ringNode) (out []ringLine) {
 			s.tone = warning
 		}
 		out = append(out, ringLine{Path: curve(a, b, 0.62, 0), Width: round(1 + float64(s.links)/float64(most)*min(4, a.Radius/8)), Tone: s.tone,
-			Dim: p.picked.Kind == "node" && !a.Picked && !b.Picked, Says: fmt.Sprintf("%s and %s hold %s together", a.Name, b.Name, count(s.links, "link"))})
+			Dim: p.picked.Kind == "node" && !a.Picked && !b.Picked, Says: fmt.Sprintf("%s and %s hold %s together", a.Name, b.Name, phrase.Count(s.links, "link"))})
 	}
 	return out
 }

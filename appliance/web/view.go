@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petal/appliance/api"
+	"petal/cluster/phrase"
 )
 
 // view is one request of a login.
@@ -98,7 +99,7 @@ func (v *view) show(p page) {
 	f.Status = read(v, &v.d.lists.status)
 	nodes, activity := read(v, &v.d.lists.nodes), v.activity()
 	f.Alarm = alarmOf(f.Status)
-	f.Untold = some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
+	f.Untold = phrase.Some(slices.DeleteFunc(slices.Clone(activity.Silent), func(name string) bool {
 		n, _ := find(nodes, named(name))
 		return stateOf(n).Away && f.Status.Cluster.Quorum
 	}))
