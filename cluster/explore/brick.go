@@ -86,9 +86,9 @@ const (
 	todoRecord todoKind = iota + 1 // a record
 	todoMark                       // EffectMark
 	todoVoid                       // EffectDiscard
-	todoMiss                       // EffectStoreCut
-	todoSeal                       // EffectSealCut
-	todoHand                       // marks that came with EffectStoreCut
+	todoMiss                       // EffectStoreSyncPoint
+	todoSeal                       // EffectSealSyncPoint
+	todoHand                       // marks that came with EffectStoreSyncPoint
 	todoDrop                       // EffectDropMarks
 )
 

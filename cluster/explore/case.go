@@ -8,17 +8,17 @@ import (
 // adversary may do at most. Any order of all of that is tried.
 type Case struct {
 	Name    string
-	Members int     // servers
+	Members int     // nodes
 	Copies  int     // how many of them the link has at first; 0: all
-	Leaves  []uint8 // servers that are to be dropped
+	Leaves  []uint8 // nodes that are to be dropped
 	Blocks  []uint8 // bucket of each block
 	Writes  []uint8 // block of each write
 	MaxVer  uint8   // configurations at most
 	Max     Budget
-	Destage bool  // what is committed may go home, which matters to rot and crashes
+	Destage bool  // what is committed may be destaged, which matters to rot and crashes
 	Barrier bool  // the nexus of write 0 is preempted at some time
 	Trust   bool  // of three copies, too, a head knows up to which version its records may not name who is out
-	Leaps   bool  // a server may apply several commands as one, as from a snapshot
+	Leaps   bool  // a node may apply several commands as one, as from a snapshot
 	Start   Start // where the search begins
 	Fault   link.Fault
 	Broken  Broken
@@ -29,13 +29,13 @@ type Budget struct {
 	Reads   uint8
 	Crashes uint8
 	Cuts    uint8 // of a pair's connection
-	Lapses  uint8 // cuts of a server from raft, by which leases end
+	Lapses  uint8 // cuts of a node from raft, by which leases end
 	Rots    uint8 // of the last record of a journal, at a crash
 	Fences  uint8 // first step of excluding a member that lives
 	Aborts  uint8 // joins given up for slowness
 	Fetches uint8 // of missing blocks
-	Adds    uint8 // of a server to the link
-	Deaths  uint8 // of a member that was never whole, for good
+	Adds    uint8 // of a node to the link
+	Deaths  uint8 // of a member that was never whole, permanently
 }
 
 // Start is where a search begins.
@@ -43,24 +43,24 @@ type Start uint8
 
 const (
 	Healthy             Start = iota // all in sync, open and leased
-	Added                            // the head has made all writes but the last; the last server was added, and is about to be taken in
+	Added                            // the head has made all writes but the last; the last node was added, and is about to be taken in
 	Arrived                          // the same, and it was, and misses those writes
 	Filled                           // the same, and it has copied them
-	DroppedWithoutLease              // the head has made all writes but the last; the last member lost raft, then its lease, was dropped, and knows nothing of that; another server has its slot
-	DroppedWithLease                 // as Degraded; then the last member lost raft, was dropped, and knows nothing of that and has its lease; another server has its slot
-	RecordLostInMove                 // three have made all writes, when the third is to replace the second; it fell out and lost the last record, the second fell out and was dropped; the head was restarted, the third has come back
-	Replaced                         // the head has made all writes but the last; the last member was excluded, and dropped while it was down; another server has its slot
+	DroppedWithoutLease              // as Replaced, but the last member lost raft and its lease, and does not know that it was dropped
+	DroppedWithLease                 // as Degraded; then the last member lost raft and was replaced, unaware and still leased
+	RecordLostInMove                 // a third member lost its last record while replacing the second, now dropped; it and the head restarted
+	Replaced                         // the head made all writes but the last; the last member was excluded and replaced while down
 	Degraded                         // the last member was excluded and has come back; head 0 has made all writes but the last
-	Joined                           // the same, and it was let in, and misses those writes
+	Joined                           // the same, and it rejoined, and misses those writes
 	SourceDown                       // the same, and then the head was excluded, and is down; the other has made the last write
 	HeadWithTail                     // the head was excluded with write 0 in its tail and has come back; the other has made write 1
 	TwoOut                           // of three, 1 and 2 were excluded and have come back; head 0 has made all writes but the last
-	SourceDownOfThree                // 1 and 2 were excluded, head 0 has made all writes but the last; 1 was let in, and misses them; 0 was excluded, and is down; 2 is back
+	SourceDownOfThree                // 1 and 2 missed all writes but the last; 1 rejoined without them; 0 is excluded and down; 2 is back
 	CommitUnheard                    // the same, but 2 had write 0, and has not heard that it was committed
-	HeadWithTailOfThree              // the head was excluded with write 0 in its tail and has come back; of the others, which made write 1, 2 was out between, and is alone
-	Marked                           // the last member was excluded while head 0 made write 0, was let in, copied that, and made write 1 while 0 was out; 0 was let in, and misses that; the other was excluded and has come back
-	JoinInterrupted                  // all have made write 0, the last member was excluded, was being let in and got the last write, which it lost when both crashed; both have come back
-	Remembered                       // as Unheard, but 1 fell out later than 2, which it remembers to have nothing, and earlier than 2 made write 0
+	HeadWithTailOfThree              // as HeadWithTail; 2 was out meanwhile, rejoined, and is the only member in sync
+	Marked                           // 1 missed and copied write 0, then made write 1, which 0 misses; 1 was excluded and is back
+	JoinInterrupted                  // the last member got the last write while rejoining and lost it when both crashed; both are back
+	Remembered                       // as CommitUnheard, but 1 was excluded after 2, remembers 2 as empty, and did not see 2 get write 0
 )
 
 // Broken is a set of rules that live outside the machine, to break on purpose.
@@ -84,14 +84,14 @@ const (
 	NoHistory                                 // a head that does not know what a member has tells it to discard its tail
 	DropLeased                                // a member in sync is dropped before it has stopped
 	DropSource                                // a member is dropped although no other has all data
-	KeepComing                                // a member that never had all data goes on alone
+	KeepComing                                // a member that never had all data continues alone
 	SameVer                                   // members come and go under the same ver
 	KeepData                                  // a blank member begins with the data that it has
 	RecordVersionOfTwoOnly                    // the version up to which records may not name an excluded member is stored only while there are two members
 	BlankOnce                                 // a new ver makes a blank member count again
 )
 
-// trusts reports whether a head that was restarted goes by its marks.
+// trusts reports whether a head that was restarted uses its marks.
 func (k *Case) trusts() bool { return k.copies() < 3 || k.Trust }
 
 // moves reports whether members may come and go.

@@ -10,17 +10,20 @@ import (
 var moveFormats = [...]string{
 	mvAdmit: "%[2]s admits W%[4]d", mvSync: "%[2]s makes durable ",
 	mvDestage: "%[2]s destages", mvRead: "read of block %[5]d at %[2]s", mvGrant: "%[2]s gets a lease", mvExpire: "%[2]s's lease ends",
-	mvApply: "%[2]s applies", mvLeap: "%[2]s applies all up to now", mvCrash: "%[2]s crashes", mvRot: "%[2]s crashes, its last record rots", mvRestart: "%[2]s restarts",
-	mvDeliver: "%[2]s to %[3]s", mvDisconnect: "%[2]s and %[3]s lose their connection", mvConnect: "%[2]s and %[3]s connect", mvCutRaft: "%[2]s is cut from raft",
+	mvApply: "%[2]s applies", mvLeap: "%[2]s applies all up to now", mvCrash: "%[2]s crashes",
+	mvRot: "%[2]s crashes, its last record rots", mvRestart: "%[2]s restarts",
+	mvDeliver: "%[2]s to %[3]s", mvDisconnect: "%[2]s and %[3]s lose their connection", mvConnect: "%[2]s and %[3]s connect",
+	mvCutRaft:  "%[2]s is cut from raft",
 	mvHealRaft: "%[2]s sees raft again", mvExclude: "raft excludes %[2]s", mvFence: "raft fences %[2]s", mvRejoined: "raft takes %[2]s in",
 	mvTell: "%[2]s tells what is committed", mvAbort: "%[2]s gives up the join", mvSendSyncPoint: "%[2]s sends the sync point of bucket %[5]d",
-	mvFetch: "%[2]s fetches block %[6]d from %[3]s", mvFill: "%[2]s fills it in", mvPreempt: "raft preempts the nexus of W1", mvAnswer: "the preemption is answered",
-	mvAdd: "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all", mvDie: "%[2]s is lost for good",
+	mvFetch: "%[2]s fetches block %[6]d from %[3]s", mvFill: "%[2]s fills it in", mvPreempt: "raft preempts the nexus of W1",
+	mvAnswer: "the preemption is answered",
+	mvAdd:    "raft adds %[2]s", mvDrop: "raft drops %[2]s", mvFilled: "%[2]s has all", mvDie: "%[2]s is lost permanently",
 }
 
 // describe says in words what the move is in s, before it is made.
 func (s *state) describe(mv move) string {
-	text := fmt.Sprintf(moveFormats[mv.kind]+"\x00", mv.a+1, server2(mv.a), server2(mv.b), mv.c+1, mv.b, mv.c)
+	text := fmt.Sprintf(moveFormats[mv.kind]+"\x00", mv.a+1, nodeName(mv.a), nodeName(mv.b), mv.c+1, mv.b, mv.c)
 	for i := range text {
 		if text[i] == 0 {
 			text = text[:i]
@@ -49,9 +52,9 @@ func (s *state) describe(mv move) string {
 	return text
 }
 
-func server2(x uint8) string { return string(rune('A' + x)) }
+func nodeName(x uint8) string { return string(rune('A' + x)) }
 
-// String names the servers by slot: in sync, (out of sync), [blank], and the head.
+// String names the nodes by slot: in sync, (out of sync), [blank], and the head.
 func (e *entry) String() string {
 	t := ""
 	for i, who := range e.who {
@@ -60,14 +63,14 @@ func (e *entry) String() string {
 		case who == 0:
 			t += "-"
 		case e.insync.Has(m):
-			t += server2(who - 1)
+			t += nodeName(who - 1)
 		case e.blank.Has(m):
-			t += "[" + server2(who-1) + "]"
+			t += "[" + nodeName(who-1) + "]"
 		default:
-			t += "(" + server2(who-1) + ")"
+			t += "(" + nodeName(who-1) + ")"
 		}
 	}
-	return fmt.Sprintf("ver %d %s head %s", e.ver, t, server2(e.who[e.head]-1))
+	return fmt.Sprintf("ver %d %s head %s", e.ver, t, nodeName(e.who[e.head]-1))
 }
 
 func (p *packet) String() string {

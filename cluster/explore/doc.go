@@ -19,10 +19,10 @@
 // members at once, and that every member is open and in sync when nothing more can happen
 // and all faults are healed.
 //
-// The model is simpler than the world: a read takes no time; servers apply one command of
+// The model is simpler than the world: a read takes no time; nodes apply one command of
 // raft at a time but at any time; a lease is a flag that the leader can wait
 // for; both ends of a connection learn of its loss at once, but what a crashed
-// server sent may still arrive; marks, missing blocks and voided records become
+// node sent may still arrive; marks, missing blocks and voided records become
 // durable in order among themselves, journal records too, and between them in
 // any order. A write is invoked when it is admitted, which allows the fewest
 // answers. States are told apart by 64 bits of hash.
@@ -64,7 +64,7 @@
 //	move-dirty              the same, which has kept its old data       18,280     52,161   48
 //	added                   r = 2, a third is let in, 2 writes           9,888     31,722   30
 //	added-crash             the same, 1 crash                          145,874    583,994   33
-//	added-lost              the third is lost for good                     854      2,784   18
+//	added-lost              the third is lost permanently                     854      2,784   18
 //	dropped                 r = 2, the first of three goes, 2 writes     3,996     14,393   25
 //	dropped-crash           the same, 1 crash                          201,406    848,680   34
 //	replaced                dropped while it was down, its slot taken     2,569      8,572   23

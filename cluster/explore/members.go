@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// place gives a server the place in the link that it has by a new configuration, and
+// place gives a node the place in the link that it has by a new configuration, and
 // tells its machine who the others are, before it tells the configuration. Who has
 // no place any more, or another one, or has become blank, throws away what it has; its
 // machine ends.
@@ -63,12 +63,12 @@ func (s *state) discardAll(x int) {
 	v.again()
 }
 
-// connected reports whether a server, +1, is there and x has a connection to it.
+// connected reports whether a node, +1, is there and x has a connection to it.
 func (s *state) connected(x int, who uint8) bool {
 	return who != 0 && int(who) != x+1 && s.w.net[pairOf(x, int(who)-1)] == netUp
 }
 
-// begins reports whether the next command that a server applies makes it a member.
+// begins reports whether the next command that a node applies makes it a member.
 func (s *state) begins(x int) bool {
 	_, member := s.w.log[s.w.srv[x].applied].slot(x)
 	return member
@@ -108,7 +108,7 @@ func (s *state) mayDrop(c *entry, x int) bool {
 	return ok && (s.w.whole().Without(m) != 0 || s.k.Broken&DropSource != 0 && c.insync.Without(m) != 0)
 }
 
-// add gives a server a place in the link, the first that is free.
+// add gives a node a place in the link, the first that is free.
 func (s *state) add(x int) {
 	c := s.w.current()
 	for i := range c.who {

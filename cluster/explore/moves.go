@@ -14,7 +14,7 @@ const (
 	mvInvoke        moveKind = iota + 1 // a client sends the next write
 	mvAdmit                             // a head admits write a
 	mvSync                              // the next thing of class b becomes durable at a
-	mvDestage                           // all that is committed at a goes home
+	mvDestage                           // all that is committed at a is destaged
 	mvRead                              // a client reads block b at a
 	mvGrant                             // a gets a lease
 	mvExpire                            // a's lease ends
@@ -32,7 +32,7 @@ const (
 	mvFence                             // raft begins to exclude a, which lives
 	mvRejoined                          // raft takes a member in again
 	mvTell                              // a tells what is committed
-	mvAbort                             // a loses patience with who is let in
+	mvAbort                             // a aborts a rejoin that has timed out
 	mvSendSyncPoint                     // a sends the sync point of bucket b
 	mvFetch                             // a fetches block c, missing there, from b
 	mvFill                              // it arrives
@@ -41,7 +41,7 @@ const (
 	mvAdd                               // raft adds a to the link
 	mvDrop                              // raft drops a from it
 	mvFilled                            // a misses nothing more, and raft knows
-	mvDie                               // a is lost for good
+	mvDie                               // a is lost permanently
 )
 
 type move struct {
@@ -82,7 +82,7 @@ func (s *state) each(f func(move)) {
 	}
 }
 
-// eachUp are the moves of a server that is up.
+// eachUp are the moves of a node that is up.
 func (s *state) eachUp(x int, f func(move)) {
 	w, k, v, m := &s.w, s.k, &s.w.srv[x], s.m[x]
 	a := uint8(x)
@@ -118,7 +118,7 @@ func (s *state) eachUp(x int, f func(move)) {
 	one(w.used.Crashes < k.Max.Crashes && m != s.idle, mvCrash)
 	one(s.mayFill(x), mvFilled)
 	one(w.used.Crashes < k.Max.Crashes && w.used.Rots < k.Max.Rots && s.mayRot(x), mvRot)
-	one(m.TickIn() < patience/4 && (k.Fault&link.FaultNoOrder == 0 || w.q[x][0].n+w.q[x][1].n == 0), mvTell)
+	one(m.TickIn() < timeout/4 && (k.Fault&link.FaultNoOrder == 0 || w.q[x][0].n+w.q[x][1].n == 0), mvTell)
 	one(w.used.Aborts < k.Max.Aborts && m.Joining(), mvAbort)
 	for b := range k.Blocks {
 		if b < maxBlocks && v.syncPoints[b].on {
@@ -170,7 +170,7 @@ func (s *state) asked() bool {
 	return false
 }
 
-// survivor reports whether the link can go on without x: another member is in sync
+// survivor reports whether the link can continue without x: another member is in sync
 // and alive, and was whole once.
 func (s *state) survivor(x int) bool {
 	w := &s.w
@@ -183,7 +183,7 @@ func (s *state) survivor(x int) bool {
 	return false
 }
 
-// mayExclude is R6, for a member in sync: the link can go on, and this one has stopped.
+// mayExclude is R6, for a member in sync: the link can continue, and this one has stopped.
 func (s *state) mayExclude(x int) bool {
 	w, k := &s.w, s.k
 	c := w.current()
@@ -352,7 +352,7 @@ func (s *state) do(mv move) bool {
 		s.step(x, &link.Event{Kind: link.EventTick}, 0)
 	case mvAbort:
 		w.used.Aborts++
-		s.step(x, &link.Event{Kind: link.EventTick}, patience)
+		s.step(x, &link.Event{Kind: link.EventTick}, timeout)
 	case mvSendSyncPoint:
 		s.sendSyncPoint(x, mv.b)
 	case mvFetch:
@@ -394,7 +394,7 @@ func (s *state) admit(x, i int) {
 	s.take(x, link.Record{Bucket: b, Stamp: st, Excluded: excluded, Ref: uint64(i)}, placement.Stamp{}, uint8(i)+1)
 }
 
-// apply has a server apply the next n commands of the log: it sees only what they
+// apply has a node apply the next n commands of the log: it sees only what they
 // come to.
 func (s *state) apply(x, n int) {
 	w, v := &s.w, &s.w.srv[x]
@@ -436,8 +436,9 @@ func (s *state) sendSyncPoint(x int, b uint8) {
 	if uint64(g.ver) != s.m[x].Config().Ver {
 		return
 	}
-	s.post(x, placement.Member(g.to), packet{kind: link.MsgSyncPoint, ver: g.ver, bucket: b, stamp: g.stamp, prev: g.common, session: g.session, first: true, last: true, marks: g.marks,
-		others: s.marksForOthers(x, placement.Member(g.to), b), history: s.w.srv[x].disk.history(b)})
+	s.post(x, placement.Member(g.to),
+		packet{kind: link.MsgSyncPoint, ver: g.ver, bucket: b, stamp: g.stamp, prev: g.common, session: g.session, first: true, last: true, marks: g.marks,
+			others: s.marksForOthers(x, placement.Member(g.to), b), history: s.w.srv[x].disk.history(b)})
 	s.step(x, &link.Event{Kind: link.EventSyncPointSent, Member: placement.Member(g.to), Bucket: placement.Bucket(b), Session: uint64(g.session)}, 0)
 }
 

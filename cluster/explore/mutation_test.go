@@ -31,7 +31,7 @@ var mutations = []struct {
 	{name: "M13 lease end alone completes a barrier", k: Case{Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Barrier: true, Max: Budget{Reads: 1, Crashes: 1}}, broken: BarrierLease},
 	{name: "M14 solo without lease", k: Case{Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Barrier: true, Max: Budget{Lapses: 2}}, fault: link.FaultSoloNoLease},
 	{name: "M15 a grant counts before its index", k: Case{Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Max: Budget{Reads: 1, Crashes: 1}}, fault: link.FaultLeaseEarly},
-	// The new ver of M17 would stop what M16 lets go on.
+	// The new ver of M17 would stop what M16 lets continue.
 	{name: "M16 a lapse closes nothing", k: Case{Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Barrier: true, Max: Budget{Reads: 1, Lapses: 2}}, fault: link.FaultLapseNoRestart, base: BarrierNoBump},
 	{name: "M17 a barrier over an unleased link leaves the ver", k: Case{Members: 2, Blocks: oneBlock, Writes: oneWrite, MaxVer: 3, Barrier: true, Max: Budget{Reads: 1, Crashes: 2}}, broken: BarrierNoBump},
 
@@ -78,7 +78,7 @@ func refill(b Budget) Case {
 	return Case{Members: 2, Blocks: oneBlock, Writes: twoWrites, MaxVer: 6, Start: Degraded, Max: b}
 }
 
-// newcomer is a server that may be added where the only member in sync misses a write.
+// newcomer is a node that may be added where the only member in sync misses a write.
 func newcomer(b Budget) Case {
 	return Case{Members: 3, Copies: 2, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1}, MaxVer: 9, Start: SourceDown, Max: b}
 }

@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// sendMsg puts a machine's message under way, with what the shell adds to it.
+// sendMsg puts a machine's message in flight, with what the shell adds to it.
 func (s *state) sendMsg(x int, e *link.Effect) {
 	m := &e.Msg
 	p := packet{
@@ -37,7 +37,7 @@ func (s *state) post(from int, m placement.Member, p packet) {
 	q.n++
 }
 
-// deliver hands over the first packet from one server to another, which takes it for
+// deliver hands over the first packet from one node to another, which takes it for
 // one of the member that it knows the sender as.
 func (s *state) deliver(from, to int) {
 	q := &s.w.q[from][to]
@@ -99,7 +99,7 @@ func (s *state) peer(kind link.EventKind, x, y int) {
 	}
 }
 
-// disconnect loses all that is under way.
+// disconnect loses all that is in flight.
 func (s *state) disconnect(a, b int) {
 	w := &s.w
 	w.net[pairOf(a, b)] = netDown
@@ -115,7 +115,7 @@ func (s *state) disconnect(a, b int) {
 // again forgets an attempt to let the other in.
 func (v *server) again() { v.trust.both, v.trust.session = v.disk.both, 0 }
 
-// crash loses what is volatile. What the server sent may still arrive.
+// crash loses what is volatile. What the node sent may still arrive.
 func (s *state) crash(x int, rot bool) {
 	w := &s.w
 	v := &w.srv[x]
@@ -139,8 +139,8 @@ func (s *state) crash(x int, rot bool) {
 	}
 }
 
-// restart brings a server back: raft agrees on its start, what its brick has goes
-// to the machine, and it goes by no configuration before that.
+// restart brings a node back: raft agrees on its start, what its brick has goes
+// to the machine, and it uses no configuration before that.
 func (s *state) restart(x int) {
 	w := &s.w
 	v := &w.srv[x]

@@ -11,18 +11,18 @@ import (
 type state struct {
 	k *Case
 	w world
-	m [maxMembers]*link.Machine // of a server that has none: idle
+	m [maxMembers]*link.Machine // of a node that has none: idle
 
 	idle   *link.Machine
-	made   [maxMembers][maxMembers]*link.Machine // free memory: by server and slot
+	made   [maxMembers][maxMembers]*link.Machine // free memory: by node and slot
 	full   bool                                  // a bound of the model was hit: the move is not made
 	inHand *packet                               // the message being received
 	fx     [][]link.Effect                       // free memory for effects
 }
 
 const (
-	forever  = time.Duration(1) << 60
-	patience = time.Second
+	forever = time.Duration(1) << 60
+	timeout = time.Second
 )
 
 func newState(k *Case) *state {
@@ -35,7 +35,7 @@ func newState(k *Case) *state {
 }
 
 func (s *state) machine(slot int) *link.Machine {
-	return link.New(link.Options{Self: placement.Member(slot), Copies: s.k.copies(), Complain: patience, Window: 8, Fault: s.k.Fault})
+	return link.New(link.Options{Self: placement.Member(slot), Copies: s.k.copies(), Complain: timeout, Window: 8, Fault: s.k.Fault})
 }
 
 // step gives a machine an event and does what it says. What the brick does at
@@ -229,7 +229,8 @@ func (s *state) sendWhole(x int, e *link.Effect) {
 func (s *state) collectSyncPoint(x int, e *link.Effect) {
 	d := &s.w.srv[x].disk
 	b, prev := uint8(e.Bucket), small(e.Prev)
-	g := pendingSyncPoint{on: true, to: uint8(e.Member), ver: uint8(e.Ver), session: uint8(e.Session), stamp: small(e.Stamp), common: small(e.Common), marks: d.lacks(e.Member)}
+	g := pendingSyncPoint{on: true, to: uint8(e.Member), ver: uint8(e.Ver), session: uint8(e.Session), stamp: small(e.Stamp),
+		common: small(e.Common), marks: d.lacks(e.Member)}
 	till, all := small(e.Till), e.All
 	if e.Blank {
 		g.marks |= s.k.inBucket(b)

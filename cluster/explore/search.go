@@ -29,7 +29,7 @@ func (r *Result) String() string {
 }
 
 // searcher goes through the states breadth first. A state is kept as its bytes
-// until its successors are made, and as 64 bits of hash for ever.
+// until its successors are made, and as 64 bits of hash forever.
 type searcher struct {
 	k      *Case
 	s, t   *state
@@ -135,7 +135,7 @@ func (q *searcher) trace(id int32, last move) []string {
 
 // doUnobservable makes at once those moves whose time no other move can observe. A
 // message of an older ver than its receiver's is dropped whenever it arrives. That
-// nothing more comes from a crashed server matters to a join only. A server that is no
+// nothing more comes from a crashed node matters to a join only. A node that is no
 // member neither serves nor sends: it applies what does not make it one, and its
 // connections come up.
 func (s *state) doUnobservable() {
@@ -173,7 +173,7 @@ func (s *state) violation() string {
 		}
 	}
 	if lost != 0 {
-		return fmt.Sprintf("nobody has blocks %b", lost)
+		return fmt.Sprintf("no member has blocks %b", lost)
 	}
 	return ""
 }
@@ -190,7 +190,7 @@ func (s *state) stuck() string {
 			continue
 		}
 		if _, in := c.member(x); !in || s.m[x].State() != link.Open {
-			return fmt.Sprintf("%s is %s for ever", server2(uint8(x)), s.m[x].State())
+			return fmt.Sprintf("%s is %s forever", nodeName(uint8(x)), s.m[x].State())
 		}
 	}
 	return ""

@@ -60,7 +60,8 @@ func (s *state) begin() {
 		s.all(move{kind: mvAdmit})
 		s.degrade()
 		s.quiesce()
-		s.all(move{kind: mvAdmit, c: uint8(len(s.k.Writes) - 1)}, move{kind: mvDestage}, move{kind: mvRot, a: 1}, move{kind: mvCrash}, move{kind: mvDisconnect, b: 1})
+		s.all(move{kind: mvAdmit, c: uint8(len(s.k.Writes) - 1)}, move{kind: mvDestage}, move{kind: mvRot, a: 1}, move{kind: mvCrash},
+			move{kind: mvDisconnect, b: 1})
 		s.comeBack(0)
 		s.comeBack(1)
 	case TwoOut:
@@ -134,7 +135,8 @@ func (s *state) excludeSourceOfThree() {
 
 // excludeSource excludes the only member that has what the other misses.
 func (s *state) excludeSource() {
-	for _, mv := range []move{{kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvExclude, a: 0}, {kind: mvApply, a: 1}, {kind: mvAdmit, a: 1, c: 1}} {
+	for _, mv := range []move{{kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvExclude, a: 0}, {kind: mvApply, a: 1},
+		{kind: mvAdmit, a: 1, c: 1}} {
 		s.do(mv)
 		s.quiesce()
 	}
@@ -171,7 +173,7 @@ func (s *state) degrade() {
 	s.comeBack(x)
 }
 
-// marked has member 1 copy what member 0 had marked for it, and write it anew while
+// marked has member 1 copy what member 0 had marked for it, and write it again while
 // 0 is out: so 0 misses what it once had marked. Then 1 falls out again.
 func (s *state) marked() {
 	out := func(x uint8) {
@@ -214,7 +216,7 @@ func (s *state) commitUnheard() {
 
 // remembered has 1 see 2 fall out with nothing, and be cut off itself while 2 is
 // let in, makes write 0 and falls out again without having heard that it was
-// committed; then it is as in Bereft.
+// committed; then it is as in SourceDownOfThree.
 func (s *state) remembered() {
 	s.all(move{kind: mvCrash, a: 2}, move{kind: mvDisconnect, a: 0, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvFence, a: 1}, move{kind: mvDisconnect, a: 0, b: 1}, move{kind: mvExclude, a: 1})
@@ -236,12 +238,14 @@ func (s *state) remembered() {
 // stopped before it opens without the head. Member 1, which has made write 1, lets it
 // rejoin and then falls out too. Then the first head comes back.
 func (s *state) headWithTailOfThree() {
-	for _, mv := range []move{{kind: mvAdmit, a: 0}, {kind: mvSync, a: 0}, {kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1}, {kind: mvDisconnect, a: 0, b: 2}, {kind: mvExclude, a: 0},
+	for _, mv := range []move{{kind: mvAdmit, a: 0}, {kind: mvSync, a: 0}, {kind: mvCrash, a: 0}, {kind: mvDisconnect, a: 0, b: 1},
+		{kind: mvDisconnect, a: 0, b: 2}, {kind: mvExclude, a: 0},
 		{kind: mvFence, a: 2}, {kind: mvApply, a: 2}, {kind: mvApply, a: 2}, {kind: mvExclude, a: 2}} {
 		s.do(mv)
 	}
 	s.quiesce()
-	s.all(move{kind: mvAdmit, a: 1, c: 1}, move{kind: mvRejoined, a: 2}, move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 1})
+	s.all(move{kind: mvAdmit, a: 1, c: 1}, move{kind: mvRejoined, a: 2}, move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, a: 1, b: 2},
+		move{kind: mvExclude, a: 1})
 	s.comeBack(0)
 }
 
@@ -257,7 +261,8 @@ func (s *state) all(moves ...move) {
 // three, and the head forget what that member had.
 func (s *state) recordLostInMove() {
 	s.addLastServer()
-	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvRot, a: 2}, move{kind: mvDisconnect, b: 2}, move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
+	s.all(move{kind: mvAdmit, c: 1}, move{kind: mvDestage}, move{kind: mvRot, a: 2}, move{kind: mvDisconnect, b: 2},
+		move{kind: mvDisconnect, a: 1, b: 2}, move{kind: mvExclude, a: 2},
 		move{kind: mvCrash, a: 1}, move{kind: mvDisconnect, b: 1}, move{kind: mvExclude, a: 1}, move{kind: mvDrop, a: 1}, move{kind: mvCrash})
 	s.comeBack(0)
 	s.comeBack(2)
@@ -270,7 +275,7 @@ func (s *state) write() {
 	}
 }
 
-// addLastServer adds the last server.
+// addLastServer adds the last node.
 func (s *state) addLastServer() {
 	x := uint8(s.k.Members - 1)
 	s.write()

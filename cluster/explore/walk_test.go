@@ -34,7 +34,7 @@ func TestWalks(t *testing.T) {
 	}
 }
 
-// moving has servers come and go all the time, while all may happen to them.
+// moving has nodes come and go all the time, while all may happen to them.
 func moving(at Start) Case {
 	k := Case{
 		Members: 3, Copies: 2, Leaves: []uint8{0, 1}, Blocks: []uint8{0, 0}, Writes: []uint8{0, 1, 1}, MaxVer: maxVers - 1, Trust: true, Leaps: true, Start: at,

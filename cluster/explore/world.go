@@ -8,7 +8,7 @@ import (
 // Bounds of the model's arrays. A move that would exceed one is not made: the
 // case is then complete only within the bound, so they are generous.
 const (
-	maxMembers = placement.MaxSlots // servers, and slots
+	maxMembers = placement.MaxSlots // nodes, and slots
 	maxPairs   = maxMembers * (maxMembers - 1) / 2
 	maxBlocks  = 2
 	maxWrites  = 3
@@ -44,10 +44,10 @@ type entry struct {
 	insync placement.Members
 	blank  placement.Members
 	head   uint8
-	who    [maxMembers]uint8 // the server in each slot, +1
+	who    [maxMembers]uint8 // the node in each slot, +1
 }
 
-// slot returns the server's place in the link; false if it has none.
+// slot returns the node's place in the link; false if it has none.
 func (e *entry) slot(x int) (placement.Member, bool) {
 	for i, who := range e.who {
 		if int(who) == x+1 {
@@ -57,7 +57,7 @@ func (e *entry) slot(x int) (placement.Member, bool) {
 	return 0, false
 }
 
-// member returns the server's place and whether it is in sync.
+// member returns the node's place and whether it is in sync.
 func (e entry) member(x int) (m placement.Member, in bool) {
 	m, ok := e.slot(x)
 	return m, ok && e.insync.Has(m)
@@ -104,7 +104,7 @@ type server struct {
 	applied    uint8                       // entries of the log
 	syncPoints [maxBlocks]pendingSyncPoint // per bucket
 	fetch      fetched
-	trust      struct{ both, session uint8 } // brick.both before the present attempt to let the other in
+	trust      struct{ both, session uint8 } // brick.both before the current attempt to let the other in
 	disk       brick
 }
 
@@ -138,7 +138,7 @@ func pairOf(a, b int) int {
 	return b*(b-1)/2 + a
 }
 
-// queue is what is under way from one member to another.
+// queue is what is in flight from one member to another.
 type queue struct {
 	n uint8
 	m [maxQueue]packet
@@ -221,7 +221,7 @@ func config(e entry) placement.Config {
 	return placement.Config{Ver: uint64(e.ver), InSync: e.insync, Head: placement.Member(e.head), Slots: e.slots(), Blank: e.blank}
 }
 
-// view is the configuration that a server has applied.
+// view is the configuration that a node has applied.
 func (w *world) view(x int) *entry {
 	for i := int(w.srv[x].applied) - 1; i >= 0; i-- {
 		if w.log[i].kind == entryConfig {

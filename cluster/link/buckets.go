@@ -9,15 +9,15 @@ import "petal/placement"
 type bucket struct {
 	last           placement.Stamp                     // last record taken
 	committed      placement.Stamp                     // last record committed
-	have           [placement.MaxSlots]placement.Stamp // durable at each member, as far as known. Every record after that of a member out of sync names it as excluded
+	have           [placement.MaxSlots]placement.Stamp // durable at each member, as far as known; later records exclude a member out of sync
 	first          int32                               // first record above committed, in order; index in Machine.pending + 1
 	tail           int32                               // last of them
 	firstUndurable int32                               // first of them that is not durable here
-	joinStamp      placement.Stamp                     // head: the last record that the joiner says it has. Joiner: the stamp of the sync point that is being stored
-	unmarked       placement.Members                   // members out of sync that the records here do not name, because the head that was letting them in is gone
-	following      placement.Members                   // members out of sync that get every write from their sync point on (R9): the head has the joiner here, the joiner itself
+	joinStamp      placement.Stamp                     // head: the joiner's last record; joiner: the sync point being stored
+	unmarked       placement.Members                   // members out of sync that the records here omit, because their rejoin lost its head
+	following      placement.Members                   // members out of sync that get every write after their sync point (R9)
 	held           bool                                // head: admits no write until the sync point is sent
-	sending        bool                                // head: EffectSendSyncPoint is under way
+	sending        bool                                // head: EffectSendSyncPoint is in progress
 	unacked        bool                                // head: the sync point is sent and not acknowledged
 	storing        bool                                // not head: a sync point is being stored
 	queued         bool                                // the bucket is in Machine.committedQueue
@@ -70,8 +70,8 @@ type pendingRecord struct {
 	rec        Record
 	next       int32 // index in Machine.pending + 1
 	durable    bool  // here
-	marking    bool  // EffectMark is under way: the record must not be committed before it is done
-	discarding bool  // EffectDiscard is under way
+	marking    bool  // EffectMark is in progress: the record must not be committed before it is done
+	discarding bool  // EffectDiscard is in progress
 	discarded  bool  // EffectDiscard is done
 }
 

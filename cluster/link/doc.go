@@ -9,7 +9,7 @@
 // small cases.
 //
 // A link has one, two or three members, and one more while its data moves to another
-// server. The agreed configuration (placement.Config) names those in sync and one of
+// node. The agreed configuration (placement.Config) names those in sync and one of
 // them as head. The head numbers the writes of each bucket; all members in sync keep
 // them:
 //
@@ -39,7 +39,7 @@
 //
 // A new member of the link rejoins like one that was out of sync (R9), but blank: it is
 // told to copy everything, whatever is remembered of its slot. A machine stands for one
-// member in one slot: when its server is dropped, or becomes blank, the shell ends it
+// member in one slot: when its node is dropped, or becomes blank, the shell ends it
 // and begins a new one, without records.
 //
 // The link does not implement R6, R12 and R13, nor the use of leases for exclusion:

@@ -136,7 +136,7 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 // bucket. The joiner says how far its records go. The head knows up to where its own
 // records were durable at the joiner: those do not name it as excluded. Both have the
 // same records up to the lesser of the two stamps. If the joiner's records end earlier
-// than they did, its disk has lost the end of its journal, and it must get the records
+// than they did, its drive has lost the end of its journal, and it must get the records
 // up to has again. After a restart the head knows this only of buckets that it has not
 // written to since.
 func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {

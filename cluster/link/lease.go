@@ -2,7 +2,7 @@ package link
 
 import "time"
 
-// lease is what the machine knows of the server's lease.
+// lease is what the machine knows of the node's lease.
 type lease struct {
 	until   time.Duration // when it ends; 0: there is none
 	applied uint64        // raft index applied

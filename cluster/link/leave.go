@@ -35,7 +35,7 @@ func (m *Machine) clearFollowing() { m.each(func(_ placement.Bucket, b *bucket) 
 // rejoin requests the head to let this member back in, and tells it how far its records
 // go. Without a lease it sends no request: it would be excluded again at once, and what
 // it needs to get a lease (R5) comes after that. It sends the request when it has the
-// lease. A member whose brick has failed sends no request until the brick is mended.
+// lease. A member whose brick has failed sends no request until the brick is repaired.
 func (m *Machine) rejoin() {
 	m.session++
 	m.syncPointsDone = false
@@ -45,10 +45,9 @@ func (m *Machine) rejoin() {
 	m.sendList(m.cfg.Head, Msg{Kind: MsgRejoin, Session: m.session}, m.durableStamps())
 }
 
-// mended handles that the brick works again. A member out of sync requests to rejoin,
-// perhaps again: the sync point will tell it what it did not take before. If the others
-// have not gone on without this member yet, it goes on as after a lapse, under a new
-// ver.
+// mended handles a brick that works again. A member out of sync requests to rejoin, perhaps again; the sync
+// point will list what it missed. If the member has not been excluded yet, it reopens under a new ver, as
+// after a lapsed lease.
 func (m *Machine) mended() {
 	switch {
 	case m.state == Out:
@@ -103,9 +102,8 @@ func (m *Machine) discard(b *bucket) {
 	b.last, b.have[m.o.Self] = b.committed, b.committed
 }
 
-// seal has the sync point's stamp made durable as the last committed one. It waits
-// until no record of the tail is left, since that stamp would make the tail count as
-// committed.
+// seal makes the sync point's stamp durable as the last committed stamp. It waits until the tail is
+// discarded, because that stamp would make the tail appear committed.
 func (m *Machine) seal(n placement.Bucket, b *bucket) {
 	if b.storing && (b.first == 0 || m.broken(FaultSealEarly)) {
 		m.emit(Effect{Kind: EffectSealSyncPoint, Bucket: n, Stamp: b.joinStamp})

@@ -73,10 +73,10 @@ type Machine struct {
 
 	witnessed  uint64 // ver that the brick has stored (R14)
 	undurable  int    // records taken but not yet durable
-	marking    int    // EffectMark under way
-	discarding int    // EffectDiscard under way
+	marking    int    // EffectMark in flight
+	discarding int    // EffectDiscard in flight
 	storing    int    // sync points whose last part is being stored
-	dropping   int    // EffectDropMarks under way
+	dropping   int    // EffectDropMarks in flight
 	failed     bool   // the brick failed a record: the member is not in sync again before EventMended
 
 	open           opening
@@ -260,7 +260,7 @@ func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 // here later than at the others, it could be told after its next absence to copy blocks
 // that it has copied already. A member out of sync does not learn what happens: all
 // that it knows of the others is void, until the head that lets it rejoin sends it
-// anew. The machine neither opens nor requests to rejoin before the marks are durably
+// again. The machine neither opens nor requests to rejoin before the marks are durably
 // dropped. Marks for members that have left the link are of no use.
 func (m *Machine) dropVoidMarks(left placement.Members) {
 	void := m.others() | left

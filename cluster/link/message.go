@@ -132,7 +132,7 @@ func (m *Machine) TickIn() time.Duration {
 func (m *Machine) tick(now time.Duration) {
 	m.sendCommitted()
 	switch {
-	case m.failed && !m.alone(): // who says so serves nothing under that version (R6)
+	case m.failed && !m.alone(): // a member that reports its own failure serves nothing under that version (R6)
 		m.closeFor(CauseFailed)
 		m.propose(ProposeComplain, m.o.Self)
 	case m.state == Closed && m.cause == CauseFenced:

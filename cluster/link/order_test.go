@@ -95,7 +95,7 @@ func TestOnlyTheNextRecord(t *testing.T) {
 	}
 }
 
-// TestResendAfterReconnect: R3. What was under way when a connection broke comes
+// TestResendAfterReconnect: R3. What was in flight when a connection broke comes
 // again on the next one, from the first record that is not acknowledged on, in
 // order; and is committed when the member has it.
 func TestResendAfterReconnect(t *testing.T) {
@@ -243,7 +243,7 @@ func TestNoRecordsBeforeSyncPoint(t *testing.T) {
 	if v := accepts(2); v != OutOfDate {
 		t.Errorf("of another one: %s", v)
 	}
-	m.Step(&Event{Kind: EventMessage, Member: 0, Msg: &Msg{Kind: MsgAsk, Ver: 2}}, p.now) // the head begins anew
+	m.Step(&Event{Kind: EventMessage, Member: 0, Msg: &Msg{Kind: MsgAsk, Ver: 2}}, p.now) // the head begins again
 	if v := accepts(1); v != OutOfDate {
 		t.Errorf("after the attempt: %s", v)
 	}

@@ -10,7 +10,7 @@ import (
 // the record to the brick and tells Step (EventAppended) before it lets go of
 // the link's mutex.
 
-// Admit reports whether this server, as head, may admit a write of b now, under which
+// Admit reports whether this node, as head, may admit a write of b now, under which
 // stamp, and which members will lack it (R8).
 //
 //	Take       append it under the stamp

@@ -115,7 +115,7 @@ func TestBrickFailure(t *testing.T) {
 
 // TestFailedUnderTheNextVersion: a member that reports its failed brick serves nothing
 // under the version that the report is about, even if that version came meanwhile: the
-// others may go on without the member at once (R6).
+// others may continue without the member at once (R6).
 func TestFailedUnderTheNextVersion(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()

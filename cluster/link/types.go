@@ -28,7 +28,7 @@ const ListMax = 512
 type MsgKind uint8
 
 // All messages between two members travel on one ordered connection. When it goes down,
-// everything under way may be lost; nothing is lost otherwise.
+// everything in flight may be lost; nothing is lost otherwise.
 const (
 	MsgReplicate MsgKind = iota + 1 // head: a record; the shell adds the data
 	MsgAck                          // the sender has Bucket durably up to Stamp
@@ -72,14 +72,14 @@ const (
 	// passes this event at every application, so that leases begin to count (R5), but
 	// not before this process's own Start has been applied.
 	EventConfig EventKind = iota + 1
-	// EventLease: the server was granted a lease until Until, which counts once Index
+	// EventLease: the node was granted a lease until Until, which counts once Index
 	// is applied. If Until is zero, the lease is given up.
 	EventLease
 	// EventFence: the link's configuration Ver is being replaced by one that may lack
-	// this server. The machine stops and confirms that.
+	// this node. The machine stops and confirms that.
 	EventFence
 	EventUp   // the ordered connection to Member is up, with nothing sent on it
-	EventDown // it is down, and everything under way is lost
+	EventDown // it is down, and everything in flight is lost
 	// EventAppended: the brick took Rec, after Admit or Accept returned Take under the
 	// same lock. At a member that is not head, Committed is the message's.
 	EventAppended
@@ -91,7 +91,7 @@ const (
 	EventMarked          // EffectMark of Rec is durable
 	EventDiscarded       // EffectDiscard of Rec is durable
 	EventWitnessed       // EffectWitness of Ver is durable
-	EventSyncPointSent   // EffectSendSyncPoint to Member of Bucket is done: its last part is under way in the ordered connection
+	EventSyncPointSent   // EffectSendSyncPoint to Member of Bucket is done: its last part is in progress in the ordered connection
 	EventSyncPointStored // EffectSealSyncPoint of Bucket is durable
 	EventDropped         // an EffectDropMarks is durable
 	EventMended          // the brick, which failed a record for lack of space or was too slow to rejoin, works again
@@ -101,7 +101,8 @@ const (
 var eventNames = [...]string{
 	EventConfig: "config", EventLease: "lease", EventFence: "fence", EventUp: "up", EventDown: "down",
 	EventAppended: "appended", EventDurable: "durable", EventMessage: "message", EventMarked: "marked",
-	EventDiscarded: "discarded", EventWitnessed: "witnessed", EventSyncPointSent: "sync-point-sent", EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventMended: "mended", EventTick: "tick",
+	EventDiscarded: "discarded", EventWitnessed: "witnessed", EventSyncPointSent: "sync-point-sent",
+	EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventMended: "mended", EventTick: "tick",
 }
 
 func (k EventKind) String() string { return name(eventNames[:], uint8(k), "event") }
@@ -146,25 +147,25 @@ const (
 	// each as Recover, in order, with Members added to its Excluded. The shell reads
 	// records that have left the journal from the chunks, and their stamps from the
 	// index (R11). If the index no longer has them, send SyncPoint with Session 0,
-	// Stamp and Prev, every block that this server has of the bucket (not those that it
+	// Stamp and Prev, every block that this node has of the bucket (not those that it
 	// misses), and what goes with every SyncPoint (see EffectSendSyncPoint).
 	EffectSendRange
 	// EffectSendSyncPoint: send SyncPoint to Member, with Common as its Prev: the marks
 	// of Bucket for Member, and by the index all records of it after Prev up to Till
 	// that do not name Member. If the index does not have all of those, or with All,
-	// send instead every block that this server has of the bucket (not those that it
+	// send instead every block that this node has of the bucket (not those that it
 	// misses). First make durable that this member's own records of the bucket up to
 	// Stamp are committed: it may become the only one that has the marked blocks, and
 	// must not take them for a tail after a crash. Then pass EventSyncPointSent. No
 	// record of the bucket is in flight, and none is admitted meanwhile.
 	//
-	// With Blank, the data that Member has is worth nothing: send every block that this
-	// server has of the bucket, and every one that it misses itself. Marks and index do
+	// With Blank, the data that Member has is invalid: send every block that this
+	// node has of the bucket, and every one that it misses itself. Marks and index do
 	// not matter.
 	//
 	// With All the machine does not know what both have in common. The shell finds it
 	// in the bucket's history: the greatest committed stamp not after Prev. If the
-	// history does not go back so far, it is the zero Stamp. But while this server
+	// history does not go back so far, it is the zero Stamp. But while this node
 	// misses blocks of the bucket, it sends no SyncPoint in that case: Member might
 	// discard a tail that was committed, and that is the last copy of those blocks.
 	//
@@ -180,7 +181,7 @@ const (
 	EffectSealSyncPoint
 	// EffectDropMarks: forget all marks for Member that were made under a lower Ver,
 	// then pass EventDropped. Either Member is in sync and has stored what it lacks as
-	// missing blocks of its own, or this server is out of sync, and the head that lets
+	// missing blocks of its own, or this node is out of sync, and the head that lets
 	// it rejoin sends newer marks. Most often there are none.
 	EffectDropMarks
 	EffectOpened // the machine serves under Ver from now on: operations that wait may try again
@@ -192,7 +193,8 @@ const (
 
 var effectNames = [...]string{
 	EffectSend: "send", EffectCommit: "commit", EffectDiscard: "discard", EffectMark: "mark", EffectWitness: "witness",
-	EffectSendRange: "send-range", EffectSendSyncPoint: "send-sync-point", EffectStoreSyncPoint: "store-sync-point", EffectSealSyncPoint: "seal-sync-point", EffectDropMarks: "drop-marks",
+	EffectSendRange: "send-range", EffectSendSyncPoint: "send-sync-point", EffectStoreSyncPoint: "store-sync-point",
+	EffectSealSyncPoint: "seal-sync-point", EffectDropMarks: "drop-marks",
 	EffectOpened: "opened", EffectClosed: "closed", EffectPropose: "propose",
 }
 

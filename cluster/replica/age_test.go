@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// TestAgeCountsAtTheHead: R13. An operation of another server that was young when
+// TestAgeCountsAtTheHead: R13. An operation of another node that was young when
 // it came, and waits here for its block, is refused when it has become too old:
 // its coordinator may have given it up.
 func TestAgeCountsAtTheHead(t *testing.T) {
@@ -65,7 +65,7 @@ func TestAgeOfTheMessageCounts(t *testing.T) {
 }
 
 // TestDiscardedWriteIsNotAcknowledged: R9. A head is excluded with a write in doubt that no other
-// member has. When the member is let in again, it gives the write up, and the waiting operation is
+// member has. When the member rejoins again, it gives the write up, and the waiting operation is
 // not acknowledged: its coordinator has to ask the new head.
 func TestDiscardedWriteIsNotAcknowledged(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)

@@ -13,12 +13,12 @@ import (
 	"petal/placement"
 )
 
-// Apply takes a new agreed state. States come in the order of their index, and the first one must
+// Apply takes a new cluster state. States come in the order of their index, and the first one must
 // include this process's own start. Only one call of Apply, SetLease, Up, Down or Add may run at a
 // time.
 func (s *Server) Apply(st *meta.State) { s.apply(viewOf(st, s.view.Load(), s.c.Self)) }
 
-// viewOf makes a server's view of the agreed state. It looks only at the disks and families that
+// viewOf makes a node's view of the cluster state. It looks only at the disks and families that
 // have changed since the view before.
 func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	v := &view{index: st.Index(), state: st, release: st.Release(), parts: old.parts, gmaps: map[uint32]*placement.GMap{}}
@@ -79,7 +79,8 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 		}
 		return nil
 	}
-	// What another disk has taken over, a snapshot or all data, has the same key: the old ones go first.
+	// A disk that takes over a snapshot or another disk's data has the same key, so remove the old entries
+	// first.
 	st.DisksSince(before, func(then, _ *meta.Disk) { disk(then, nil) })
 	st.SnapshotsSince(before, func(then, _ *meta.Snapshot) { disk(then.AsDisk(), nil) })
 	st.DisksSince(before, func(_, now *meta.Disk) { disk(nil, now) })
@@ -102,7 +103,7 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	return v
 }
 
-// descend finds the nodes that a disk reads.
+// descend computes the epochs that the disk reads.
 func (d *diskView) descend(f *meta.Family, epoch, first placement.Epoch) {
 	d.lineage = f.Lineage(epoch)
 	d.layers = layersOf(f, d.lineage)
@@ -117,8 +118,8 @@ func compareLinks(a, b placement.LinkID) int {
 	return cmp.Or(cmp.Compare(a.GMap, b.GMap), cmp.Compare(a.Position, b.Position))
 }
 
-// apply makes v the state that this server acts upon. The barriers hear of operations that were
-// admitted before; later ones are checked against v.
+// apply makes v the current view. Barriers cover the operations admitted earlier; later ones are checked
+// against v.
 func (s *Server) apply(v *view) {
 	s.notifyMu.Lock()
 	if v.index < s.view.Load().index {
@@ -126,7 +127,7 @@ func (s *Server) apply(v *view) {
 		return
 	}
 	s.mu.Lock()
-	for _, d := range v.newDisks { // before anybody sees them
+	for _, d := range v.newDisks { // before the view is published
 		d.routes = s.routesOf(d.gmap)
 	}
 	s.mu.Unlock()
@@ -136,8 +137,8 @@ func (s *Server) apply(v *view) {
 	s.retryBarriers()
 }
 
-// updateMembers makes a member for each link that lies on this server, removes the others, and
-// tells them all what is agreed. s.notifyMu is held.
+// updateMembers creates a member for each link on this node, removes the others, and passes the new
+// configuration to all. s.notifyMu is held.
 func (s *Server) updateMembers(v *view) {
 	s.mu.Lock()
 	over, fresh := s.addAndRemove(v)
@@ -167,7 +168,7 @@ func (s *Server) updateMembers(v *view) {
 	}
 }
 
-// addAndRemove removes the members whose links do not lie on this server any more, and makes new
+// addAndRemove removes the members whose links do not reside on this node any more, and makes new
 // ones. It returns what is left over of the removed ones, and the new members. s.mu is held.
 func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 	leave := func(x leftover) {
@@ -188,7 +189,7 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 		x := &v.links[i]
 		switch st := s.storeOf(x); {
 		case st == nil || st.leaving[x.id] || slices.ContainsFunc(s.members[x.id], func(l *linkMember) bool { return l.store == st }):
-		case x.blank() && st.Failed() != nil: // nothing can begin there
+		case x.blank() && st.Failed() != nil: // a failed brick cannot host a new member
 		case x.blank() && !st.empty[x.id]:
 			leave(leftover{x.id, st, nil})
 		default:
@@ -208,8 +209,7 @@ func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 	return over, fresh
 }
 
-// prefer has operations on a link go to the better one of this server's two members. s.mu
-// is held.
+// prefer routes a link's operations to the better of this node's two members. s.mu is held.
 func (s *Server) prefer(a, b *linkView) {
 	if b.preference() > a.preference() {
 		a = b
@@ -293,7 +293,7 @@ func (s *Server) member(id placement.LinkID) *linkMember {
 	return s.routed(id)
 }
 
-// membersOf returns all members of a link on this server.
+// membersOf returns all members of a link on this node.
 func (s *Server) membersOf(id placement.LinkID) []*linkMember {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -307,8 +307,8 @@ func (s *Server) allMembers() []*linkMember {
 	return s.order
 }
 
-// SetLease sets the end of this server's lease and the raft index from which on the lease counts
-// (R5). With until 0 the server has no lease.
+// SetLease sets the end of this node's lease and the raft index from which on the lease counts
+// (R5). With until 0 the node has no lease.
 func (s *Server) SetLease(until time.Duration, index uint64) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
@@ -323,8 +323,8 @@ func (s *Server) SetLease(until time.Duration, index uint64) {
 	}
 }
 
-// configure tells the machine what is agreed about its link. Most often nothing is new, but a lease
-// may wait for the index.
+// configure passes the link's configuration to the machine even if it is unchanged, because a lease may be
+// waiting for the index.
 func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeID]uint64) {
 	l.lock()
 	if l.agreed.same(v) {
@@ -376,7 +376,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.step(&link.Event{Kind: link.EventFence, Ver: v.config.Ver})
 	}
 	if l.m.State() != link.Open && l.m.State() != link.Opening && l.m.State() != link.Settling {
-		l.retryDue = true // the operations that wait for it to open get an answer
+		l.retryDue = true // answer the operations that wait for the link to open
 	}
 	l.reportSealed()
 	l.recountBarriers()

@@ -14,29 +14,29 @@ import (
 // It has a limit in flight and in bytes per second. When no block is missing any more, or only
 // blocks that no member has, it proposes that this member is filled.
 //
-// Blocks may be missing without the agreed state knowing it: those of records that were lost here,
+// Blocks may be missing without the cluster state knowing it: those of records that were lost here,
 // and that the other members have forgotten when the link opens (R10, R11).
 type backfill struct {
 	l             *linkMember
-	next          brick.Mark // go on behind it
+	next          brick.Mark // the next listing starts after this mark
 	list          []brick.Mark
 	inFlight      int
 	listing       bool
-	queued        bool          // for a place among the server's copies
-	since         time.Duration // when it began: links are copied one after another, so that the next are let in meanwhile
+	queued        bool          // waiting in the node's copy queue
+	since         time.Duration // start time; links are copied oldest first, so that later links can rejoin meanwhile
 	sleeping      bool          // a timer will wake it
 	full          bool          // there is no space for it
 	copied        uint64        // blocks, since the last rejoin
 	left          uint64        // blocks to copy, as of the last list; notListed before the first
 	rate          rateMeter
-	unanswered    int           // of the present pass: marks for which not everybody has answered
-	absent        uint64        // of the present pass: blocks that all in sync say they have not
-	lastAbsent    uint64        // the same of the last pass
-	lastAbsentVer uint64        // version of that
+	unanswered    int           // marks in this pass for which some member did not answer
+	absent        uint64        // blocks in this pass that no member in sync has
+	lastAbsent    uint64        // absent, for the previous pass
+	lastAbsentVer uint64        // link version of the previous pass
 	backoff       time.Duration // how long to wait if a pass brings nothing
-	pausedUntil   time.Duration // until then nothing is asked for
+	pausedUntil   time.Duration // no fetch is sent before this time
 
-	sealed      []placement.Bucket // sync points that the machine has to hear of: see reportSealed
+	sealed      []placement.Bucket // durable sync points not yet reported to the machine
 	reportTimer bool               // a timer will try again
 }
 
@@ -45,18 +45,18 @@ const (
 	backfillBatch  = 256 // marks listed at a time
 	backfillRetry  = 500 * time.Millisecond
 	backfillIdle   = 30 * time.Second // at most between two passes that bring nothing
-	// backfillSure is the pause from which on blocks that no member could give count as lost: all
-	// members have said for about as long that they do not have them. A disk that is out of reach for a
-	// moment reads nothing either, and a member that copies from it may be about to take its place.
+	// backfillSure is the backoff at which unavailable blocks are considered lost: by then all members have
+	// reported them absent for about that long. Giving up sooner is unsafe, because a briefly unreachable
+	// drive also fails its reads, and this member may be about to replace it.
 	backfillSure = 16 * backfillRetry
 )
 
-// notListed is more than can be left: only the store's count is known.
+// notListed means that no listing has been made, so only the brick's count is known.
 const notListed = ^uint64(0)
 
 func (p *backfill) init(l *linkMember) { p.l, p.left = l, notListed }
 
-// wake goes on with the copying, if there is any to do. The mutex is held.
+// wake continues with the copying, if there is any to do. The mutex is held.
 func (p *backfill) wake() {
 	l := p.l
 	if l.closed || l.m.State() != link.Open || !l.filling.Has(l.self) && l.store.MissingCount(l.id) == 0 {
@@ -96,7 +96,7 @@ func (p *backfill) wake() {
 	}
 }
 
-// slotFree is called when another chunk may be copied to this server.
+// slotFree is called when another chunk may be copied to this node.
 func (p *backfill) slotFree() {
 	l := p.l
 	l.runLocked(func() {
@@ -121,7 +121,7 @@ func (p *backfill) end() {
 // listMissing lists the next missing blocks.
 func (p *backfill) listMissing() {
 	if p.listing || p.inFlight > 0 {
-		return // the list is made when all of the last is dealt with
+		return // list again when the previous batch is finished
 	}
 	p.listing = true
 	l, from := p.l, p.next
@@ -188,11 +188,10 @@ func (p *backfill) endPass() {
 	p.wake()
 }
 
-// proposeDespiteLoss proposes that this member is filled though it misses blocks, if no member can
-// bring them back. That is so if all others in sync have been asked, or there are none, one of them
-// was complete, and no absent member may have the blocks. They stay missing: reading one is a
-// medium error, and the members are asked for them now and then. To wait for them would keep
-// members for ever that are to be removed. The mutex is held.
+// proposeDespiteLoss proposes Filled although blocks are missing, if no member can supply them: all other
+// members in sync (if any) have been asked, one of them is complete, and no absent member may have the
+// blocks. The blocks stay missing, read as medium errors, and are requested again periodically. Waiting for
+// them would block the removal of members forever. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
 	l := p.l
 	others := l.m.Config().InSync.Without(l.self)
@@ -201,8 +200,8 @@ func (p *backfill) proposeDespiteLoss() {
 	}
 }
 
-// resetBackoff has the missing blocks asked for again soon, because there is a new member to ask.
-// The mutex is held.
+// resetBackoff requests the missing blocks again soon, because there is a new member to ask. The mutex is
+// held.
 func (p *backfill) resetBackoff() { p.backoff, p.pausedUntil = 0, 0 }
 
 // unrecoverable returns how many of the blocks that are missing here no member has any more. The
@@ -266,7 +265,8 @@ func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, heard bool
 		from = head // no other member is less likely to miss it, too
 	}
 	ver := l.ver
-	l.sendFetch(&fetch{l: l, to: from, key: m.Key, mask: m.Mask, raw: true, done: func(f *fetch) { p.receive(m, f, ver, sources.Without(from), heard && f.status == wire.OK) }})
+	done := func(f *fetch) { p.receive(m, f, ver, sources.Without(from), heard && f.status == wire.OK) }
+	l.sendFetch(&fetch{l: l, to: from, key: m.Key, mask: m.Mask, raw: true, done: done})
 }
 
 // receive appends the blocks that a source has sent, and asks the sources that are left for the

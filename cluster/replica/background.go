@@ -35,8 +35,8 @@ func (t *task) background() {
 	t.admit()
 }
 
-// findSeals puts the seals into the record that the child of a fold has and its parent lacks. It sets op.Bad
-// to the blocks whose seals the parent has. That stays true whatever becomes of the record.
+// findSeals adds to the record the seals that the child epoch of a merge has and its parent lacks. It sets
+// op.Bad to the blocks whose seals the parent already has, which holds whether or not the record commits.
 func (t *task) findSeals() error {
 	l, r := t.l, t.rec
 	l.lock()
@@ -61,7 +61,7 @@ func (t *task) findSeals() error {
 	return nil
 }
 
-// childKey returns the task's chunk at the child of its fold.
+// childKey returns the task's chunk at the child of its merge.
 func (t *task) childKey() placement.Key {
 	k := t.op.Key
 	k.Node = t.d.lineage[0]
@@ -72,7 +72,7 @@ func (t *task) childKey() placement.Key {
 // found may be deleted then. The mutex is held.
 func (t *task) sealsChanged() bool { return t.watch.written[t.childKey()]&t.rec.Mask != 0 }
 
-// mergesInto reports whether a key's node is one into which a fold may be moving blocks.
+// mergesInto reports whether a merge may be moving blocks into the key's epoch.
 func (v *view) mergesInto(k placement.Key) bool {
 	if !meta.MovingMerges.In(v.release) || v.state == nil {
 		return false
@@ -82,7 +82,7 @@ func (v *view) mergesInto(k placement.Key) bool {
 }
 
 // nearlyFull reports whether a brick of the link has only the space left that background work leaves to hosts.
-// This server's brick is measured, because the agreed state is up to a second late.
+// This node's brick is measured, because the cluster state is up to a second late.
 func (l *linkMember) nearlyFull() bool {
 	s := l.s.view.Load().state
 	return l.store.nearlyFull(s) || slices.ContainsFunc(s.LinkBricks(l.id), s.NearlyFull)
@@ -109,7 +109,7 @@ type losses struct {
 	changed bool
 }
 
-// note looks at a record that is committed.
+// note checks whether a committed record changes the set.
 func (x *losses) note(r *brick.Record) {
 	if len(x.known) > 0 && x.known[r.Key]&r.Mask != 0 || r.Kind == brick.Seal && r.Seals.Lost() != 0 {
 		x.changed = true

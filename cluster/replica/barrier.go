@@ -18,51 +18,51 @@ type barrier struct {
 	left int // operations admitted under an older one and not committed
 }
 
-// BarrierID names a barrier by the server that asks for it and a number of that server's own. The
-// server repeats the request until it is answered.
+// BarrierID identifies a barrier by the requesting node and a number chosen by that node, which repeats the
+// request until it is answered.
 type BarrierID struct {
 	Asker  placement.NodeID
 	Number uint64
 }
 
-// DiskVer is a version of the virtual disk that has a family's node as its first one.
+// DiskVer is a version of the disk that is identified by its family and first epoch.
 type DiskVer struct {
 	Family placement.Family
 	Epoch  placement.Epoch
 	VVer   uint64
 }
 
-// barrierRequest is a barrier that a server waits for.
+// barrierRequest is a barrier that a node waits for.
 type barrierRequest struct {
 	id    BarrierID
 	disks []DiskVer
-	until time.Duration // the asking server has given up by then
+	until time.Duration // the asking node has given up by then
 	done  func([]LinkVer)
-	vvers map[diskKey]uint64 // of the disks, by each node that they have written to: set when it is begun
+	vvers map[diskKey]uint64 // required vver for each epoch that the disks have written to; set by begin
 
-	// Under the server's mutex.
+	// Under the node's mutex.
 	left    int // members that have not answered
 	answers []answer
 
 	dead atomic.Bool // forgotten, or answered
 }
 
-// answer says that nothing older takes effect through one member of this server.
+// answer says that nothing older takes effect through one member of this node.
 type answer struct {
 	LinkVer
 	by placement.Member
 }
 
-// barriersMax bounds the requests that are open at a time: two for each server that a cluster may
-// have. A server whose request is dropped repeats it.
+// barriersMax bounds the requests that are open at a time: two for each node that a cluster may
+// have. A node whose request is dropped repeats it.
 const barriersMax = 1024
 
 // Barrier calls done when no operation on the disks that was admitted under a lower VVer can newly
-// take effect through this server. From its Apply of that VVer on, the server refuses such
+// take effect through this node. From its Apply of that VVer on, the node refuses such
 // operations. Those that it had admitted are committed by then, and those of an earlier head too
 // (R10). There is at least one disk, and all have the same gmap.
 //
-// done gets the links of that gmap that this server is a member of, with the Ver under which that
+// done gets the links of that gmap that this node is a member of, with the Ver under which that
 // holds. It is called at most once, without locks, and not before all VVers have been applied here.
 // It is not called if an earlier request for the same barrier is still open. After Times.Barrier
 // the request is forgotten.
@@ -122,8 +122,8 @@ func (s *Server) startBarrier(q *barrierRequest) {
 	s.barrierAnswered(q, nil)
 }
 
-// begin returns the gmap of the disks, once, when a view has all their versions, and else nil. The
-// server's mutex is held.
+// begin returns the disks' gmap the first time that v has all their versions, and nil otherwise. Server.mu is
+// held.
 func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	if q.vvers != nil {
 		return nil
@@ -144,7 +144,7 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	return gmap
 }
 
-// barrierAnswered takes the answer of a member. With the last one the server answers.
+// barrierAnswered takes the answer of a member. With the last one the node answers.
 func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	s.mu.Lock()
 	if a != nil {
@@ -162,7 +162,7 @@ func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	}
 }
 
-// answered returns what this server can answer when its members have answered: for each link the
+// answered returns what this node can answer when its members have answered: for each link the
 // least version, if all of its members in sync have answered. A member whose brick is not open may
 // have records in doubt, which count if it is in sync.
 func (v *view) answered(by []answer) (links []LinkVer) {
@@ -182,7 +182,7 @@ func (v *view) answered(by []answer) (links []LinkVer) {
 	return links
 }
 
-// retryBarriers looks again at those that wait for a state.
+// retryBarriers retries the barriers that wait for a newer cluster state.
 func (s *Server) retryBarriers() {
 	now := s.now()
 	s.mu.Lock()

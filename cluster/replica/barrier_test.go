@@ -10,7 +10,7 @@ import (
 )
 
 // TestBarrierAskedAgain: a barrier is asked for again and again until it is answered. That costs
-// nothing, and it is answered once. Requests that no server waits for any more are forgotten: here
+// nothing, and it is answered once. Requests that no node waits for any more are forgotten: here
 // that for a deleted disk, and one for a link that does not open.
 func TestBarrierAskedAgain(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
@@ -58,7 +58,7 @@ func TestBarrierAskedAgain(t *testing.T) {
 	}
 }
 
-// watchedClock counts how often it is read while the server's mutex is held.
+// watchedClock counts how often it is read while the node's mutex is held.
 type watchedClock struct {
 	times.Clock
 	s    *Server
@@ -75,7 +75,7 @@ func (c *watchedClock) Now() time.Duration {
 }
 
 // TestMembersBeginWithoutTheServersMutex: a link member, even a new one, does nothing while the
-// server's mutex is held, because what follows from it may need that mutex.
+// node's mutex is held, because what follows from it may need that mutex.
 func TestMembersBeginWithoutTheServersMutex(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

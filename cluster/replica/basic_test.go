@@ -10,14 +10,14 @@ import (
 	"petal/placement"
 )
 
-// try is an operation under way.
+// try is an operation in flight.
 type try struct {
 	Op
 	over bool
 	data []byte // of a read that succeeded
 }
 
-// op makes an operation of a server's coordinator.
+// op makes an operation of a node's coordinator.
 func (w *world) op(n *node, kind OpKind, c placement.Chunk, from, to uint32) *try {
 	w.opNo++
 	x := &try{}
@@ -63,7 +63,7 @@ func fillBuf(pool *slab.Pool, x *Op, data []byte) {
 	})
 }
 
-// write begins a write at a server.
+// write begins a write at a node.
 func (w *world) write(n *node, c placement.Chunk, from uint32, data []byte) *try {
 	x := w.op(n, Write, c, from, from+uint32(len(data)))
 	fillBuf(n.pool, &x.Op, data)
@@ -100,7 +100,7 @@ func (w *world) ok(xs ...*try) {
 	}
 }
 
-// want reads whole blocks at a server and compares.
+// want reads whole blocks at a node and compares.
 func (w *world) want(n *node, c placement.Chunk, from uint32, data []byte) {
 	w.t.Helper()
 	x := w.read(n, c, from, from+uint32(len(data)))

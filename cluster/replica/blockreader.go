@@ -30,13 +30,13 @@ type blockReader struct {
 
 	gate       *readGate         // open when the read began; nil: the machine was asked
 	ver        uint64            // under which MayRead said yes
-	head       bool              // this server was head then
+	head       bool              // this node was head then
 	lacking    placement.Mask    // still to be fetched from other members
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
 	fetched    shard.Blocks      // from other members, and from shards
 	reference  *meta.Reference   // of the chunk, or nil
-	failed     *placement.Seals  // whose shards could not be read the last time
+	failed     *placement.Seals  // seals whose shards the previous attempt could not read
 }
 
 func (x *blockReader) init(t *task) {
@@ -133,7 +133,7 @@ func (x *blockReader) allowed(now time.Duration) wire.Status {
 	}
 }
 
-// read goes on when the brick has answered.
+// read continues when the brick has answered.
 func (x *blockReader) read() {
 	t := x.t
 	t.s.meter.end()
@@ -152,7 +152,7 @@ func (x *blockReader) read() {
 		return
 	}
 	if bad != 0 {
-		for _, epoch := range t.d.lineage { // it counts for the one that has the blocks
+		for _, epoch := range t.d.lineage { // only the epoch that holds the blocks is repaired
 			t.l.repair(placement.Key{Family: t.op.Key.Family, Node: epoch, Chunk: t.op.Key.Chunk}, bad, func() {})
 		}
 	}
@@ -222,9 +222,9 @@ func (x *blockReader) endLost(lost placement.Mask) {
 	t.reply(wire.Medium)
 }
 
-// takeShards goes on with what the shards have given. A stripe may have been deleted since its seal was
-// looked up: its blocks were written or sealed again, or their epoch node was dropped. The head does that,
-// so only the head calls a block lost, and only if it finds the same seal again.
+// takeShards continues with the blocks read from shards. A stripe may have been deleted since its seal was
+// looked up, because its blocks were rewritten or sealed again or their epoch was dropped. The head deletes
+// stripes, so only the head declares a block lost, and only after it finds the same seal a second time.
 func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
 	t := x.t
 	x.fetched.Take(got, got.Have)
@@ -245,7 +245,8 @@ func (x *blockReader) takeShards(got *shard.Blocks, sure bool) {
 	}
 }
 
-// complete ends a read for which all have been asked. lost are sealed blocks with too few shards.
+// complete finishes a read after all sources have been tried. lost holds the sealed blocks with too few
+// shards.
 func (x *blockReader) complete(lost placement.Mask) {
 	if x.lacking |= lost; x.lacking != 0 {
 		x.endIncomplete()
@@ -255,9 +256,9 @@ func (x *blockReader) complete(lost placement.Mask) {
 	x.readSource()
 }
 
-// endIncomplete ends a read when some blocks can't be had. They are bad only if every member that
-// may have them has answered that it does not. Those are the members in sync; for blocks that are
-// missing here also the members out of sync, unless their data have been given up.
+// endIncomplete fails a read with unavailable blocks. They are a medium error only if every member that may
+// hold them has reported that it does not. That means the members in sync and, for blocks missing here, also
+// those out of sync that are not blank.
 func (x *blockReader) endIncomplete() {
 	t := x.t
 	if x.unanswered || t.l.memberUnreachable() || x.rd.Missing&x.lacking != 0 && t.l.mayReturn() {

@@ -5,7 +5,7 @@ import (
 	"petal/placement"
 )
 
-// Cancel ends the operation id on a chunk for good (R12). done gets its outcome:
+// Cancel ends the operation id on a chunk permanently (R12). done gets its outcome:
 //
 //	OK                           the operation has taken effect
 //	Canceled                     it never did and never will, here or on any other member
@@ -35,8 +35,8 @@ func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.
 	}
 }
 
-// memberOf returns this server's member of a chunk's link, nil if it has none. It goes by the
-// family, since the disk may be in another one by now. known is false if the family is not there.
+// memberOf returns this node's member of a chunk's link, or nil. It looks up the family, because the disk may
+// have moved to another family. known is false if the family does not exist.
 func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,8 +49,8 @@ func (s *Server) memberOf(key placement.Key) (l *linkMember, known bool) {
 	return s.routesOf(g)[g.Table[placement.BucketOf(key.Family, key.Chunk)]].Load(), true
 }
 
-// cancel decides, or has done called later. The mutex is held, so that the op
-// can't be admitted in between.
+// cancel returns the outcome, or arranges for done to be called later. The mutex is held, so the operation
+// cannot be admitted meanwhile.
 func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.NodeID)) (st wire.Status, wait bool) {
 	now := l.s.now()
 	if st := l.mayServe(now, true); st != wire.OK {
@@ -76,7 +76,7 @@ func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.
 // canceled reports whether the operation was cancelled before it was admitted.
 func (s *Server) canceled(id placement.OpID) bool { return s.tombstones.has(id) }
 
-// cancelFor cancels an operation of another server.
+// cancelFor cancels an operation of another node.
 func (s *Server) cancelFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.CancelReply, Op: m.Op, Key: m.Key, Link: m.Link}
 	if m.Op.Coordinator != uint32(from) {

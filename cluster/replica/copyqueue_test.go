@@ -27,7 +27,7 @@ func (d *busiest) Read(op *brick.ReadOp) {
 	d.spy.Read(op)
 }
 
-// TestCopyingYieldsToHosts: a server that hosts use reads few chunks at a time for members that
+// TestCopyingYieldsToHosts: a node that hosts use reads few chunks at a time for members that
 // copy. Otherwise it reads as many as they ask for. The limit is for all links together, and no
 // link is left out.
 func TestCopyingYieldsToHosts(t *testing.T) {

@@ -10,27 +10,27 @@ import (
 	"petal/placement"
 )
 
-// A server leaves a link when its slot is emptied or given to another server. It starts afresh in a
-// link when its data are worth nothing (R14), as when it has just been added. In both cases nothing
+// A node leaves a link when its slot is emptied or given to another node. It starts afresh in a
+// link when its data are invalid (R14), as when it has just been added. In both cases nothing
 // of the old member may meet the new one:
 //
 //	the member closes -> its records in doubt are given up -> the link's data are
 //	discarded -> if the server is still a member of the link, it makes a new one
 //
-// Until then operations are sent to other servers. After a crash in between, the next start
-// discards the rest: the data of links that name this server as blank, or not at all.
+// Until then operations are sent to other nodes. After a crash in between, the next start
+// discards the rest: the data of links that name this node as blank, or not at all.
 
-// continues reports whether the member goes on under a new configuration.
+// continues reports whether the member continues under a new configuration.
 func (l *linkMember) continues(v *linkView) bool {
 	return v.self == l.self && v.brick == l.store.number && (!v.blank() || v.config.Ver == l.blankVer)
 }
 
-// quit ends a member. It calls then when nothing of the member can reach the brick any more except
-// through the journal, in order.
+// quit stops a member. It calls then once the member's remaining work reaches the brick only through the
+// journal, in order.
 func (l *linkMember) quit(then func()) {
 	l.lock()
 	l.close()
-	for _, b := range l.barriers { // what is in doubt here will never count
+	for _, b := range l.barriers { // records in doubt here will never take effect
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.barrierAnswered(b.q, nil) })
 	}
 	l.barriers = nil
@@ -99,8 +99,8 @@ type leftover struct {
 // discardLink ends the member, if there is one, and discards what the brick has of the link. The
 // store's leaving lists the link until that is done.
 func (s *Server) discardLink(x leftover) {
-	s.c.Log.Info("what is here of a link is discarded", "link", x.id, "brick", x.store.number)
-	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // it may wait for the disk
+	s.c.Log.Info("discarding the local copy of a link", "link", x.id, "brick", x.store.number)
+	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // it may wait for the drive
 	if x.member != nil {
 		x.member.quit(then)
 		return
@@ -128,7 +128,7 @@ func (s *Server) discardData(id placement.LinkID, st *store) {
 	})
 }
 
-// discarded lets the server start afresh in a link, if the link still lies on it.
+// discarded lets the node start afresh in a link, if the link still is stored on it.
 func (s *Server) discarded(id placement.LinkID, st *store) {
 	if s.closed.Load() {
 		return
@@ -145,9 +145,8 @@ func (s *Server) discarded(id placement.LinkID, st *store) {
 	s.updateMembers(v)
 }
 
-// leftBehind returns the links of which a brick that was just opened has data or records in doubt
-// though they do not lie on it. It returns only those whose data are certainly older than the
-// agreed state. s.mu is held.
+// leftBehind returns the links for which a newly opened brick has data or records in doubt although they are
+// not assigned to it, provided that the data is certainly older than the cluster state. s.mu is held.
 func (s *Server) leftBehind(st *store, v *view) (left []placement.LinkID) {
 	if st.leftoversFound {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// Server does the work of one server's members of links. See the package's drawing.
+// Server runs the link members of one node. See the package comment.
 type Server struct {
 	c       Config
 	view    atomic.Pointer[view]
@@ -20,7 +20,7 @@ type Server struct {
 	lazy    lazyMeter
 	closed  atomic.Bool
 
-	notifyMu sync.Mutex // held to tell the members of a change, so that all hear of changes in one order; taken first
+	notifyMu sync.Mutex // serializes notifications, so that all members see changes in one order; locked first
 	latency  latencyMonitors
 
 	mu            sync.Mutex                         // of what follows; taken before a member's
@@ -28,9 +28,9 @@ type Server struct {
 	members       map[placement.LinkID][]*linkMember // two while a link moves between bricks, and operations go to the first; replaced, not modified
 	order         []*linkMember                      // by LinkID
 	routes        map[uint32]routeTable              // by gmap
-	up            map[placement.NodeID]uint64        // incarnations of the servers that are up, this one among them
+	up            map[placement.NodeID]uint64        // incarnations of the nodes that are up, this one among them
 	lease         leaseGrant
-	awaitingState []*task           // wait for a newer agreed state
+	awaitingState []*task           // wait for a newer cluster state
 	barriers      []*barrierRequest // not answered yet
 	waitTimer     times.Timer
 
@@ -39,21 +39,21 @@ type Server struct {
 	fill           throttle
 	earlyMarksRate throttle // chunks per second that are listed for blank members
 	earlyMarks     earlyMarksQueue
-	lastHostIO     atomic.Int64  // when a host was last at work here
-	copyIn         copyQueue     // limits the chunks that are copied to this server
+	lastHostIO     atomic.Int64  // time of the latest host I/O on this node
+	copyIn         copyQueue     // limits the chunks that are copied to this node
 	copyOut        copyQueue     // and those that are read for others
 	damaged        atomic.Uint64 // messages whose data did not match their sums
 	repaired       atomic.Uint64 // blocks
 }
 
-// leaseGrant is this server's lease (R5).
+// leaseGrant is this node's lease (R5).
 type leaseGrant struct {
 	until time.Duration
-	index uint64 // of raft, from which on it counts
+	index uint64 // raft index at which the lease takes effect
 }
 
 // New returns a Server that takes over what is in Config.Recovery. It serves nothing until Apply
-// and SetLease have given it the agreed state and a lease.
+// and SetLease have given it the cluster state and a lease.
 func New(c Config) *Server {
 	c.setDefaults()
 	s := &Server{c: c, members: map[placement.LinkID][]*linkMember{}, routes: map[uint32]routeTable{}, up: map[placement.NodeID]uint64{c.Self: c.Incarnation}}
@@ -91,7 +91,7 @@ func (s *Server) answer(op *Op, st wire.Status) {
 }
 
 // route finds the member that a task is for and starts it. If the coordinator has seen a newer
-// state than this server, the task waits for that state (R1).
+// state than this node, the task waits for that state (R1).
 func (s *Server) route(t *task) {
 	op := t.op
 	v := s.view.Load()
@@ -154,8 +154,7 @@ func (s *Server) awaitState(t *task) {
 	s.mu.Unlock()
 }
 
-// maxWait is how long an operation waits for a change that may come at any moment, before its
-// coordinator gets an answer.
+// maxWait is how long an operation waits for an imminent change before it is answered.
 func (s *Server) maxWait() time.Duration { return s.c.Times.Admission / 2 }
 
 // retryAwaiting routes the tasks again that waited for a newer state.
@@ -216,7 +215,7 @@ func (l *linkMember) park(t *task, retry func(*task), now time.Duration) wire.St
 	return admitted
 }
 
-// retryParked has the parked operations tried again. The mutex is held.
+// retryParked schedules the parked operations for another attempt. The mutex is held.
 func (l *linkMember) retryParked() {
 	l.retryDue = false
 	for t := l.parked.take(); t != nil; {
@@ -250,7 +249,7 @@ func (l *linkMember) refusal(v link.Verdict) wire.Status {
 	return wire.NotReady
 }
 
-// head returns the link's head, as far as this server knows, and the version under which it is
+// head returns the link's head, as far as this node knows, and the version under which it is
 // head.
 func (l *linkMember) head() (placement.NodeID, uint64) {
 	if l == nil {

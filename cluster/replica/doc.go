@@ -1,6 +1,6 @@
-// Package replica does the work of this server's members of links: it takes
-// operations on chunks, from coordinators here and on other servers, and carries
-// them out on all members of the chunk's link or on none.
+// Package replica runs this node's link members. It receives
+// operations on chunks, from coordinators here and on other nodes, and carries
+// them out on all members of the chunk's link, or on none.
 //
 //	coordinator: Do                other members: Receive
 //	        |                              |
@@ -17,7 +17,7 @@
 //	              brick of this server
 //
 // The decisions are made by link.Machine, which knows neither data nor disks. The
-// agreed state comes by Apply and SetLease from package meta. This package handles
+// cluster state comes by Apply and SetLease from package meta. This package handles
 // the data: it reads the rest of the blocks that a small write changes in part,
 // compares, keeps the members' journals in the order of the stamps, copies what a
 // member lacks (R9), and answers.

@@ -12,7 +12,7 @@ import (
 	"petal/placement"
 )
 
-// earlyMarks tells a blank member what there is to copy before it is let in (R9). The member has to
+// earlyMarks tells a blank member what there is to copy before it rejoins (R9). The member has to
 // copy all of each bucket, and to list that takes tenths of a second where a bucket has much. If
 // the list were part of the sync point, the writes of the bucket would wait for it. So the member's
 // Rejoin waits instead:
@@ -24,7 +24,7 @@ import (
 //	                  left to list are the blocks of the records since then
 //
 // A list that names too much does no harm, because the member has nothing. If the member has been
-// away meanwhile, or there is a new version, it gets all lists again. A server sends the lists of
+// away meanwhile, or there is a new version, it gets all lists again. A node sends the lists of
 // one link after another: they take CPU that hosts need, and so the sync points of its links do not
 // all come at a time either.
 type earlyMarks struct {
@@ -41,7 +41,7 @@ type earlyMarks struct {
 }
 
 const (
-	// earlyMarksPerSecond is how many chunks a server lists in a second, for all members together: each
+	// earlyMarksPerSecond is how many chunks a node lists in a second, for all members together: each
 	// member's brick has to write every one down.
 	earlyMarksPerSecond = 50_000
 )
@@ -64,10 +64,10 @@ func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	return !x.complete
 }
 
-// earlyMarksQueue has the links for which a server has lists to send. It works on the first one.
+// earlyMarksQueue has the links for which a node has lists to send. It works on the first one.
 type earlyMarksQueue struct {
 	mu      sync.Mutex
-	waiting []*earlyMarks // not empty: next is called, or will be
+	waiting []*earlyMarks // if not empty, next is running or scheduled
 }
 
 func (q *earlyMarksQueue) add(x *earlyMarks) {
@@ -95,7 +95,7 @@ func (q *earlyMarksQueue) next() {
 }
 
 // sendNext sends the next part of the lists. When all are sent, it gives the Rejoin to the machine.
-// It returns when to go on, or that this link is finished. The mutex is not held, because the map
+// It returns when to continue, or that this link is finished. The mutex is not held, because the map
 // has to be read.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l, s := x.l, x.l.s
@@ -132,7 +132,7 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 			if !x.begun {
 				x.bucket++
 			}
-		} else { // the connection has no room: another link may go on
+		} else { // the connection has no room: another link may continue
 			s.c.Clock.AfterFunc(10*time.Millisecond, func() { s.earlyMarks.add(x) })
 			over = true
 		}
@@ -185,7 +185,7 @@ func (l *linkMember) learnEarlyMarks(from placement.Member, m *wire.Message) {
 	if !ok {
 		return
 	}
-	if m.Index == 1 && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // else there is nothing: it began empty
+	if m.Index == 1 && len(l.store.History(l.id, m.Bucket).Ends) > 0 { // without history the bucket is empty
 		own, err := l.ownBlocks(m.Bucket, nil)
 		if err != nil {
 			l.runLocked(func() { l.fail(err) })

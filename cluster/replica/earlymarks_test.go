@@ -69,13 +69,13 @@ func TestNewMemberDelaysNoWrites(t *testing.T) {
 	}
 }
 
-// TestEarlyMarksOneLinkAtATime: a server that lets new members into several links lists the data of
+// TestEarlyMarksOneLinkAtATime: a node that lets new members into several links lists the data of
 // one link after another, and a new member that has nothing is not listed.
 func TestEarlyMarksOneLinkAtATime(t *testing.T) {
 	w := manyLinks(t, 3, 2, 9)
 	w.opened()
 	var links []placement.LinkID
-	for p := uint32(0); p < 9; p += 3 { // those of servers 1 and 2
+	for p := uint32(0); p < 9; p += 3 { // those of nodes 1 and 2
 		links = append(links, placement.LinkID{GMap: 1, Position: p})
 		w.chunks(p, 20)
 	}

@@ -5,18 +5,18 @@ import (
 	"petal/cluster/wire"
 )
 
-// A brick that has failed takes no record any more, and what it holds is unknown. Its links go on
-// with the other copies: the machine closes for good and complains of itself until it is excluded
+// A brick that has failed takes no record any more, and what it holds is unknown. Its links continue
+// with the other copies: the machine closes permanently and complains of itself until it is excluded
 // (R6). The operations in flight here are answered at once, because the other members decide their
 // outcome (R12), and release their locks. Operations that waited for these locks, and later ones,
 // are refused by admit.
 
-// fail tells the machine that this server's disk has failed, and answers the operations in flight:
+// fail tells the machine that this node's drive has failed, and answers the operations in flight:
 // their outcome is not known here. The mutex is held.
 func (l *linkMember) fail(err error) {
 	if !l.broken {
 		l.broken = true
-		l.s.c.Log.Error("the disk fails the link", "link", l.id, "error", err)
+		l.s.c.Log.Error("a drive error has stopped the local copy of a link", "link", l.id, "error", err)
 	}
 	l.answerInFlight(wire.Failed)
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
@@ -26,12 +26,12 @@ func (l *linkMember) fail(err error) {
 // will not be known here. The mutex is held.
 func (l *linkMember) answerInFlight(st wire.Status) {
 	for _, t := range l.tasks {
-		if t == nil || t.ackedEarly || t.op == nil { // in this order: an operation that was acknowledged early is answered without the mutex
+		if t == nil || t.ackedEarly || t.op == nil { // check ackedEarly first: such a task clears op without the mutex
 			continue
 		}
 		op, held := t.op, t.held
 		t.op, t.held = nil, false
-		t.users.Add(1) // the lock is part of it
+		t.users.Add(1) // the lock is embedded in the task
 		l.afterUnlock = append(l.afterUnlock, func() {
 			if held {
 				l.store.locks.Release(&t.lock)
@@ -42,27 +42,26 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 	}
 }
 
-// leaveForSpace leaves the link because there is no space for a record. The other members go on
+// leaveForSpace leaves the link because there is no space for a record. The other members continue
 // without this one, which rejoins when there is space again. The mutex is held.
 func (l *linkMember) leaveForSpace() {
 	l.full = true
-	l.store.avail.Store(0) // until it is looked at again
-	l.s.c.Log.Error("a link is left: there is no space for its records", "link", l.id)
+	l.store.avail.Store(0) // until the next measurement
+	l.s.c.Log.Error("leaving a link because the drive is full", "link", l.id)
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 }
 
-// checkSpace asks to rejoin a link that was left for want of space, if there is space again. The
-// mutex is held.
+// checkSpace asks to rejoin a link that was left for lack of space, once there is space. The mutex is held.
 func (l *linkMember) checkSpace() {
 	if l.full && !l.broken && l.m.State() == link.Out && l.store.avail.Load() >= rejoinSpaceBytes {
 		l.full = false
-		l.s.c.Log.Info("a link is asked for again: there is space", "link", l.id)
+		l.s.c.Log.Info("rejoining a link because the drive has free space again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventMended})
 	}
 }
 
-// checkDisk notices a failed disk that no record has reported, because the link was idle or only
-// read. It also notices a disk that stops answering, or answers again. The mutex is held.
+// checkDisk detects a drive failure that no write has reported because the link was idle or only read. It
+// also detects that the drive has stopped or resumed responding. The mutex is held.
 func (l *linkMember) checkDisk() {
 	err, silent := l.store.Failed(), l.store.silent.Load()
 	switch {
@@ -71,12 +70,12 @@ func (l *linkMember) checkDisk() {
 		l.fail(err)
 	case silent && !l.silent && l.m.Config().InSync.Has(l.self) && l.m.Config().InSync&^l.filling.With(l.self) != 0:
 		l.silent = true
-		l.s.c.Log.Error("a link is left: the disk does not answer", "link", l.id)
+		l.s.c.Log.Error("leaving a link because the drive is not responding", "link", l.id)
 		l.answerInFlight(wire.Failed)
 		l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 	case !silent && l.silent && (l.m.State() == link.Out || l.m.State() == link.Closed):
 		l.silent = false
-		l.s.c.Log.Info("a link is asked for again: the disk answers", "link", l.id)
+		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventMended})
 	}
 }

@@ -81,7 +81,7 @@ func (n *node) startOn(wrap func(spy) Store) {
 	w.wires()
 }
 
-// TestDiskDies: when the head's disk fails with writes under way, some of the same block, all of
+// TestDiskDies: when the head's disk fails with writes in flight, some of the same block, all of
 // them are answered, and so are those that are sent again. So coordinators can go to the other
 // copy.
 func TestDiskDies(t *testing.T) {
@@ -140,7 +140,7 @@ func TestIdleDiskDies(t *testing.T) {
 	}
 }
 
-// TestBlankCatchesUp: the agreed state changes while a server discards old data. The server gets
+// TestBlankCatchesUp: the cluster state changes while a node discards old data. The node gets
 // the new state when it has finished. Otherwise its lease, which is from a later state, would never
 // count, and it would never request to rejoin.
 func TestBlankCatchesUp(t *testing.T) {
@@ -181,7 +181,7 @@ func (d *crowded) Append(r *brick.Record) error {
 func (d *crowded) Space() (used, avail, total uint64) { return 0, d.avail, 1 << 40 }
 
 // TestNoSpaceAtAMember: a member that finds no space for a record leaves the link,
-// says why, and comes back when there is space. Meanwhile the other goes on.
+// says why, and comes back when there is space. Meanwhile the other continues.
 func TestNoSpaceAtAMember(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()
@@ -225,7 +225,7 @@ func (d *crowded) AppendFill(r *brick.Record) error {
 }
 
 // TestNoSpaceToFill: a member that finds no space for what it copies says so, stays,
-// and goes on when there is some.
+// and continues when there is some.
 func TestNoSpaceToFill(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)
 	w.opened()

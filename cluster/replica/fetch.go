@@ -19,8 +19,8 @@ type fetch struct {
 	tag   uint64
 	key   placement.Key
 	mask  placement.Mask
-	raw   bool            // only what the chunk has at this epoch node, not what a reader would see
-	floor placement.Epoch // the reader looks no further than this node; 0: it does
+	raw   bool            // read only the key's epoch, not its ancestors
+	floor placement.Epoch // oldest epoch to read; 0 means the whole lineage
 	until time.Duration
 	done  func(*fetch)
 
@@ -34,7 +34,7 @@ type fetch struct {
 	refs   cache.Refs // of data, in order: whole blocks
 }
 
-// codeRaw in a Fetch asks for one node only. In place of a vver, a Fetch has the floor.
+// codeRaw in a Fetch requests a single epoch. The VVer field of a Fetch carries the floor.
 const codeRaw = 1
 
 // fetch asks a member for blocks. f.done is called once, without the mutex: the
@@ -130,8 +130,8 @@ func (f *fetch) takeBlocks(got *shard.Blocks, seals *placement.Seals) placement.
 // receiveFetched takes the answer to a request.
 func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 	if m.Mask|m.Zeros|m.Bad != 0 && m.Status == wire.OK && !m.Verify() || m.Mask != 0 && m.Flags&wire.FlagZero != 0 {
-		l.s.damaged.Add(1) // the data are not what their checksums say
-		return             // the request ends when its time is over
+		l.s.damaged.Add(1) // checksum mismatch
+		return             // the request will time out
 	}
 	l.lock()
 	for _, f := range l.fetches {
@@ -159,7 +159,7 @@ type fetchReply struct {
 	m  wire.Message
 	rd brick.ReadOp
 
-	copies bool // it is for a member that copies one node
+	copies bool // the requester is copying a single epoch
 	floor  placement.Epoch
 }
 

@@ -41,7 +41,7 @@ func TestUnavailableBlocksStayMissing(t *testing.T) {
 }
 
 // TestLateFetchIsIgnored: R9. Blocks that were asked for under an earlier
-// version may be missing anew, since something was written to them.
+// version may be missing again, since something was written to them.
 func TestLateFetchIsIgnored(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// FuzzReceive: whatever another server sends, nothing panics.
+// FuzzReceive: whatever another node sends, nothing panics.
 func FuzzReceive(f *testing.F) {
 	key := placement.Key{Family: testFamily, Node: testEpoch, Chunk: 1}
 	bucket := placement.BucketOf(testFamily, 1)

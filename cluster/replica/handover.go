@@ -71,9 +71,9 @@ func (l *linkMember) sendControl(e *link.Effect, code uint8) bool {
 	return l.sendTo(e.Member, m)
 }
 
-// mayLearn reports whether a member may send this one what goes with a sync point. The message need
-// not belong to the present attempt to be let in: under one version its content is true, or, of
-// marks, names too much. The mutex is held.
+// mayLearn reports whether to accept data that accompanies a sync point. The message may belong to an earlier
+// rejoin attempt: under the same version its content is still true, or at worst marks too many blocks. The
+// mutex is held.
 func (l *linkMember) mayLearn(from placement.Member, m *wire.Message) bool {
 	c := l.m.Config()
 	if l.closed {
@@ -187,9 +187,9 @@ func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 // resendAfter is the least time between two requests to a head to send its records again.
 const resendAfter = 50 * time.Millisecond
 
-// askResend has the head send again what this member has not acknowledged (R3), because a record
-// came damaged. An open head answers a Summary as it does one of a member that missed the opening.
-// Without this request the head would wait, and have the member excluded.
+// askResend asks the head to resend unacknowledged records (R3) after one arrived damaged. It sends a
+// Summary, which an open head answers as if the member had missed the opening. Otherwise the head would time
+// out and get this member excluded.
 func (l *linkMember) askResend(from placement.Member) {
 	l.lock()
 	defer l.unlockAndRun()
@@ -201,10 +201,9 @@ func (l *linkMember) askResend(from placement.Member) {
 	l.sendTo(from, l.message(&link.Msg{Kind: link.MsgSummary, Ver: l.ver, First: true, Last: true}))
 }
 
-// findCommon completes a sync point for a member of which it is not known what it has. The bucket's
-// history tells which records both members have. It returns false if the history does not go back
-// so far and this server misses blocks of the bucket: the member would give up a tail that may be
-// all that is left of them. The mutex is not held.
+// findCommon uses the bucket's history to find the last record shared with a member whose contents are
+// unknown. It returns false if the history is too short and this node misses blocks of the bucket, because
+// the member would then discard a tail that may be their last copy. The mutex is not held.
 func (l *linkMember) findCommon(e *link.Effect) bool {
 	h := l.store.History(l.id, e.Bucket)
 	common, ok := h.Common(e.Prev)

@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// Head is this server as the head of a link, under one version. It is what background work on the link
-// goes by. Methods are safe for concurrent use.
+// Head is the handle through which background work acts as the head of a link, under one version. Its methods
+// are safe for concurrent use.
 type Head struct {
 	Link  placement.LinkID
 	Ver   uint64
@@ -21,7 +21,7 @@ type Head struct {
 	l *linkMember
 }
 
-// Heads returns the links that this server leads now, in the order of LinkID.
+// Heads returns the links that this node leads now, in the order of LinkID.
 func (s *Server) Heads() (all []Head) {
 	for _, l := range s.allMembers() {
 		if h := (Head{l.id, l.verNow.Load(), l.store.number, l}); h.Leads() {
@@ -31,7 +31,7 @@ func (s *Server) Heads() (all []Head) {
 	return all
 }
 
-// State returns the agreed state by which operations go here.
+// State returns the cluster state under which this node runs operations.
 func (s *Server) State() *meta.State { return s.view.Load().state }
 
 // Leads reports whether the link is open under the version, with a lease. If so it has been all the time
@@ -41,7 +41,7 @@ func (h Head) Leads() bool {
 	return g != nil && g.head && g.ver == h.Ver && h.l.s.now() < g.until
 }
 
-// MissesForGood reports whether blocks are missing here, and no member has any of them.
+// MissesForGood reports whether blocks are missing here and no member has any of them.
 func (h Head) MissesForGood() bool {
 	missing := uint64(max(0, h.l.store.MissingCount(h.Link)))
 	h.l.lock()
@@ -54,8 +54,8 @@ func (h Head) Reopen() {
 	h.l.s.c.Propose(Proposal{Kind: Reopen, Link: h.Link, Member: h.l.self, By: h.l.self, Ver: h.Ver})
 }
 
-// Changes counts the committed records of a family in a parity link, but for seals. Only whether the
-// counts have changed under one version means something.
+// Changes counts a family's committed records in a parity link, excluding seals. The counts are meaningful
+// only for detecting a change under one version.
 type Changes struct{ Writes, Zeros uint64 }
 
 // Changes returns the counts of a family.
@@ -82,9 +82,9 @@ func (l *linkMember) countChange(r *brick.Record) {
 	l.changes[r.Key.Family] = c
 }
 
-// Watch notes the blocks of a family that get a record at one member, or have one in flight when it
-// begins. Of all others, what is read afterwards is what they hold. Checksums could not tell that: all
-// blocks that end with their own CRC32C, as those of some file systems do, have the same one.
+// Watch records which blocks of a family are written at one member, including writes in flight when the watch
+// starts. For all other blocks, data read after the start is current. Comparing checksums would not suffice:
+// all blocks that end with their own CRC32C, as in some file systems, have the same checksum.
 type Watch struct {
 	l       *linkMember
 	family  placement.Family
@@ -92,20 +92,20 @@ type Watch struct {
 	moved   []*placement.Seals               // likewise; only of WatchSeals
 }
 
-// Watch begins one. It takes memory for each chunk that is written, until Stop.
+// Watch starts a watch, which uses memory for each written chunk until Stop.
 func (h Head) Watch(f placement.Family) *Watch {
 	h.l.lock()
 	defer h.l.unlockAndRun()
 	return h.l.watch(f)
 }
 
-// watch begins one. The mutex is held.
+// watch is Watch for callers that hold the mutex.
 func (l *linkMember) watch(f placement.Family) *Watch {
 	return l.startWatch(&Watch{l: l, family: f, written: map[placement.Key]placement.Mask{}})
 }
 
-// WatchSeals begins a watch that notes only the seals which get a record. A fold moves seals from one
-// epoch node to another, so a listing that takes time may find them at neither.
+// WatchSeals starts a watch that records only seals. A merge moves seals between epochs, so a slow listing
+// may find them in neither.
 func (h Head) WatchSeals(f placement.Family) *Watch {
 	h.l.lock()
 	defer h.l.unlockAndRun()
@@ -154,12 +154,12 @@ func (w *Watch) Stop() {
 	w.l.watches = slices.DeleteFunc(w.l.watches, func(x *Watch) bool { return x == w })
 }
 
-// Seal has blocks of a chunk read from shards from now on, by an ordinary record, and frees their copies.
-// Blocks that the watch has noted stay as they are; it must have begun before they were read. So a seal
-// never changes what a block holds, and needs no lock, no identity and no vver.
+// Seal writes a record that redirects reads of the blocks to shards and frees their copies. It skips blocks
+// that w has seen written; w must have started before the blocks were read. A seal therefore never changes a
+// block's contents, and needs no lock, operation ID or vver.
 //
-// done is called once, without locks. With OK the record is committed. Otherwise it is not committed under
-// this version, and never will be; but the opening of the next may find it.
+// done is called once, without locks. OK means that the record is committed. Otherwise it will never be
+// committed under this version, but the opening of the next version may find it.
 func (h Head) Seal(w *Watch, key placement.Key, seals placement.Seals, done func(wire.Status)) {
 	l := h.l
 	t := l.s.newTask()

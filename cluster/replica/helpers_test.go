@@ -9,7 +9,7 @@ import (
 
 // Where many tests begin.
 
-// written is a world of two servers that have a chunk, whole and committed.
+// written is a world of two nodes that have a chunk, whole and committed.
 func written(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	t.Helper()
 	w = newWorld(t, 1, 2, placement.Mirror)
@@ -21,7 +21,7 @@ func written(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	return w, c, data
 }
 
-// goOnAlone takes the second server away; the first goes on without it.
+// goOnAlone takes the second node away; the first continues without it.
 func (w *world) goOnAlone() {
 	w.t.Helper()
 	w.nodes[1].stop(true)

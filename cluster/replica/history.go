@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// history is what a server remembers of the records that were committed lately on one of its
-// bricks, of all links there. With it, the server says which blocks a member lacks that is some
+// history is what a node remembers of the records that were committed recently on one of its
+// bricks, of all links there. With it, the node says which blocks a member lacks that is some
 // records behind (R11), and recognizes an operation that is sent a second time (R12).
 //
 //	        floor of each bucket
@@ -31,20 +31,19 @@ type history struct {
 	next  uint64 // position of the next entry
 	gmaps map[uint32]*bucketHistories
 
-	opIndex map[placement.OpID]uint64 // position, of the entries up to indexed; nil: no operation was looked up lately
+	opIndex map[placement.OpID]uint64 // position, of the entries up to indexed; nil: no operation was looked up recently
 	indexed uint64
 
-	knownOps map[placement.OpID]time.Duration // until when they count: operations that other members had committed before this one was let in
+	knownOps map[placement.OpID]time.Duration // expiry times of operations committed by others before this member rejoined
 }
 
-// bucketHistories says where the history of each bucket of a gmap is.
+// bucketHistories locates the history of each bucket of a gmap.
 type bucketHistories [placement.Buckets]struct {
 	last  uint64          // position of its latest entry, +1; 0: none
-	from  uint64          // older positions are of an earlier stay of the link here, and do not count
+	from  uint64          // earlier positions belong to a previous membership and are ignored
 	floor placement.Stamp // nothing up to here is remembered
 }
 
-// committedRecord is a committed record.
 type committedRecord struct {
 	stamp  placement.Stamp
 	op     placement.OpID
@@ -99,7 +98,7 @@ func (h *history) of(gmap uint32) *bucketHistories {
 	return t
 }
 
-// setFloor says up to which record a bucket's operations are on the brick, but not remembered.
+// setFloor records that a bucket's records up to s are on the brick but not in the history.
 func (h *history) setFloor(gmap uint32, b placement.Bucket, s placement.Stamp) {
 	h.mu.Lock()
 	h.of(gmap)[b].floor = s
@@ -262,7 +261,7 @@ func (h *history) recentOps(gmap uint32, b placement.Bucket, now time.Duration, 
 	}
 }
 
-// addKnownOp remembers an operation that took effect before this member was let in.
+// addKnownOp remembers an operation that took effect before this member rejoined.
 func (h *history) addKnownOp(id placement.OpID, now time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -116,7 +116,7 @@ func TestHistoryOfALinkLeft(t *testing.T) {
 	}
 }
 
-// TestHistoryAcrossASyncPoint: a member that was let in and then restarted knows that it lacks the
+// TestHistoryAcrossASyncPoint: a member that rejoined and then restarted knows that it lacks the
 // records of the time between.
 func TestHistoryAcrossASyncPoint(t *testing.T) {
 	open := func(d *brick.Disk) (*brick.Brick, *brick.Recovery) {

@@ -9,7 +9,7 @@ import (
 )
 
 // TestOnlyAnOpenHeadCancels: R12. The answer to a cancellation is final, so only the head of an
-// open link with a lease gives one. Any other member answers which server to ask, or that the
+// open link with a lease gives one. Any other member answers which node to ask, or that the
 // outcome is not known yet, and carries the operation out when it comes.
 func TestOnlyAnOpenHeadCancels(t *testing.T) {
 	for _, c := range []struct {

@@ -9,9 +9,9 @@ import (
 	"petal/placement"
 )
 
-// latencyMonitor measures how fast a server makes records durable, as seen from here: this server's
-// disk, or another server with its disk and the network. It times one record at a time. The link's
-// machine complains of a server that has stopped; this type finds one that still works, but far too
+// latencyMonitor measures how fast a node makes records durable, as seen from here: this node's
+// disk, or another node with its disk and the network. It times one record at a time. The link's
+// machine complains of a node that has stopped; this type finds one that still works, but far too
 // slowly (docs/protocol.md, Exclusion).
 type latencyMonitor struct {
 	timing atomic.Bool
@@ -23,12 +23,12 @@ type latencyMonitor struct {
 	began  time.Duration
 	nextAt time.Duration // when the next may be timed
 
-	windowStart time.Duration // of the present window; 0: none yet
+	windowStart time.Duration // of the current window; 0: none yet
 	n, slow     int           // records timed in it, and those that took longer than Times.Complain
 	slowWindows int           // windows in a row in which too many records took longer
 }
 
-// A server counts as slow after latencyWindows slow windows in a row. Each window is long enough
+// A node counts as slow after latencyWindows slow windows in a row. Each window is long enough
 // for a record or two that take too long.
 const latencyWindows = 2
 
@@ -48,7 +48,7 @@ func (p *latencyMonitor) begin(link placement.LinkID, b placement.Bucket, s plac
 	p.link, p.bucket, p.stamp, p.began = link, b, s, now
 }
 
-// end says that the records of a bucket are durable up to a stamp.
+// end records that a bucket is durable up to a stamp.
 func (p *latencyMonitor) end(link placement.LinkID, b placement.Bucket, s placement.Stamp, now, complain time.Duration) {
 	if !p.timing.Load() {
 		return
@@ -73,7 +73,7 @@ func (p *latencyMonitor) count(took, complain time.Duration) {
 	}
 }
 
-// endWindow ends a window, if it is time, and reports whether the server is slow: whether a quarter
+// endWindow ends a window, if it is time, and reports whether the node is slow: whether a quarter
 // of the timed records took too long, in latencyWindows windows in a row. Records whose
 // acknowledgement was lost do not count.
 func (p *latencyMonitor) endWindow(now, complain time.Duration) (slow bool) {
@@ -96,14 +96,14 @@ func (p *latencyMonitor) endWindow(now, complain time.Duration) (slow bool) {
 	return p.slowWindows >= latencyWindows
 }
 
-// timeRecord starts to time a record that this server has just appended as head. The mutex is held.
+// timeRecord starts to time a record that this node has just appended as head. The mutex is held.
 func (l *linkMember) timeRecord(b placement.Bucket, s placement.Stamp, now time.Duration) {
 	for in := l.m.Config().InSync; in != 0; in = in.Without(in.First()) {
 		l.latency[in.First()].begin(l.id, b, s, now)
 	}
 }
 
-// reportSlow proposes Slow for each slow server, in the name of a link that it belongs to.
+// reportSlow proposes Slow for each slow node, in the name of a link that it belongs to.
 func (s *Server) reportSlow(now time.Duration) {
 	for _, id := range s.latency.slow(now, s.c.Times.Complain) {
 		for _, l := range s.allMembers() {
@@ -115,13 +115,12 @@ func (s *Server) reportSlow(now time.Duration) {
 	}
 }
 
-// latencyMonitors has the monitor of each server.
 type latencyMonitors struct {
 	mu sync.Mutex
 	of map[placement.NodeID]*latencyMonitor
 }
 
-// latencyOf returns the monitor of a server.
+// latencyOf returns the monitor of a node.
 func (s *Server) latencyOf(id placement.NodeID) *latencyMonitor {
 	x := &s.latency
 	x.mu.Lock()
@@ -135,7 +134,7 @@ func (s *Server) latencyOf(id placement.NodeID) *latencyMonitor {
 	return x.of[id]
 }
 
-// slow ends the windows that are due, and returns the servers that are slow.
+// slow ends the windows that are due, and returns the nodes that are slow.
 func (x *latencyMonitors) slow(now, complain time.Duration) (slow []placement.NodeID) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"petal/placement"
 )
 
-// A disk that goes on, but takes more than Times.Complain for a record, is called
-// slow: by its own server and by the one that replicates to it. The others are
+// A disk that continues, but takes more than Times.Complain for a record, is called
+// slow: by its own node and by the one that replicates to it. The others are
 // not, and nobody is when all is well.
 func TestSlowDiskIsNoticed(t *testing.T) {
 	for _, slow := range []time.Duration{0, 2600 * time.Millisecond} {
@@ -42,7 +42,7 @@ func TestSlowDiskIsNoticed(t *testing.T) {
 	}
 }
 
-// A member whose disk takes too long does not ask to be let in before it is well, or
+// A member whose disk takes too long does not ask to rejoin before it is well, or
 // the head would wait for it with every write.
 func TestSlowDiskIsNotLetIn(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)

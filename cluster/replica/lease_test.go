@@ -69,13 +69,13 @@ func TestReadEndsWithTheLease(t *testing.T) {
 }
 
 // TestReadAcrossALife: a member reads, and before it hands the data over it is
-// excluded, misses a write, and is let in again.
+// excluded, misses a write, and rejoins again.
 func TestReadAcrossALife(t *testing.T) {
 	for _, waited := range []bool{false, true} {
 		w := newWorld(t, 1, 2, placement.Mirror)
 		c, old, data := w.twoVersions()
 		n := w.nodes[1]
-		if waited { // for the link to open: it goes by the machine then
+		if waited { // for the link to open: it uses the machine then
 			w.link(link10).config.Ver++
 			w.apply()
 			w.until("the link is closed", time.Second, func() bool { return !n.s.Status()[0].Serving })

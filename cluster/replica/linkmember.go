@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// linkMember is one member of a link on this server: the machine that decides, the records in
-// flight, and what was committed lately.
+// linkMember is one member of a link on this node: the machine that decides, the records in
+// flight, and what was committed recently.
 //
 // One mutex guards all of it. While it is held, the brick gets the machine's decisions in their
 // order. unlockAndRun releases the mutex and then answers the operations that have ended. The brick
@@ -21,21 +21,21 @@ import (
 // mutex; such a report goes through the inbox, which unlockAndRun empties.
 type linkMember struct {
 	s        *Server
-	store    *store // the brick that the link lies on here
+	store    *store // the brick that the link is stored on here
 	id       placement.LinkID
 	self     placement.Member
-	blankVer uint64                            // version under which this member began with nothing; 0: it did not
+	blankVer uint64                            // version at which this member started blank, or 0
 	servers  [placement.MaxSlots]atomic.Uint32 // by Member; changed under the mutex
 
 	verNow, headNow atomic.Uint64 // version and head, to be read without the mutex
 	readGate        atomic.Pointer[readGate]
-	leaseUntil      time.Duration // the end of the server's lease; under the mutex
+	leaseUntil      time.Duration // the end of the node's lease; under the mutex
 
 	mu             sync.Mutex
 	m              *link.Machine
 	agreed         linkView          // the configuration that the machine has
 	ver            uint64            // of the machine's configuration
-	verSince       time.Duration     // of ver
+	verSince       time.Duration     // time at which ver was applied
 	filling        placement.Members // in sync, and missing blocks
 	peers          placement.Members // that are up
 	avail          [placement.MaxSlots]space
@@ -57,23 +57,23 @@ type linkMember struct {
 	changes        map[placement.Family]Changes // of a parity link
 	tag            uint64                       // of the last fetch
 	backfill       backfill
-	repairs        int           // under way
-	tail           []link.Record // to be discarded after the present step
-	syncPointMarks []brick.Mark  // of the message in hand
+	repairs        int           // repairs in progress
+	tail           []link.Record // to be discarded after the current step
+	syncPointMarks []brick.Mark  // marks of the message being handled
 	resendAsked    time.Duration // when the head was asked last to send its records again
 	resyncBound    resyncBound
 	earlyMarks     *earlyMarks // of a blank member; nil: there is none
 	rejoinProbe    rejoinProbe
-	keepBlocks     map[placement.Bucket][]brick.Mark // what the next sync point leaves as it is
+	keepBlocks     map[placement.Bucket][]brick.Mark // blocks that the next sync point must not mark as missing
 
-	now    time.Duration // of the present step
+	now    time.Duration // of the current step
 	closed bool          // the machine gets no more events
-	broken bool          // the disk has failed
-	full   bool          // the link was left for want of space
-	silent bool          // the link was left because the disk does not answer
+	broken bool          // the drive has failed
+	full   bool          // left the link for lack of space
+	silent bool          // left the link because the drive is not responding
 
 	tickAt       time.Duration // when tick comes; 0: never
-	noticeQueued bool          // in the server's notices
+	noticeQueued bool          // in the node's notices
 	tick         times.Timer
 
 	inbox struct {
@@ -84,7 +84,7 @@ type linkMember struct {
 	}
 
 	msg     wire.Message // to be sent
-	body    []byte       // of it
+	body    []byte       // body of msg
 	entries []link.Entry // of a message received
 }
 
@@ -129,7 +129,7 @@ func (l *linkMember) node(m placement.Member) placement.NodeID {
 	return placement.NodeID(l.servers[m].Load())
 }
 
-// slotOf returns which member a server is; the first, if it has two.
+// slotOf returns which member a node is; the first, if it has two.
 func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
 	for m := range l.servers {
 		if id != 0 && l.node(placement.Member(m)) == id {
@@ -139,7 +139,7 @@ func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
 	return 0, false
 }
 
-// slots are those that have a member.
+// slots returns the occupied slots.
 func (l *linkMember) slots() (all placement.Members) {
 	for m := range l.servers {
 		if l.servers[m].Load() != 0 {
@@ -149,7 +149,7 @@ func (l *linkMember) slots() (all placement.Members) {
 	return all
 }
 
-// needsPair reports whether a server has two members of the link, so that messages have to name
+// needsPair reports whether a node has two members of the link, so that messages have to name
 // theirs.
 func (l *linkMember) needsPair() bool {
 	for m := range l.servers {
@@ -235,7 +235,7 @@ func (l *linkMember) runLocked(f func()) {
 	}
 }
 
-// step gives the machine an event and does what it says. The mutex is held.
+// step passes an event to the machine and carries out the effects. The mutex is held.
 func (l *linkMember) step(ev *link.Event) { l.stepAt(ev, l.s.now()) }
 
 func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
@@ -285,7 +285,6 @@ func (l *linkMember) updateReadGate(ev *link.Event) {
 	l.readGate.Store(n)
 }
 
-// do carries out an effect.
 func (l *linkMember) do(e *link.Effect) {
 	switch e.Kind {
 	case link.EffectSend:
@@ -318,7 +317,7 @@ func (l *linkMember) do(e *link.Effect) {
 	}
 }
 
-// wake has the waiting operations, barriers and the backfill try again.
+// wake retries the waiting operations, the barriers and the backfill.
 func (l *linkMember) wake() {
 	l.retryDue = true
 	l.checkBarriers()
@@ -354,7 +353,7 @@ func (l *linkMember) armTick(now time.Duration) {
 	})
 }
 
-// propose asks for a change of the agreed state. The machine asks again until the change shows.
+// propose asks for a change of the cluster state. The machine asks again until the change shows.
 func (l *linkMember) propose(e *link.Effect) {
 	p := Proposal{Link: l.id, Member: e.Member, By: l.self, Ver: e.Ver}
 	switch e.What {
@@ -370,7 +369,6 @@ func (l *linkMember) propose(e *link.Effect) {
 	l.afterUnlock = append(l.afterUnlock, func() { l.s.c.Propose(p) })
 }
 
-// addTask enters a task in the table of those in flight.
 func (l *linkMember) addTask(t *task) uint64 {
 	l.used++
 	for _, w := range l.watches {
@@ -386,7 +384,6 @@ func (l *linkMember) addTask(t *task) uint64 {
 	return uint64(len(l.tasks))
 }
 
-// removeTask takes a task out of the table.
 func (l *linkMember) removeTask(ref uint64) *task {
 	t := l.tasks[ref-1]
 	l.tasks[ref-1] = nil
@@ -411,7 +408,7 @@ func (l *linkMember) commit(r link.Record) {
 	l.retryDue = true
 }
 
-// space is how much a member says that it can still allocate.
+// space is the free space that a member last reported.
 type space struct {
 	known bool
 	bytes uint64

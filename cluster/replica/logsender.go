@@ -12,7 +12,7 @@ import (
 )
 
 // logSender sends a member the records of a bucket that it lacks, in order and under their own
-// stamps (R10). Records in doubt come from the journal. Committed ones are sent with the present
+// stamps (R10). Records in doubt come from the journal. Committed ones are sent with the current
 // content of their blocks, because the later records will follow.
 type logSender struct {
 	l    *linkMember
@@ -116,7 +116,7 @@ func (x *logSender) read() {
 		x.release()
 		return
 	}
-	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased { // at the first node, absent means zeros
+	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased { // in the first epoch, absent means zeros
 		x.rd.Bufs.Release()
 		x.sendSyncPoint() // the blocks can't be read here, or are sealed or erased; the member will fetch them
 		return

@@ -8,7 +8,7 @@ import (
 	"petal/cluster/wire"
 )
 
-// loopback carries messages between two members of a link on this same server, while the link moves
+// loopback carries messages between two members of a link on this same node, while the link moves
 // from one of its bricks to another. It acts as a connection between them: messages are copied when
 // they are sent, and delivered later, in order, by a caller that holds no lock of a member. No
 // message gets lost as long as the process runs, so each of the two members always counts as up to
@@ -16,8 +16,8 @@ import (
 type loopback struct {
 	mu         sync.Mutex // taken after a member's
 	list       []wire.Message
-	delivering bool // a delivery is under way, or will be
-	closed     bool // the server is closed
+	delivering bool // a delivery is in progress, or will be
+	closed     bool // the node is closed
 }
 
 // send takes a copy of a message, which names the two members.
@@ -25,8 +25,8 @@ func (x *loopback) send(s *Server, m *wire.Message) {
 	letter := *m
 	letter.Body, letter.Data = slices.Clone(m.Body), nil
 	if n := m.DataLength(); n > 0 {
-		// A reference would not do: the initiator may change the memory of a write after
-		// a failure, and this may be the copy that counts then.
+		// Copy the data: after a failure the caller may reuse the memory of a write, and this copy may be the
+		// one that takes effect.
 		buf := s.c.Pool.Get(n)
 		copyBlocks(buf.Bytes(), m.Data)
 		letter.Data = cache.Refs{{Buf: buf, Len: n}}

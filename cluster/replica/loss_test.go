@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// lonely brings it about that server 2 alone is in sync and misses what server 1
+// lonely brings it about that node 2 alone is in sync and misses what node 1
 // wrote to a chunk while it was away, half of which it has copied.
 func lonely(t *testing.T) (w *world, c placement.Chunk, data []byte) {
 	w = newWorld(t, 1, 2, placement.Mirror)
@@ -53,7 +53,7 @@ func (n *node) status(id placement.LinkID) LinkStatus {
 }
 
 // TestLossIsAccepted: reads wait for blocks whose only copy is away. When it is agreed that the
-// absent member's data are worth nothing, these blocks and no others are bad, and a write makes
+// absent member's data are invalid, these blocks and no others are bad, and a write makes
 // them good. That stays so when the other member is in sync again.
 func TestLossIsAccepted(t *testing.T) {
 	w, c, data := lonely(t)

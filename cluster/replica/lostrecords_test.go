@@ -11,14 +11,14 @@ import (
 // R11: what a member lacks of committed records it gets from the others when the
 // link opens, though they may have brought them home and forgotten them.
 
-// back starts a server again on a disk as it was before: the end of its journal
+// back starts a node again on a disk as it was before: the end of its journal
 // has rotted away.
 func (n *node) back(image *brick.Disk) {
 	n.stop(true)
 	n.disk = image
 }
 
-// forgetJournal brings everything home, and has the journal go on for so long
+// forgetJournal brings everything home, and has the journal continue for so long
 // that it keeps nothing of what was there.
 func (n *node) forgetJournal() {
 	w := n.w
@@ -40,7 +40,7 @@ func (n *node) forgetJournal() {
 	}
 }
 
-// restartAll starts servers that are down, and waits until all is the same again.
+// restartAll starts nodes that are down, and waits until all is the same again.
 func (w *world) restartAll() {
 	w.t.Helper()
 	for _, n := range w.nodes {

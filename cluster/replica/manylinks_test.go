@@ -11,8 +11,8 @@ import (
 	"petal/placement"
 )
 
-// manyLinks returns n servers that hold a disk of many links, each on as many
-// servers in a row as there are copies.
+// manyLinks returns n nodes that hold a disk of many links, each on as many
+// nodes in a row as there are copies.
 func manyLinks(t testing.TB, n, copies, links int) *world {
 	g := &placement.GMap{ID: 1, Scheme: placement.Mirror, Copies: copies, NumLinks: links}
 	for b := range g.Table {
@@ -42,7 +42,7 @@ func (c *counting) Space() (used, avail, total uint64) {
 	return c.Store.Space()
 }
 
-// TestLinksShareTheirCosts: what all links of a server need at the same time is done
+// TestLinksShareTheirCosts: what all links of a node need at the same time is done
 // once: the superblock is written once for a state that changes all of them, and not
 // at all for one that changes none; and the space is looked at for all.
 func TestLinksShareTheirCosts(t *testing.T) {
@@ -105,7 +105,7 @@ func TestNoticesShareATimer(t *testing.T) {
 	}
 }
 
-// BenchmarkLinks measures what a server of many links does when all of them get a
+// BenchmarkLinks measures what a node of many links does when all of them get a
 // new version, when nothing changes, for a lease, for a barrier, and in an idle
 // second; and the memory that it takes.
 func BenchmarkLinks(b *testing.B) {

@@ -10,14 +10,17 @@ import (
 	"petal/placement"
 )
 
-// Mapped calls done with the chunks from key.Chunk to last that hold data of the virtual disk at
-// key, or miss some. It lists only chunks of the given links, which are positions in the disk's
-// gmap. The list is in ascending order and has at most most chunks; more says that there may be
-// others. With since, a node of the disk's lineage, it lists the chunks that have been written to
-// or zeroed after that node, or got a reference, and these blocks. Of a fold whose children stay it lists the blocks of the
-// node that are covered, and without since those that should move into the youngest child. This server has to be the head of all these links, otherwise the status is
-// NotReady. Mapped reads the map before it returns, so it may wait for the disk.
-func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int, done func(list []MappedChunk, more bool, st wire.Status)) {
+// Mapped calls done with the chunks from key.Chunk to last that hold data of the disk at key, or have missing
+// blocks. It lists only chunks of the given links (positions in the disk's gmap), in ascending order and up
+// to most; more reports that there may be others.
+//
+// If since is an epoch of the disk's lineage, Mapped lists the blocks that were written, zeroed or given a
+// reference after that epoch. For a merge that keeps the children it lists the covered blocks of the epoch
+// or, without since, the blocks that should move into the youngest child.
+//
+// The status is NotReady unless this node is the head of all the links. Mapped may block on the drive.
+func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int,
+	done func(list []MappedChunk, more bool, st wire.Status)) {
 	d := s.view.Load().disk(key)
 	ver, bricks := s.leads(d, links)
 	q, ok := d.since(since)
@@ -39,13 +42,15 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.NotReady)
 		return
 	}
-	// A brick that has more has listed as many as fit: none of those that fit is missing.
+	// A brick with more chunks has listed most of them, so the first most entries of the sorted list have no
+	// gap.
 	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
 
-// mapped lists the chunks of those of links that lie on the brick.
-func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q question, last placement.Chunk, most int) (list []MappedChunk, more bool, err error) {
+// mapped lists the chunks of those of links that reside on the brick.
+func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q question, last placement.Chunk,
+	most int) (list []MappedChunk, more bool, err error) {
 	ours := func(c placement.Chunk) bool {
 		b := placement.BucketOf(key.Family, c)
 		l := d.member(b)
@@ -64,7 +69,7 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 		})
 		return list, more, err
 	}
-	if len(q.epochs) == 0 { // nothing comes after the node itself
+	if len(q.epochs) == 0 { // there is no younger epoch
 		return nil, false, nil
 	}
 	for c, err := range st.candidates(d, key, q, last) {
@@ -133,18 +138,18 @@ func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement
 	return data | ^written, err
 }
 
-// Written, added to the node after which Mapped lists changes, leaves references out.
+// Written is a flag for Mapped's since argument that omits references.
 const Written placement.Epoch = 1 << 31
 
-// question is what Mapped is asked about a disk.
+// question selects the blocks that Mapped lists.
 type question struct {
 	epochs []placement.Epoch // the youngest of its lineage
-	layers int               // of how many of them references count
-	zeros  bool              // blocks count that were zeroed there
+	layers int               // number of epochs whose references are included
+	zeros  bool              // include zeroed blocks
 }
 
-// since returns the question about the nodes that a disk reads before it comes to a node: all of them if
-// that is 0. It returns false if the disk does not read that node.
+// since selects the disk's epochs that are younger than epoch, or all if it is 0. It returns false if the
+// disk does not read that epoch.
 func (d *diskView) since(epoch placement.Epoch) (question, bool) {
 	switch {
 	case d == nil:
@@ -160,9 +165,9 @@ func (d *diskView) since(epoch placement.Epoch) (question, bool) {
 	return q, i >= 0
 }
 
-// leads returns the bricks on which links lie, and the sum of the versions under which this server
+// leads returns the bricks on which links lie, and the sum of the versions under which this node
 // is their head, open and with a lease. Versions only rise, so as long as the sum is the same, so
-// is each version. The sum is 0 if this server does not lead them all.
+// is each version. The sum is 0 if this node does not lead them all.
 func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bricks []*store) {
 	if d == nil || d.readsHeld {
 		return 0, nil
@@ -187,9 +192,9 @@ func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bri
 	return ver, bricks
 }
 
-// Flush calls done when everything that this server has acknowledged is durable on its disks, or
-// with the reason why that will never be. A failed disk does not count if other members have
-// everything that lies on it. done is called without locks.
+// Flush calls done when everything that this node has acknowledged is durable on its drives, or
+// with the reason why that will never be. A failed drive does not count if other members have
+// everything that is stored on it. done is called without locks.
 func (s *Server) Flush(done func(error)) {
 	if s.lazy.n.Load() == 0 { // the usual case: all that was acknowledged is durable
 		done(s.flushed(nil))

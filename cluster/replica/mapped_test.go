@@ -10,7 +10,7 @@ import (
 )
 
 // TestMappedOfManyLinks: one answer is for all links that are asked for, on whichever brick
-// they lie, up to one chunk. Only their head gives it. A server of the first release names
+// they lie, up to one chunk. Only their head gives it. A node of the first release names
 // one link.
 func TestMappedOfManyLinks(t *testing.T) {
 	g, err := placement.NewUniform(1, placement.Mirror, []placement.Place{{Server: 1}, {Server: 2}}, 8)
@@ -18,7 +18,7 @@ func TestMappedOfManyLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := newWorldOf(t, 1, 2, g, g.Members)
-	for p := range uint32(4) { // half of them lie on the second bricks
+	for p := range uint32(4) { // half of them reside on the second bricks
 		w.bricks[placement.LinkID{GMap: 1, Position: p}] = [placement.MaxSlots]uint32{1, 1}
 	}
 	w.giveSecond()

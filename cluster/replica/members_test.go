@@ -11,10 +11,10 @@ import (
 	"petal/placement"
 )
 
-// add makes a server a member of a link: blank, in the first empty slot.
+// add makes a node a member of a link: blank, in the first empty slot.
 func (w *world) add(id placement.LinkID, s placement.NodeID) { w.addOn(id, s, 0) }
 
-// addOn is add, on one of the server's bricks.
+// addOn is add, on one of the node's bricks.
 func (w *world) addOn(id placement.LinkID, s placement.NodeID, brick uint32) {
 	l := w.link(id)
 	at := placement.Member(0)
@@ -30,7 +30,7 @@ func (w *world) addOn(id placement.LinkID, s placement.NodeID, brick uint32) {
 	w.apply()
 }
 
-// take takes a server out of a link, and its slot away.
+// take takes a node out of a link, and its slot away.
 func (w *world) take(id placement.LinkID, s placement.NodeID) {
 	w.takeMember(id, w.link(id).on(s).First())
 }
@@ -47,7 +47,7 @@ func (w *world) takeMember(id placement.LinkID, at placement.Member) {
 	w.apply()
 }
 
-// nothing fails unless a server has nothing of a link any more, nor its superblock.
+// nothing fails unless a node has nothing of a link any more, nor its superblock.
 func (w *world) nothing(n *node, id placement.LinkID) {
 	w.t.Helper()
 	w.until("nothing is left of the link", 20*time.Second, func() bool {
@@ -108,8 +108,8 @@ func (w *world) load(id placement.LinkID) (stop func()) {
 	}
 }
 
-// TestMembersMove: under load, a server that is added to a link at run time is let in and copies
-// all data, and a server that is dropped keeps nothing. When that one comes back to the link, in
+// TestMembersMove: under load, a node that is added to a link at run time rejoins and copies
+// all data, and a node that is dropped keeps nothing. When that one comes back to the link, in
 // another slot, it starts afresh.
 func TestMembersMove(t *testing.T) {
 	w := newWorldOf(t, 3, 4, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })
@@ -148,8 +148,8 @@ func mirrored(t *testing.T) *placement.GMap {
 	return g
 }
 
-// TestDroppedWhileDown: a server that is dropped from a link while it is down discards
-// what it has of it when it starts, with what was in doubt. If the agreed state does not
+// TestDroppedWhileDown: a node that is dropped from a link while it is down discards
+// what it has of it when it starts, with what was in doubt. If the cluster state does not
 // say for certain that it was dropped, it keeps all.
 func TestDroppedWhileDown(t *testing.T) {
 	for _, old := range []bool{false, true} {
@@ -200,7 +200,7 @@ func TestCrashWhileDiscarding(t *testing.T) {
 	w.same()
 }
 
-// TestSlotIsReassigned: a server that gets another's slot in a link is not mistaken for it. It has
+// TestSlotIsReassigned: a node that gets another's slot in a link is not mistaken for it. It has
 // a connection of its own, and later messages of the former member are ignored.
 func TestSlotIsReassigned(t *testing.T) {
 	w := newWorldOf(t, 6, 3, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1, 2} })

@@ -35,7 +35,7 @@ const (
 
 	codeEarlyMarks = codeMarks | codeKeep // to a blank member, before its sync points
 
-	codeWhole = 1 << 2 // in a Cut's first part: all that the member has counts as missing, except for what it has to keep
+	codeWhole = 1 << 2 // in a SyncPoint's first part: all that the member has counts as missing, except for what it has to keep
 )
 
 var wireKinds = [...]wire.Kind{
@@ -48,7 +48,8 @@ var wireKinds = [...]wire.Kind{
 func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
-		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, flags: flagsOf(t.rec)})
+		p := payload{key: t.rec.Key, mask: t.rec.Mask, sum: &t.rec.Sum, buf: t.buf, seals: t.rec.Seals, flags: flagsOf(t.rec)}
+		l.sendRecord(e.Member, &e.Msg, t.rec.Op, &p)
 		return
 	}
 	if e.Msg.Kind == link.MsgRejoin && !l.rejoinProbe.allows(&e.Msg) {
@@ -111,7 +112,7 @@ type payload struct {
 	flags wire.Flags
 }
 
-// flagsOf returns the flags that a record has in a message because it belongs to a fold.
+// flagsOf returns the flags that a record has in a message because it belongs to a merge.
 func flagsOf(r *brick.Record) (f wire.Flags) {
 	if r.Merge {
 		f |= wire.FlagMerge

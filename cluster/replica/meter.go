@@ -12,11 +12,11 @@ import (
 	"petal/placement"
 )
 
-// meter counts how busy this server's disks are with reads, for the coordinators that choose where
+// meter counts how busy this node's drives are with reads, for the coordinators that choose where
 // to read (docs/protocol.md, Coordinators). They measure themselves how long a read takes.
 type meter struct {
 	queue        atomic.Int32
-	spaceChecked atomic.Int64 // when the space was looked at
+	spaceChecked atomic.Int64 // time of the latest free space measurement
 }
 
 func (m *meter) begin() { m.queue.Add(1) }
@@ -99,25 +99,23 @@ func (x *tombstones) has(id placement.OpID) bool {
 	return ok
 }
 
-// lowSpaceBytes is the space below which a member takes no allocating writes. It is more than all
-// other members may have under way to it at that moment, so a member never runs out of space in the
-// middle of a record.
+// lowSpaceBytes is the free space below which a member gets no allocating writes. It exceeds what the other
+// members can have in flight to it, so a member never runs out of space in the middle of a record.
 const lowSpaceBytes = 64 << 20
 
-// lowMergeBytes is the same for the records of a merge, which has half as much under way.
+// lowMergeBytes is the same for the records of a merge, which has half as much in flight.
 const lowMergeBytes = 2 << 20
 
 // Shared returns the part of a brick's size, in bytes, that writes with a copy on another brick can
 // use.
 func Shared(total uint64) uint64 { return max(total, lowSpaceBytes) - lowSpaceBytes }
 
-// rejoinSpaceBytes is the space that a member needs to rejoin after it has left for want of space.
+// rejoinSpaceBytes is the space that a member needs to rejoin after it has left for lack of space.
 const rejoinSpaceBytes = 2 * lowSpaceBytes
 
-// meterSpace measures how much space is left. Heads learn it from acknowledgements. But a head that
-// has heard of too little space sends no records that would be acknowledged; so while space is low,
-// and for a while after, members send it without being asked. Each link's tick calls this function,
-// and one call per spaceCheckEvery does something.
+// meterSpace measures free space. Heads normally learn it from acknowledgements, but a head that believes
+// space is low sends no records to acknowledge. So members report it unasked while it is low, and for a while
+// afterwards. Every link's tick calls meterSpace, which acts once per spaceCheckEvery.
 func (s *Server) meterSpace() {
 	now, m := s.now(), &s.meter
 	if last := m.spaceChecked.Load(); now-time.Duration(last) < spaceCheckEvery && last != 0 || !m.spaceChecked.CompareAndSwap(last, int64(now)) {
@@ -159,7 +157,7 @@ func (st *store) meterSpace(now time.Duration) bool {
 // lowSpaceBytes in that time.
 const spaceCheckEvery = 10 * time.Millisecond
 
-// sendSpaceFor is how long members go on telling heads that there is space again. It is long enough
+// sendSpaceFor is how long members continue telling heads that there is space again. It is long enough
 // for a connection to come back.
 const sendSpaceFor = 10 * time.Second
 
@@ -182,7 +180,7 @@ func (t *task) hasSpace() bool {
 	return t.l.store.Sums(t.rec.Key, &has) == nil && t.rec.Mask&^(has.Valid|has.Missing) == 0
 }
 
-// peerLowOnSpace reports whether another member in sync is nearly out of space. This server's brick
+// peerLowOnSpace reports whether another member in sync is nearly out of space. This node's brick
 // refuses a record itself. A merge needs less, because it frees what it takes.
 func (l *linkMember) peerLowOnSpace(merge bool) bool {
 	least := uint64(lowSpaceBytes)

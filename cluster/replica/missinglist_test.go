@@ -9,7 +9,7 @@ import (
 )
 
 // TestListInsteadOfRecords: a member in sync that lacks more records of a bucket than are sent one
-// by one gets a list of what it misses when the link opens (R10). The agreed state says so before
+// by one gets a list of what it misses when the link opens (R10). The cluster state says so before
 // any member serves the link, so that this member is not kept in preference to the other. It copies
 // the blocks, and is complete then.
 func TestListInsteadOfRecords(t *testing.T) {

@@ -28,7 +28,7 @@ func (d *drive) crash(seed uint64) {
 type fenced struct {
 	member placement.Member
 	ver    uint64
-	leaves bool // for good; else it may come back
+	leaves bool // permanently; else it may come back
 }
 
 // open are the node's bricks that are open.
@@ -39,7 +39,7 @@ func (n *node) open() []*brick.Brick {
 	return []*brick.Brick{n.brick, n.second.brick}
 }
 
-// giveSecond starts every node anew, with a second brick, and a cache that both share.
+// giveSecond starts every node again, with a second brick, and a cache that both share.
 func (w *world) giveSecond() {
 	for _, n := range w.nodes {
 		d := &drive{disk: brick.NewDisk(1 << 30)}
@@ -92,14 +92,14 @@ func (n *node) openSecond() {
 	})
 }
 
-// fence has a member stop, and then excludes it, perhaps for good.
+// fence has a member stop, and then excludes it, perhaps permanently.
 func (w *world) fence(id placement.LinkID, m placement.Member, leaves bool) {
 	w.fences[id] = fenced{m, w.link(id).config.Ver, leaves}
 	w.apply()
 }
 
 // move takes the next step of a link that goes back and forth between the bricks of its
-// servers, now and then.
+// nodes, now and then.
 func (r *random) move() {
 	if r.stop {
 		return
@@ -116,7 +116,7 @@ func (r *random) move() {
 		r.moves++
 	case on.Len() == 2 && out != 0 && on&whole != 0 && w.rng.IntN(10) == 0: // it gives up
 		w.takeMember(l.id, out.First())
-	case on.Len() == 2 && on&whole == on: // either may go, for good or not
+	case on.Len() == 2 && on&whole == on: // either may go, permanently or not
 		m := on.First()
 		if w.rng.IntN(2) == 0 {
 			m = on.Without(m).First()
@@ -125,7 +125,7 @@ func (r *random) move() {
 	}
 }
 
-// copies counts the servers of a link.
+// copies counts the nodes of a link.
 func (l *linkView) copies() (n int) {
 	for m, srv := range l.nodes {
 		if on := l.on(srv); srv != 0 && int(on.First()) == m {
@@ -135,7 +135,7 @@ func (l *linkView) copies() (n int) {
 	return n
 }
 
-// TestMovesAtRandom is TestRandom while links move between the bricks of their servers all
+// TestMovesAtRandom is TestRandom while links move between the bricks of their nodes all
 // the time.
 func TestMovesAtRandom(t *testing.T) {
 	oneThread(t)
@@ -157,7 +157,7 @@ func TestMovesAtRandom(t *testing.T) {
 	}
 }
 
-// TestMoveBetweenBricks: under load, a link goes from one disk of a server to the other
+// TestMoveBetweenBricks: under load, a link goes from one disk of a node to the other
 // and back, be it alone, its head or not; the disk that it leaves keeps nothing, and the
 // process, or the power, may end in each phase.
 func TestMoveBetweenBricks(t *testing.T) {
@@ -215,7 +215,7 @@ func TestMoveBetweenBricks(t *testing.T) {
 	}
 }
 
-// TestBothAnswerABarrier: a server that has a link on two bricks answers for both, under
+// TestBothAnswerABarrier: a node that has a link on two bricks answers for both, under
 // the version that holds for both; if one of them is not open, for neither.
 func TestBothAnswerABarrier(t *testing.T) {
 	w := newWorldOf(t, 9, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
@@ -239,7 +239,7 @@ func TestBothAnswerABarrier(t *testing.T) {
 }
 
 // TestBarrierWhileADiskIsAwaited: a link has to move to a disk that is not open. No data of the
-// link there count, so the server answers for the other disk.
+// link there count, so the node answers for the other disk.
 func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 	w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })
 	w.opened()
@@ -253,8 +253,8 @@ func TestBarrierWhileADiskIsAwaited(t *testing.T) {
 	}
 }
 
-// TestFlushAfterADiskHasFailed: a failed disk does not make a flush fail if its link has moved to
-// the other one, whether writes that were acknowledged are under way or not.
+// TestFlushAfterADiskHasFailed: a failed drive does not make a flush fail if its link has moved to
+// the other one, whether writes that were acknowledged are in progress or not.
 func TestFlushAfterADiskHasFailed(t *testing.T) {
 	for _, moved := range []bool{false, true} {
 		w := newWorldOf(t, 8, 1, mirrored(t), func(uint32) []placement.NodeID { return []placement.NodeID{1} })

@@ -10,15 +10,15 @@ import (
 // noticeDelay is the time within which a machine wants to tell the other members of commits (R4).
 const noticeDelay = time.Millisecond
 
-// notices are the members whose machines have commits to tell of. A server has a hundred links, and
-// each of them has little to tell: they share a timer, and their messages leave together.
+// notices lists the members that have commits to announce. A node has about a hundred links with little to
+// announce each, so they share a timer and their messages are sent together.
 type notices struct {
 	mu      sync.Mutex
 	members []*linkMember // not empty: the timer runs
 	spare   []*linkMember
 }
 
-// queueNotice has the member's machine ticked within noticeDelay. The mutex is held.
+// queueNotice schedules a tick of the member's machine within noticeDelay. The mutex is held.
 func (l *linkMember) queueNotice() {
 	if l.noticeQueued {
 		return

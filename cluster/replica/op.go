@@ -12,7 +12,6 @@ import (
 // OpKind says what an Op does to its bytes.
 type OpKind uint8
 
-// The kinds of operations.
 const (
 	Read            OpKind = iota // returns the bytes
 	Write                         // writes Buf
@@ -20,9 +19,9 @@ const (
 	CompareAndWrite               // writes the second half of Buf if the bytes equal the first half
 
 	// These are for background work, and concern all blocks that the bytes touch.
-	Erase     // erases them at the child of a fold, whose parent must have them
-	MoveSeals // gives the parent of a fold the seals that they have at the child; Bad has the blocks for which it had them before
-	Lose      // marks them as lost in a fold or a copy: reading them is a medium error until they are written
+	Erase     // erases the blocks in the child epoch of a merge; the parent must have them
+	MoveSeals // copies their seals from the child of a merge to the parent; Bad holds the blocks whose seals the parent already had
+	Lose      // marks them as lost in a merge or a copy: reading them is a medium error until they are written
 )
 
 var opKindNames = [...]string{
@@ -42,27 +41,26 @@ func (k OpKind) String() string {
 // be reused.
 type Op struct {
 	Kind OpKind
-	// ID identifies the op among all chunks of all commands. If the op is sent again, to this server or
+	// ID identifies the op among all chunks of all commands. If the op is sent again, to this node or
 	// to another, it keeps its ID (R12).
 	ID placement.OpID
-	// Again says that an op with this ID may have reached a server before. It must be set each time
-	// except the first.
+	// Again must be set on every attempt but the first, since the op may already have reached a node.
 	Again bool
-	// Local asks for a read that fails with Redirect if this server can't serve it from its own disks.
+	// Local asks for a read that fails with Redirect if this node can't serve it from its own drives.
 	Local bool
 	// Lazy allows a write to be acknowledged before it is durable (docs/target.md).
 	Lazy bool
 
-	// Key is the chunk, with the epoch node that the virtual disk writes to.
+	// Key identifies the chunk, and the disk by its first epoch.
 	Key placement.Key
 	// From and To are bytes of the chunk, From < To, multiples of 512.
 	From, To uint32
 	// VVer is the version of the virtual disk on which the coordinator has based the op (R1).
 	VVer uint64
 	// Ver is the link's version as far as the coordinator knows, 0 if it does not. If it is lower than
-	// this server's, the status is Redirect; if it is higher, the op waits a little.
+	// this node's, the status is Redirect; if it is higher, the op waits a little.
 	Ver uint64
-	// Age is an upper bound of the time that the op has been under way to this server (R13).
+	// Age is an upper bound of the time that the op has been in flight to this node (R13).
 	Age time.Duration
 
 	// Buf of a Write has the blocks that [From, To) touches, whole and in order; its bytes outside of
@@ -106,13 +104,13 @@ type Result struct {
 	Bufs cache.Refs
 	Bad  placement.Mask
 	At   uint32
-	// Head and VerHere come with Redirect: the server to ask instead, 0 if unknown, and the link's
-	// version at this server.
+	// Head and VerHere come with Redirect: the node to ask instead, 0 if unknown, and the link's
+	// version at this node.
 	Head    placement.NodeID
 	VerHere uint64
-	// VVerHere is the virtual disk's VVer at this server.
+	// VVerHere is the virtual disk's VVer at this node.
 	VVerHere uint64
-	// Load is the server's load when the op ended. Coordinators choose the next copy to read by it
+	// Load is the node's load when the op ended. Coordinators choose the next copy to read by it
 	// (docs/protocol.md).
 	Load wire.Load
 }

@@ -10,7 +10,7 @@ import (
 
 // What the world has in raft's place: it agrees to what is proposed, and tells all.
 
-// state is what is agreed, for one server.
+// state is what is agreed, for one node.
 func (w *world) state(self placement.NodeID) *view {
 	links := slices.Clone(w.links)
 	v := &view{index: w.index, release: w.release, gmaps: map[uint32]*placement.GMap{w.gmap.ID: w.gmap}}
@@ -43,7 +43,7 @@ func (w *world) state(self placement.NodeID) *view {
 	return v
 }
 
-// apply gives all nodes the agreed state, a little later.
+// apply gives all nodes the cluster state, a little later.
 func (w *world) apply() {
 	w.index++
 	for _, n := range w.nodes {
@@ -65,7 +65,7 @@ func (w *world) apply() {
 	}
 }
 
-// grant renews the leases for ever.
+// grant renews the leases forever.
 func (w *world) grant() {
 	for _, n := range w.nodes {
 		if n.alive && !n.noLease && !n.frozen {
@@ -118,7 +118,7 @@ func (w *world) propose(n *node, p Proposal) {
 	w.apply()
 }
 
-// exclude takes a server out of all links where another is in sync, its lease
+// exclude takes a node out of all links where another is in sync, its lease
 // being over.
 func (w *world) exclude(s placement.NodeID) {
 	for i := range w.links {

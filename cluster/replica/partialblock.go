@@ -58,7 +58,7 @@ func (t *task) merged() {
 	t.submit(brick.Write, t.op.Buf.Retain())
 }
 
-// compare compares the present bytes with the first half of Buf. If they are equal, it writes the
+// compare compares the current bytes with the first half of Buf. If they are equal, it writes the
 // second half.
 func (t *task) compare() {
 	op, n := t.op, t.op.bytes()

@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// Up says that messages can be sent to a server's process. Down says that the connection is lost,
-// with all messages under way in both directions. The calls alternate for each server. Up comes
+// Up says that messages can be sent to a node's process. Down says that the connection is lost,
+// with all messages in flight in both directions. The calls alternate for each node. Up comes
 // before the first message of a connection, and Down after the last.
 func (s *Server) Up(peer placement.NodeID, incarnation uint64) {
 	s.notifyMu.Lock()
@@ -55,7 +55,7 @@ func (l *linkMember) peer(m placement.Member, up bool) {
 	l.step(&ev)
 	if !up {
 		if l.earlyMarks != nil && l.earlyMarks.member == m {
-			l.earlyMarks = nil // it may not have got all
+			l.earlyMarks = nil // it may not have received all lists
 		}
 		l.failFetches(m)
 		l.resyncBound.endAttempt()
@@ -83,7 +83,7 @@ func (l *linkMember) memberUnreachable() bool {
 }
 
 // mayReturn reports whether a member that is out of sync may bring back what is missing here. A
-// member can't if it is agreed that its data are worth nothing (R14), as after the operator has
+// member can't if it is agreed that its data are invalid (R14), as after the operator has
 // accepted the loss.
 func (l *linkMember) mayReturn() bool {
 	l.lock()
@@ -96,7 +96,7 @@ func (l *linkMember) awaited() placement.Members {
 	return l.slots() &^ l.m.Config().InSync &^ l.m.Config().Blank
 }
 
-// Receive takes a message of another server that is meant for a member: those of the classes
+// Receive takes a message of another node that is meant for a member: those of the classes
 // replicate, request and background, except for the replies to a coordinator (Reply, CancelReply,
 // MappedReply, FlushReply). It does not keep m.
 func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
@@ -119,9 +119,9 @@ func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Mess
 	}
 }
 
-// addressee returns the member here that a message of another server is for, and the member that
+// addressee returns the member here that a message of another node is for, and the member that
 // sends it; nil if there is none. A message that does not name the two was sent under a version in
-// which no server has a second member.
+// which no node has a second member.
 func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember, placement.Member) {
 	who, to, named := m.Pair.Members()
 	for _, l := range s.membersOf(m.Link) {

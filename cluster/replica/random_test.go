@@ -16,7 +16,7 @@ var chunkFlag = flag.Int("chunk", -1, "the chunk to tell about")
 var seedFlag = flag.Uint64("seed", 0, "the one seed to run")
 
 // coordinator is the simplest there can be: one operation at a time, sent again
-// until it is answered for good.
+// until it is answered permanently.
 type coordinator struct {
 	w     *world
 	n     *node
@@ -28,7 +28,7 @@ type coordinator struct {
 	dead  bool
 }
 
-// send sends the operation to the server that seems to be the right one.
+// send sends the operation to the node that seems to be the right one.
 func (x *coordinator) send() {
 	w := x.w
 	if x.dead || !x.n.alive || x.n.life != x.life {
@@ -135,8 +135,8 @@ type cell struct {
 	from  uint32 // bytes of the chunk: a block, or a sector of one that others share
 	n     uint32
 	may   map[byte]bool                  // values that a read may return now; 0 is zeros
-	busy  int                            // writes under way
-	reads map[*coordinator]map[byte]bool // under way: the values that each may return
+	busy  int                            // writes in flight
+	reads map[*coordinator]map[byte]bool // in flight: the values that each may return
 	last  byte
 }
 
@@ -149,7 +149,7 @@ func (c *cell) holding(tag byte) []byte {
 
 // TestRandom runs writes, reads, crashes, cuts and exclusions by a seed. Each
 // block has one writer at a time; a read must return the last value that was
-// acknowledged, or one under way that no read has gone back behind.
+// acknowledged, or one in progress that no read has gone back behind.
 func TestRandom(t *testing.T) {
 	oneThread(t)
 	const seeds = 10
@@ -229,7 +229,7 @@ func randomRun(t *testing.T, seed uint64, n int, scheme placement.Scheme, moves 
 	return r
 }
 
-// client does one operation after another from any server.
+// client does one operation after another from any node.
 func (r *random) client() {
 	if r.stop {
 		return
@@ -250,7 +250,7 @@ func (r *random) client() {
 	r.writeCell(x, c, again)
 }
 
-// watchDog lets a client go on when its coordinator has died.
+// watchDog lets a client continue when its coordinator has died.
 func (r *random) watchDog(x *coordinator, end func()) {
 	if x.done == nil {
 		return
@@ -335,7 +335,7 @@ func (r *random) readCell(x *coordinator, c *cell, again func()) {
 		}
 		data = data[c.from%bs:][:c.n]
 		r.check(c, data, may)
-		if len(c.may) == 2 && c.busy == 1 { // the one under way has been seen: from now on nothing older
+		if len(c.may) == 2 && c.busy == 1 { // the one in progress has been seen: from now on nothing older
 			for v := range c.may {
 				if v != c.last && string(data) == string(c.holding(v)) {
 					delete(c.may, c.last)

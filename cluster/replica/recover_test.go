@@ -44,7 +44,7 @@ func (w *world) same() {
 	}
 }
 
-// sums tells what a server holds of a link.
+// sums tells what a node holds of a link.
 func (n *node) sums(g *placement.GMap, id placement.LinkID) string { return n.sumsOn(n.brick, g, id) }
 
 func (n *node) sumsOn(on *brick.Brick, g *placement.GMap, id placement.LinkID) string {

@@ -10,17 +10,16 @@ import (
 	"petal/placement"
 )
 
-// A chunk with a reference (meta.Reference) is read at the reference's node and the younger ones. The
-// blocks that none of them has are read from the source, as any snapshot is read: docs/protocol.md,
-// References.
+// A chunk with a reference (meta.Reference) is read from the reference's epoch and younger epochs. Blocks
+// that none of them has are read from the source snapshot (docs/protocol.md, References).
 
 // ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. s is a
 // state that has the source. It does not block.
 type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error))
 
-// layer has the references of one node of a disk's lineage.
+// layer holds the references of one epoch of a disk's lineage.
 type layer struct {
-	nodes int // of the lineage that lie above them
+	nodes int // number of epochs that are read before these references
 	meta.References
 }
 
@@ -37,7 +36,7 @@ func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 	return all
 }
 
-// referenceAt returns the youngest reference of a chunk and the nodes above it, or nil and the whole lineage.
+// referenceAt returns a chunk's youngest reference and the epochs above it, or nil and the whole lineage.
 func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
@@ -47,8 +46,8 @@ func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.
 	return nil, d.lineage
 }
 
-// nextReferenced returns the first chunk from c on that has a reference at one of the youngest nodes. If there
-// is none, it returns a chunk beyond every disk.
+// nextReferenced returns the first chunk from c on with a reference in one of the youngest epochs, or
+// maxChunk+1.
 func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk {
 	next := placement.Chunk(maxChunk + 1)
 	for _, l := range d.layers {
@@ -59,14 +58,14 @@ func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk 
 	return next
 }
 
-// reads reports whether the disk at a key still reads a node. If not, the node may have been erased, and a
-// block that was not found there says nothing.
+// reads reports whether a disk still reads an epoch. If not, the epoch may have been erased, so the absence
+// of a block there proves nothing.
 func (s *Server) reads(disk placement.Key, epoch placement.Epoch) bool {
 	d := s.view.Load().disk(disk)
 	return d != nil && slices.Contains(d.lineage, epoch)
 }
 
-// floor returns the node whose reference the read ends at, or 0 if it goes through the whole lineage.
+// floor returns the epoch whose reference ends the read, or 0 if the read covers the whole lineage.
 func (x *blockReader) floor() placement.Epoch {
 	if x.reference == nil {
 		return 0
@@ -112,7 +111,7 @@ func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	})
 }
 
-// sourceFailed goes on when readAbsent has failed.
+// sourceFailed continues when readAbsent has failed.
 func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
 	before := absent & (lost&-lost - 1)
 	switch {
@@ -126,7 +125,8 @@ func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
 	}
 }
 
-// lostBlocks returns the blocks of a chunk that an error of its source calls lost. off is where the chunk is there.
+// lostBlocks returns the blocks that the source's error reports as lost. off is the chunk's offset in the
+// source.
 func lostBlocks(err error, off uint64) (m placement.Mask) {
 	var lost interface{ BadRange() (off, n uint64) }
 	if !errors.As(err, &lost) {

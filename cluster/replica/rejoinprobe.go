@@ -6,21 +6,21 @@ import (
 	"petal/cluster/link"
 )
 
-// rejoinProbe keeps a member with a slow disk from requesting to rejoin. From the first sync point
+// rejoinProbe keeps a member with a slow drive from requesting to rejoin. From the first sync point
 // on (R9), the head would have to wait for that disk with every write, for as long as the disk works
 // at all. So before the member requests it, it makes something durable, twice. If that takes longer
 // than a quarter of Times.Complain, it tries again after Times.Complain.
 type rejoinProbe struct {
 	l          *linkMember
-	passed     bool          // the disk has just been quick enough
-	allowed    bool          // the present Rejoin may be sent, all of its parts
+	passed     bool          // the drive has just been quick enough
+	allowed    bool          // the current Rejoin may be sent, all of its parts
 	passedOnce bool          // the first of the two writes was quick
-	running    bool          // a write is under way, or a timer will start one
-	passedAt   time.Duration // the time of passed
+	running    bool          // a write is in progress, or a timer will start one
+	passedAt   time.Duration // time at which passed was set
 }
 
 // allows reports whether a part of a Rejoin may be sent. If not, the machine gets an EventMended
-// when the disk is quick enough, and begins a new Rejoin. The mutex is held.
+// when the drive is quick enough, and begins a new Rejoin. The mutex is held.
 func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	now := x.l.s.now()
 	if msg.First {
@@ -45,7 +45,7 @@ func (x *rejoinProbe) run() {
 		l.store.Touch(func(err error) {
 			l.runLocked(func() {
 				x.running = false
-				if err == nil { // else the disk has failed
+				if err == nil { // else the drive has failed
 					x.measured(l.s.now() - began)
 				}
 			})
@@ -74,7 +74,7 @@ func (x *rejoinProbe) measured(took time.Duration) {
 	if l.m.State() != link.Out || l.closed || l.full {
 		return
 	}
-	l.s.c.Log.Warn("the disk is too slow to be in sync", "link", l.id, "took", took)
+	l.s.c.Log.Warn("the drive is too slow to rejoin a link", "link", l.id, "took", took)
 	x.running = true
 	l.s.c.Clock.AfterFunc(complain, func() {
 		l.lock()

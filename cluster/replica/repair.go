@@ -22,8 +22,8 @@ func (s *Server) Repair(link placement.LinkID, brick uint32, key placement.Key, 
 	done()
 }
 
-// repair is one under way. It never changes the content of a block: the brick takes only data with the
-// checksum that it knows, and nothing is put back that a host has written meanwhile.
+// repair is a repair in progress. It never changes a block's contents: the brick accepts only data with the
+// expected checksum, and blocks that a host has written meanwhile are skipped.
 type repair struct {
 	l     *linkMember
 	key   placement.Key

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// request is an operation of another server's coordinator. It is pooled.
+// request is an operation of another node's coordinator. It is pooled.
 type request struct {
 	Op
 	s     *Server
@@ -33,7 +33,7 @@ func newRequest() *request {
 // CodeAgain in the Code of a Write, Zero or CompareAndWrite says that Op.Again is set.
 const CodeAgain = 1
 
-// request carries out an operation of another server. It refuses data that do not match their
+// request carries out an operation of another node. It refuses data that do not match their
 // checksums (docs/storage.md, Checksums).
 func (s *Server) request(from placement.NodeID, m *wire.Message) {
 	r := newRequest()
@@ -64,7 +64,7 @@ func (s *Server) request(from placement.NodeID, m *wire.Message) {
 		st = wire.Damaged
 	}
 	if st == wire.OK && r.ID.Coordinator != uint32(from) {
-		st = wire.Invalid // a server sends operations only of its own coordinator
+		st = wire.Invalid // a node sends operations only of its own coordinator
 	}
 	if st != wire.OK {
 		r.Result = Result{Bufs: r.Bufs[:0]}
@@ -123,7 +123,7 @@ func (r *request) data(m *wire.Message) {
 	m.SetSums()
 }
 
-// flushFor carries out Flush for another server.
+// flushFor carries out Flush for another node.
 func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.FlushReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	s.Flush(func(err error) {
@@ -135,7 +135,7 @@ func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 // mappedMax bounds the chunks of one answer.
 const mappedMax = 4096
 
-// mappedFor carries out Mapped for another server.
+// mappedFor carries out Mapped for another node.
 func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.MappedReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	most := mappedMax
@@ -147,7 +147,7 @@ func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	if len(m.Body) >= len(links)+4 {
 		since = placement.Epoch(binary.LittleEndian.Uint32(m.Body[len(links):]))
 	}
-	if copy(links[:], m.Body) == 0 && m.Link.Position < placement.MaxLinks { // of a release before 3
+	if copy(links[:], m.Body) == 0 && m.Link.Position < placement.MaxLinks { // a request from petal 0.1
 		links.Add(m.Link.Position)
 	}
 	s.Mapped(&links, m.Key, since, placement.Chunk(m.Index), most, func(list []MappedChunk, more bool, st wire.Status) {

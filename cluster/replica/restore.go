@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// takeRecovery takes what opening the brick has found: the records that were committed lately (R11,
+// takeRecovery takes what opening the brick has found: the records that were committed recently (R11,
 // R12), and those in doubt, by link.
 func (s *Server) takeRecovery(st *store, rec *brick.Recovery) {
 	if rec == nil {

@@ -50,7 +50,7 @@ func (l *linkMember) discardTail(tail []link.Record) {
 // sendSyncPoint sends a member the sync point of a bucket, with what the member lacks of it (R9):
 // the blocks that are marked for it, and those of the records that it had and has lost. It sends a
 // list of everything if what the member has is unknown and the marks may be incomplete, or if the
-// member's data are worth nothing. No record of the bucket is in flight, and none is admitted until
+// member's data are invalid. No record of the bucket is in flight, and none is admitted until
 // the machine hears that the sync point is sent.
 func (l *linkMember) sendSyncPoint(e link.Effect) {
 	var marks []brick.Mark
@@ -91,7 +91,7 @@ const (
 	scopeRecent copyScope = iota // the blocks of the records that sendSyncPoint has found
 	scopeMarked                  // the blocks that are marked for the member
 	scopeHeld                    // all blocks that are here, because it is not known what the member has lost
-	scopeAll                     // also the blocks that are missing here, because the member's data are worth nothing (R14)
+	scopeAll                     // also the blocks that are missing here, because the member's data are invalid (R14)
 )
 
 // finishSyncPoint completes the marks of a sync point and sends them. The mutex is not held,
@@ -106,7 +106,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
 	}
 	if err == nil && e.All && (how == scopeMarked || how == scopeHeld) && !l.findCommon(e) {
-		l.s.c.Log.Warn("a member can't be let in before it is known what it has", "link", l.id, "bucket", e.Bucket, "member", e.Member)
+		l.s.c.Log.Warn("a member cannot rejoin yet because the records that it shares with the head are unknown", "link", l.id, "bucket", e.Bucket, "member", e.Member)
 		return // the join will be given up
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks
 	}
 }
 
-// allBlocks appends all blocks of the chunks of a bucket that this server has anything of. With
+// allBlocks appends all blocks of the chunks of a bucket that this node has anything of. With
 // missing they include the blocks that are missing here. Otherwise it returns those in keep, except
 // for blocks that are already in marks: the member has to keep what it has of them.
 func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []brick.Mark) (all, keep []brick.Mark, err error) {
@@ -181,7 +181,7 @@ func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []br
 	return marks, keep, err
 }
 
-// ownBlocks returns all that this server has of a bucket, except for the blocks that it has to
+// ownBlocks returns all that this node has of a bucket, except for the blocks that it has to
 // keep. The head that sends a list may have nothing left of these chunks that would name them.
 func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (marks []brick.Mark, err error) {
 	kept := map[placement.Key]placement.Mask{}
@@ -227,7 +227,7 @@ func (l *linkMember) sendMarks(e *link.Effect, marks []brick.Mark, whole bool) b
 	return true
 }
 
-// sendOps tells a member that is let in which operations of a bucket have taken effect lately. If
+// sendOps tells a member that rejoins which operations of a bucket have taken effect recently. If
 // it is head when one of them is sent again, it recognizes the operation (R12). The mutex is held.
 func (l *linkMember) sendOps(e *link.Effect) {
 	m := &l.msg
@@ -258,7 +258,7 @@ func (l *linkMember) learnOps(m *wire.Message) {
 	}
 }
 
-// receiveSyncPoint takes a part of the list of what this server lacks of a bucket.
+// receiveSyncPoint takes a part of the list of what this node lacks of a bucket.
 func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	var msg link.Msg
 	marks, ok := parseMarks(m, 0)
@@ -284,7 +284,7 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// storeSyncPoint records the marks of the message in hand as missing blocks.
+// storeSyncPoint records the marks of the current message as missing blocks.
 func (l *linkMember) storeSyncPoint(e *link.Effect) { l.addMissing(e.Bucket, l.syncPointMarks) }
 
 // addMissing records that blocks of a bucket are missing here. The mutex is held.
@@ -318,11 +318,10 @@ func (l *linkMember) sealSyncPoint(e *link.Effect) {
 	})
 }
 
-// reportSealed tells the machine of the sync points that are sealed. A member in sync may have come
-// to miss blocks by them (R10, R11). The agreed state must say so first; otherwise this member
-// could be kept in preference to the one that has the blocks, and they would be lost with that one.
-// So the member first proposes Rejoined for itself, and until that is agreed no member serves the
-// link. The mutex is held.
+// reportSealed notifies the machine of finished sync points. They may have left a member in sync with missing
+// blocks (R10, R11). The cluster state must record that first; otherwise this member could be kept in
+// preference to the one that has the blocks, and they would be lost. So the member proposes Rejoined for
+// itself, and no member serves the link until raft commits it. The mutex is held.
 func (l *linkMember) reportSealed() {
 	if len(l.backfill.sealed) == 0 {
 		return

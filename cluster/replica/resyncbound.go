@@ -10,7 +10,7 @@ import (
 
 // resyncBound is the version of a link up to which there may be records here that do not name a
 // member which is out of sync. It is the last version under which other members were in sync or
-// being let in. All later records name the absent member (R8). So a head that does not know what
+// rejoining. All later records name the absent member (R8). So a head that does not know what
 // the other member has, because it was restarted, can rely on its marks, if the other member has
 // every record up to that version: it copies what that member has missed, and not whole buckets.
 //
@@ -18,7 +18,7 @@ import (
 // so it outlives changes of members. It is void when records have been lost from the journal, since
 // marks may be among them.
 type resyncBound struct {
-	bound   uint64 // the bound before the present attempt to let the other member in; 0: unknown
+	bound   uint64 // the bound before the current attempt to let the other member in; 0: unknown
 	durable uint64 // the bound with this attempt, as the superblock has it
 	session uint64 // the number of the attempt
 	lost    bool   // records were lost from the journal
@@ -52,7 +52,7 @@ func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool
 	return till, ok && till != placement.Stamp{}
 }
 
-// recordJoin calls done when the superblock says that a member is being let in under this version.
+// recordJoin calls done when the superblock says that a member is rejoining under this version.
 // It comes before the version's first sync point is sent. The mutex is not held.
 func (l *linkMember) recordJoin(ver uint64, done func()) {
 	l.lock()

@@ -48,7 +48,7 @@ func TestRestartedHeadCopiesOnlyMissedBlocks(t *testing.T) {
 	}
 }
 
-// TestIncompleteMarks: records that do not name the other member, because it was being let in, may
+// TestIncompleteMarks: records that do not name the other member, because it was rejoining, may
 // be lost there since; and a head that has lost records may have lost marks. A restarted head
 // notices both.
 func TestIncompleteMarks(t *testing.T) {
@@ -60,7 +60,7 @@ func TestIncompleteMarks(t *testing.T) {
 		w.ok(w.write(w.nodes[0], c, uint32(4096*i), data[4096*i:4096*(i+1)]))
 	}
 	put(1)
-	w.auto = false // it is let in, and never agreed to
+	w.auto = false // it rejoins, and never agreed to
 	w.nodes[1].start()
 	l := w.nodes[0].s.member(link10)
 	w.until("it is being let in", 5*time.Second, func() bool { return l.m.Joining() && l.resyncBound.durable == l.ver })

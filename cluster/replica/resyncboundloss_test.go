@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// TestResyncBoundAfterLoss: R8. The bound is that from before the present attempt to let the other
+// TestResyncBoundAfterLoss: R8. The bound is that from before the current attempt to let the other
 // member in. When the attempt has failed, that member may have lost what it got by it, and only
 // later records name it for certain. A member that has lost records has no bound until both are in
 // sync again.

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// again sends an operation again, to a server.
+// again sends an operation again, to a node.
 func (w *world) again(n *node, x *try, data []byte) *try {
 	y := w.op(n, x.Kind, x.Key.Chunk, x.From, x.To)
 	y.ID, y.Again = x.ID, true
@@ -104,7 +104,7 @@ func TestCompareAndWriteOnce(t *testing.T) {
 }
 
 // TestCancel: R12. What was carried out stays so; what comes after its
-// cancellation has no effect; what is under way is waited for.
+// cancellation has no effect; what is in progress is waited for.
 func TestCancel(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

@@ -54,7 +54,7 @@ type Store interface {
 	Discard(link placement.LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error))
 }
 
-// Transport carries messages to other servers. Send copies what it needs of m before it returns. It
+// Transport carries messages to other nodes. Send copies what it needs of m before it returns. It
 // never blocks and never calls back, and it returns false if there is no connection or no room.
 // Messages of one class arrive in the order of the calls. When the connection breaks, all later
 // ones are lost until Down and Up have been called.
@@ -81,7 +81,7 @@ type Config struct {
 	Transport   Transport
 	Shards      Shards     // required if there are parity disks
 	ReadSource  ReadSource // required if there are references
-	// Propose asks for a change of the agreed state (package meta). The server repeats the call until
+	// Propose asks for a change of the cluster state (package meta). The node repeats the call until
 	// Apply brings the change, so an attempt may fail without a report. Propose must not block or call
 	// back.
 	Propose func(Proposal)
@@ -91,16 +91,16 @@ type Config struct {
 	// MiB. Beyond it, writes are acknowledged when they are durable.
 	LazyBytes int64
 	// FillRate bounds the copying of missing blocks over all links, in bytes per second; default 1
-	// GiB/s, negative: no bound. While hosts are at work, less is copied anyway. See SetFillRate.
+	// GiB/s, negative: no bound. While hosts are active, less is copied anyway. See SetFillRate.
 	FillRate int64
 }
 
-// Proposal is a change of the agreed state that a Server asks for.
+// Proposal is a change of the cluster state that a Server asks for.
 type Proposal struct {
 	Kind   ProposalKind
 	Link   placement.LinkID
 	Member placement.Member // the member that the proposal is about
-	By     placement.Member // this server's member
+	By     placement.Member // this node's member
 	Ver    uint64           // the link's version; the proposal is void under any other
 }
 
@@ -112,18 +112,18 @@ const (
 	// knows to be missing (R9). The head proposes it, or a member in sync that has come to miss blocks,
 	// for itself.
 	Rejoined ProposalKind = iota + 1
-	// Filled says that Member, which is this server's, misses no block any more, or only
+	// Filled says that Member, which is this node's, misses no block any more, or only
 	// blocks that no member has.
 	Filled
 	// Complain says that the head has not been able to replicate to Member for
-	// Times.Complain (docs/protocol.md, Exclusion). If Member is this server's, its disk
+	// Times.Complain (docs/protocol.md, Exclusion). If Member is this node's, its disk
 	// has failed.
 	Complain
-	// Reopen asks for a new Ver, because this server's lease had lapsed (R5) and is back.
+	// Reopen asks for a new Ver, because this node's lease had lapsed (R5) and is back.
 	Reopen
-	// Fenced says that this server has stopped serving the link, as it was asked to.
+	// Fenced says that this node has stopped serving the link, as it was asked to.
 	Fenced
-	// Slow says that Member, which may be this server's, has taken longer than
+	// Slow says that Member, which may be this node's, has taken longer than
 	// Times.Complain for many of its latest records (docs/protocol.md, Exclusion).
 	Slow
 )
@@ -156,7 +156,7 @@ type LinkStatus struct {
 	Self    placement.Member
 	placement.Config
 	Filling placement.Members
-	Serving bool // the link is open under Ver, and this server has a lease as far as it knows
+	Serving bool // the link is open under Ver, and this node has a lease as far as it knows
 	State   string
 
 	InFlight int    // operations that are not committed
@@ -190,7 +190,7 @@ func (c *Config) setDefaults() {
 	}
 }
 
-// nowhere is the transport of a server that has no others.
+// nowhere is the transport of a node that has no others.
 type nowhere struct{}
 
 func (nowhere) Send(placement.NodeID, *wire.Message) bool { return false }

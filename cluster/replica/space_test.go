@@ -25,7 +25,7 @@ func (d *stubborn) Append(r *brick.Record) error {
 }
 
 // TestNoSpaceAtTheHead: a write for which the head has no space fails with just that,
-// and changes nothing anywhere. It is no failed disk: the head stays, and what comes
+// and changes nothing anywhere. It is no failed drive: the head stays, and what comes
 // when there is space is written.
 func TestNoSpaceAtTheHead(t *testing.T) {
 	w := newWorld(t, 9, 2, placement.Mirror)

@@ -9,7 +9,7 @@ import (
 )
 
 // R1 at a member: what belongs to another state of the disk, to another version
-// of the link, or to another server is not believed.
+// of the link, or to another node is not believed.
 
 // TestRevokedWhileItWaits: an operation waits, for its block or for the link to
 // open, when the disk's state moves. No barrier knows of it, so it must not be
@@ -59,7 +59,7 @@ func TestRevokedWhileItWaits(t *testing.T) {
 }
 
 // TestNewerDiskStateIsAwaited: a coordinator knows of a newer state of the disk
-// than this server. What it asks waits until that is here, too, and is answered
+// than this node. What it asks waits until that is here, too, and is answered
 // under it; so does what knows of a newer version of the link.
 func TestNewerDiskStateIsAwaited(t *testing.T) {
 	for _, kind := range []OpKind{Read, Write} {
@@ -90,8 +90,8 @@ func TestNewerDiskStateIsAwaited(t *testing.T) {
 	}
 }
 
-// TestForeignCoordinatorIsRefused: a server can neither write nor cancel in the name of another
-// server's coordinator.
+// TestForeignCoordinatorIsRefused: a node can neither write nor cancel in the name of another
+// node's coordinator.
 func TestForeignCoordinatorIsRefused(t *testing.T) {
 	w := newWorld(t, 1, 3, placement.Mirror)
 	w.opened()

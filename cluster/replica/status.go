@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// Status returns the state of each link of this server, in the order of LinkID.
+// Status returns the state of each link of this node, in the order of LinkID.
 func (s *Server) Status() []LinkStatus {
 	var out []LinkStatus
 	for _, l := range s.allMembers() {
@@ -26,7 +26,8 @@ func (l *linkMember) status() LinkStatus {
 	st := LinkStatus{
 		Link: l.id, Members: slices.Clone(l.agreed.nodes), Self: l.self, Config: l.m.Config(), Filling: l.filling,
 		Serving: l.mayServe(now, false) == wire.OK, State: l.m.State().String(), InFlight: l.used,
-		Missing: uint64(max(0, l.store.MissingCount(l.id))), Copied: l.backfill.copied, Rate: l.backfill.rate.last, Joining: -1, Since: l.verSince, Full: l.full || l.backfill.full,
+		Missing: uint64(max(0, l.store.MissingCount(l.id))), Copied: l.backfill.copied, Rate: l.backfill.rate.last,
+		Joining: -1, Since: l.verSince, Full: l.full || l.backfill.full,
 	}
 	if l.m.Joining() {
 		st.Joining = 1
@@ -41,7 +42,7 @@ func (l *linkMember) status() LinkStatus {
 	return st
 }
 
-// Load returns how busy this server is, as it tells others.
+// Load returns how busy this node is, as it tells others.
 func (s *Server) Load() (l wire.Load) {
 	s.meter.fill(&l)
 	return l
@@ -60,7 +61,7 @@ func (s *Server) Throttle(n int) time.Duration { return s.fill.take(s.now(), n) 
 // SetFillRate changes Config.FillRate.
 func (s *Server) SetFillRate(bytesPerSecond int64) { s.fill.set(bytesPerSecond) }
 
-// Close ends the server's service. Operations under way are answered NotReady, though some may
+// Close ends the node's service. Operations in flight are answered NotReady, though some may
 // still take effect, and no new ones start. The transport has to be closed before; the brick is
 // closed afterwards, and may still make records durable.
 func (s *Server) Close() {
@@ -94,7 +95,7 @@ func (l *linkMember) close() {
 	}
 }
 
-// Prefetch reads a chunk into the cache, if the disk is not busy.
+// Prefetch reads a chunk into the cache, if the drive is not busy.
 func (s *Server) Prefetch(key placement.Key) {
 	d := s.view.Load().disk(key)
 	if d == nil {

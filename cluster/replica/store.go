@@ -9,24 +9,24 @@ import (
 	"petal/placement"
 )
 
-// store is one of the server's bricks, with what the server knows about it. Each member has the
-// store that its link lies on. While a link moves from one brick to another, it has a member on
+// store is one of the node's bricks, with what the node knows about it. Each member has the
+// store that its link is stored on. While a link moves from one brick to another, it has a member on
 // each, and one of them is behind the other. So all knowledge of buckets and blocks belongs to the
-// brick, and the two members treat each other as if they were on two servers.
+// brick, and the two members treat each other as if they were on two nodes.
 type store struct {
 	Store
 	s              *Server
-	number         uint32 // as the agreed state has it; 0: the first
+	number         uint32 // as the cluster state has it; 0: the first
 	lostRecords    bool   // records were lost from its journal
 	leftoversFound bool   // what has been left behind on it is being discarded; under Server.mu
 
-	silent atomic.Bool // the disk does not answer
+	silent atomic.Bool // the drive does not answer
 
 	locks   blocklock.Table
 	history history
 
-	leaving map[placement.LinkID]bool // what there is of them is being discarded; under Server.mu
-	empty   map[placement.LinkID]bool // and has been, and nothing has come since; under Server.mu
+	leaving map[placement.LinkID]bool // links whose data is being discarded; under Server.mu
+	empty   map[placement.LinkID]bool // links that were discarded and not written since; under Server.mu
 
 	inDoubt map[placement.LinkID][]*brick.Record // found when the brick was opened; a new member takes those of its link. Under Server.mu
 
@@ -35,12 +35,13 @@ type store struct {
 	avail       atomic.Uint64 // bytes
 	mergeRoom   atomic.Uint64 // bytes for merges, when it was last short of space
 	lowSpaceAt  atomic.Int64  // when it was last short of space
-	spaceSentAt atomic.Int64  // when that was last said
+	spaceSentAt atomic.Int64  // time at which the free space was last reported
 }
 
-// addStore adds a brick to the server's, with what opening it has found.
+// addStore adds a brick to the node's, with what opening it has found.
 func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
-	st := &store{Store: b, s: s, number: number, lostRecords: rec != nil && len(rec.Lost) > 0, leaving: map[placement.LinkID]bool{}, empty: map[placement.LinkID]bool{}}
+	st := &store{Store: b, s: s, number: number, lostRecords: rec != nil && len(rec.Lost) > 0,
+		leaving: map[placement.LinkID]bool{}, empty: map[placement.LinkID]bool{}}
 	st.history.init(s.c.Times)
 	s.takeRecovery(st, rec)
 	s.mu.Lock()
@@ -49,9 +50,9 @@ func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
 	st.meterSpace(s.now())
 }
 
-// Add has the server serve the links that lie on a further brick. number is the brick's in the
-// agreed state, and rec is what opening it has found. Add is called after the Apply of a state in
-// which the brick is confirmed, and not at the same time as Apply.
+// Add starts serving the links of an additional brick. number identifies the brick in the cluster state, and
+// rec is the result of its recovery. Call Add after, and not concurrently with, the Apply of a state that
+// confirms the brick.
 func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
@@ -59,8 +60,8 @@ func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 	s.updateMembers(s.view.Load())
 }
 
-// Silent tells the server that a brick's disk has stopped answering, or answers again. While it
-// does not answer, its links are left to the other copies, where there are any.
+// Silent reports that a brick's drive has stopped or resumed responding. Meanwhile its links are left to
+// their other copies, if any.
 func (s *Server) Silent(number uint32, silent bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {
@@ -69,8 +70,8 @@ func (s *Server) Silent(number uint32, silent bool) {
 	}
 }
 
-// Remove has the server forget a further brick. No link may lie on it, and none of its data may be
-// under discard. The caller closes the brick.
+// Remove forgets an additional brick, which must have no links and no discard in progress. The caller closes
+// the brick.
 func (s *Server) Remove(number uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,7 +85,7 @@ func (s *Server) bricks() []*store {
 	return s.stores
 }
 
-// storeOf returns the brick that a link lies on, or nil if it is not open. s.mu is held.
+// storeOf returns the brick that a link is stored on, or nil if it is not open. s.mu is held.
 func (s *Server) storeOf(v *linkView) *store {
 	for _, st := range s.stores {
 		if st.number == v.brick {

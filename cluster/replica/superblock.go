@@ -11,8 +11,8 @@ import (
 )
 
 // superWrites are the changes of links in the brick's superblock that have to be written (R14). All
-// changes that come while one write is under way, and all that one Apply brings, go with the next
-// write: a start or a failure changes all links of a server at once, and each write takes two
+// changes that come while one write is in progress, and all that one Apply brings, go with the next
+// write: a start or a failure changes all links of a node at once, and each write takes two
 // syncs. Only the caller that asked for a change waits for it.
 type superWrites struct {
 	mu      sync.Mutex
@@ -94,8 +94,8 @@ func shortVer(ver uint64) uint32 {
 	return uint32(ver)
 }
 
-// recordVersion writes down under which version this server serves the link, so that a disk or an
-// agreed state that was set back is noticed, and the resync bound with it.
+// recordVersion stores the resync bound and the version under which this node serves the link, so that a
+// rolled-back brick or cluster state is detected.
 func (l *linkMember) recordVersion(ver uint64, solo bool) {
 	x := &l.resyncBound
 	both := !solo
@@ -115,7 +115,7 @@ func (l *linkMember) recordVersion(ver uint64, solo bool) {
 	l.afterUnlock = append(l.afterUnlock, func() {
 		l.store.updateLinkVersion(l.id, change, func(err error) {
 			if err != nil {
-				l.s.c.Log.Error("cannot note the link's version", "link", l.id, "ver", ver, "error", err)
+				l.s.c.Log.Error("cannot store the link's version in the superblock", "link", l.id, "ver", ver, "error", err)
 				return
 			}
 			l.runLocked(func() {

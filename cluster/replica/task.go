@@ -15,7 +15,7 @@ import (
 	"petal/placement"
 )
 
-// task is what a server does about one operation, or about one record that
+// task is what a node does about one operation, or about one record that
 // another member sent. It is pooled; so its func values are made once.
 //
 //	Do -> block lock -> (rest of the blocks read) -> admitted -> committed -> done
@@ -31,7 +31,7 @@ type task struct {
 	op      *Op // the operation to answer; nil: none
 	result  wire.Status
 	bucket  placement.Bucket
-	ver     uint64        // of the link when the op came: under another it is not admitted
+	ver     uint64        // link version on arrival; the op is admitted under no other
 	arrived time.Duration // when the op came; 0: its coordinator is in this process
 
 	lock blocklock.Lock
@@ -42,13 +42,13 @@ type task struct {
 	buf        *slab.Buf // its data: a reference
 	ref        uint64    // in the link member's table
 	ackedEarly bool      // committed in the brick before it was durable (write-back)
-	mapped     bool      // what it writes has space already
+	mapped     bool      // the blocks that it writes are already allocated
 	watch      *Watch    // of a MoveSeals, from before it read the seals
 	users      atomic.Int32
 
 	reader blockReader // reads blocks for it
 
-	next        *task // in one of the link member's lists, or of the server's
+	next        *task // in one of the link member's lists, or of the node's
 	retry       func(*task)
 	parkedSince time.Duration // when the task began to wait
 	vver        uint64        // of the op
@@ -150,7 +150,7 @@ func (t *task) begin() {
 	}
 }
 
-// locked goes on when the task has the block lock: every earlier write of the blocks that was
+// locked continues when the task has the block lock: every earlier write of the blocks that was
 // admitted here is committed.
 func (t *task) locked() {
 	op := t.op
@@ -220,7 +220,7 @@ func (t *task) admit() {
 
 // admitLocked and similar functions return these beside the statuses of wire.
 const (
-	admitted   wire.Status = 0xff - iota // the task is under way, or parked
+	admitted   wire.Status = 0xff - iota // the task is in progress, or parked
 	ackedEarly                           // and the write is acknowledged and visible already
 	lowOnSpace                           // a member has no space for it, if it needs any
 	tookEffect                           // the op took effect before (R12)
@@ -232,7 +232,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 		return wire.Canceled
 	}
 	if l.closed || l.ver != t.ver || t.diskChanged() {
-		return wire.NotReady // this server does not know what another has done with the op meanwhile
+		return wire.NotReady // another node may have handled the op meanwhile
 	}
 	stamp, excluded, verdict := l.m.Admit(t.bucket, now)
 	switch verdict {
@@ -317,7 +317,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 	t.unuse()
 }
 
-// checkAge returns TooOld if the operation has been under way for too long (R13). An operation of a
+// checkAge returns TooOld if the operation has been in flight for too long (R13). An operation of a
 // coordinator in this process can be cancelled at any time and needs no such bound.
 func (t *task) checkAge(now time.Duration) wire.Status {
 	if t.op.ID.Coordinator == uint32(t.s.c.Self) {

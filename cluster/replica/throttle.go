@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// throttle is a token bucket on the server's clock. It allows rate bytes per second, and a tenth of
+// throttle is a token bucket on the node's clock. It allows rate bytes per second, and a tenth of
 // a second's worth at once.
 type throttle struct {
 	mu   sync.Mutex
@@ -44,19 +44,18 @@ func (x *throttle) take(now time.Duration, n int) time.Duration {
 	return 0
 }
 
-// Copying gives way to hosts, whether it is for a member that was away, for a new one, or to share
-// the load. While hosts are at work at a server, few chunks at a time are read there for others,
-// and few are copied to it. Otherwise as many as keep disk and network busy.
+// All background copying yields to hosts. While a node has host I/O, few chunks at a time are copied to or
+// from it. Otherwise enough are copied to keep the drive and the network busy.
 const (
 	copiesIdle = 32
 	copiesBusy = 2
-	// hostsFor is how long hosts count as being at work after an operation.
+	// hostsFor is how long hosts are considered active after an operation.
 	hostsFor = 100 * time.Millisecond
 	// copyQueueMax bounds how many wait in a copyQueue.
 	copyQueueMax = 4096
 )
 
-// copyQueue limits how many chunks are copied at a time. Those that wait go on in the order in
+// copyQueue limits how many chunks are copied at a time. Those that wait continue in the order in
 // which they came.
 type copyQueue struct {
 	mu      sync.Mutex
@@ -116,7 +115,7 @@ func (x *copyQueue) next(most int) (again []func()) {
 	return again
 }
 
-// hostActive records when a host was last at work here.
+// hostActive records the time of host I/O.
 func (s *Server) hostActive(now time.Duration) {
 	if last := s.lastHostIO.Load(); int64(now)-last > int64(hostsFor/10) {
 		s.lastHostIO.Store(int64(now))
@@ -129,7 +128,7 @@ func (s *Server) HostsAtWork() bool {
 	return last != 0 && s.now()-time.Duration(last) < hostsFor
 }
 
-// copyLimit returns how many chunks may be copied at a time, to this server or from it.
+// copyLimit returns how many chunks may be copied at a time, to this node or from it.
 func (s *Server) copyLimit() int {
 	if s.HostsAtWork() {
 		return copiesBusy

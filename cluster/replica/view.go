@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// view is the part of the agreed state that this server needs. It is immutable; Apply makes the
+// view is the part of the cluster state that this node needs. It is immutable; Apply makes the
 // next one.
 type view struct {
 	index    uint64      // of raft
@@ -19,9 +19,9 @@ type view struct {
 	parts    [256]part   // by the number of the family
 	newDisks []*diskView // those that the view before did not have
 	gmaps    map[uint32]*placement.GMap
-	// release is the lowest among the servers.
+	// release is the lowest among the nodes.
 	release uint32
-	links   []linkView // those that this server is a member of, by LinkID: one for each member
+	links   []linkView // those that this node is a member of, by LinkID: one for each member
 	// version returns the agreed version of any link: 0 if there is no such link yet, the
 	// greatest number if its placement has been removed.
 	version func(placement.LinkID) uint64
@@ -33,20 +33,20 @@ type part struct {
 	families map[placement.Family]*familyView
 }
 
-// familyView is a disk's family of epoch nodes.
+// familyView is a disk's family of epochs.
 type familyView struct {
 	gmap uint32 // by which its chunks are spread
 	next placement.Epoch
-	// seen is the greatest node of any record that this server has got: if it is not below
-	// next, the state here is behind.
+	// seen is the highest epoch of any received record. If it is not below next, this node's cluster state is
+	// out of date.
 	seen *atomic.Uint32
 }
 
 // in reports whether the family is there, and spread by that gmap.
 func (f *familyView) in(gmap uint32) bool { return f != nil && f.gmap == gmap }
 
-// behind reports whether this server has a record of a node that it does not know of yet:
-// it must not read before it does, since the record may be acknowledged.
+// behind reports whether this node has a record of an epoch that it does not know yet. It must serve no read
+// until it does, because the record may have been acknowledged.
 func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
 // clone returns a copy that may be changed.
@@ -80,7 +80,7 @@ func (p *part) setFamily(now *meta.Family) {
 
 func (v *view) part(f placement.Family) *part { return &v.parts[f%placement.Family(len(v.parts))] }
 
-// diskKey names a virtual disk by its first epoch node, which never changes.
+// diskKey names a virtual disk by its first epoch, which never changes.
 type diskKey struct {
 	family placement.Family
 	epoch  placement.Epoch
@@ -91,23 +91,23 @@ type diskView struct {
 	vver      uint64
 	held      bool              // new writes wait for a cut
 	readsHeld bool              // and so do reads
-	lineage   []placement.Epoch // where it is now, and the ancestors, newest first
+	lineage   []placement.Epoch // the current epoch and its ancestors, newest first
 	layers    []layer           // the references along the lineage, youngest first
-	own       int               // how many of them only this disk has written to
-	into      placement.Epoch   // where its writes go, if it is a fold (meta.Fold); else 0
-	merges    bool              // it is a fold whose child goes
+	own       int               // number of epochs in lineage that only this disk has written to
+	into      placement.Epoch   // epoch that receives the writes of a merge; 0 for other disks
+	merges    bool              // it is a merge that removes the child epoch
 	yields    bool              // background work writes it, and leaves the last space of a brick to hosts
-	over      []brick.Over      // of a fold whose children stay: the nodes through which the node is read
+	over      []brick.Over      // for a merge that keeps the children: the epochs through which the parent is read
 	family    *familyView
 	gmap      *placement.GMap
 	routes    routeTable
 }
 
-// target returns the node that the disk's writes go to.
+// target returns the epoch that receives the disk's writes.
 func (d *diskView) target() placement.Epoch { return cmp.Or(d.into, d.lineage[0]) }
 
 // routeTable has, by position, the members that operations on the links of a gmap go to; nil if
-// this server is no member of the link. All disks of a gmap share one.
+// this node is no member of the link. All disks of a gmap share one.
 type routeTable []atomic.Pointer[linkMember]
 
 // linkView is a link as agreed.
@@ -115,11 +115,11 @@ type linkView struct {
 	id      placement.LinkID
 	nodes   []placement.NodeID // its members, by slot; 0: none
 	self    placement.Member
-	brick   uint32 // of this server's, on which it lies
+	brick   uint32 // of this node's, on which it lies
 	config  placement.Config
 	filling placement.Members
 	parity  bool // it has shard places
-	fenced  bool // this server is to stop serving (docs/protocol.md, Exclusion)
+	fenced  bool // this node is to stop serving (docs/protocol.md, Exclusion)
 }
 
 // node returns the member in a slot, 0 if there is none.
@@ -130,15 +130,14 @@ func (l *linkView) node(m placement.Member) placement.NodeID {
 	return 0
 }
 
-// blank reports whether this server's data of the link are worth nothing.
+// blank reports whether this member's data is invalid and must be copied in full.
 func (l *linkView) blank() bool { return l.config.Blank.Has(l.self) }
 
-// same reports whether nothing has changed.
 func (l *linkView) same(o *linkView) bool {
 	return l.config == o.config && l.filling == o.filling && l.fenced == o.fenced && l.self == o.self && l.brick == o.brick && slices.Equal(l.nodes, o.nodes)
 }
 
-// members returns a link as each of this server's members sees it. There is none, one, or two while
+// members returns a link as each of this node's members sees it. There is none, one, or two while
 // the link moves between bricks.
 func (v *view) members(id placement.LinkID) []linkView {
 	from, _ := slices.BinarySearchFunc(v.links, id, func(l linkView, id placement.LinkID) int { return compareLinks(l.id, id) })
@@ -149,7 +148,7 @@ func (v *view) members(id placement.LinkID) []linkView {
 	return v.links[from:to]
 }
 
-// onBrick returns the link if it lies on that brick of this server, otherwise nil.
+// onBrick returns the link if it is stored on that brick of this node, otherwise nil.
 func (v *view) onBrick(id placement.LinkID, brick uint32) *linkView {
 	all := v.members(id)
 	for i := range all {
@@ -160,7 +159,7 @@ func (v *view) onBrick(id placement.LinkID, brick uint32) *linkView {
 	return nil
 }
 
-// hasSoleCopy reports whether a link lies on that brick of this server of which no other member has
+// hasSoleCopy reports whether a link is stored on that brick of this node of which no other member has
 // everything.
 func (v *view) hasSoleCopy(brick uint32) bool {
 	return slices.ContainsFunc(v.links, func(l linkView) bool {
@@ -168,7 +167,7 @@ func (v *view) hasSoleCopy(brick uint32) bool {
 	})
 }
 
-// preference says how well this member is suited for operations, compared with the server's other
+// preference says how well this member is suited for operations, compared with the node's other
 // member: the head takes all of them, and a member that has never been complete is the last choice.
 func (l *linkView) preference() int {
 	switch {
@@ -182,7 +181,7 @@ func (l *linkView) preference() int {
 	return 0
 }
 
-// see notes the epoch node of a record that is about to be taken.
+// see notes the epoch of a record that is about to be taken.
 func (v *view) see(k placement.Key) {
 	f := v.part(k.Family).families[k.Family]
 	if f == nil || k.Node < f.next {
@@ -193,16 +192,16 @@ func (v *view) see(k placement.Key) {
 	}
 }
 
-// disk returns the virtual disk that has a family's node as its first one, or nil.
+// disk returns the disk whose family and first epoch match the key, or nil.
 func (v *view) disk(k placement.Key) *diskView {
 	return v.part(k.Family).disks[diskKey{k.Family, k.Node}]
 }
 
-// left reports whether the disk is no more, or goes on in another family.
+// left reports whether the disk was deleted or has moved to another family.
 func (v *view) left(k placement.Key) bool {
 	f := v.part(k.Family).families[k.Family]
 	return f != nil && k.Node < f.next && v.disk(k) == nil
 }
 
-// member returns the link member for a bucket of the disk's gmap, nil if this server has none.
+// member returns the link member for a bucket of the disk's gmap, nil if this node has none.
 func (d *diskView) member(b placement.Bucket) *linkMember { return d.routes[d.gmap.Table[b]].Load() }

@@ -18,7 +18,7 @@ import (
 	"petal/placement"
 )
 
-// world is a few servers in one thread: a virtual clock, a network that encodes
+// world is a few nodes in one thread: a virtual clock, a network that encodes
 // and decodes, disks in memory, and an oracle in raft's place. All chance comes
 // from one seed.
 type world struct {
@@ -27,7 +27,7 @@ type world struct {
 	now     time.Duration
 	queue   events
 	seq     uint64
-	nodes   []*node // by server id - 1
+	nodes   []*node // by node id - 1
 	gmap    *placement.GMap
 	index   uint64
 	release uint32
@@ -42,7 +42,7 @@ type world struct {
 	sent    map[wire.Kind]int
 	opNo    uint64
 	lends   bool // memory may be left with a record that nobody decides
-	idle    bool // the present event was a disk that had nothing to do
+	idle    bool // the current event was a disk that had nothing to do
 	lanes   map[[3]uint32]time.Duration
 	epoch   map[[2]placement.NodeID]int // of the connection of a pair
 	up      map[[2]placement.NodeID]bool
@@ -70,7 +70,7 @@ func (q *events) Pop() any {
 	return x
 }
 
-// node is a server of the world, perhaps down.
+// node is a node of the world, perhaps down.
 type node struct {
 	w       *world
 	id      placement.NodeID
@@ -278,7 +278,7 @@ func (w *world) wires() {
 	}
 }
 
-// cut and heal part two servers and connect them again.
+// cut and heal part two nodes and connect them again.
 func (w *world) cut(a, b placement.NodeID) { w.cutOf[pair(a, b)] = true; w.wires() }
 func (w *world) heal(a, b placement.NodeID) {
 	delete(w.cutOf, pair(a, b))
@@ -298,7 +298,7 @@ func oneThread(t *testing.T) {
 	}
 }
 
-// newWorld returns n servers that run, with one virtual disk spread over them by
+// newWorld returns n nodes that run, with one virtual disk spread over them by
 // a scheme, all in sync.
 func newWorld(t testing.TB, seed uint64, n int, scheme placement.Scheme) *world {
 	t.Helper()
@@ -382,8 +382,8 @@ func (n *node) optionsOf(d *brick.Disk) brick.Options {
 	return o
 }
 
-// start starts a server's process: a new incarnation, for which the oracle bumps
-// the ver of each link where the server is in sync.
+// start starts a node's process: a new incarnation, for which the oracle bumps
+// the ver of each link where the node is in sync.
 func (n *node) start() {
 	w := n.w
 	b, rec, err := brick.Open(n.options())
@@ -416,7 +416,7 @@ func (n *node) start() {
 	}
 }
 
-// on returns the members of a server.
+// on returns the members of a node.
 func (l *linkView) on(id placement.NodeID) (on placement.Members) {
 	for m, srv := range l.nodes {
 		if srv == id {
@@ -455,7 +455,7 @@ func (n *node) stop(power bool) {
 	n.w.wires()
 }
 
-// head is the server that orders a chunk's writes, as agreed.
+// head is the node that orders a chunk's writes, as agreed.
 func (w *world) head(c placement.Chunk) *node {
 	l := w.link(w.gmap.LinkOf(placement.BucketOf(testFamily, c)))
 	return w.node(l.nodes[l.config.Head])

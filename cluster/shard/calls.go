@@ -13,19 +13,18 @@ import (
 // What a Call asks for, in its Code. The numbers are the protocol's.
 const (
 	codeRead    = 1 // the blocks of one mark, by way of the cache; a Got answers
-	codeReadRun = 2 // those of up to a run of marks, from the disk; a Got answers each
+	codeReadRun = 2 // those of up to a run of marks, from the drive; a Got answers each
 	codeList    = 3 // the chunks after Key; the answer is a Mark list
 	codeDrop    = 4 // the shards of the marks are deleted
-	codeCheck   = 5 // up to a run of chunks are read from the disk; the answer is a Checked list
+	codeCheck   = 5 // up to a run of chunks are read from the drive; the answer is a Checked list
 	codeRepair  = 6 // the blocks of one mark are copied from other members
 )
 
 // ListMax is the most chunks that List returns, or Drop takes.
 const ListMax = 1024
 
-// Link is a link as one agreed state has it. Its methods call bricks that hold copies or shards of it.
-// Their status is OK, or NotReady if the brick has not answered in Times.Barrier or goes by another
-// state, or says what else went wrong.
+// Link is a link as of one cluster state. Its methods call the bricks that hold its copies or shards. They
+// report NotReady if the brick does not answer within Times.Barrier or uses a different state.
 type Link struct {
 	ID     placement.LinkID
 	K, M   int          // 0 if it is mirrored
@@ -121,8 +120,8 @@ func statusTo(done func(wire.Status)) func(wire.Status, []byte) {
 	return func(st wire.Status, _ []byte) { done(st) }
 }
 
-// ReadRun reads blocks of 1 to brick.RunChunks chunks from a brick's disk, each at its node alone. got has
-// those that hold data and are sound, and is lent until done returns.
+// ReadRun reads blocks of 1 to brick.RunChunks chunks from a brick's drive, each from its own epoch only. got
+// holds the intact data blocks and is valid until done returns.
 func (l Link) ReadRun(at placement.Brick, marks []wire.Mark, done func(got []Blocks, st wire.Status)) {
 	c := &call{got: make([]Blocks, len(marks))}
 	c.done = func(st wire.Status, _ []byte) {
@@ -132,8 +131,8 @@ func (l Link) ReadRun(at placement.Brick, marks []wire.Mark, done func(got []Blo
 	l.call(at, codeReadRun, placement.Key{}, marks, c)
 }
 
-// Put has a holder store the blocks that up to brick.RunChunks stripes have of its shard. With OK they are
-// durable. They are not needed any more when Put returns.
+// Put stores the holder's shard of up to brick.RunChunks stripes. OK means that the blocks are durable. The
+// caller may release them when Put returns.
 func (l Link) Put(h Holder, f placement.Family, stripes []*Stripe, done func(wire.Status)) {
 	stripes = slices.DeleteFunc(slices.Clone(stripes), func(x *Stripe) bool { return x.Shard[h.Place].Have == 0 })
 	if len(stripes) == 0 {
@@ -160,10 +159,10 @@ func (l Link) Drop(at placement.Brick, marks []wire.Mark, done func(wire.Status)
 	l.call(at, codeDrop, placement.Key{}, marks, &call{done: statusTo(done)})
 }
 
-// List returns the next chunks that a brick has in the family of a key, with the blocks that it has
-// anything of: the link's, or if the key is a shard's, those of its place. They come after the key, or
-// are the first ones if its node is 0. There are more if there are ListMax. A list of shards has all that
-// any Put before it will ever leave there.
+// List returns a brick's next chunks in the key's family, with the blocks that it knows: the link's chunks
+// or, for a shard key, those of its place. The list starts after the key, or at the beginning if the key's
+// epoch is 0. A list of ListMax entries may have a continuation. A list of shards includes the effect of
+// every earlier Put.
 func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mark, wire.Status)) {
 	l.call(at, codeList, after, nil, &call{done: func(st wire.Status, body []byte) {
 		marks, ok := parseMarks(nil, body)
@@ -174,19 +173,19 @@ func (l Link) List(at placement.Brick, after placement.Key, done func([]wire.Mar
 	}})
 }
 
-// Repair has a member copy blocks that it can't read from the others. OK says that it has tried.
+// Repair asks a member to copy unreadable blocks from the others. OK means only that it has tried.
 func (l Link) Repair(at placement.Brick, bad wire.Mark, done func(wire.Status)) {
 	l.call(at, codeRepair, placement.Key{}, []wire.Mark{bad}, &call{done: statusTo(done)})
 }
 
-// Checked is what a brick has found of one chunk at one node. It is sent as it stands, little-endian.
+// Checked is the result of checking one chunk in one epoch. It is sent field by field, little-endian.
 type Checked struct {
 	Read    placement.Mask // blocks whose data the brick keeps
 	Bad     placement.Mask // those of them that are not what was written
 	Held    placement.Mask // blocks that have a Sum: also zeros and sealed ones
 	Missing placement.Mask // blocks that the copy knows to lack
 	InDoubt placement.Mask // blocks with a record that is not known to be committed
-	// Sum is equal on copies that are: the block's CRC32C, and of a sealed one mixed with the seal.
+	// Sum is equal on identical copies. It is the block's CRC32C, mixed with the seal if the block is sealed.
 	Sum [placement.BlocksPerChunk]uint32
 }
 

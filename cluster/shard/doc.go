@@ -1,4 +1,4 @@
-// Package shard keeps the shards of parity disks on this server's bricks, and reaches those on others.
+// Package shard keeps the shards of parity disks on this node's bricks, and reaches those on others.
 //
 //	replica: Read            keeper: Gather, Put, Drop, List, Check, Repair
 //	      \                    /

@@ -18,7 +18,7 @@ type Stripe struct {
 	Want  placement.ShardSet
 	Shard [placement.MaxShards]Blocks
 
-	// Sure is set by Gather if all holders have answered: what is still lacking, nobody has.
+	// Sure is set by Gather if all holders answered, so that no holder has the blocks still lacking.
 	Sure bool
 
 	asked, waiting, answered Holders
@@ -84,8 +84,8 @@ func (l Link) Compute(x *Stripe) {
 	}
 }
 
-// gather asks holders for the wanted shards of some stripes. For each that is away, late or bad it asks
-// as many others as it takes to have k in each row.
+// gather requests the wanted shards of some stripes. If a holder is down or late or its shard is damaged, it
+// asks enough others to get k blocks in each row.
 type gather struct {
 	Link
 	family  placement.Family
@@ -101,8 +101,8 @@ type gather struct {
 	first gatherCall // keeps its memory when the gather is used again
 }
 
-// Gather reads what it takes to Compute the wanted shards of up to brick.RunChunks stripes, as far as
-// that can be had. It reads from the disks, in runs.
+// Gather reads the available blocks that Compute needs for up to brick.RunChunks stripes. It reads from the
+// drives, in runs.
 func (l Link) Gather(f placement.Family, stripes []*Stripe, done func()) {
 	g := &gather{Link: l, family: f, stripes: stripes, code: codeReadRun, done: done}
 	g.mu.Lock()
@@ -151,7 +151,7 @@ func (g *gather) short(x *Stripe, coming Holders) (n int) {
 	return n
 }
 
-// choose returns the holders to ask next: those of the wanted shards, then this server, then the others.
+// choose returns the holders to ask next: those of the wanted shards, then this node, then the others.
 // Last come those that places move to, and those that seem to be down.
 func (g *gather) choose(x *Stripe) (ask Holders) {
 	there := x.Seal.Shards(g.K, g.M)
@@ -226,9 +226,9 @@ func (c *gatherCall) take(st wire.Status, _ []byte) {
 	c.g.step()
 }
 
-// Read reads the sealed blocks of a chunk for a host. got has those that could be had with the checksums
-// of seals, and is lent until done returns; seals is needed until then. sure says that no holder has the
-// others. A block that has rotted in its shard is put back.
+// Read reads the sealed blocks of a chunk for a host. got holds the blocks that match the checksums in seals.
+// got is valid, and seals must stay valid, until done returns. sure reports that no holder has the other
+// blocks. Corrupt blocks are rewritten in their shard.
 func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *Blocks, sure bool)) {
 	r, _ := reads.Get().(*read)
 	if r == nil {
@@ -241,7 +241,7 @@ func (s *Service) Read(link placement.LinkID, key placement.Key, seals *placemen
 	r.next()
 }
 
-// read is a Read under way. It takes one stripe after the other; there is hardly ever a second.
+// read is a Read in progress. It takes one stripe after the other; there is hardly ever a second.
 type read struct {
 	Link
 	key   placement.Key
@@ -270,7 +270,7 @@ func (r *read) next() {
 	seal := r.seals.Seal[bits.TrailingZeros16(uint16(r.left))]
 	r.stripe = Stripe{Seal: seal, Rows: r.seals.Under(seal), Want: 1 << r.place()}
 	r.left &^= r.stripe.Rows
-	// Only a gather whose one call has ended in time is sure to hear nothing more.
+	// Reuse a gather only if its single call finished in time; any other may still receive answers.
 	if r.g == nil || r.g.calls != 1 || r.g.first.late == nil {
 		r.g = &gather{stripes: []*Stripe{&r.stripe}, code: codeRead, done: r.take}
 	}

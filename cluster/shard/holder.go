@@ -13,24 +13,24 @@ import (
 	"petal/placement"
 )
 
-// Bounds of what others may have this server hold in memory. Beyond them the answer is NotReady.
+// Limits on the memory that callers can occupy on this node. Beyond them the answer is NotReady.
 const (
 	busyMax = 32 << 10 // blocks that wait for one brick
-	runsMax = 64       // that have come in part
+	runsMax = 64       // partly received runs
 )
 
-// holder answers the calls to this server's bricks.
+// holder answers the calls to this node's bricks.
 type holder struct {
 	s *Service
 
 	mu       sync.Mutex
 	busy     map[uint32]int                     // blocks that are being read or written, by brick
 	runs     map[placement.OpID][]*brick.Record // that have come in part
-	writing  map[place]int                      // how many runs of records are on their way to the disk
+	writing  map[place]int                      // how many runs of records are on their way to the drive
 	sweeping map[uint32]bool                    // bricks that are being swept; true: once more afterwards
 }
 
-// place is a shard place of a link, on one of this server's bricks.
+// place is a shard place of a link, on one of this node's bricks.
 type place struct {
 	link  placement.LinkID
 	i     int
@@ -85,7 +85,7 @@ func (r *request) end(err error) {
 }
 
 // enter counts blocks that are to wait for the brick, until leave. If too many do, it refuses the request:
-// callers give up and try again, but a disk that hangs keeps all that it was given.
+// callers give up and try again, but a drive that hangs keeps all that it was given.
 func (r *request) enter(blocks int) bool {
 	r.h.mu.Lock()
 	room := r.h.busy[r.brick]+blocks <= busyMax
@@ -105,9 +105,9 @@ func (r *request) leave(blocks int) {
 	r.h.busy[r.brick] -= blocks
 }
 
-// allowed reports whether the brick may answer. That it lacks a shard means something only if it has the
-// place. And but for reads, the caller must go by the same versions: what a former head has sent does not
-// count any more when the next one has its list.
+// allowed reports whether the brick may answer. The absence of a shard is meaningful only on the brick that
+// has its place. Except for reads, the caller must also use the same versions, so that a former head's
+// request cannot take effect after the next head has listed the shards.
 func (r *request) allowed(m *wire.Message) bool {
 	s := r.h.s.c.State()
 	f, shards := s.Family(r.key.Family.Disks()), r.key.Family.IsShards()
@@ -176,7 +176,7 @@ func (r *request) sendRead(op *brick.ReadOp) {
 	requests.Put(r)
 }
 
-// readRun reads the chunks of all marks from the disk, and lends them to then.
+// readRun reads the chunks of all marks from the drive, and lends them to then.
 func (r *request) readRun(then func([]brick.ReadOp)) {
 	blocks := len(r.marks) * placement.BlocksPerChunk
 	if !r.enter(blocks) {
@@ -249,7 +249,7 @@ func (r *request) check() {
 // set enters what a read has found.
 func (c *Checked) set(op *brick.ReadOp) (err error) {
 	s := op.Sums()
-	if op.Lineage[0] == 1 { // there zeros leave the map
+	if op.Lineage[0] == 1 { // the first epoch stores zeros as absent blocks
 		s.Zero |= op.Absent
 	}
 	c.Read, c.Held, c.Missing, c.Sum = s.Valid, s.Valid|s.Zero|s.Seals.Mask, s.Missing|s.Seals.Lost(), s.Sum

@@ -23,13 +23,13 @@ type Config struct {
 	Clock       times.Clock
 	Times       times.Times
 
-	// State returns the agreed state. It includes this process's start, and never goes back.
+	// State returns the cluster state. It includes this process's start, and never goes back.
 	State func() *meta.State
 	// Brick returns the open brick with a number, or nil.
 	Brick func(number uint32) *brick.Brick
-	// Send sends a message to another server, as replica.Transport does.
+	// Send sends a message to another node, as replica.Transport does.
 	Send func(to placement.NodeID, m *wire.Message) bool
-	// Run calls f where it may wait for the disk, unless the node is closing.
+	// Run calls f where it may wait for the drive, unless the node is closing.
 	Run func(f func())
 	// Repair is replica.Server.Repair.
 	Repair func(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func())
@@ -58,7 +58,7 @@ func New(c Config) *Service {
 // DegradedReads returns how many reads of sealed blocks needed parity since the start.
 func (s *Service) DegradedReads() uint64 { return s.degraded.Load() }
 
-// call is a request that waits for its answer. Whoever takes it out of Service.calls ends it.
+// call is a request awaiting its answer. The goroutine that removes it from Service.calls completes it.
 type call struct {
 	to    placement.NodeID
 	since time.Duration
@@ -105,7 +105,7 @@ func recycle(m *wire.Message) {
 	messages.Put(m)
 }
 
-// send sends a message to a server, which may be this one.
+// send sends a message to a node, which may be this one.
 func (s *Service) send(to placement.NodeID, m *wire.Message) bool {
 	if to != s.c.Self {
 		return s.c.Send(to, m)
@@ -168,7 +168,7 @@ func (s *Service) keepTicking() {
 	}
 }
 
-// tick tells of the calls that are late, and ends those whose time is up.
+// tick reports late calls and fails those that have timed out.
 func (s *Service) tick() {
 	now := s.c.Clock.Now()
 	var late []func()
@@ -203,7 +203,7 @@ func (s *Service) giveUp(which func(*call) bool) {
 	}
 }
 
-// Down says that the connection to a server is lost, with all messages under way.
+// Down says that the connection to a node is lost, with all messages in flight.
 func (s *Service) Down(peer placement.NodeID) {
 	s.holder.dropRuns(func(id placement.OpID) bool { return id.Coordinator == uint32(peer) })
 	s.giveUp(func(c *call) bool { return c.to == peer })

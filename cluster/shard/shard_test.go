@@ -8,7 +8,7 @@ import (
 	"petal/placement"
 )
 
-// TestLateHolder: a chunk has two stripes, and the answers for both come when other reads are under way.
+// TestLateHolder: a chunk has two stripes, and the answers for both come when other reads are in progress.
 func TestLateHolder(t *testing.T) {
 	w := newWorld(t)
 	seals, others := w.seal(w.stripe(0, 0b0101, 10), w.stripe(1, 0b1010, 20)), w.seal(w.stripe(2, 0b1111, 30))
@@ -40,8 +40,8 @@ func TestShardThatDiffersFromItsSeal(t *testing.T) {
 	}
 }
 
-// TestBrickThatHangs: callers give up and try again. What waits for the brick is bounded, and the server's
-// other bricks go on.
+// TestBrickThatHangs: callers give up and try again. What waits for the brick is bounded, and the node's
+// other bricks continue.
 func TestBrickThatHangs(t *testing.T) {
 	w := newWorld(t)
 	h, other := w.holder(1), placement.Brick{Server: 2, Number: 1}
@@ -103,8 +103,8 @@ func TestMoreShardsThanAList(t *testing.T) {
 	}
 }
 
-// FuzzReceive sends server 1 any message that wire lets through, and the next of its run, while a read waits
-// for the sender. Nothing may panic or stay under way.
+// FuzzReceive sends node 1 any message that wire lets through, and the next of its run, while a read waits
+// for the sender. Nothing may panic or stay in flight.
 func FuzzReceive(f *testing.F) {
 	w := newWorld(f)
 	seals := w.seal(w.stripe(0, placement.Full, 10))

@@ -87,8 +87,8 @@ func (r *request) write(m *wire.Message, records []*brick.Record) {
 	}
 }
 
-// write appends records of a place if may says so, and releases their data. From that moment until they
-// are durable the place gives no list. So a list that goes by a later state than may did has their effect.
+// write appends records of a place if may returns true, and releases their data. The place refuses listings
+// until they are durable, so a listing under a later state than may saw includes them.
 func (h *holder) write(b *brick.Brick, p place, records []*brick.Record, may func() bool, done func(error)) (began bool) {
 	defer release(records)
 	h.mu.Lock()
@@ -164,7 +164,7 @@ func (h *holder) sweep(number uint32, families []placement.Family, after placeme
 	}
 }
 
-// sweepFamily reports whether it has found something to delete in the first family. The sweep goes on after that.
+// sweepFamily reports whether it has found something to delete in the first family. The sweep continues after that.
 func (h *holder) sweepFamily(b *brick.Brick, number uint32, families []placement.Family, after placement.Key) bool {
 	s, f := h.s.c.State(), families[0]
 	family := s.Family(f.Disks())

@@ -21,12 +21,12 @@ import (
 	"petal/placement"
 )
 
-// world is three servers with a parity:2+1 disk, on one goroutine. Server i+1 has place i of the link on its
+// world is three nodes with a parity:2+1 disk, on one goroutine. Server i+1 has place i of the link on its
 // brick 0. Messages arrive at once, and bricks work only in settle.
 type world struct {
 	testing.TB
 	clock
-	Link     // as server 1 has it
+	Link     // as node 1 has it
 	family   placement.Family
 	pool     *slab.Pool
 	services []*Service
@@ -178,7 +178,7 @@ func (w *world) seal(stripes ...*Stripe) *placement.Seals {
 	return seals
 }
 
-// read has server 1 read the second chunk. The result gets the blocks that are right when the read ends.
+// read has node 1 read the second chunk. The result gets the blocks that are right when the read ends.
 func (w *world) read(seals *placement.Seals) *placement.Mask {
 	right := new(placement.Mask)
 	w.s.Read(w.ID, placement.Key{Family: w.family, Node: 1, Chunk: 1}, seals, func(got *Blocks, _ bool) {
