@@ -87,7 +87,7 @@ const (
 	todoMark                       // EffectMark
 	todoVoid                       // EffectDiscard
 	todoMiss                       // EffectStoreSyncPoint
-	todoSeal                       // EffectSealSyncPoint
+	todoSeal                       // EffectFinishSyncPoint
 	todoHand                       // marks that came with EffectStoreSyncPoint
 	todoDrop                       // EffectDropMarks
 )

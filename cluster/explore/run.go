@@ -54,12 +54,12 @@ func (s *state) step(x int, ev *link.Event, now time.Duration) {
 	}
 	for i := range fx {
 		switch fx[i].Kind {
-		case link.EffectWitness:
+		case link.EffectRecordVersion:
 			if v := &s.w.srv[x]; !fx[i].Solo && (s.k.Broken&RecordVersionOfTwoOnly == 0 || s.m[x].Config().Slots.Len() == 2) {
 				v.disk.both = uint8(fx[i].Ver)
 				v.again()
 			}
-			s.step(x, &link.Event{Kind: link.EventWitnessed, Ver: fx[i].Ver}, now)
+			s.step(x, &link.Event{Kind: link.EventVersionRecorded, Ver: fx[i].Ver}, now)
 		case link.EffectDropMarks:
 			if !s.w.srv[x].disk.dropping(&fx[i]) {
 				s.step(x, &link.Event{Kind: link.EventDropped}, now)
@@ -97,7 +97,7 @@ func (s *state) effect(x int, e *link.Effect) {
 		}
 		d.miss(s.inHand.marks)
 		d.later(todo{kind: todoMiss, bucket: uint8(e.Bucket), blocks: s.inHand.marks})
-	case link.EffectSealSyncPoint:
+	case link.EffectFinishSyncPoint:
 		b := uint8(e.Bucket)
 		if d.floor[b].before(small(e.Stamp)) {
 			d.floor[b] = small(e.Stamp)

@@ -20,7 +20,7 @@ func mirrored(t testing.TB) (write func(placement.Bucket)) {
 		step(i, Event{Kind: EventConfig, Config: placement.Config{Ver: 1, InSync: 3}, Index: 1})
 		step(i, Event{Kind: EventLease, Until: time.Hour, Index: 1})
 		step(i, Event{Kind: EventUp, Member: placement.Member(1 - i)})
-		step(i, Event{Kind: EventWitnessed, Ver: 1})
+		step(i, Event{Kind: EventVersionRecorded, Ver: 1})
 		step(i, Event{Kind: EventDropped})
 	}
 	msg := &Msg{Kind: MsgSummary, Ver: 1, First: true, Last: true}

@@ -18,7 +18,7 @@ func (m *Machine) AppendState(b []byte) []byte {
 	}
 	stamp := func(s placement.Stamp) { u(s.Ver, s.Seq) }
 	u(uint64(m.state), m.cfg.Ver, uint64(m.cfg.InSync), uint64(m.cfg.Head), uint64(m.cfg.Slots), uint64(m.cfg.Blank))
-	u(uint64(m.cause), uint64(m.up), uint64(m.knownAbsent), uint64(m.lastInSync), m.witnessed, m.session, uint64(m.dropping))
+	u(uint64(m.cause), uint64(m.up), uint64(m.knownAbsent), uint64(m.lastInSync), m.recordedVer, m.session, uint64(m.dropping))
 	u(bit(m.failed) | bit(m.syncPointsDone)<<1)
 	u(uint64(m.grant.until), m.grant.applied, bit(m.grant.live), uint64(m.grant.next.until), m.grant.next.index)
 	u(uint64(m.open.summaries), bit(m.open.planned), uint64(m.open.behind), bit(m.open.opened))
@@ -72,7 +72,7 @@ func (m *Machine) LoadState(b []byte) []byte {
 		Slots: placement.Members(u()), Blank: placement.Members(u())}
 	m.all = m.slotsOf(m.cfg)
 	m.cause, m.up, m.knownAbsent, m.lastInSync = Cause(u()), placement.Members(u()), placement.Members(u()), placement.Members(u())
-	m.witnessed, m.session, m.dropping = u(), u(), int(u())
+	m.recordedVer, m.session, m.dropping = u(), u(), int(u())
 	f := u()
 	m.failed, m.syncPointsDone = f&1 != 0, f&2 != 0
 	m.grant.until, m.grant.applied, m.grant.live = time.Duration(u()), u(), set()

@@ -24,7 +24,7 @@ const (
 	FaultDropMarksEarly                      // marks are dropped when the sync point is sent, not when the member is in sync
 	FaultAckSyncPointEarly                   // a sync point is acknowledged before it is stored
 	FaultForgetProposed                      // a join is forgotten although it is proposed
-	FaultSealEarly                           // a sync point is sealed before the tail is discarded
+	FaultFinishEarly                         // a sync point is finished before the tail is discarded
 	FaultNoIndex                             // R10 does not know of records that have left the journal (M12)
 	FaultKeepKnown                           // an excluded member keeps what it knew of the others
 	FaultTrustBlank                          // what the head remembers of a slot counts for the slot's new member

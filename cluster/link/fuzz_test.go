@@ -55,8 +55,8 @@ type honest struct {
 func (h *honest) step(ev Event) {
 	for _, e := range h.m.Step(&ev, h.now) {
 		switch e.Kind {
-		case EffectWitness:
-			h.todo = append(h.todo, Event{Kind: EventWitnessed, Ver: e.Ver})
+		case EffectRecordVersion:
+			h.todo = append(h.todo, Event{Kind: EventVersionRecorded, Ver: e.Ver})
 		case EffectDropMarks:
 			h.todo = append(h.todo, Event{Kind: EventDropped})
 		case EffectDiscard:
@@ -65,7 +65,7 @@ func (h *honest) step(ev Event) {
 			h.todo = append(h.todo, Event{Kind: EventMarked, Rec: e.Rec})
 		case EffectSendSyncPoint:
 			h.todo = append(h.todo, Event{Kind: EventSyncPointSent, Member: e.Member, Bucket: e.Bucket, Session: e.Session})
-		case EffectSealSyncPoint:
+		case EffectFinishSyncPoint:
 			h.todo = append(h.todo, Event{Kind: EventSyncPointStored, Bucket: e.Bucket})
 		}
 	}

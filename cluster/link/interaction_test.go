@@ -155,7 +155,8 @@ func (s *stage) say(i int, format string, a ...any) {
 }
 
 func (s *stage) begin(n int) {
-	*s = stage{t: s.t, out: s.out, todo: make([][]Event, n), disk: make([][]Record, n), done: make([]map[placement.Bucket]placement.Stamp, n), q: make([][][]Effect, n)}
+	*s = stage{t: s.t, out: s.out, todo: make([][]Event, n), disk: make([][]Record, n),
+		done: make([]map[placement.Bucket]placement.Stamp, n), q: make([][][]Effect, n)}
 	for i := range n {
 		s.q[i] = make([][]Effect, n)
 		s.done[i] = map[placement.Bucket]placement.Stamp{}
@@ -223,8 +224,8 @@ func (s *stage) effect(i int, e Effect) {
 	case EffectMark:
 		s.say(i, "mark %d:%s for %s", e.Rec.Bucket, e.Rec.Stamp, letters(e.Members))
 		later(Event{Kind: EventMarked, Rec: e.Rec})
-	case EffectWitness:
-		later(Event{Kind: EventWitnessed, Ver: e.Ver})
+	case EffectRecordVersion:
+		later(Event{Kind: EventVersionRecorded, Ver: e.Ver})
 	case EffectDropMarks: // there are none
 		s.step(i, Event{Kind: EventDropped})
 	case EffectSendRange:
@@ -232,11 +233,12 @@ func (s *stage) effect(i int, e Effect) {
 		s.sendRange(i, e)
 	case EffectSendSyncPoint:
 		s.say(i, "sends sync point %d at %s for %c, which is at %s: common up to %s", b, e.Stamp, 'A'+e.Member, e.Prev, e.Common)
-		s.q[i][e.Member] = append(s.q[i][e.Member], Effect{Msg: Msg{Kind: MsgSyncPoint, Ver: e.Ver, Bucket: b, Stamp: e.Stamp, Prev: e.Common, Session: e.Session, First: true, Last: true}})
+		s.q[i][e.Member] = append(s.q[i][e.Member], Effect{Msg: Msg{Kind: MsgSyncPoint, Ver: e.Ver, Bucket: b, Stamp: e.Stamp,
+			Prev: e.Common, Session: e.Session, First: true, Last: true}})
 		later(Event{Kind: EventSyncPointSent, Member: e.Member, Bucket: b, Session: e.Session})
 	case EffectStoreSyncPoint:
 		s.say(i, "blocks of %d go missing", b)
-	case EffectSealSyncPoint:
+	case EffectFinishSyncPoint:
 		s.say(i, "%d has its sync point at %s", b, e.Stamp)
 		s.done[i][b] = e.Stamp
 		later(Event{Kind: EventSyncPointStored, Bucket: b})
@@ -254,7 +256,8 @@ func (s *stage) sendRange(i int, e Effect) {
 	prev := e.Prev
 	for _, r := range s.disk[i] {
 		if r.Bucket == e.Bucket && prev.Before(r.Stamp) && !e.Stamp.Before(r.Stamp) {
-			s.q[i][e.Member] = append(s.q[i][e.Member], Effect{Msg: Msg{Kind: MsgRecover, Ver: e.Ver, Bucket: e.Bucket, Stamp: r.Stamp, Prev: prev, Excluded: r.Excluded | e.Members}})
+			s.q[i][e.Member] = append(s.q[i][e.Member], Effect{Msg: Msg{Kind: MsgRecover, Ver: e.Ver, Bucket: e.Bucket, Stamp: r.Stamp,
+				Prev: prev, Excluded: r.Excluded | e.Members}})
 			prev = r.Stamp
 		}
 	}

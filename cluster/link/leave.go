@@ -21,9 +21,9 @@ func (m *Machine) leave() {
 	m.rejoin()
 }
 
-// rejoinAnew repeats the request to rejoin, because the head or the connection to it is
+// restartRejoin repeats the request to rejoin, because the head or the connection to it is
 // new.
-func (m *Machine) rejoinAnew() {
+func (m *Machine) restartRejoin() {
 	m.clearFollowing()
 	m.become(Leaving)
 	m.settle(0)
@@ -45,10 +45,10 @@ func (m *Machine) rejoin() {
 	m.sendList(m.cfg.Head, Msg{Kind: MsgRejoin, Session: m.session}, m.durableStamps())
 }
 
-// mended handles a brick that works again. A member out of sync requests to rejoin, perhaps again; the sync
+// repaired handles a brick that works again. A member out of sync requests to rejoin, perhaps again; the sync
 // point will list what it missed. If the member has not been excluded yet, it reopens under a new ver, as
 // after a lapsed lease.
-func (m *Machine) mended() {
+func (m *Machine) repaired() {
 	switch {
 	case m.state == Out:
 		m.failed = false
@@ -83,7 +83,7 @@ func (m *Machine) receiveSyncPoint(from placement.Member, msg *Msg) {
 	b.joinStamp = msg.Stamp
 	b.storing = true
 	m.storing++
-	m.seal(msg.Bucket, b)
+	m.finishSyncPoint(msg.Bucket, b)
 	if m.broken(FaultAckSyncPointEarly) {
 		m.send(from, Msg{Kind: MsgAck, Bucket: msg.Bucket, Stamp: msg.Stamp})
 		b.following, b.last = b.following.With(m.o.Self), msg.Stamp
@@ -102,11 +102,11 @@ func (m *Machine) discard(b *bucket) {
 	b.last, b.have[m.o.Self] = b.committed, b.committed
 }
 
-// seal makes the sync point's stamp durable as the last committed stamp. It waits until the tail is
+// finishSyncPoint makes the sync point's stamp durable as the last committed stamp. It waits until the tail is
 // discarded, because that stamp would make the tail appear committed.
-func (m *Machine) seal(n placement.Bucket, b *bucket) {
-	if b.storing && (b.first == 0 || m.broken(FaultSealEarly)) {
-		m.emit(Effect{Kind: EffectSealSyncPoint, Bucket: n, Stamp: b.joinStamp})
+func (m *Machine) finishSyncPoint(n placement.Bucket, b *bucket) {
+	if b.storing && (b.first == 0 || m.broken(FaultFinishEarly)) {
+		m.emit(Effect{Kind: EffectFinishSyncPoint, Bucket: n, Stamp: b.joinStamp})
 	}
 }
 
@@ -131,7 +131,7 @@ func (m *Machine) discarded(r Record) {
 	for b.first != 0 {
 		m.shift(b)
 	}
-	m.seal(r.Bucket, b)
+	m.finishSyncPoint(r.Bucket, b)
 	m.settle(0)
 }
 

@@ -71,13 +71,13 @@ type Machine struct {
 	cause Cause             // of Closed
 	up    placement.Members // members whose ordered connection is up
 
-	witnessed  uint64 // ver that the brick has stored (R14)
-	undurable  int    // records taken but not yet durable
-	marking    int    // EffectMark in flight
-	discarding int    // EffectDiscard in flight
-	storing    int    // sync points whose last part is being stored
-	dropping   int    // EffectDropMarks in flight
-	failed     bool   // the brick failed a record: the member is not in sync again before EventMended
+	recordedVer uint64 // ver that the brick has stored (R14)
+	undurable   int    // records taken but not yet durable
+	marking     int    // EffectMark in flight
+	discarding  int    // EffectDiscard in flight
+	storing     int    // sync points whose last part is being stored
+	dropping    int    // EffectDropMarks in flight
+	failed      bool   // the brick failed a record: the member is not in sync again before EventRepaired
 
 	open           opening
 	join           joining           // head: the member that is rejoining
@@ -209,8 +209,8 @@ func (m *Machine) Step(ev *Event, now time.Duration) []Effect {
 		m.marked(ev.Rec, now)
 	case EventDiscarded:
 		m.discarded(ev.Rec)
-	case EventWitnessed:
-		m.witnessed = max(m.witnessed, ev.Ver)
+	case EventVersionRecorded:
+		m.recordedVer = max(m.recordedVer, ev.Ver)
 		m.settle(now)
 	case EventSyncPointSent:
 		m.syncPointSent(ev.Member, ev.Bucket, ev.Session, now)
@@ -219,8 +219,8 @@ func (m *Machine) Step(ev *Event, now time.Duration) []Effect {
 	case EventDropped:
 		m.dropping--
 		m.settle(now)
-	case EventMended:
-		m.mended()
+	case EventRepaired:
+		m.repaired()
 	case EventTick:
 		m.tick(now)
 	default:
@@ -243,7 +243,7 @@ func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 		m.dropVoidMarks(left)
 		if m.inSync() {
 			m.become(Settling)
-			m.emit(Effect{Kind: EffectWitness, Ver: c.Ver, Solo: m.alone() && m.all.Len() > 1})
+			m.emit(Effect{Kind: EffectRecordVersion, Ver: c.Ver, Solo: m.alone() && m.all.Len() > 1})
 		} else {
 			m.become(Leaving)
 		}
@@ -319,7 +319,7 @@ func (m *Machine) settle(now time.Duration) {
 	}
 	switch m.state {
 	case Settling:
-		if m.witnessed >= m.cfg.Ver && m.marking == 0 {
+		if m.recordedVer >= m.cfg.Ver && m.marking == 0 {
 			m.become(Opening)
 			m.beginOpening(now)
 		}

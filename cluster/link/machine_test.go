@@ -30,8 +30,8 @@ func (p *pair) step(i int, ev Event) {
 	fx := append([]Effect(nil), p.m[i].Step(&ev, p.now)...)
 	for _, e := range fx {
 		switch e.Kind {
-		case EffectWitness:
-			p.step(i, Event{Kind: EventWitnessed, Ver: e.Ver})
+		case EffectRecordVersion:
+			p.step(i, Event{Kind: EventVersionRecorded, Ver: e.Ver})
 		case EffectDropMarks:
 			p.step(i, Event{Kind: EventDropped})
 		case EffectSend:

@@ -73,7 +73,7 @@ func (m *Machine) receiveAsk(from placement.Member) {
 	case Opening:
 		m.exchange(0)
 	case Out:
-		m.rejoinAnew()
+		m.restartRejoin()
 	}
 }
 

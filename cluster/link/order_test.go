@@ -35,7 +35,8 @@ func TestOtherVersionsCountForNothing(t *testing.T) {
 		before := m.AppendState(nil)
 		for _, ver := range []uint64{m.Config().Ver - 1, m.Config().Ver + 1} {
 			for kind := MsgReplicate; kind <= MsgRejoin; kind++ {
-				msg := Msg{Kind: kind, Ver: ver, Bucket: 1, Stamp: at(2, 2), Prev: at(2, 1), Committed: at(2, 1), First: true, Last: true, List: []Entry{{1, at(2, 1)}}}
+				msg := Msg{Kind: kind, Ver: ver, Bucket: 1, Stamp: at(2, 2), Prev: at(2, 1), Committed: at(2, 1), First: true, Last: true,
+					List: []Entry{{1, at(2, 1)}}}
 				if kind == MsgAck {
 					msg.Stamp = at(2, 1)
 				}
@@ -153,7 +154,7 @@ func TestNoOpenWhileDiscarding(t *testing.T) {
 	config := func(in placement.Members) []Effect {
 		ver++
 		fx := m.Step(&Event{Kind: EventConfig, Config: placement.Config{Ver: ver, InSync: in}, Index: ver}, p.now)
-		m.Step(&Event{Kind: EventWitnessed, Ver: ver}, p.now)
+		m.Step(&Event{Kind: EventVersionRecorded, Ver: ver}, p.now)
 		m.Step(&Event{Kind: EventDropped}, p.now)
 		return fx
 	}
@@ -178,7 +179,7 @@ func TestRecoveredInOrder(t *testing.T) {
 	p.write(0, 1)
 	p.m[1].Step(&Event{Kind: EventConfig, Config: placement.Config{Ver: 3, InSync: 3}, Index: 3}, p.now)
 	p.durableOnly(1)
-	p.m[1].Step(&Event{Kind: EventWitnessed, Ver: 3}, p.now)
+	p.m[1].Step(&Event{Kind: EventVersionRecorded, Ver: 3}, p.now)
 	p.m[1].Step(&Event{Kind: EventDropped}, p.now)
 	for i, c := range []struct {
 		prev, s placement.Stamp

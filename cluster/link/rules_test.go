@@ -136,7 +136,7 @@ func TestMendedBrickReopens(t *testing.T) {
 	p := newPair(t, 2)
 	p.openAll()
 	p.step(1, Event{Kind: EventDurable, Failed: true})
-	p.step(1, Event{Kind: EventMended})
+	p.step(1, Event{Kind: EventRepaired})
 	if got := proposals(p.m[1], 0); p.m[1].State() != Closed || len(got) != 1 || got[0].What != ProposeReopen {
 		t.Fatalf("it is %s, and proposes %+v", p.m[1].State(), got)
 	}

@@ -32,7 +32,7 @@ func TestNoSyncPointWhileMarking(t *testing.T) {
 	}
 	step(Event{Kind: EventUp, Member: 0})
 	step(Event{Kind: EventConfig, Config: placement.Config{Ver: 2, InSync: 0b011, Head: 0}, Index: 1})
-	step(Event{Kind: EventWitnessed, Ver: 2})
+	step(Event{Kind: EventVersionRecorded, Ver: 2})
 	step(Event{Kind: EventDropped})
 	step(Event{Kind: EventMessage, Member: 0, Msg: &Msg{Kind: MsgAsk, Ver: 2}})
 	if m.State() != Opening || len(marks) != 1 || sent != 0 {
@@ -66,8 +66,8 @@ func TestNextJoinerIsAsked(t *testing.T) {
 			switch {
 			case e.Kind == EffectSend && e.Msg.Kind == MsgAsk:
 				asked = asked.With(e.Member)
-			case e.Kind == EffectWitness:
-				defer m.Step(&Event{Kind: EventWitnessed, Ver: e.Ver}, p.now)
+			case e.Kind == EffectRecordVersion:
+				defer m.Step(&Event{Kind: EventVersionRecorded, Ver: e.Ver}, p.now)
 			}
 		}
 		return asked

@@ -90,19 +90,19 @@ const (
 	EventMessage
 	EventMarked          // EffectMark of Rec is durable
 	EventDiscarded       // EffectDiscard of Rec is durable
-	EventWitnessed       // EffectWitness of Ver is durable
+	EventVersionRecorded // EffectRecordVersion of Ver is durable
 	EventSyncPointSent   // EffectSendSyncPoint to Member of Bucket is done: its last part is in progress in the ordered connection
-	EventSyncPointStored // EffectSealSyncPoint of Bucket is durable
+	EventSyncPointStored // EffectFinishSyncPoint of Bucket is durable
 	EventDropped         // an EffectDropMarks is durable
-	EventMended          // the brick, which failed a record for lack of space or was too slow to rejoin, works again
+	EventRepaired        // the brick, which failed a record for lack of space or was too slow to rejoin, works again
 	EventTick            // time has passed; see Machine.TickIn
 )
 
 var eventNames = [...]string{
 	EventConfig: "config", EventLease: "lease", EventFence: "fence", EventUp: "up", EventDown: "down",
 	EventAppended: "appended", EventDurable: "durable", EventMessage: "message", EventMarked: "marked",
-	EventDiscarded: "discarded", EventWitnessed: "witnessed", EventSyncPointSent: "sync-point-sent",
-	EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventMended: "mended", EventTick: "tick",
+	EventDiscarded: "discarded", EventVersionRecorded: "witnessed", EventSyncPointSent: "sync-point-sent",
+	EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventRepaired: "mended", EventTick: "tick",
 }
 
 func (k EventKind) String() string { return name(eventNames[:], uint8(k), "event") }
@@ -113,7 +113,7 @@ type Event struct {
 	Config    placement.Config // Config
 	Index     uint64           // Config, Lease: raft index
 	Until     time.Duration    // Lease, on the clock of Step's now
-	Ver       uint64           // Fence, Witnessed
+	Ver       uint64           // Fence, VersionRecorded
 	Member    placement.Member // Up, Down, Message, SyncPointSent
 	Bucket    placement.Bucket // SyncPointSent, SyncPointStored
 	Session   uint64           // SyncPointSent
@@ -140,9 +140,9 @@ const (
 	// EffectMark: Members lack Rec too, although its journal record does not say so.
 	// Pass EventMarked when that is durable (R7, R8).
 	EffectMark
-	// EffectWitness: the brick stores Ver and whether this member is alone in sync
-	// under it (R14). Then pass EventWitnessed.
-	EffectWitness
+	// EffectRecordVersion: the brick stores Ver and whether this member is alone in sync
+	// under it (R14). Then pass EventVersionRecorded.
+	EffectRecordVersion
 	// EffectSendRange: Member lacks the records of Bucket after Prev up to Stamp. Send
 	// each as Recover, in order, with Members added to its Excluded. The shell reads
 	// records that have left the journal from the chunks, and their stamps from the
@@ -176,9 +176,9 @@ const (
 	// blocks as missing here, after the commits of this Step and before anything
 	// appended later, and store the marks and history that came with it.
 	EffectStoreSyncPoint
-	// EffectSealSyncPoint: when all of Bucket's SyncPoint is durable, make Stamp the
+	// EffectFinishSyncPoint: when all of Bucket's SyncPoint is durable, make Stamp the
 	// bucket's last committed stamp, durably. Then pass EventSyncPointStored.
-	EffectSealSyncPoint
+	EffectFinishSyncPoint
 	// EffectDropMarks: forget all marks for Member that were made under a lower Ver,
 	// then pass EventDropped. Either Member is in sync and has stored what it lacks as
 	// missing blocks of its own, or this node is out of sync, and the head that lets
@@ -192,9 +192,9 @@ const (
 )
 
 var effectNames = [...]string{
-	EffectSend: "send", EffectCommit: "commit", EffectDiscard: "discard", EffectMark: "mark", EffectWitness: "witness",
+	EffectSend: "send", EffectCommit: "commit", EffectDiscard: "discard", EffectMark: "mark", EffectRecordVersion: "witness",
 	EffectSendRange: "send-range", EffectSendSyncPoint: "send-sync-point", EffectStoreSyncPoint: "store-sync-point",
-	EffectSealSyncPoint: "seal-sync-point", EffectDropMarks: "drop-marks",
+	EffectFinishSyncPoint: "seal-sync-point", EffectDropMarks: "drop-marks",
 	EffectOpened: "opened", EffectClosed: "closed", EffectPropose: "propose",
 }
 
@@ -235,16 +235,16 @@ type Effect struct {
 	Kind    EffectKind
 	What    Proposal          // Propose
 	Cause   Cause             // Closed
-	Solo    bool              // Witness
+	Solo    bool              // RecordVersion
 	All     bool              // SendSyncPoint
 	Blank   bool              // SendSyncPoint
 	Member  placement.Member  // Send, SendRange, SendSyncPoint, DropMarks, Propose
 	Members placement.Members // Mark, SendRange
-	Bucket  placement.Bucket  // SendRange, SendSyncPoint, StoreSyncPoint, SealSyncPoint
-	Ver     uint64            // Witness, SendRange, SendSyncPoint, DropMarks, Opened, Closed, Propose
+	Bucket  placement.Bucket  // SendRange, SendSyncPoint, StoreSyncPoint, FinishSyncPoint
+	Ver     uint64            // RecordVersion, SendRange, SendSyncPoint, DropMarks, Opened, Closed, Propose
 	Session uint64            // SendSyncPoint
 	Prev    placement.Stamp   // SendRange, SendSyncPoint
-	Stamp   placement.Stamp   // SendRange, SendSyncPoint, SealSyncPoint
+	Stamp   placement.Stamp   // SendRange, SendSyncPoint, FinishSyncPoint
 	Common  placement.Stamp   // SendSyncPoint
 	Till    placement.Stamp   // SendSyncPoint
 	Rec     Record            // Commit, Discard, Mark, Send of a Replicate

@@ -275,7 +275,7 @@ func (s *Server) routed(id placement.LinkID) *linkMember {
 // may need it.
 func (l *linkMember) begin(up map[placement.NodeID]uint64, lease leaseGrant) {
 	l.lock()
-	for m := range l.servers {
+	for m := range l.nodes {
 		if _, ok := up[l.node(placement.Member(m))]; ok && placement.Member(m) != l.self {
 			l.peer(placement.Member(m), true)
 		}
@@ -354,7 +354,7 @@ func (l *linkMember) replaceMembers(v *linkView) (changed placement.Members) {
 		if l.peers.Has(m) {
 			l.peer(m, false)
 		}
-		l.servers[m].Store(uint32(now))
+		l.nodes[m].Store(uint32(now))
 		l.latency[m] = l.s.latencyOf(now)
 	}
 	return changed
@@ -378,7 +378,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 	if l.m.State() != link.Open && l.m.State() != link.Opening && l.m.State() != link.Settling {
 		l.retryDue = true // answer the operations that wait for the link to open
 	}
-	l.reportSealed()
+	l.reportSyncPoints()
 	l.recountBarriers()
 	l.checkBarriers()
 	l.backfill.wake()

@@ -36,7 +36,7 @@ type backfill struct {
 	backoff       time.Duration // how long to wait if a pass brings nothing
 	pausedUntil   time.Duration // no fetch is sent before this time
 
-	sealed      []placement.Bucket // durable sync points not yet reported to the machine
+	syncPoints  []placement.Bucket // durable sync points not yet reported to the machine
 	reportTimer bool               // a timer will try again
 }
 

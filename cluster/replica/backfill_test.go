@@ -30,7 +30,8 @@ func TestBackfillBackoff(t *testing.T) {
 	for range 8 {
 		pauses = append(pauses, pass(0, 1))
 	}
-	if want := []time.Duration{backfillRetry, 2 * backfillRetry, 4 * backfillRetry, 8 * backfillRetry, 16 * backfillRetry, 32 * backfillRetry, backfillIdle, backfillIdle}; !slices.Equal(pauses, want) {
+	if want := []time.Duration{backfillRetry, 2 * backfillRetry, 4 * backfillRetry, 8 * backfillRetry, 16 * backfillRetry,
+		32 * backfillRetry, backfillIdle, backfillIdle}; !slices.Equal(pauses, want) {
 		t.Errorf("nobody has it: pauses of %v, want %v", pauses, want)
 	}
 	if got := pass(1, 1); got != backfillRetry {

@@ -89,14 +89,14 @@ func TestFilledNeedsACompleteMember(t *testing.T) {
 	} {
 		l.filling = x.filling
 		if x.slots {
-			l.servers[3].Store(9)
+			l.nodes[3].Store(9)
 		}
 		l.afterUnlock = nil
 		l.backfill.proposeDespiteLoss()
 		if got := len(l.afterUnlock) > 0; got != x.want {
 			t.Errorf("%s: filled: %t", x.what, got)
 		}
-		l.servers[3].Store(0)
+		l.nodes[3].Store(0)
 		l.afterUnlock = nil
 	}
 	l.filling = 0

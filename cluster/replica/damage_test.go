@@ -21,7 +21,8 @@ func TestDamagedInTransit(t *testing.T) {
 	w.ok(w.write(w.nodes[0], c, 0, a))
 	w.run(10 * time.Millisecond)
 
-	m := &wire.Message{Kind: wire.Write, Op: placement.OpID{Coordinator: 2, Incarnation: 1, Number: 99}, Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, To: 4096, VVer: 1, Ver: 1}
+	m := &wire.Message{Kind: wire.Write, Op: placement.OpID{Coordinator: 2, Incarnation: 1, Number: 99},
+		Key: placement.Key{Family: testFamily, Node: testEpoch, Chunk: c}, To: 4096, VVer: 1, Ver: 1}
 	x := w.op(w.nodes[1], Write, c, 0, 4096)
 	fillBuf(w.nodes[1].pool, &x.Op, pattern(2, 4096))
 	m.Sum, m.Data = x.Sum, append(m.Data, refOf(x.Buf))

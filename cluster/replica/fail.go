@@ -56,13 +56,13 @@ func (l *linkMember) checkSpace() {
 	if l.full && !l.broken && l.m.State() == link.Out && l.store.avail.Load() >= rejoinSpaceBytes {
 		l.full = false
 		l.s.c.Log.Info("rejoining a link because the drive has free space again", "link", l.id)
-		l.step(&link.Event{Kind: link.EventMended})
+		l.step(&link.Event{Kind: link.EventRepaired})
 	}
 }
 
-// checkDisk detects a drive failure that no write has reported because the link was idle or only read. It
+// checkDrive detects a drive failure that no write has reported because the link was idle or only read. It
 // also detects that the drive has stopped or resumed responding. The mutex is held.
-func (l *linkMember) checkDisk() {
+func (l *linkMember) checkDrive() {
 	err, silent := l.store.Failed(), l.store.silent.Load()
 	switch {
 	case l.broken:
@@ -76,6 +76,6 @@ func (l *linkMember) checkDisk() {
 	case !silent && l.silent && (l.m.State() == link.Out || l.m.State() == link.Closed):
 		l.silent = false
 		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
-		l.step(&link.Event{Kind: link.EventMended})
+		l.step(&link.Event{Kind: link.EventRepaired})
 	}
 }

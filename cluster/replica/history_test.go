@@ -139,7 +139,8 @@ func TestHistoryAcrossASyncPoint(t *testing.T) {
 	bucket := placement.BucketOf(1, 1)
 	at := func(seq uint64) placement.Stamp { return placement.Stamp{Ver: 1, Seq: seq} }
 	write := func(seq uint64) {
-		r := &brick.Record{Kind: brick.Zero, Key: key, Mask: 1, Link: id, Bucket: bucket, Ver: 1, Seq: seq, Done: func(r *brick.Record, _ error) { b.Commit(r) }}
+		r := &brick.Record{Kind: brick.Zero, Key: key, Mask: 1, Link: id, Bucket: bucket, Ver: 1, Seq: seq,
+			Done: func(r *brick.Record, _ error) { b.Commit(r) }}
 		if err := b.Append(r); err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ type linkMember struct {
 	id       placement.LinkID
 	self     placement.Member
 	blankVer uint64                            // version at which this member started blank, or 0
-	servers  [placement.MaxSlots]atomic.Uint32 // by Member; changed under the mutex
+	nodes    [placement.MaxSlots]atomic.Uint32 // by Member; changed under the mutex
 
 	verNow, headNow atomic.Uint64 // version and head, to be read without the mutex
 	readGate        atomic.Pointer[readGate]
@@ -115,7 +115,7 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	}
 	l.m = link.New(link.Options{Self: v.self, Copies: len(v.nodes), Admission: s.c.Times.Admission, Complain: s.c.Times.Complain})
 	for m, node := range v.nodes {
-		l.servers[m].Store(uint32(node))
+		l.nodes[m].Store(uint32(node))
 		l.latency[m] = s.latencyOf(node)
 	}
 	l.backfill.init(l)
@@ -126,12 +126,12 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 
 // node returns the member in a slot, 0 if there is none.
 func (l *linkMember) node(m placement.Member) placement.NodeID {
-	return placement.NodeID(l.servers[m].Load())
+	return placement.NodeID(l.nodes[m].Load())
 }
 
 // slotOf returns which member a node is; the first, if it has two.
 func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
-	for m := range l.servers {
+	for m := range l.nodes {
 		if id != 0 && l.node(placement.Member(m)) == id {
 			return placement.Member(m), true
 		}
@@ -141,8 +141,8 @@ func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
 
 // slots returns the occupied slots.
 func (l *linkMember) slots() (all placement.Members) {
-	for m := range l.servers {
-		if l.servers[m].Load() != 0 {
+	for m := range l.nodes {
+		if l.nodes[m].Load() != 0 {
 			all = all.With(placement.Member(m))
 		}
 	}
@@ -152,7 +152,7 @@ func (l *linkMember) slots() (all placement.Members) {
 // needsPair reports whether a node has two members of the link, so that messages have to name
 // theirs.
 func (l *linkMember) needsPair() bool {
-	for m := range l.servers {
+	for m := range l.nodes {
 		if first, there := l.slotOf(l.node(placement.Member(m))); there && first != placement.Member(m) {
 			return true
 		}
@@ -295,7 +295,7 @@ func (l *linkMember) do(e *link.Effect) {
 		l.tail = append(l.tail, e.Rec)
 	case link.EffectMark:
 		l.addMarks(e.Rec, e.Members)
-	case link.EffectWitness:
+	case link.EffectRecordVersion:
 		l.recordVersion(e.Ver, e.Solo)
 	case link.EffectSendRange:
 		l.sendRange(*e)
@@ -303,8 +303,8 @@ func (l *linkMember) do(e *link.Effect) {
 		l.sendSyncPoint(*e)
 	case link.EffectStoreSyncPoint:
 		l.storeSyncPoint(e)
-	case link.EffectSealSyncPoint:
-		l.sealSyncPoint(e)
+	case link.EffectFinishSyncPoint:
+		l.commitSyncPoint(e)
 	case link.EffectDropMarks:
 		l.dropMarks(e)
 	case link.EffectOpened:
@@ -343,7 +343,7 @@ func (l *linkMember) armTick(now time.Duration) {
 		l.lock()
 		if l.tickAt == at && !l.closed {
 			l.tickAt = 0
-			l.checkDisk()
+			l.checkDrive()
 			l.checkSpace()
 			l.step(&link.Event{Kind: link.EventTick})
 			l.retryDue = true

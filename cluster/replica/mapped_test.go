@@ -70,7 +70,8 @@ func TestMappedOfManyLinks(t *testing.T) {
 		t.Errorf("since the node itself: %v %t %v", found, more, st)
 	}
 
-	m := &wire.Message{Kind: wire.Mapped, Op: placement.OpID{Coordinator: 2, Number: 1 << 40}, Key: key, Index: 1 << 40, Link: g.LinkOf(placement.BucketOf(testFamily, one[0]))}
+	m := &wire.Message{Kind: wire.Mapped, Op: placement.OpID{Coordinator: 2, Number: 1 << 40}, Key: key, Index: 1 << 40,
+		Link: g.LinkOf(placement.BucketOf(testFamily, one[0]))}
 	var found []placement.Chunk
 	w.nodes[1].waits[m.Op] = func(m *wire.Message) {
 		list, _ := ParseMapped(m.Body)

@@ -197,7 +197,8 @@ func TestMoveBetweenBricks(t *testing.T) {
 					w.fence(link10, old, true)
 					w.until("it has moved", 10*time.Second, func() bool { return !l.config.Slots.Has(old) })
 					at("leaving")
-					w.until("nothing is left on the disk from which it came", 20*time.Second, func() bool { return len(n.open()) == 2 && len(n.s.stores) == 2 && n.hasNothing(link10, int(1-to)) })
+					w.until("nothing is left on the disk from which it came", 20*time.Second,
+						func() bool { return len(n.open()) == 2 && len(n.s.stores) == 2 && n.hasNothing(link10, int(1-to)) })
 				}
 				stop()
 				for i, c := range cs[4:] {

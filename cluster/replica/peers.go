@@ -33,7 +33,7 @@ func (s *Server) Down(peer placement.NodeID) {
 
 func (s *Server) peer(peer placement.NodeID, up bool) {
 	for _, l := range s.allMembers() {
-		for m := range l.servers {
+		for m := range l.nodes {
 			if l.node(placement.Member(m)) == peer {
 				l.lock()
 				l.peer(placement.Member(m), up)

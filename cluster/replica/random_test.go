@@ -187,10 +187,12 @@ func randomRun(t *testing.T, seed uint64, n int, scheme placement.Scheme, moves 
 	}
 	w.opened()
 	for i := range 24 {
-		r.cells = append(r.cells, &cell{chunk: placement.Chunk(i / 4), from: uint32(i%4) * bs, n: bs, may: map[byte]bool{0: true}, reads: map[*coordinator]map[byte]bool{}})
+		r.cells = append(r.cells, &cell{chunk: placement.Chunk(i / 4), from: uint32(i%4) * bs, n: bs, may: map[byte]bool{0: true},
+			reads: map[*coordinator]map[byte]bool{}})
 	}
 	for i := range 8 { // and sectors, four to a block
-		r.cells = append(r.cells, &cell{chunk: placement.Chunk(i / 4), from: 5*bs + uint32(i%4)*512, n: 512, may: map[byte]bool{0: true}, reads: map[*coordinator]map[byte]bool{}})
+		r.cells = append(r.cells, &cell{chunk: placement.Chunk(i / 4), from: 5*bs + uint32(i%4)*512, n: 512, may: map[byte]bool{0: true},
+			reads: map[*coordinator]map[byte]bool{}})
 	}
 	for i := range 12 {
 		w.after(time.Duration(i)*time.Millisecond, r.client)

@@ -19,7 +19,7 @@ type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, do
 
 // layer holds the references of one epoch of a disk's lineage.
 type layer struct {
-	nodes int // number of epochs that are read before these references
+	epochs int // number of epochs that are read before these references
 	meta.References
 }
 
@@ -40,7 +40,7 @@ func layersOf(f *meta.Family, lineage []placement.Epoch) (all []layer) {
 func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.Epoch) {
 	for _, l := range d.layers {
 		if rest := l.From(c); len(rest) > 0 && rest[0].At <= c {
-			return &rest[0], d.lineage[:l.nodes]
+			return &rest[0], d.lineage[:l.epochs]
 		}
 	}
 	return nil, d.lineage
@@ -51,7 +51,7 @@ func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.
 func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk {
 	next := placement.Chunk(maxChunk + 1)
 	for _, l := range d.layers {
-		if rest := l.From(c); len(rest) > 0 && l.nodes <= nodes {
+		if rest := l.From(c); len(rest) > 0 && l.epochs <= nodes {
 			next = min(next, max(c, rest[0].At))
 		}
 	}

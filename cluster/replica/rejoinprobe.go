@@ -19,7 +19,7 @@ type rejoinProbe struct {
 	passedAt   time.Duration // time at which passed was set
 }
 
-// allows reports whether a part of a Rejoin may be sent. If not, the machine gets an EventMended
+// allows reports whether a part of a Rejoin may be sent. If not, the machine gets an EventRepaired
 // when the drive is quick enough, and begins a new Rejoin. The mutex is held.
 func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	now := x.l.s.now()
@@ -68,7 +68,7 @@ func (x *rejoinProbe) measured(took time.Duration) {
 		return
 	default:
 		x.passedOnce, x.passed, x.passedAt = false, true, l.s.now()
-		l.step(&link.Event{Kind: link.EventMended})
+		l.step(&link.Event{Kind: link.EventRepaired})
 		return
 	}
 	if l.m.State() != link.Out || l.closed || l.full {

@@ -301,9 +301,9 @@ func (l *linkMember) addMissing(bucket placement.Bucket, marks []brick.Mark) {
 	}
 }
 
-// sealSyncPoint makes the stamp of a sync point the bucket's last one, together with the missing
+// commitSyncPoint makes the stamp of a sync point the bucket's last one, together with the missing
 // blocks that came before: every record up to it is here, or its blocks are known to be missing.
-func (l *linkMember) sealSyncPoint(e *link.Effect) {
+func (l *linkMember) commitSyncPoint(e *link.Effect) {
 	bucket := e.Bucket
 	l.store.history.setFloor(l.id.GMap, bucket, e.Stamp)
 	l.store.AddMissing(l.id, bucket, nil, e.Stamp, func(err error) {
@@ -312,18 +312,18 @@ func (l *linkMember) sealSyncPoint(e *link.Effect) {
 			return
 		}
 		l.runLocked(func() {
-			l.backfill.sealed = append(l.backfill.sealed, bucket)
-			l.reportSealed()
+			l.backfill.syncPoints = append(l.backfill.syncPoints, bucket)
+			l.reportSyncPoints()
 		})
 	})
 }
 
-// reportSealed notifies the machine of finished sync points. They may have left a member in sync with missing
+// reportSyncPoints notifies the machine of finished sync points. They may have left a member in sync with missing
 // blocks (R10, R11). The cluster state must record that first; otherwise this member could be kept in
 // preference to the one that has the blocks, and they would be lost. So the member proposes Rejoined for
 // itself, and no member serves the link until raft commits it. The mutex is held.
-func (l *linkMember) reportSealed() {
-	if len(l.backfill.sealed) == 0 {
+func (l *linkMember) reportSyncPoints() {
+	if len(l.backfill.syncPoints) == 0 {
 		return
 	}
 	if l.m.Config().InSync.Has(l.self) && !l.filling.Has(l.self) && l.store.MissingCount(l.id) > 0 {
@@ -334,15 +334,15 @@ func (l *linkMember) reportSealed() {
 			l.s.c.Clock.AfterFunc(l.s.c.Times.Renewal, func() {
 				l.lock()
 				if l.backfill.reportTimer = false; !l.closed {
-					l.reportSealed()
+					l.reportSyncPoints()
 				}
 				l.unlockAndRun()
 			})
 		}
 		return
 	}
-	sealed := l.backfill.sealed
-	l.backfill.sealed = nil
+	sealed := l.backfill.syncPoints
+	l.backfill.syncPoints = nil
 	for _, bucket := range sealed {
 		l.step(&link.Event{Kind: link.EventSyncPointStored, Bucket: bucket})
 	}

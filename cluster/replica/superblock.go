@@ -123,7 +123,7 @@ func (l *linkMember) recordVersion(ver uint64, solo bool) {
 					x.lost, x.durable = false, max(x.durable, ver)
 					x.endAttempt()
 				}
-				l.step(&link.Event{Kind: link.EventWitnessed, Ver: ver})
+				l.step(&link.Event{Kind: link.EventVersionRecorded, Ver: ver})
 			})
 		})
 	})

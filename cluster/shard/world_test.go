@@ -66,7 +66,8 @@ func (w *world) must(err error) {
 }
 
 func (w *world) agree() *meta.State {
-	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(1 << 30), Dir: "meta", Self: 1, Clock: &clock{}, Times: times.Default(), Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
+	g, err := consensus.Open(consensus.Config{FS: vfs.NewMemory(1 << 30), Dir: "meta", Self: 1, Clock: &clock{}, Times: times.Default(),
+		Transport: nobody{}, Rand: rand.New(rand.NewPCG(1, 1)), Manual: true})
 	w.must(err)
 	defer g.Close()
 	w.must(g.Bootstrap(&metapb.Init{ClusterId: []byte{15: 1}, NodeName: "n1", Release: meta.Release}))
@@ -80,7 +81,8 @@ func (w *world) agree() *meta.State {
 		}
 		propose(&metapb.Command{Kind: &metapb.Command_Start{Start: &metapb.Start{Node: uint32(i + 1), Release: meta.Release}}})
 	}
-	propose(&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: 1 << 30, BlockSize: 512, Scheme: "parity:2+1", Links: 8}}})
+	propose(&metapb.Command{Kind: &metapb.Command_CreateDisk{CreateDisk: &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data",
+		Size: 1 << 30, BlockSize: 512, Scheme: "parity:2+1", Links: 8}}})
 	return g.State()
 }
 
@@ -113,7 +115,8 @@ func newWorld(t testing.TB) *world {
 }
 
 func (w *world) addBrick(at placement.Brick) {
-	o := brick.Options{FS: vfs.NewMemory(1 << 30), MapFS: pebblefs.NewMem(), Pool: w.pool, Cache: cache.New(w.pool, 8<<20), JournalBytes: 16 << 20, SegmentBytes: 1 << 20, Manual: true}
+	o := brick.Options{FS: vfs.NewMemory(1 << 30), MapFS: pebblefs.NewMem(), Pool: w.pool, Cache: cache.New(w.pool, 8<<20),
+		JournalBytes: 16 << 20, SegmentBytes: 1 << 20, Manual: true}
 	w.must(brick.Create(o, brick.Identity{Cluster: [16]byte{1}, Server: uint32(at.Server), Brick: [16]byte{1}}))
 	b, _, err := brick.Open(o)
 	w.must(err)
