@@ -27,7 +27,8 @@ func TestStandardLibraryOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, path := range pkg.Imports {
-			if _, err := system.ImportDir(filepath.Join(system.GOROOT, "src", path), 0); err != nil && !strings.HasSuffix(path, "/appliance/api/internal/protocol") {
+			if _, err := system.ImportDir(filepath.Join(system.GOROOT, "src", path), 0); err != nil &&
+				!strings.HasSuffix(path, "/appliance/api/internal/protocol") {
 				t.Errorf("%s imports %s, which is not in the standard library", dir, path)
 			}
 		}

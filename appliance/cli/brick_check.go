@@ -53,8 +53,7 @@ func runBrickCheck(c *call) error {
 		err = config.WithHint(fmt.Errorf("%w: %d problems in %s", errDamage, r.Found, r.Path),
 			"these blocks are read from other copies or shards; if there are none, "+
 				"reads fail with MEDIUM ERROR until the blocks are rewritten. Start the node, "+
-				"then run `petal scrub now --wait` to repair them and list what is lost"+
-				"or else with MEDIUM ERROR until they are written anew; start the node, and `petal scrub now --wait` mends them or lists what is lost")
+				"then run `petal scrub now --wait` to repair them and list what is lost")
 	}
 	return err
 }

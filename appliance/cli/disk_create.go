@@ -67,9 +67,8 @@ var schemes = []string{"stripe", "mirror", "mirror3", api.AnyParity, "parity:2+1
 
 const schemeDefault = "mirror if there are at least two nodes"
 
-const schemeUsage = "`SCHEME`: stripe (one copy), mirror (two), mirror3 (three), parity:K+M (K = 2, " +
-	"4 or 8 data shards and M = 1 or 2 parity shards, on K+M nodes), or parity (chosen by the number of nodes)" +
-	"parity:K+M (K data and M parity shards on K+M nodes; K 2, 4 or 8, M 1 or 2), or parity (what the nodes allow)"
+const schemeUsage = "`SCHEME`: stripe (one copy), mirror (two), mirror3 (three), " +
+	"parity:K+M (K = 2, 4 or 8 data shards and M = 1 or 2 parity shards, on K+M nodes), or parity (chosen by the number of nodes)"
 
 func runDiskCreate(c *call) error {
 	if !c.IsSet("size") {
