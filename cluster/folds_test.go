@@ -293,7 +293,7 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.holds("data", d.want)
 	d.reaches("troubles", 0, troubles)
 	if !slices.ContainsFunc(d.nodes[0].State().Events(), func(e *meta.Event) bool {
-		return e.Text == "the merge of deleted snapshots of disk data works again"
+		return e.Code == "merge.ended" && strings.HasPrefix(e.Text, "the merge of deleted snapshots of disk data ")
 	}) {
 		t.Error("no event says that the wait is over")
 	}

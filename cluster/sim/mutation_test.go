@@ -62,7 +62,7 @@ var mutations = []mutation{
 	{"merged-despite-an-error", "Jobs", "cluster/snapshot/merge.go", "		err := do(t, runs[i])\n", "		_ = do(t, runs[i])\n		var err error\n"},
 	{"copy-misses-the-last-changes", "Jobs", "cluster/snapshot/copy.go", "d, pass-1)", "d, pass)"},
 	{"schedule-keeps-too-few", "Jobs", "cluster/snapshot/retention.go", "max(1, keep.Last)", "1"},
-	{"erased-before-it-is-moved", "Cuts", "cluster/snapshot/merge.go", "	if !x.sealed {\n", "	if false {\n"},
+	{"erased-before-it-is-moved", "Cuts", "cluster/snapshot/merge.go", "	if !x.sealed {\n", "	if x.sealed = false; false {\n"},
 	{"erased-but-not-covered", "Cuts", "cluster/brick/covered.go", "return has[len(over)] & above[len(over)], err", "return has[len(over)], err"},
 	{"source-was-written", "References", "cluster/snapshot/references.go", "		case !same:\n", "		case false:\n"},
 	{"referred-without-barrier", "References", "cluster/snapshot/references.go", "x.m.c.Barriers.Raise(s, []meta.ID{x.disk},", "x.m.c.Barriers.Raise(s, []meta.ID{{}},"},
