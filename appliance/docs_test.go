@@ -13,12 +13,12 @@ import (
 	"petal/appliance/offline"
 )
 
-const protocolPage = "docs/protocol.md"
+const protocolPage = "docs/internals/protocol.md"
 
 var (
 	pageLink  = regexp.MustCompile(`\]\(([^)\s#:]*)(#[^)\s]*)?\)`)
 	heading   = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	citedPage = regexp.MustCompile(`\bdocs/[a-z]+\.md\b`)
+	citedPage = regexp.MustCompile(`\bdocs/[a-z/]+\.md\b`)
 	citedRule = regexp.MustCompile(`\b(R([1-9]|1[0-4])|M([1-9]|1[0-7]))\b`)
 	ruleThere = regexp.MustCompile(`(?m)(?:^### (R\d+) )|(?:\| (M\d+) )`)
 	citedTest = regexp.MustCompile(`\bTest[A-Z]\w+\b`)
@@ -28,7 +28,7 @@ var (
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	found := map[string]string{}
-	for _, pattern := range []string{"../*.md", "../docs/*.md"} {
+	for _, pattern := range []string{"../*.md", "../docs/*.md", "../docs/internals/*.md"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -12,7 +12,7 @@
 // consensus.Group replicates the cluster state and grants the node its lease. The Node passes each new state
 // to the reservations, the volumes and the replica, in this order (applyState), and each message from a peer
 // to the part that handles it (Receive). Members of links check every message against the rules R1 to R14 of
-// docs/protocol.md, so a coordinator's view is only a hint. Trust, Targets, Sessions, Pacers and Isolation
+// docs/internals/protocol.md, so a coordinator's view is only a hint. Trust, Targets, Sessions, Pacers and Isolation
 // are the parts of a Node that other packages use directly.
 //
 // The package knows nothing of SCSI or iSCSI: package appliance/export connects it to the target through

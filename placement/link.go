@@ -47,7 +47,7 @@ func (s Members) Len() int { return bits.OnesCount8(uint8(s)) }
 // First returns the first member of a set that is not empty.
 func (s Members) First() Member { return Member(bits.TrailingZeros8(uint8(s))) }
 
-// Config is the agreed configuration of a link (docs/protocol.md). A higher Ver replaces a lower
+// Config is the agreed configuration of a link (docs/internals/protocol.md). A higher Ver replaces a lower
 // one, and every change of a field comes with a new Ver. InSync is never empty and contains Head.
 type Config struct {
 	Ver    uint64

@@ -69,6 +69,6 @@ func (e *Exporter) stepBack() {
 func willStop(member *meta.Node) bool { return member.Maintenance || member.Draining || member.Leaving }
 
 // HostTimeout returns how long initiators must keep a command whose path is lost before they send it
-// over another path (docs/protocol.md, R13). Until then the command may still take effect: a node may
+// over another path (docs/internals/protocol.md, R13). Until then the command may still take effect: a node may
 // resend it for t.Command, and another node may accept it for t.Admission after that.
 func HostTimeout(t times.Times) time.Duration { return t.Command + t.Admission }

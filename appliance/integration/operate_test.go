@@ -264,7 +264,7 @@ func (d *demo) refusesJoin(token string, word string) {
 	}
 }
 
-// TestOldState is R14 of docs/protocol.md: what was put back from a backup is found out. An agreed
+// TestOldState is R14 of docs/internals/protocol.md: what was put back from a backup is found out. An agreed
 // state that is older than the bricks is refused; a brick that is older than the
 // state counts as empty and is filled from its neighbours, and that is said.
 func TestOldState(t *testing.T) {

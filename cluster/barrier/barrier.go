@@ -11,7 +11,7 @@
 //     must open again (R10) before it serves (M17).
 //
 // The end of a member's lease is not enough by itself, because a record that is durable only on that member
-// would be committed by a later union. The rules are in docs/protocol.md.
+// would be committed by a later union. The rules are in docs/internals/protocol.md.
 package barrier
 
 import (

@@ -30,5 +30,5 @@
 //   - there is always space to destage acknowledged data.
 //
 // Package vfs lists the assumptions about the drive. super.go, destage.go, replay.go and alloc.go describe
-// what a crash leaves of the data that they write. Rules R1 to R14 are in docs/protocol.md.
+// what a crash leaves of the data that they write. Rules R1 to R14 are in docs/internals/protocol.md.
 package brick

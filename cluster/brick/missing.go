@@ -68,7 +68,7 @@ func (b *Brick) AppendFill(r *Record) error {
 	return b.appendConditional(r, typeFillAbsent)
 }
 
-// AppendRepair appends a record that replaces unreadable blocks (docs/storage.md, Checksums). It is like
+// AppendRepair appends a record that replaces unreadable blocks (docs/internals/storage.md, Checksums). It is like
 // AppendFill, but affects only the blocks whose stored checksum matches the new data. It therefore never
 // changes a block's contents, only where they are read from. Kind must be Write.
 func (b *Brick) AppendRepair(r *Record) error {

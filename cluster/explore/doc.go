@@ -77,7 +77,7 @@
 //	three-dropped           r = 3, the first of four goes                  806      2,822   20
 //
 // TestWalks goes through larger cases at random, each time to the end.
-// TestMutationsAreFound breaks one rule at a time, M1 to M17 of docs/protocol.md and those
+// TestMutationsAreFound breaks one rule at a time, M1 to M17 of docs/internals/protocol.md and those
 // of R6, R7, R9 and of members that come and go, and sees that the search notices
 // each. `make soak` (PETAL_SOAK) runs TestLarge.
 package explore

@@ -250,7 +250,7 @@ func (s *state) mayRot(x int) bool {
 	return false
 }
 
-// barrierDone is the rule of docs/protocol.md, Barriers: every leased member has answered under
+// barrierDone is the rule of docs/internals/protocol.md, Barriers: every leased member has answered under
 // the current ver, every other is excluded; or nobody is leased.
 func (s *state) barrierDone() bool {
 	w := &s.w

@@ -105,7 +105,7 @@ func (t *tally) fail(some shard.Holders, err error) {
 
 // family tallies one family. A seal that the head does not have can never reappear: only the head makes
 // seals, it makes none during a tally, and the opening of the link has settled those of earlier heads
-// (docs/protocol.md, R10).
+// (docs/internals/protocol.md, R10).
 func (t *tally) family(f placement.Family) error {
 	t.named = t.named[:0]
 	collects := t.situation().whole // otherwise a copy that is out of sync may become the authoritative one

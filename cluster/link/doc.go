@@ -23,7 +23,7 @@
 //	   |<-------------| Commit: visible, answered (R2, R4)  |
 //	   |              |- Committed, or on the next Replicate>| Commit: visible
 //
-// The rules of docs/protocol.md and where they live here:
+// The rules of docs/internals/protocol.md and where they live here:
 //
 //	R1  stamp       every Msg carries ver; receive drops any other       message.go
 //	R2  ack         ackSet, mayCommit                                    questions.go

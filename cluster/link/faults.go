@@ -4,7 +4,7 @@ import "petal/placement"
 
 // Fault is a set of rules to break on purpose. The tests of package explore set faults
 // and must find each of them; nothing else sets one. The names in parentheses are those
-// of docs/protocol.md.
+// of docs/internals/protocol.md.
 type Fault uint32
 
 const (

@@ -158,7 +158,7 @@ func (m *Machine) waitsFor(who placement.Member) (waits bool) {
 	return waits
 }
 
-// tickHead complains of members in sync that do not answer (docs/protocol.md,
+// tickHead complains of members in sync that do not answer (docs/internals/protocol.md,
 // Exclusion), and drives the join.
 func (m *Machine) tickHead(now time.Duration) {
 	for k := m.others(); m.broken(FaultNoOrder) && k != 0; k = k.Without(k.First()) {

@@ -75,7 +75,7 @@ func proposals(m *Machine, now time.Duration) (all []Effect) {
 }
 
 // TestComplaint: the head complains of a member that does not acknowledge, and of no
-// other (docs/protocol.md, Exclusion).
+// other (docs/internals/protocol.md, Exclusion).
 func TestComplaint(t *testing.T) {
 	p := newPair(t, 3)
 	p.openAll()

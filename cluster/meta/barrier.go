@@ -40,7 +40,7 @@ type Answer struct {
 
 // Outstanding returns the links of a disk for which a barrier is not complete
 // with these answers: for each link each member in sync has to have answered
-// under the present version (docs/protocol.md, Barriers). What is left is for answers that are
+// under the present version (docs/internals/protocol.md, Barriers). What is left is for answers that are
 // still to come, for the exclusion of a member without lease (M13), or, where
 // nobody of a link has a lease, for CompleteBarrier (M17). s must be at least
 // as new as the state that brought the vver.

@@ -10,7 +10,7 @@ import (
 	"petal/cluster/meta/metapb"
 )
 
-// Every brick keeps a copy of the state (docs/storage.md). The copy has parts of two kinds:
+// Every brick keeps a copy of the state (docs/internals/storage.md). The copy has parts of two kinds:
 //
 //	the whole state   release u32, then a Snapshot message
 //	changes           release u32, then a Record message with consecutive entries of the log

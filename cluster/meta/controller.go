@@ -162,7 +162,7 @@ func (v *Situation) failed(id placement.LinkID, ver uint64, m placement.Member) 
 }
 
 // fence begins the exclusion of a member that can't be replicated to though both are
-// alive (docs/protocol.md, Exclusion). What its server is to leave for the same reason goes with it.
+// alive (docs/internals/protocol.md, Exclusion). What its server is to leave for the same reason goes with it.
 func (v *Situation) fence() *metapb.Fence {
 	var f *metapb.Fence
 	var first victim

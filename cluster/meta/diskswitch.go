@@ -14,7 +14,7 @@ import (
 //	barriers          still
 //	Cut, become       the disk is where the copy was
 //
-// The old family stays for the snapshots: docs/protocol.md, Cuts.
+// The old family stays for the snapshots: docs/internals/protocol.md, Cuts.
 
 // CheckSwitch says whether a disk can go on with the data of another one.
 func (n *State) CheckSwitch(d, to *Disk) error {

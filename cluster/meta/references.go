@@ -13,7 +13,7 @@ import (
 
 // Reference says that some chunks read as a part of a snapshot does. It lies between an epoch node
 // and that node's parent: what is written at the node or later hides it, and it hides what is older.
-// A copy by map makes it (docs/protocol.md, References).
+// A copy by map makes it (docs/internals/protocol.md, References).
 type Reference struct {
 	At, End placement.Chunk // from At on and before End
 	Source

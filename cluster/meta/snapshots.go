@@ -21,7 +21,7 @@ import (
 //
 // So of two writes of which the second was sent after the first was acknowledged, a cut
 // has the second only if it has the first, whatever disks and servers they went to.
-// Clones and rollbacks are epoch nodes, too: docs/protocol.md, Cuts.
+// Clones and rollbacks are epoch nodes, too: docs/internals/protocol.md, Cuts.
 
 // Snapshot is a disk as it was at one moment.
 type Snapshot struct {

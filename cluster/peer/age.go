@@ -3,7 +3,7 @@ package peer
 import "time"
 
 // drift says how far two clocks may drift apart, as a divisor of the elapsed time: 1 % each way
-// (docs/protocol.md, Leases).
+// (docs/internals/protocol.md, Leases).
 const drift = 50
 
 // micros48 is where times on the wire wrap around.

@@ -52,5 +52,5 @@
 // younger than it is. The smallest one-way delay seen would be as cheap, but is wrong for as
 // long as every message is late.
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// The rules R1 to R14 are in docs/internals/protocol.md.
 package peer

@@ -2,7 +2,7 @@
 // disks. Both work by holding answers back, never commands. A host has only so many commands in
 // flight, so it sends fewer, and every command takes effect when and in the order in which it would
 // without limits. A write that waited before it began could arrive after its host has given the path
-// up and written the block through another node (R13 of docs/protocol.md).
+// up and written the block through another node (R13 of docs/internals/protocol.md).
 //
 //	host ---- command ----> Begin ... disk ... End
 //	     <--- answer ------ Hold: at once, or when the disk has both an allowance and room

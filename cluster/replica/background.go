@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// background carries out an Erase, MoveSeals or Lose (docs/protocol.md, Folding). The task has the block lock.
+// background carries out an Erase, MoveSeals or Lose (docs/internals/protocol.md, Folding). The task has the block lock.
 func (t *task) background() {
 	op, d, r := t.op, t.d, t.rec
 	if !d.merges && (op.Kind != Lose || !d.yields) {

@@ -12,7 +12,7 @@ import (
 )
 
 // barrier waits until no operation on some virtual disks that was admitted under an older VVer can
-// newly take effect through one member (docs/protocol.md, Barriers).
+// newly take effect through one member (docs/internals/protocol.md, Barriers).
 type barrier struct {
 	q    *barrierRequest
 	left int // operations admitted under an older one and not committed

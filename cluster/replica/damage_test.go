@@ -12,7 +12,7 @@ import (
 )
 
 // TestDamagedInTransit: data that do not match their sums are neither journalled
-// by a head nor by another member (docs/storage.md, Checksums).
+// by a head nor by another member (docs/internals/storage.md, Checksums).
 func TestDamagedInTransit(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)
 	w.opened()

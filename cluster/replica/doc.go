@@ -30,5 +30,5 @@
 // Clock, and gives the same answers in the same order for the same calls. All
 // methods may be called from any goroutine. No callback is made under a lock.
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// The rules R1 to R14 are in docs/internals/protocol.md.
 package replica

@@ -12,7 +12,7 @@ import (
 // latencyMonitor measures how fast a node makes records durable, as seen from here: this node's
 // disk, or another node with its disk and the network. It times one record at a time. The link's
 // machine complains of a node that has stopped; this type finds one that still works, but far too
-// slowly (docs/protocol.md, Exclusion).
+// slowly (docs/internals/protocol.md, Exclusion).
 type latencyMonitor struct {
 	timing atomic.Bool
 

@@ -116,7 +116,7 @@ func TestReadEndsWithTheLeaseOnItsWay(t *testing.T) {
 	}
 }
 
-// TestExcludedWithALease: a member that is excluded from one link (docs/protocol.md, Exclusion)
+// TestExcludedWithALease: a member that is excluded from one link (docs/internals/protocol.md, Exclusion)
 // keeps its lease for its other links. It does not serve that link any more.
 func TestExcludedWithALease(t *testing.T) {
 	w := newWorld(t, 1, 2, placement.Mirror)

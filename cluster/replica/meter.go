@@ -13,7 +13,7 @@ import (
 )
 
 // meter counts how busy this node's drives are with reads, for the coordinators that choose where
-// to read (docs/protocol.md, Coordinators). They measure themselves how long a read takes.
+// to read (docs/internals/protocol.md, Coordinators). They measure themselves how long a read takes.
 type meter struct {
 	queue        atomic.Int32
 	spaceChecked atomic.Int64 // time of the latest free space measurement

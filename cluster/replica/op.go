@@ -48,7 +48,7 @@ type Op struct {
 	Again bool
 	// Local asks for a read that fails with Redirect if this node can't serve it from its own drives.
 	Local bool
-	// Lazy allows a write to be acknowledged before it is durable (docs/target.md).
+	// Lazy allows a write to be acknowledged before it is durable (docs/internals/target.md).
 	Lazy bool
 
 	// Key identifies the chunk, and the disk by its first epoch.
@@ -111,7 +111,7 @@ type Result struct {
 	// VVerHere is the virtual disk's VVer at this node.
 	VVerHere uint64
 	// Load is the node's load when the op ended. Coordinators choose the next copy to read by it
-	// (docs/protocol.md).
+	// (docs/internals/protocol.md).
 	Load wire.Load
 }
 

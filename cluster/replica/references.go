@@ -11,7 +11,7 @@ import (
 )
 
 // A chunk with a reference (meta.Reference) is read from the reference's epoch and younger epochs. Blocks
-// that none of them has are read from the source snapshot (docs/protocol.md, References).
+// that none of them has are read from the source snapshot (docs/internals/protocol.md, References).
 
 // ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. s is a
 // state that has the source. It does not block.

@@ -11,7 +11,7 @@ import (
 const repairsMax = 16
 
 // Repair copies blocks that can't be read on a brick from other members of their link, and puts them
-// back (docs/storage.md, Checksums). done is called once, without locks, when what could be had is durable.
+// back (docs/internals/storage.md, Checksums). done is called once, without locks, when what could be had is durable.
 func (s *Server) Repair(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 	for _, l := range s.membersOf(link) {
 		if l.store.number == brick {

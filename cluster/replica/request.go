@@ -34,7 +34,7 @@ func newRequest() *request {
 const CodeAgain = 1
 
 // request carries out an operation of another node. It refuses data that do not match their
-// checksums (docs/storage.md, Checksums).
+// checksums (docs/internals/storage.md, Checksums).
 func (s *Server) request(from placement.NodeID, m *wire.Message) {
 	r := newRequest()
 	r.s, r.from, r.link, r.room = s, from, m.Link, m.Keep()

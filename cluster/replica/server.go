@@ -116,7 +116,7 @@ const (
 	// blocks that no member has.
 	Filled
 	// Complain says that the head has not been able to replicate to Member for
-	// Times.Complain (docs/protocol.md, Exclusion). If Member is this node's, its disk
+	// Times.Complain (docs/internals/protocol.md, Exclusion). If Member is this node's, its disk
 	// has failed.
 	Complain
 	// Reopen asks for a new Ver, because this node's lease had lapsed (R5) and is back.
@@ -124,7 +124,7 @@ const (
 	// Fenced says that this node has stopped serving the link, as it was asked to.
 	Fenced
 	// Slow says that Member, which may be this node's, has taken longer than
-	// Times.Complain for many of its latest records (docs/protocol.md, Exclusion).
+	// Times.Complain for many of its latest records (docs/internals/protocol.md, Exclusion).
 	Slow
 )
 

@@ -119,7 +119,7 @@ type linkView struct {
 	config  placement.Config
 	filling placement.Members
 	parity  bool // it has shard places
-	fenced  bool // this node is to stop serving (docs/protocol.md, Exclusion)
+	fenced  bool // this node is to stop serving (docs/internals/protocol.md, Exclusion)
 }
 
 // node returns the member in a slot, 0 if there is none.

@@ -13,6 +13,6 @@
 // A scrub reaches the copies of a link by the same calls.
 //
 // The package works by callbacks, as replica does. All methods may be called from any goroutine. Callbacks
-// come without locks, perhaps before the method returns, and must not block. docs/protocol.md, Parity, has
+// come without locks, perhaps before the method returns, and must not block. docs/internals/protocol.md, Parity, has
 // the rules.
 package shard

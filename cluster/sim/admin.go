@@ -25,7 +25,7 @@ func (s *Sim) revokeAlways(rng *rand.Rand, until time.Duration) {
 
 // revoke does what PERSISTENT RESERVE OUT with PREEMPT does, or a LOGICAL UNIT
 // RESET: when it has been answered, nothing that was admitted before takes effect
-// any more that had not (docs/protocol.md, Barriers).
+// any more that had not (docs/internals/protocol.md, Barriers).
 func (s *Sim) revoke(rng *rand.Rand) {
 	m := s.reachAny(rng)
 	if m == nil {

@@ -58,5 +58,5 @@
 //
 //	make sim SEED=4711
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// The rules R1 to R14 are in docs/internals/protocol.md.
 package sim

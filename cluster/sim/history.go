@@ -84,7 +84,7 @@ func (h *history) add(block uint64, a *attempt) {
 }
 
 // fence records that a barrier is complete: what was admitted under vver or an older
-// one has no new effect from now on (docs/protocol.md, Barriers).
+// one has no new effect from now on (docs/internals/protocol.md, Barriers).
 func (h *history) fence(vver uint64) {
 	now := h.now()
 	for _, all := range h.blocks {

@@ -24,7 +24,7 @@ var (
 // Some are rules that the link machine knows how to break for package explore.
 type mutation struct {
 	name string
-	rule string // R1 to R14 of docs/protocol.md; B: its barriers, F: its links that change members; D.4 (journal), D.5 (checksums): docs/storage.md
+	rule string // R1 to R14 of docs/internals/protocol.md; B: its barriers, F: its links that change members; D.4 (journal), D.5 (checksums): docs/internals/storage.md
 	file string // below the module's root
 	old  string // occurs once
 	new  string

@@ -40,7 +40,7 @@ type Times struct {
 	Replace   time.Duration // a voter down for so long is replaced
 }
 
-// Default returns the times of docs/protocol.md.
+// Default returns the times of docs/internals/protocol.md.
 func Default() Times {
 	return Times{
 		Lease: 2 * time.Second, Renewal: 250 * time.Millisecond, Guard: 2250 * time.Millisecond, Collect: 50 * time.Millisecond,

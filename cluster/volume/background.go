@@ -7,7 +7,7 @@ import (
 	"petal/placement"
 )
 
-// The operations of this file are for folds and copies (docs/protocol.md, Folding). Each concerns the blocks that
+// The operations of this file are for folds and copies (docs/internals/protocol.md, Folding). Each concerns the blocks that
 // n bytes at off touch, which must lie in one chunk. They are durable when done gets no error, and all servers
 // must have release 4.
 

@@ -16,5 +16,5 @@
 // coordinator does not know how a node starts, agrees on anything or gets a lease: package
 // cluster tells it what it needs.
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// The rules R1 to R14 are in docs/internals/protocol.md.
 package volume

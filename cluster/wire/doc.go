@@ -56,5 +56,5 @@
 // header or body ends the connection, for nothing behind it can be trusted;
 // damaged data fail their message only.
 //
-// The rules R1 to R14 are in docs/protocol.md.
+// The rules R1 to R14 are in docs/internals/protocol.md.
 package wire

@@ -11,7 +11,7 @@ import (
 	"petal/placement"
 )
 
-// Load says how busy a server is. Coordinators choose by it where to read (docs/protocol.md,
+// Load says how busy a server is. Coordinators choose by it where to read (docs/internals/protocol.md,
 // Coordinators).
 type Load struct {
 	Queue uint32 // operations at its disks

@@ -43,7 +43,7 @@ type Flags uint16
 
 // The flags. A receiver refuses any other.
 const (
-	FlagLazy     Flags = 1 << 0 // write-back: may be acknowledged before it is durable (docs/target.md)
+	FlagLazy     Flags = 1 << 0 // write-back: may be acknowledged before it is durable (docs/internals/target.md)
 	FlagZero     Flags = 1 << 1 // Replicate: the blocks read as zeros, or have Seals; there are no data
 	FlagRecovery Flags = 1 << 2 // Replicate: sent again while the link opens, under its first Stamp (R10)
 	FlagMore     Flags = 1 << 3 // the list goes on in the next message

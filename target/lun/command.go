@@ -39,7 +39,7 @@ type Command struct {
 	InLen  int
 	Sense  []byte
 	// Drop means that the data cannot be reached. The session must be dropped without sending a SCSI status
-	// (docs/target.md).
+	// (docs/internals/target.md).
 	Drop bool
 	// InDoubt means that the disk could not determine the outcome, so the command may still take effect even
 	// if it was aborted.
