@@ -43,11 +43,11 @@ put 644 packaging/copyright "$doc/copyright"
 gzip -9nc CHANGELOG.md | made 644 "$doc/CHANGELOG.md.gz"
 
 # The manual. Its links lead to where the files are installed, and those to source code become plain text.
-for page in README.md ARCHITECTURE.md docs/*.md; do
-	sed -E -e 's|\]\(((\.\./)?CHANGELOG\.md)[^)]*\)|](\1.gz)|g' \
+for page in README.md ARCHITECTURE.md docs/*.md docs/internals/*.md; do
+	sed -E -e 's|\]\(((\.\./)*CHANGELOG\.md)[^)]*\)|](\1.gz)|g' \
 		-e 's|\]\(\.\./packaging/multipath/petal\.conf\)|](../examples/multipath.conf)|g' \
 		-e 's|\]\(\.\./packaging/monitoring|](../../../petal/monitoring|g' \
-		-e 's#\[([^][]*)\]\((\.\./)?(appliance|cluster|journal|packaging|placement|target|tools)(/[^)]*)?\)#\1#g' "$page" |
+		-e 's#\[([^][]*)\]\((\.\./)*(appliance|cluster|journal|packaging|placement|target|tools)(/[^)]*)?\)#\1#g' "$page" |
 		made 644 "$doc/$page"
 done
 for picture in docs/*.png; do put 644 "$picture" "$doc/$picture"; done

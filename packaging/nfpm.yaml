@@ -17,6 +17,7 @@ contents:
   - {dst: /etc/petal, type: dir}
   - {dst: /usr/share/doc/petal, type: dir}
   - {dst: /usr/share/doc/petal/docs, type: dir}
+  - {dst: /usr/share/doc/petal/docs/internals, type: dir}
   - {dst: /usr/share/doc/petal/examples, type: dir}
   - {dst: /usr/share/petal, type: dir}
   - {dst: /usr/share/petal/monitoring, type: dir}
