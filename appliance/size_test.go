@@ -16,7 +16,7 @@ var methodLimits = map[string]int{
 	"appliance.appliance": 40,
 	"cluster.Node":        180,
 
-	"appliance/api.Client":       83,
+	"appliance/api.Client":       84,
 	"appliance/cli.call":         47,
 	"appliance/cli.streams":      101,
 	"appliance/csi.controller":   35,

@@ -6,8 +6,8 @@ import "context"
 // All methods may be called concurrently. A change is durable when its method returns nil. If a
 // request is refused, the error is an *Error.
 //
-// ContentsService, MonitorService, ReplicationService and SyncService are optional. The server
-// offers their routes if the Service implements them.
+// ContentsService, JobService, MonitorService, ReplicationService and SyncService are optional. The
+// server offers their routes if the Service implements them.
 type Service interface {
 	AccessService
 	ActivityService

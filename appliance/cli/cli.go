@@ -293,7 +293,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
 		Commands: []*cli.Command{
 			s.setup(), s.serve(), s.demo(), s.status(), s.top(), s.disk(), s.snapshot(), s.replicate(), s.target(), s.session(),
-			s.cluster(), s.node(), s.link(), s.scrub(), s.events(), s.notify(), s.access(), s.witness(),
+			s.cluster(), s.node(), s.link(), s.scrub(), jobCommand(s), s.events(), s.notify(), s.access(), s.witness(),
 			s.config(), s.brick(), s.bench(), s.debug(), s.version(), s.completion(), s.man(),
 		},
 	}

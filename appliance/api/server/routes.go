@@ -23,7 +23,8 @@ const viewer, operator, admin = api.Viewer, api.Operator, api.Admin
 // routes returns all operations that s offers.
 func routes(s api.Service) []route {
 	return slices.Concat(diskRoutes(s), snapshotRoutes(s), targetRoutes(s), hostRoutes(s), nodeRoutes(s), clusterRoutes(s),
-		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes))
+		optional(s, contentsRoutes), optional(s, replicationRoutes), optional(s, monitorRoutes), optional(s, syncRoutes),
+		optional(s, jobRoutes))
 }
 
 // optional returns the routes of the interface S, or none if s does not implement it.
@@ -206,4 +207,8 @@ func monitorRoutes(s api.MonitorService) []route {
 
 func syncRoutes(s api.SyncService) []route {
 	return []route{{viewer, "GET /v1/sync", "catch up", plainAction(s.Sync)}}
+}
+
+func jobRoutes(s api.JobService) []route {
+	return []route{{viewer, "GET /v1/jobs", "list jobs", plain(s.Jobs)}}
 }

@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"petal/appliance/api"
+	"petal/cluster/phrase"
+)
+
+func jobCommand(s streams) *cli.Command {
+	return group("job", "show background work", s.command(spec{
+		name: "list", usage: "list the background jobs of all nodes",
+		description: `A job retries failed work by itself. If it keeps failing, "petal status" shows a condition.
+The last error stays in the list after a later success, until the node restarts.`,
+		flags: nodeFlags(), run: listing((*api.Client).Jobs, showJobs),
+	}))
+}
+
+func showJobs(w io.Writer, list api.Jobs) {
+	var rows [][]string
+	var notes []string
+	for _, j := range list.Jobs {
+		progress, success, failure := "-", "-", "-"
+		if j.Total > 0 {
+			progress = fmt.Sprintf("%d of %d", j.Done, j.Total)
+		}
+		if j.LastSuccess != nil {
+			success = ago(*j.LastSuccess) + " ago"
+		}
+		if j.LastFailure != nil {
+			failure = ago(*j.LastFailure) + " ago: " + api.OneLine(j.LastError)
+		}
+		rows = append(rows, []string{j.Name, j.Node, j.State, progress, success, failure})
+		for _, it := range j.Items {
+			note := fmt.Sprintf("%s: %s is %s", j.Node, it.Name, it.State)
+			if it.Percent > 0 {
+				note += fmt.Sprintf(" (%d %%)", it.Percent)
+			}
+			if it.Error != "" {
+				note += ": " + it.Error
+			}
+			if it.Hint != "" {
+				note += "; " + it.Hint
+			}
+			notes = append(notes, note)
+		}
+	}
+	columns(w, []string{"job", "node", "state", "progress", "last success", "last error"}, rows)
+	if len(list.Silent) > 0 {
+		notes = append(notes, "no answer from "+phrase.And(list.Silent)+" (down, unreachable or running petal 0.2): the jobs there are not listed")
+	}
+	if len(notes) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, note := range notes {
+		fmt.Fprintln(w, api.OneLine(note))
+	}
+}
