@@ -3,20 +3,38 @@ package admin
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 
 	"petal/appliance/api"
 	"petal/cluster/job"
+	"petal/cluster/query"
 )
 
 // The limits of one job in the list: its items, and the bytes of each text.
 const maxJobItems, maxJobText = 8, 512
 
-// Jobs lists the background jobs.
+// Jobs lists the background jobs of all nodes that answer.
 func (a status) Jobs(ctx context.Context) (api.Jobs, error) {
+	answers := query.Jobs.AskAll(ctx, a.node.Queries(), query.None{})
 	out := api.Jobs{Jobs: a.ownJobs()}
+	for _, node := range a.node.State().Nodes() {
+		var jobs []api.Job
+		if json.Unmarshal(answers[node.ID], &jobs) == nil {
+			out.Jobs = append(out.Jobs, jobs...)
+		} else if node.ID != a.node.Self() {
+			out.Silent = append(out.Silent, node.Name)
+		}
+	}
+	slices.Sort(out.Silent)
 	slices.SortFunc(out.Jobs, func(x, y api.Job) int { return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Node, y.Node)) })
 	return out, nil
+}
+
+// answerJobs answers query.Jobs.
+func (a status) answerJobs(query.None) []byte {
+	answer, _ := json.Marshal(a.ownJobs()) // after an error the answer is empty, and this node is listed as silent
+	return answer
 }
 
 // ownJobs describes the jobs that this node runs at present.

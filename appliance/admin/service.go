@@ -21,6 +21,7 @@ import (
 	"petal/cluster/job"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
+	"petal/cluster/query"
 	"petal/cluster/times"
 	"petal/placement"
 	"petal/target"
@@ -81,6 +82,7 @@ var _ interface {
 	api.Service
 	server.Attributor
 	api.ContentsService
+	api.JobService
 	api.MonitorService
 	api.ReplicationService
 	api.SyncService
@@ -97,6 +99,7 @@ func New(c Config) *Service {
 	k.receiver = &transfer.Receiver{Node: c.Node, Log: c.Log, Publish: k.publish, Cut: k.cutDisks,
 		WithSnapshot: k.withSnapshot, Scheme: k.scheme, DeleteDisk: k.api.DeleteDisk,
 		CheckUnused: func(ctx context.Context, d *meta.Disk) (bool, error) { return k.checkDiskUnused(ctx, d, harmOfRemoval) }}
+	query.Jobs.Answer(c.Node.Queries(), status{k}.answerJobs)
 	return k.api
 }
 

@@ -77,6 +77,7 @@ const (
 	LazyEpochs         Feature = 4 // deleted epochs neither count towards MaxEpochs nor wait for nodes that are down
 	ClockChecks        Feature = 4 // a time in the future is taken to come from a wrong clock
 	NoDowngrade        Feature = 4 // a node cannot join or start with an older release than the cluster has
+	JobLists           Feature = 4 // a node answers which background jobs it runs
 )
 
 // In reports whether a release has the feature.

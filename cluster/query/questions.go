@@ -61,6 +61,11 @@ var (
 		timeout:  func(t times.Times) time.Duration { return t.Lease / 4 },
 		argument: raw[[]byte](), answer: raw[[]byte]()}
 
+	// Jobs asks for the background jobs of a node, for display. The answer is a list of api.Job in JSON.
+	Jobs = Question[None, []byte]{kind: wire.Ask, code: 181, feature: meta.JobLists, inContact: true,
+		timeout:  func(t times.Times) time.Duration { return t.Lease / 2 },
+		argument: extensible[None](), answer: raw[[]byte]()}
+
 	// Clock asks for the wall clock, in Unix milliseconds.
 	Clock = Question[None, int64]{kind: wire.Ask, code: 190, feature: meta.Questions, inContact: true, timeout: ClockTimeout,
 		argument: extensible[None](), answer: fixed[int64]()}
