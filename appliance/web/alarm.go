@@ -25,8 +25,10 @@ func toneOf(state string) tone {
 	switch state {
 	case api.DiskHealthy, "ok":
 		return good
-	case api.DiskUnavailable, "failed":
+	case api.DiskUnavailable, "failed", "failing":
 		return bad
+	case "running", "waiting":
+		return neutral
 	}
 	return warning
 }

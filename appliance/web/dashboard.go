@@ -19,6 +19,7 @@ import (
 // api.Service. Callers do not change what they return.
 type Source interface {
 	api.ActivityService
+	api.JobService
 	Status(ctx context.Context) (api.Status, error)
 	Nodes(ctx context.Context) ([]api.Node, error)
 	Links(ctx context.Context) ([]api.Link, error)

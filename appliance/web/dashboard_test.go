@@ -27,6 +27,7 @@ type cluster struct {
 		Status       api.Status
 		Nodes        []api.Node
 		Links        []api.Link
+		Jobs         api.Jobs
 		Moves        api.Moves
 		Space        api.Space
 		Disks        []api.Disk
@@ -66,6 +67,7 @@ type ctx = context.Context
 func (c *cluster) Status(ctx) (api.Status, error)                { return locked(c, &c.Lists.Status) }
 func (c *cluster) Nodes(ctx) ([]api.Node, error)                 { return locked(c, &c.Lists.Nodes) }
 func (c *cluster) Links(ctx) ([]api.Link, error)                 { return c.Lists.Links, nil }
+func (c *cluster) Jobs(ctx) (api.Jobs, error)                    { return c.Lists.Jobs, nil }
 func (c *cluster) Space(ctx) (api.Space, error)                  { return c.Lists.Space, nil }
 func (c *cluster) Disks(ctx) ([]api.Disk, error)                 { return c.Lists.Disks, c.broken }
 func (c *cluster) Snapshots(ctx, string) ([]api.Snapshot, error) { return c.Lists.Snapshots, nil }

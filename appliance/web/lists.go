@@ -21,6 +21,7 @@ type lists struct {
 	snapshots    kept[[]api.Snapshot] // newest first
 	sessions     kept[[]api.NodeSession]
 	replications kept[[]api.Replication]
+	jobs         kept[api.Jobs]
 	moves        kept[api.Moves]
 	space        kept[api.Space]
 	activity     kept[api.Activity]
@@ -51,6 +52,7 @@ func newLists(s Source) *lists {
 	}, freshLong)
 	l.sessions.from(s.AllSessions, freshLong)
 	l.replications.from(s.Replications, freshLoad)
+	l.jobs.from(s.Jobs, freshLoad)
 	l.moves.from(s.Moves, freshLoad)
 	l.space.from(s.Space, freshLong)
 	l.activity.from(func(ctx context.Context) (api.Activity, error) {

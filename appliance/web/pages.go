@@ -306,8 +306,9 @@ func spacePage(v *view) page {
 func jobsPage(v *view) page {
 	data := struct {
 		Jobs         []job
+		List         api.Jobs
 		Replications []api.Replication
-	}{v.jobs(), read(v, &v.d.lists.replications)}
+	}{v.jobs(), read(v, &v.d.lists.jobs), read(v, &v.d.lists.replications)}
 	return page{Title: "Jobs", template: "jobs", Section: "Jobs", Data: data}
 }
 

@@ -210,3 +210,15 @@ func TestNoFalseComfort(t *testing.T) {
 		})
 	}
 }
+
+// TestJobsPage checks that the page shows the API's list of jobs, and names the nodes that have not answered.
+func TestJobsPage(t *testing.T) {
+	s := newSite(t).as(api.Viewer)
+	s.Lists.Jobs = api.Jobs{Silent: []string{"n2", "n3"}, Jobs: []api.Job{{
+		Name: "merge", Node: "n1", State: "failing", Done: 2, Total: 5, LastFailure: new(time.Now()), LastError: "<b>broken",
+		Items: []api.JobItem{{Name: "the merge of data", State: "running", Percent: 40}},
+	}}}
+	for _, want := range []string{">merge<", `bad">failing`, "2 of 5", "&lt;b&gt;broken", "the merge of data is running (40", "No answer from n2, n3"} {
+		s.expect(s.get("/ui/jobs"), 200, want)
+	}
+}
