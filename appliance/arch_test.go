@@ -91,13 +91,13 @@ appliance/transfer        > cluster, cluster/job, cluster/meta, cluster/volume, 
 appliance/admin           > cluster, cluster/job, cluster/meta, cluster/meta/metapb, cluster/query, cluster/times, placement, target, target/lun
                           > appliance/api, appliance/api/server, appliance/apierr, appliance/config, appliance/export, appliance/health
                           > appliance/keypair, appliance/logging, appliance/notify, appliance/stream, appliance/telemetry, appliance/transfer
-                          > cluster/job
 appliance                 > cluster, cluster/meta, target, appliance/admin, appliance/api, appliance/api/server, appliance/config
                           > appliance/export, appliance/keypair, appliance/logging, appliance/offline, appliance/telemetry, appliance/transfer
                           > appliance/web
 appliance/setup           > appliance/api, appliance/config, appliance/offline
 appliance/demo            > appliance/api, appliance/config, target/initiator
-appliance/cli             > appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi, appliance, appliance/api, appliance/config
+appliance/cli             > appliance/setup, appliance/demo, cluster/meta, target/initiator, target/initiator/load, target/iscsi
+                          > appliance, appliance/api, appliance/config
                           > appliance/health, appliance/image, appliance/offline, appliance/stream, appliance/transfer
 appliance/cmd/petal       > appliance/cli
 appliance/benchtab        > target/initiator, target/initiator/load, appliance/api, appliance/config

@@ -13,8 +13,8 @@ import (
 	"petal/cluster/volume/volumetest"
 )
 
-// TestSnapshots: two disks are cut at one moment. What they were is read as it was, by the
-// snapshot and by a clone, after both have gone on, and comes back when a disk is rolled back.
+// TestSnapshots takes snapshots of two disks at one moment. It checks that the snapshots and a clone keep the
+// old contents after both disks have changed, and that a rollback restores them.
 func TestSnapshots(t *testing.T) { virtual(t, snapshots) }
 
 func snapshots(t *testing.T) {
@@ -62,7 +62,8 @@ func snapshots(t *testing.T) {
 	check("snapshot of b", of("b", "one"), second, zeros)
 	check("disk a", a, first[:64<<10], third, zeros[:64<<10])
 
-	if _, err = n.Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"})); err != nil {
+	clone := &metapb.CreateDisk{Id: bytes.Repeat([]byte{7}, 16), Name: "clone", FromDisk: "a", FromSnapshot: "one"}
+	if _, err = n.Propose(t.Context(), meta.Command(clone)); err != nil {
 		t.Fatal(err)
 	}
 	clone := c.volume(0, "clone")
@@ -78,7 +79,7 @@ func snapshots(t *testing.T) {
 	fifth := write(a, 5, 0)
 	check("disk a at another node", c.volume(2, "a"), fifth, zeros)
 
-	// A clone is written to, and the first disk goes on as that, and has its snapshot.
+	// The first disk is rolled back to a snapshot of its clone.
 	if _, err = n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "clone", Snapshot: "three"}}, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +102,8 @@ func snapshots(t *testing.T) {
 		err  error
 		kind error
 	}{
-		{"a snapshot of another family", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), meta.ErrNotFound},
+		{"a snapshot of another family",
+			second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "b", BackTo: "three", TakenFrom: "a"}}, nil)), meta.ErrNotFound},
 		{"a name that there is", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "a", Snapshot: "one"}}, nil)), meta.ErrExists},
 		{"a disk that there is not", second1(n.Snapshots().Take(t.Context(), []CutDisk{{Disk: "c", Snapshot: "one"}}, nil)), meta.ErrNotFound},
 		{"a disk with snapshots is deleted", n.DeleteDisk(t.Context(), "a", false, false), meta.ErrInUse},
@@ -117,8 +119,8 @@ func snapshots(t *testing.T) {
 
 func second1(_ *meta.State, err error) error { return err }
 
-// TestSchedule: snapshots are made when they are due and deleted when they are not to be kept,
-// also after the node that did it is lost.
+// TestSchedule checks that snapshots are taken when they are due and deleted when they expire, also after the
+// node that ran the schedule has failed.
 func TestSchedule(t *testing.T) { virtual(t, schedule) }
 
 func schedule(t *testing.T) {

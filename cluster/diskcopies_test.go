@@ -13,8 +13,8 @@ import (
 	"petal/placement"
 )
 
-// A disk is copied while a host writes to it. The node that does it is killed, another one goes on,
-// and then the first one again. The copy is as the snapshot, with its holes.
+// This test copies a disk while a host writes to it. The copying node is killed, another node continues, and
+// then the first one takes over again. The copy must equal the snapshot, including its holes.
 func TestCopyDisk(t *testing.T) { virtual(t, copyDisk) }
 
 func copyDisk(t *testing.T) {
@@ -25,7 +25,8 @@ func copyDisk(t *testing.T) {
 	}
 	data := c.volume(2, "data")
 	for i := range uint64(32) { // every fourth chunk, and zeros in some
-		if err := <-volumetest.Write(data, i*4*placement.ChunkSize, append(volumetest.Pattern(i, 3*placement.BlockSize), make([]byte, 8192)...), false); err != nil {
+		piece := append(volumetest.Pattern(i, 3*placement.BlockSize), make([]byte, 8192)...)
+		if err := <-volumetest.Write(data, i*4*placement.ChunkSize, piece, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -81,8 +82,8 @@ func chunksIn(t *testing.T, v *volume.Volume) (out []replica.MappedChunk) {
 	return out
 }
 
-// A disk gets a third copy while hosts write to it through two nodes as fast as they can. No write is lost or refused, the disk is the same for its hosts, and nothing is left of the
-// way.
+// This test changes a disk to three copies while hosts write to it through two nodes at full speed. No write
+// may be lost or refused, the disk keeps its identity, and no temporary disk or snapshot remains.
 func TestReplaceDisk(t *testing.T) { virtual(t, replaceDisk) }
 
 func replaceDisk(t *testing.T) {

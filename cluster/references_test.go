@@ -109,8 +109,8 @@ func (d *modelled) reads(want []byte) {
 	}
 }
 
-// TestReferencesOfAnotherDisk: what was never written at a disk is listed and unmapped where it has references,
-// and their source is not deleted under it.
+// TestReferencesOfAnotherDisk checks that unwritten ranges with references are listed and can be unmapped,
+// and that their source is kept while they need it.
 func TestReferencesOfAnotherDisk(t *testing.T) { virtual(t, referencesOfAnotherDisk) }
 
 func referencesOfAnotherDisk(t *testing.T) {
@@ -151,7 +151,7 @@ func referencesOfAnotherDisk(t *testing.T) {
 	d.holds("mirror", want)
 }
 
-// TestSourceHasWhatTheDiskHas: a source is used again only for ranges that have not changed, and goes if
+// TestSourceHasWhatTheDiskHas checks that a source is reused only for unchanged ranges, and is deleted when
 // nothing refers to it.
 func TestSourceHasWhatTheDiskHas(t *testing.T) { virtual(t, sourceHasWhatTheDiskHas) }
 
@@ -175,8 +175,8 @@ func sourceHasWhatTheDiskHas(t *testing.T) {
 	}
 }
 
-// TestReferenceIsAWrite: while it is on its way to the leader, a host writes a part of a block, or loses its
-// rights, or gives up. None of that may end as a copy that is said to be made.
+// TestReferenceIsAWrite delays a reference on its way to the leader while a host writes part of a block,
+// loses its access, or gives up. In none of these cases may the copy be reported as complete.
 func TestReferenceIsAWrite(t *testing.T) {
 	for name, meanwhile := range map[string]func(*modelled){
 		"nothing":       nil,
@@ -214,7 +214,8 @@ func referenceIsAWrite(t *testing.T, meanwhile func(*modelled)) {
 	}
 }
 
-// TestReferenceOverRottenBlocks: a block that no copy of the source has is a medium error at the place of the copy.
+// TestReferenceOverRottenBlocks checks that a block without a good copy in the source is a medium error at
+// the destination.
 func TestReferenceOverRottenBlocks(t *testing.T) { virtual(t, referenceOverRottenBlocks) }
 
 func referenceOverRottenBlocks(t *testing.T) {
@@ -234,7 +235,8 @@ func referenceOverRottenBlocks(t *testing.T) {
 	}
 }
 
-// TestRottenBlockOfSourceIsHidden: a block that the source has lost harms no read of a copy that has its own.
+// TestRottenBlockOfSourceIsHidden checks that a block lost in the source does not affect a destination that
+// has overwritten it.
 func TestRottenBlockOfSourceIsHidden(t *testing.T) { virtual(t, rottenBlockOfSourceIsHidden) }
 
 func rottenBlockOfSourceIsHidden(t *testing.T) {
@@ -251,8 +253,9 @@ func rottenBlockOfSourceIsHidden(t *testing.T) {
 	d.holds("data", d.want)
 }
 
-// TestHeadMissesBlocksOverReference: the head misses a chunk of which a half was written over a copy. The other
-// member gives it that half. The rest comes from the source, and not from what lies under the reference.
+// TestHeadMissesBlocksOverReference makes the head miss a chunk in which half of a copied range was
+// overwritten. The other member supplies that half. The rest must come from the source, and not from the data
+// below the reference.
 func TestHeadMissesBlocksOverReference(t *testing.T) { virtual(t, headMissesBlocksOverReference) }
 
 func headMissesBlocksOverReference(t *testing.T) {

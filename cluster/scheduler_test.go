@@ -45,7 +45,7 @@ func (c scheduling) pass(minutes int) {
 	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Duration(minutes)*time.Minute + 30*time.Second)))
 }
 
-// has checks that a schedule has exactly the snapshots of the last so many minutes, by the first node's clock.
+// has checks that a schedule has exactly the snapshots of the given number of past minutes, by the first node's clock.
 func (c scheduling) has(disk meta.ID, schedule string, minutes int) {
 	c.t.Helper()
 	var got, want []string
@@ -106,7 +106,8 @@ func TestScheduleWithAWrongClock(t *testing.T) {
 	})
 }
 
-// TestScheduleFails: a failure is one event, does not hold up other schedules, and ends by itself.
+// TestScheduleFails checks that a failure causes one event, does not delay other schedules, and ends
+// automatically.
 func TestScheduleFails(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newScheduling(t, 1)

@@ -20,7 +20,7 @@ import (
 	"petal/placement"
 )
 
-// manyPaths is a disk each of whose commands goes through another node.
+// manyPaths is a disk that sends each command through a different node.
 type manyPaths []*volume.Volume
 
 type pathLoan struct {
@@ -60,7 +60,7 @@ func (p manyPaths) Zero(off, n uint64, unmap bool, done func(error)) {
 }
 func (p manyPaths) Flush(done func(error)) { p.any().Flush(done) }
 
-// copyTo writes to a disk what a snapshot has, or what has changed there since another one.
+// copyTo writes the contents of a snapshot to a disk, or only its changes since another snapshot.
 func (n *Node) copyTo(to string, disk meta.ID, snapshot, since string) error {
 	s := n.State()
 	from, err := n.SnapshotVolume(s.Snapshot(disk, snapshot))
@@ -107,8 +107,8 @@ func (n *Node) switchTo(ctx context.Context, to, name string, last func(context.
 	return <-ended
 }
 
-// TestSwitchDisk: while hosts use a disk through all nodes, it goes from two copies to three and back,
-// several times, and what they read is right. All that is agreed on the disk stays, and so do its snapshots.
+// TestSwitchDisk changes a disk from two copies to three and back several times, while hosts use it through
+// all nodes and verify their reads. The disk keeps its settings and its snapshots.
 func TestSwitchDisk(t *testing.T) { virtual(t, switchDisk) }
 
 func switchDisk(t *testing.T) {
@@ -191,8 +191,8 @@ func switchDisk(t *testing.T) {
 	eventually(t, n, func(s *meta.State) bool { return len(s.Families()) == 0 })
 }
 
-// TestSwitchTakesTooLong: if the last difference is not copied in time, or can't be, the disk goes on
-// as it was.
+// TestSwitchTakesTooLong checks that the disk continues unchanged if the last changes cannot be copied in
+// time.
 func TestSwitchTakesTooLong(t *testing.T) { virtual(t, switchTakesTooLong) }
 
 func switchTakesTooLong(t *testing.T) {
@@ -249,8 +249,8 @@ func switchTakesTooLong(t *testing.T) {
 	}
 }
 
-// TestSwitchSettlesWrites: a write whose answer is lost is not done a second time where the disk has gone
-// on: another host may have written over it.
+// TestSwitchSettlesWrites checks that a write whose answer was lost is not repeated after the switch, because
+// another host may have overwritten it.
 func TestSwitchSettlesWrites(t *testing.T) { virtual(t, switchSettlesWrites) }
 
 func switchSettlesWrites(t *testing.T) {

@@ -32,8 +32,8 @@ func (d *modelled) holder(place int) *memMachine {
 	return d.nodes[d.up()[0].State().Shards(d.link()).Places[place].At.Server-1]
 }
 
-// TestWriteWhileRepaired: a block is written while its former content, which has the same checksum, is on
-// the way to a copy in which it had rotted.
+// TestWriteWhileRepaired writes a block while its former content, which has the same checksum, is being sent
+// to repair a corrupt copy.
 func TestWriteWhileRepaired(t *testing.T) { virtual(t, writeWhileRepaired) }
 
 func writeWhileRepaired(t *testing.T) {
@@ -64,7 +64,7 @@ func writeWhileRepaired(t *testing.T) {
 	}
 }
 
-// TestReadsGoToTheShard: of two members, a third node asks the one that need not ask in turn.
+// TestReadsGoToTheShard checks that a third node reads from the member that holds the shard itself.
 func TestReadsGoToTheShard(t *testing.T) { virtual(t, readsGoToTheShard) }
 
 func readsGoToTheShard(t *testing.T) {
@@ -88,7 +88,7 @@ func readsGoToTheShard(t *testing.T) {
 	}
 }
 
-// TestCloseWhileSealing: Close fails if any memory is still lent.
+// TestCloseWhileSealing checks that sealing returns its buffers. Close fails if any is still in use.
 func TestCloseWhileSealing(t *testing.T) { virtual(t, closeWhileSealing) }
 
 func closeWhileSealing(t *testing.T) {
@@ -138,8 +138,8 @@ func closeWhileSealing(t *testing.T) {
 	d.holds("data", d.want)
 }
 
-// TestLongLists: a link has more chunks than a list takes, and the first list ends within a stripe. Most
-// have one block, so they stay mirrored. A place has several lists of shards that nothing names.
+// TestLongLists uses a link with more chunks than fit in one list, where the first list ends within a stripe.
+// Most chunks have one block, so they stay mirrored. One place has several lists of unreferenced shards.
 func TestLongLists(t *testing.T) { virtual(t, longLists) }
 
 func longLists(t *testing.T) {
@@ -162,7 +162,8 @@ func longLists(t *testing.T) {
 	buf := h.pool.Get(placement.BlockSize)
 	for n := range uint32(3 * shard.ListMax) {
 		key := placement.ShardKey(d.family, d.link().Position, placement.NewSeal(1, whole+n, 1), 2, 2)
-		h.brickAt(0).AppendShards([]*brick.Record{{Key: key, Mask: 1, Buf: buf, Sum: [16]uint32{wire.Sum(buf.Bytes())}, Done: func(_ *brick.Record, err error) { stored <- err }}})
+		done := func(_ *brick.Record, err error) { stored <- err }
+		h.brickAt(0).AppendShards([]*brick.Record{{Key: key, Mask: 1, Buf: buf, Sum: [16]uint32{wire.Sum(buf.Bytes())}, Done: done}})
 		d.must(<-stored)
 	}
 	buf.Release()
@@ -174,7 +175,7 @@ func longLists(t *testing.T) {
 	}
 }
 
-// TestBrickWithShardsIsRemoved: a brick that has had shards is closed like any other.
+// TestBrickWithShardsIsRemoved checks that a brick that has held shards is closed like any other.
 func TestBrickWithShardsIsRemoved(t *testing.T) { virtual(t, brickWithShardsIsRemoved) }
 
 func brickWithShardsIsRemoved(t *testing.T) {
@@ -194,8 +195,8 @@ func brickWithShardsIsRemoved(t *testing.T) {
 	d.must(d.nodes[0].Close(t.Context()))
 }
 
-// newStuck makes a cluster in which a dead node is drained, and has nothing left but a place. The first
-// row of its first stripe can't be computed, since it has rotted at another node.
+// newStuck creates a cluster in which a dead node is being drained and has only one place left. The first row
+// of its first stripe cannot be reconstructed, because it is corrupt at another node.
 func newStuck(t *testing.T) (d *modelled, dead, rotten *memMachine) {
 	const size = 4 * placement.ChunkSize
 	d = newModelled(t, 4, "parity:2+1", size, 0)
@@ -216,8 +217,8 @@ func newStuck(t *testing.T) (d *modelled, dead, rotten *memMachine) {
 	return d, dead, rotten
 }
 
-// TestDeadNodeAndRottenShard: one block can't be rebuilt, so the place waits for the dead node until the
-// link is forced. Then only that row is lost, and the node can be removed.
+// TestDeadNodeAndRottenShard checks that a place with a block that cannot be rebuilt waits for the dead node
+// until the link is forced. Only that row is then lost, and the node can be removed.
 func TestDeadNodeAndRottenShard(t *testing.T) { virtual(t, deadNodeAndRottenShard) }
 
 func deadNodeAndRottenShard(t *testing.T) {
@@ -243,8 +244,8 @@ func deadNodeAndRottenShard(t *testing.T) {
 	d.propose(&metapb.Leave{Name: dead.opt.Name})
 }
 
-// TestRottenRowThatNobodyReads: once hosts have written over all blocks of the row, the place waits no
-// more. Nor does it count as lacking afterwards.
+// TestRottenRowThatNobodyReads checks that the place stops waiting, and is reported as complete, once hosts
+// have overwritten all blocks of the row.
 func TestRottenRowThatNobodyReads(t *testing.T) { virtual(t, rottenRowThatNobodyReads) }
 
 func rottenRowThatNobodyReads(t *testing.T) {

@@ -20,7 +20,7 @@ type Cluster struct {
 
 // Health describes whether a disk can be used, and which failures would interrupt it or lose data.
 type Health struct {
-	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: served with reduced redundancy, or after a loss of data; unavailable: a part is not served; unknown: this node has no quorum"`
+	State  string     `json:"state" enum:"healthy,degraded,unavailable,unknown" doc:"degraded: less redundancy, or data was lost; unavailable: partly not served; unknown: no quorum here"`
 	Served int        `json:"served_percent" doc:"share of the disk that is served, in percent"`
 	Since  *time.Time `json:"since,omitempty"`
 	Why    []string   `json:"why,omitempty"`

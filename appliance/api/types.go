@@ -14,7 +14,7 @@ type Disk struct {
 	WriteBack bool      `json:"write_back" doc:"writes are acknowledged before they are durable"`
 	ReadOnly  bool      `json:"read_only"`
 	Created   time.Time `json:"created"`
-	Scheme    string    `json:"scheme" enum:"stripe,mirror,mirror3,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"stripe: one copy; mirror: two; mirror3: three; parity:K+M: K data and M parity shards"`
+	Scheme    string    `json:"scheme" enum:"stripe,mirror,mirror3,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"one, two or three copies, or K data and M parity shards"`
 	Parity    *Parity   `json:"parity,omitempty" doc:"absent unless the scheme has parity"`
 	Limits    *Limits   `json:"limits,omitempty" doc:"absent if the disk has no limits"`
 	Health    Health    `json:"health"`
@@ -68,12 +68,12 @@ type NewDisk struct {
 	BlockSize int     `json:"block_size,omitempty" doc:"512 (default) or 4096"`
 	WriteBack bool    `json:"write_back,omitempty"`
 	ReadOnly  bool    `json:"read_only,omitempty"`
-	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: mirror with two or more data nodes, else stripe; for a copy, the source's"`
+	Scheme    string  `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"default: mirror (stripe on one node), or the source's"`
 	Target    string  `json:"target,omitempty" doc:"target for the disk, created if necessary; default: IQN_BASE:NAME"`
 	LUN       *uint16 `json:"lun,omitempty" doc:"0 to 255; default: the lowest free number, preferring one that no other disk has had"`
 	NoExport  bool    `json:"no_export,omitempty" doc:"do not map it to any target"`
 
-	Initiators []string `json:"initiators,omitempty" doc:"initiators and groups that may log in to the target, which must be new and is deleted with the disk; default: the source's access rules, else all"`
+	Initiators []string `json:"initiators,omitempty" doc:"initiators and groups for the target, which must be new and is deleted with the disk; default: the source's rules, else all"`
 	Open       bool     `json:"open,omitempty" doc:"a clone or copy does not inherit the access rules of its source"`
 }
 
@@ -91,7 +91,7 @@ type DiskChange struct {
 	Force     bool    `json:"force,omitempty" doc:"shrink it even if initiators use it"`
 	WriteBack *bool   `json:"write_back,omitempty"`
 	ReadOnly  *bool   `json:"read_only,omitempty"`
-	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"the data is converted in the background; see copied_to"`
+	Scheme    *string `json:"scheme,omitempty" enum:"stripe,mirror,mirror3,parity,parity:2+1,parity:2+2,parity:4+1,parity:4+2,parity:8+1,parity:8+2" doc:"converted in the background; see copied_to"`
 	Flatten   bool    `json:"flatten,omitempty" doc:"make a clone independent of its origin, in the background"`
 	ClearLoss bool    `json:"clear_loss,omitempty" doc:"stop reporting lost data, because it was restored or is not needed"`
 

@@ -71,7 +71,8 @@ func TestHalfUpgraded(t *testing.T) {
 	socket := answering(t, map[string]string{
 		"GET /v1/status": `{"node":"n1","cluster":{"release":2}}`,
 		"GET /v1/disks":  `[]`,
-		"GET /v1/nodes":  `[{"id":1,"name":"n1","self":true,"release":3,"bricks":[]},{"id":2,"name":"n2","release":2,"bricks":[]},{"id":3,"name":"n3","release":2,"bricks":[]}]`,
+		"GET /v1/nodes": `[{"id":1,"name":"n1","self":true,"release":3,"bricks":[]},
+			{"id":2,"name":"n2","release":2,"bricks":[]},{"id":3,"name":"n3","release":2,"bricks":[]}]`,
 	})
 	for line, want := range map[string]string{
 		"cluster status":        "1 of 3 nodes run petal 0.2; upgrade the others: n2 n3",

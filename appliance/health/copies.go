@@ -13,7 +13,7 @@ import (
 // linkView is a link, as far as the health of a disk depends on it.
 type linkView struct {
 	id       placement.LinkID
-	alike    []placement.LinkID // other links of the disk with the same members: see merged
+	similar  []placement.LinkID // other links of the disk with the same members: see merged
 	buckets  int                // its share of the placement.Buckets
 	copies   int                // the number of copies that its scheme requires
 	degraded time.Time
@@ -60,7 +60,7 @@ func merged(links []linkView) (out []linkView) {
 			continue
 		}
 		o := &out[i]
-		o.alike, o.buckets, o.degraded = append(o.alike, l.id), o.buckets+l.buckets, Earlier(o.degraded, l.degraded)
+		o.similar, o.buckets, o.degraded = append(o.similar, l.id), o.buckets+l.buckets, Earlier(o.degraded, l.degraded)
 	}
 	return out
 }

@@ -8,7 +8,8 @@ import (
 
 var (
 	aGroup = api.Group{Name: "esx", Initiators: []string{"a"}, Targets: []string{"t"}}
-	aShare = api.Share{Disk: "data", WWID: "60", Export: api.Export{Target: "t", LUN: 3}, Portals: []string{"192.0.2.1:3260"}, Initiators: []string{"esx"}, CHAP: true}
+	aShare = api.Share{Disk: "data", WWID: "60", Export: api.Export{Target: "t", LUN: 3},
+		Portals: []string{"192.0.2.1:3260"}, Initiators: []string{"esx"}, CHAP: true}
 )
 
 func (r *recorder) Groups(context.Context) ([]api.Group, error) {

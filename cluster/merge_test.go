@@ -25,7 +25,8 @@ func newCramped(t *testing.T, nodes int, scheme string, room int) *modelled {
 		}
 	})
 	const size = 128 << 20
-	s, err := c.nodes[0].Propose(t.Context(), meta.Command(&metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: 512, Scheme: scheme, Links: modelledLinks}))
+	disk := &metapb.CreateDisk{Id: []byte{15: 1}, Name: "data", Size: size, BlockSize: 512, Scheme: scheme, Links: modelledLinks}
+	s, err := c.nodes[0].Propose(t.Context(), meta.Command(disk))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +64,8 @@ func (d *modelled) held() (sum int) {
 	return sum
 }
 
-// merged waits until the family has so many nodes. It fails if the bricks ever hold more than extra bytes beyond
-// what they hold now.
+// merged waits until the family has the given number of epochs. It fails if the bricks ever grow by more than
+// extra bytes.
 func (d *modelled) merged(nodes, extra int) {
 	d.t.Helper()
 	for began, most := time.Now(), d.held()+extra; len(d.nodes[0].State().Family(d.family).Epochs) > nodes; <-time.After(5 * time.Millisecond) {
@@ -107,7 +108,7 @@ func TestMergeOnFullBricks(t *testing.T) {
 	}
 }
 
-// TestMergeOfScatteredBlocks merges chunks that have few blocks at each node on a full brick. An extent for each
+// TestMergeOfScatteredBlocks merges chunks that have few blocks in each epoch on a full brick. An extent for each
 // would take three times the space, and the slots become free in another order than they were taken.
 func TestMergeOfScatteredBlocks(t *testing.T) { virtual(t, mergeOfScatteredBlocks) }
 
@@ -178,7 +179,7 @@ func (d *modelled) lacksOnly(disk string, off int) {
 	}
 }
 
-// reportsLost waits until scrubs report so many lost blocks, without asking for one.
+// reportsLost waits until scrubs report the given number of lost blocks, without asking for one.
 func (d *modelled) reportsLost(blocks int) {
 	d.t.Helper()
 	d.reaches("lost blocks, summed over the servers", blocks*len(d.up()), func(s *memMachine) (sum int) {
@@ -283,7 +284,8 @@ func mergeWaitsForAGoodCopy(t *testing.T) {
 	d.deleteSnapshots("one")
 	troubles := func(s *memMachine) int {
 		return len(slices.DeleteFunc(s.State().Troubles(meta.MergeTrouble), func(t *meta.Trouble) bool {
-			return !strings.HasPrefix(t.Text, "the merge of deleted snapshots of disk data is failing: a block cannot be read") || !strings.HasSuffix(t.Advice, "cluster")
+			const want = "the merge of deleted snapshots of disk data is failing: a block cannot be read"
+			return !strings.HasPrefix(t.Text, want) || !strings.HasSuffix(t.Advice, "cluster")
 		}))
 	}
 	d.reaches("troubles", 2, troubles)
