@@ -18,7 +18,6 @@ var methodLimits = map[string]int{
 
 	"appliance/api.Client":       84,
 	"appliance/cli.call":         47,
-	"appliance/cli.streams":      101,
 	"appliance/csi.controller":   35,
 	"appliance/export.Exporter":  33,
 	"cluster/brick.Brick":        209,

@@ -10,14 +10,11 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) access() *cli.Command {
-	return group("access", "manage the tokens for administration over the network", s.accessCreate(), s.accessList(), s.accessRemove())
-}
+var accessCommand = group("access", "manage the tokens for administration over the network", accessCreateCommand, accessListCommand, accessRemoveCommand)
 
-func (s streams) accessCreate() *cli.Command {
-	return s.command(spec{
-		name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
-		description: `Prints a new token. The token is a secret and is shown only once. Its holder stores it
+var accessCreateCommand = spec{
+	name: "create", usage: "create an access token for a person or a program", args: "NAME", must: "--role ROLE",
+	description: `Prints a new token. The token is a secret and is shown only once. Its holder stores it
 in ~/.config/petal/token, with mode 600, or in PETAL_ACCESS_TOKEN. Commands such as
 "petal --node ADDRESS status" then work with every node that has "listen" under [admin]
 in its petal.toml. The token also lets petal verify that the node belongs to this
@@ -27,12 +24,11 @@ A viewer can see everything except secrets. An operator can also manage disks, t
 sessions and maintenance. An admin can do everything.
 
 "petal node remove" invalidates all tokens. Create new ones after it.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
-			&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},
-		),
-		run: runAccessCreate,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "role", Usage: "`ROLE`: viewer, operator or admin"},
+		&cli.StringFlag{Name: "expires", Usage: "the token expires after `TIME`, such as 90d or 12h", DefaultText: "never"},
+	),
+	run: runAccessCreate,
 }
 
 var roles = []string{string(api.Viewer), string(api.Operator), string(api.Admin)}
@@ -59,10 +55,8 @@ func runAccessCreate(c *call) error {
 	return c.line(a, err, "%s", a.Token)
 }
 
-func (s streams) accessList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the access tokens, without their secrets", flags: nodeFlags(),
-		run: listing((*api.Client).AccessTokens, showAccessTokens)})
-}
+var accessListCommand = spec{name: "list", usage: "list the access tokens, without their secrets", flags: nodeFlags(),
+	run: listing((*api.Client).AccessTokens, showAccessTokens)}
 
 func showAccessTokens(w io.Writer, all []api.Access) {
 	rows := make([][]string, len(all))
@@ -76,7 +70,5 @@ func showAccessTokens(w io.Writer, all []api.Access) {
 	columns(w, []string{"name", "role", "state", "made", "expires"}, rows)
 }
 
-func (s streams) accessRemove() *cli.Command {
-	return s.command(spec{name: "remove", usage: "revoke an access token, and end the transfers that use it", args: "NAME", flags: nodeFlags(),
-		run: onName("removed", (*api.Client).RemoveAccess)})
-}
+var accessRemoveCommand = spec{name: "remove", usage: "revoke an access token, and end the transfers that use it", args: "NAME", flags: nodeFlags(),
+	run: onName("removed", (*api.Client).RemoveAccess)}

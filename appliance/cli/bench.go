@@ -24,10 +24,9 @@ import (
 	"petal/target/iscsi"
 )
 
-func (s streams) bench() *cli.Command {
-	return s.command(spec{
-		name: "bench", usage: "measure the performance of iSCSI disks, or verify that they keep data", args: "URL...",
-		description: `THE DISKS ARE OVERWRITTEN, unless all commands are reads (--read 100). A disk that
+var benchCommand = spec{
+	name: "bench", usage: "measure the performance of iSCSI disks, or verify that they keep data", args: "URL...",
+	description: `THE DISKS ARE OVERWRITTEN, unless all commands are reads (--read 100). A disk that
 contains a partition table, a file system, LVM, LUKS, RAID, ZFS or swap is refused
 unless --overwrite is given.
 
@@ -45,39 +44,38 @@ that it reads, and reads the whole region at the end. --state records which writ
 acknowledged, so that a later run can prove that nothing was lost in between. --check
 does this without writing. The exit status is 6 if any data is lost, torn, misplaced or
 was never written.`,
-		flags: []cli.Flag{
-			&cli.StringFlag{Name: "block", Usage: "`SIZES` of one command, separated by commas", Value: "4KiB"},
-			&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
-			&cli.StringFlag{Name: "read", Usage: "`PERCENTAGES` of reads, separated by commas", Value: "70"},
-			&cli.IntFlag{Name: "unmap", Usage: "`PERCENT` of the commands other than reads that are UNMAPs"},
-			&cli.BoolFlag{Name: "sequential", Usage: "access the disk sequentially instead of randomly"},
-			&cli.IntFlag{Name: "sessions", Usage: "run `N` sessions concurrently", Value: 1},
-			durationFlag("time", "measure each job for `TIME`", 10*time.Second),
-			durationFlag("warmup", "run each job for `TIME` before measuring", 0),
-			&cli.IntFlag{Name: "rounds", Usage: "repeat all jobs on all disks `N` times", Value: 1},
-			&cli.StringFlag{Name: "offset", Usage: "skip the first `SIZE` of the disk", Value: "0"},
-			&cli.StringFlag{Name: "size", Usage: "use only `SIZE` after the offset", DefaultText: "to the end of the disk", Value: "0"},
-			&cli.BoolFlag{Name: "overwrite", Usage: "write even to disks that contain file systems, partitions or other known data"},
-			&cli.BoolFlag{Name: "fill", Usage: "write the whole region once before the first job"},
-			&cli.BoolFlag{Name: "verify", Usage: "stamp the data that is written, and check the data that is read"},
-			&cli.StringFlag{Name: "state", Usage: "continue from `FILE`, and record acknowledged writes in it (implies --verify)"},
-			&cli.BoolFlag{Name: "check", Usage: "only check the disk against --state"},
-			&cli.BoolFlag{Name: "new", Usage: "the disk is new, so unwritten blocks must read as zeros"},
-			durationFlag("reconnect", "try to reconnect for `TIME` after losing a connection", 30*time.Second),
-			&cli.StringFlag{Name: "portals", Usage: "more portals of the same target, `ADDRESS:PORT` each, separated by commas or spaces"},
-			durationFlag("path-delay", "switch to another portal `TIME` after losing one", initiator.DefaultPathDelay),
-			&cli.Uint64Flag{Name: "seed", Usage: "`SEED` for offsets, command mix and data", DefaultText: "random"},
-			&cli.StringFlag{Name: "initiator", Usage: "log in as `IQN`"},
-			&cli.StringFlag{Name: "user", Usage: "CHAP `USER`"},
-			&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the CHAP secret; - for standard input"},
-			&cli.BoolFlag{Name: "digests", Usage: "negotiate header and data digests"},
-			&cli.StringFlag{Name: "pids", Usage: "measure the CPU time of these `PIDS`, one for each URL, separated by commas"},
-			&cli.BoolFlag{Name: "progress", Usage: "print a progress line even if standard error is not a terminal"},
-			&cli.BoolFlag{Name: "quiet", Usage: "print no progress line"},
-			jsonFlag,
-		},
-		run: runBench,
-	})
+	flags: []cli.Flag{
+		&cli.StringFlag{Name: "block", Usage: "`SIZES` of one command, separated by commas", Value: "4KiB"},
+		&cli.StringFlag{Name: "depth", Usage: "commands in flight in each session: `NUMBERS` separated by commas", Value: "32"},
+		&cli.StringFlag{Name: "read", Usage: "`PERCENTAGES` of reads, separated by commas", Value: "70"},
+		&cli.IntFlag{Name: "unmap", Usage: "`PERCENT` of the commands other than reads that are UNMAPs"},
+		&cli.BoolFlag{Name: "sequential", Usage: "access the disk sequentially instead of randomly"},
+		&cli.IntFlag{Name: "sessions", Usage: "run `N` sessions concurrently", Value: 1},
+		durationFlag("time", "measure each job for `TIME`", 10*time.Second),
+		durationFlag("warmup", "run each job for `TIME` before measuring", 0),
+		&cli.IntFlag{Name: "rounds", Usage: "repeat all jobs on all disks `N` times", Value: 1},
+		&cli.StringFlag{Name: "offset", Usage: "skip the first `SIZE` of the disk", Value: "0"},
+		&cli.StringFlag{Name: "size", Usage: "use only `SIZE` after the offset", DefaultText: "to the end of the disk", Value: "0"},
+		&cli.BoolFlag{Name: "overwrite", Usage: "write even to disks that contain file systems, partitions or other known data"},
+		&cli.BoolFlag{Name: "fill", Usage: "write the whole region once before the first job"},
+		&cli.BoolFlag{Name: "verify", Usage: "stamp the data that is written, and check the data that is read"},
+		&cli.StringFlag{Name: "state", Usage: "continue from `FILE`, and record acknowledged writes in it (implies --verify)"},
+		&cli.BoolFlag{Name: "check", Usage: "only check the disk against --state"},
+		&cli.BoolFlag{Name: "new", Usage: "the disk is new, so unwritten blocks must read as zeros"},
+		durationFlag("reconnect", "try to reconnect for `TIME` after losing a connection", 30*time.Second),
+		&cli.StringFlag{Name: "portals", Usage: "more portals of the same target, `ADDRESS:PORT` each, separated by commas or spaces"},
+		durationFlag("path-delay", "switch to another portal `TIME` after losing one", initiator.DefaultPathDelay),
+		&cli.Uint64Flag{Name: "seed", Usage: "`SEED` for offsets, command mix and data", DefaultText: "random"},
+		&cli.StringFlag{Name: "initiator", Usage: "log in as `IQN`"},
+		&cli.StringFlag{Name: "user", Usage: "CHAP `USER`"},
+		&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the CHAP secret; - for standard input"},
+		&cli.BoolFlag{Name: "digests", Usage: "negotiate header and data digests"},
+		&cli.StringFlag{Name: "pids", Usage: "measure the CPU time of these `PIDS`, one for each URL, separated by commas"},
+		&cli.BoolFlag{Name: "progress", Usage: "print a progress line even if standard error is not a terminal"},
+		&cli.BoolFlag{Name: "quiet", Usage: "print no progress line"},
+		jsonFlag,
+	},
+	run: runBench,
 }
 
 func runBench(c *call) error {

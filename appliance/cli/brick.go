@@ -5,15 +5,11 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) brick() *cli.Command {
-	return group("brick", "manage bricks, the directories on drives where nodes store data",
-		s.brickList(), s.brickAdd(), s.brickDrain(), s.brickRemove(), s.brickCheck())
-}
+var brickCommand = group("brick", "manage bricks, the directories on drives where nodes store data",
+	brickListCommand, brickAddCommand, brickDrainCommand, brickRemoveCommand, brickCheckCommand)
 
 // listedBrick is a brick with the node that it belongs to.
 type listedBrick struct {
@@ -27,18 +23,16 @@ func (b listedBrick) String() string {
 	return fmt.Sprintf("brick %s of %s", cmp.Or(b.Path, fmt.Sprint(b.Number)), b.Node)
 }
 
-func (s streams) brickList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the bricks of all nodes", flags: nodeFlags(), run: func(c *call) error {
-		nodes, err := brickNodes(c.ctx(), c.node())
-		list := []listedBrick{}
-		for _, n := range nodes {
-			for _, b := range n.Bricks {
-				list = append(list, listedBrick{n.Name, b, n.Self})
-			}
+var brickListCommand = spec{name: "list", usage: "list the bricks of all nodes", flags: nodeFlags(), run: func(c *call) error {
+	nodes, err := brickNodes(c.ctx(), c.node())
+	list := []listedBrick{}
+	for _, n := range nodes {
+		for _, b := range n.Bricks {
+			list = append(list, listedBrick{n.Name, b, n.Self})
 		}
-		return show(c, list, err, showBricks)
-	}})
-}
+	}
+	return show(c, list, err, showBricks)
+}}
 
 func showBricks(w io.Writer, list []listedBrick) {
 	rows := make([][]string, len(list))

@@ -19,22 +19,20 @@ import (
 	"petal/cluster/meta"
 )
 
-func (s streams) brickAdd() *cli.Command {
-	return s.command(spec{
-		name: "add", usage: "add a brick to the local node", args: "PATH",
-		description: `PATH is a directory on the new drive. It must be empty, and is created if it does not
+var brickAddCommand = spec{
+	name: "add", usage: "add a brick to the local node", args: "PATH",
+	description: `PATH is a directory on the new drive. It must be empty, and is created if it does not
 exist. The command adds a [[brick]] table to the node's petal.toml, and the node starts
 to use the brick without a restart. Data from other bricks then moves to it.
 
 Run the command as root on the node's machine. If PATH is outside ` + config.DefaultDir + `,
 the command also allows the service to write there.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
-			&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
-			&cli.BoolFlag{Name: "force", Usage: "add it even if it shares a file system with another brick, or no drive is mounted there"},
-		),
-		run: runBrickAdd,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "journal", Usage: "`SIZE` of the brick's journal", DefaultText: "1GiB"},
+		&cli.StringFlag{Name: "capacity", Usage: "maximum `SIZE` of the brick, including its journal", DefaultText: "the whole file system"},
+		&cli.BoolFlag{Name: "force", Usage: "add it even if it shares a file system with another brick, or no drive is mounted there"},
+	),
+	run: runBrickAdd,
 }
 
 func runBrickAdd(c *call) error {

@@ -12,19 +12,17 @@ import (
 	"petal/appliance/offline"
 )
 
-func (s streams) brickCheck() *cli.Command {
-	return s.command(spec{
-		name: "check", usage: "verify a brick's superblock, journal, map and every checksum", args: "DIR",
-		description: `Stop the node first. The command changes nothing. Its exit status is 6 if it finds a
+var brickCheckCommand = spec{
+	name: "check", usage: "verify a brick's superblock, journal, map and every checksum", args: "DIR",
+	description: `Stop the node first. The command changes nothing. Its exit status is 6 if it finds a
 problem.
 
 If the node's directory is available, damaged blocks are reported by disk and LBA, and
 damaged shards by disk.`,
-		flags: []cli.Flag{jsonFlag,
-			&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), where the names of disks are stored",
-				DefaultText: "the brick's parent directory"}},
-		run: runBrickCheck,
-	})
+	flags: []cli.Flag{jsonFlag,
+		&cli.StringFlag{Name: "node-dir", Usage: "`DIR` of the brick's node (node.dir), where the names of disks are stored",
+			DefaultText: "the brick's parent directory"}},
+	run: runBrickCheck,
 }
 
 func runBrickCheck(c *call) error {

@@ -20,18 +20,16 @@ from "petal brick list".
 
 `
 
-func (s streams) brickDrain() *cli.Command {
-	return s.command(spec{
-		name: "drain", usage: "move all data off a brick, so that its drive can be removed", args: "NODE PATH|NUMBER",
-		description: brickArgs + `The data moves to the node's other bricks and to other nodes, while hosts
+var brickDrainCommand = spec{
+	name: "drain", usage: "move all data off a brick, so that its drive can be removed", args: "NODE PATH|NUMBER",
+	description: brickArgs + `The data moves to the node's other bricks and to other nodes, while hosts
 keep using it. The drain continues if this command is interrupted, and "petal cluster
 status" shows its progress. When it is complete, use "petal brick remove".`,
-		flags: nodeFlags(
-			&cli.BoolFlag{Name: "wait", Usage: "wait until the brick holds no data"},
-			&cli.BoolFlag{Name: "off", Usage: "stop the drain; the brick keeps its data and may receive more"},
-		),
-		run: runBrickDrain,
-	})
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "wait", Usage: "wait until the brick holds no data"},
+		&cli.BoolFlag{Name: "off", Usage: "stop the drain; the brick keeps its data and may receive more"},
+	),
+	run: runBrickDrain,
 }
 
 func runBrickDrain(c *call) error {
@@ -64,16 +62,14 @@ func runBrickDrain(c *call) error {
 	return c.line(map[string]string{"drained": b.String()}, err, "%v holds no data: safe to pull %s", b, when)
 }
 
-func (s streams) brickRemove() *cli.Command {
-	return s.command(spec{
-		name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
-		description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
+var brickRemoveCommand = spec{
+	name: "remove", usage: "remove an empty or lost brick from a node", args: "NODE PATH|NUMBER",
+	description: brickArgs + `The command is refused while the brick holds data; use "petal brick drain"
 first. The running node closes the brick. If you run the command on the node's machine,
 it waits for that and also removes the [[brick]] table from petal.toml. A node's first
 brick cannot be removed, because the node needs it to start.`,
-		flags: nodeFlags(),
-		run:   runBrickRemove,
-	})
+	flags: nodeFlags(),
+	run:   runBrickRemove,
 }
 
 func runBrickRemove(c *call) error {

@@ -167,14 +167,15 @@ func (c *call) node() *api.Client {
 	return client
 }
 
-// spec describes a command without subcommands: its help texts and its function.
+// spec describes a command: its help texts and its function.
 type spec struct {
 	name, usage string
 	args        string // "NAME", "[FILE]", "URL..."; brackets mean optional, dots mean any number
 	must        string // required flags, such as "--size SIZE"
 	description string
 	flags       []cli.Flag
-	run         func(*call) error
+	run         func(*call) error // nil for a group
+	subs        []spec
 }
 
 var jsonFlag = &cli.BoolFlag{Name: "json", Usage: "print the result as JSON, and an error as a line of JSON on standard error"}
@@ -188,31 +189,35 @@ func nodeFlags(more ...cli.Flag) []cli.Flag {
 	return append(more, tokenFile, adminFlag, jsonFlag)
 }
 
-// command builds a command without subcommands. It checks the number of arguments against
-// spec.args.
-func (s streams) command(sp spec) *cli.Command {
-	return &cli.Command{
-		Name: sp.name, Usage: sp.usage, ArgsUsage: sp.args, Description: sp.description, Flags: sp.flags,
-		HideHelpCommand: true, OnUsageError: onUsageError,
-		Action: func(ctx *cli.Context) error {
-			if err := checkArgs(ctx, sp.args, sp.must); err != nil {
-				return err
-			}
-			return explainNotFound(ctx, sp.run(&call{ctx, s.in, s.out, s.err}))
-		},
+// build converts commands for package cli. Each command checks the number of its arguments against spec.args.
+func build(specs ...spec) (all []*cli.Command) {
+	for _, sp := range specs {
+		all = append(all, &cli.Command{
+			Name: sp.name, Usage: sp.usage, ArgsUsage: sp.args, Description: sp.description, Flags: slices.Clone(sp.flags),
+			Subcommands: build(sp.subs...), HideHelpCommand: true, OnUsageError: onUsageError,
+			Action: func(ctx *cli.Context) error {
+				if sp.run == nil {
+					return config.Usage(ctx.Command.HelpName+" needs a subcommand", "one of: "+sp.subNames())
+				}
+				if err := checkArgs(ctx, sp.args, sp.must); err != nil {
+					return err
+				}
+				return explainNotFound(ctx, sp.run(&call{ctx, ctx.App.Reader, ctx.App.Writer, ctx.App.ErrWriter}))
+			},
+		})
 	}
+	return all
 }
 
-// group builds a command that only has subcommands.
-func group(name, usage string, subs ...*cli.Command) *cli.Command {
-	names := make([]string, len(subs))
-	for i := range subs {
-		names[i] = subs[i].Name
+// group describes a command that only has subcommands.
+func group(name, usage string, subs ...spec) spec { return spec{name: name, usage: usage, subs: subs} }
+
+func (sp spec) subNames() string {
+	names := make([]string, len(sp.subs))
+	for i, sub := range sp.subs {
+		names[i] = sub.name
 	}
-	return &cli.Command{Name: name, Usage: usage, Subcommands: subs, HideHelpCommand: true, OnUsageError: onUsageError,
-		Action: func(ctx *cli.Context) error {
-			return config.Usage(ctx.Command.HelpName+" needs a subcommand", "one of: "+strings.Join(names, ", "))
-		}}
+	return strings.Join(names, ", ")
 }
 
 func onUsageError(ctx *cli.Context, err error, _ bool) error {
@@ -278,23 +283,17 @@ func explainNotFound(ctx *cli.Context, err error) error {
 	return err
 }
 
-// streams holds the input and the outputs of commands.
-type streams struct {
-	in       io.Reader
-	out, err io.Writer
-}
-
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
-	s := streams{stdin, stdout, stderr}
 	return &cli.App{
 		Name: "petal", HelpName: "petal", Usage: "distributed iSCSI storage", Version: appliance.Version,
 		Description: beginHelp + exitHelp, Reader: stdin, Writer: stdout, ErrWriter: stderr,
 		HideHelpCommand: true, OnUsageError: onUsageError,
 		ExitErrHandler: func(*cli.Context, error) {}, // Run reports the error, once
-		Commands: []*cli.Command{
-			s.setup(), s.serve(), s.demo(), s.status(), s.top(), s.disk(), s.snapshot(), s.replicate(), s.target(), s.session(),
-			s.cluster(), s.node(), s.link(), s.scrub(), jobCommand(s), s.events(), s.notify(), s.access(), s.witness(),
-			s.config(), s.brick(), s.bench(), s.debug(), s.version(), s.completion(), s.man(),
-		},
+		Commands: build(
+			setupCommand, serveCommand, demoCommand, statusCommand, topCommand, diskCommand, snapshotCommand, replicateCommand,
+			targetCommand, sessionCommand, clusterCommand, nodeCommand, linkCommand, scrubCommand, jobCommand,
+			eventsCommand, notifyCommand, accessCommand, witnessCommand, configCommand,
+			brickCommand, benchCommand, debugCommand, versionCommand, completionCommand, manCommand,
+		),
 	}
 }

@@ -5,22 +5,16 @@ import (
 	"io"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) cluster() *cli.Command {
-	return group("cluster", "create a cluster, show its state, and let nodes join",
-		s.clusterInit(), s.clusterStatus(), s.clusterToken(), s.clusterRebalance(), s.clusterRecover())
-}
+var clusterCommand = group("cluster", "create a cluster, show its state, and let nodes join",
+	clusterInitCommand, clusterStatusCommand, clusterTokenCommand, clusterRebalanceCommand, clusterRecoverCommand)
 
-func (s streams) clusterStatus() *cli.Command {
-	return s.command(spec{
-		name: "status", usage: "show the whole cluster: nodes, disks, problems and how to solve them",
-		description: "The exit status is 1 if a disk is not healthy, a node is down, or a problem is\nlisted. An upgrade in progress is not a problem.",
-		flags:       nodeFlags(), run: runClusterStatus,
-	})
+var clusterStatusCommand = spec{
+	name: "status", usage: "show the whole cluster: nodes, disks, problems and how to solve them",
+	description: "The exit status is 1 if a disk is not healthy, a node is down, or a problem is\nlisted. An upgrade in progress is not a problem.",
+	flags:       nodeFlags(), run: runClusterStatus,
 }
 
 // clusterReport is the result of petal cluster status.

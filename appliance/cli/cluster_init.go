@@ -15,43 +15,39 @@ func offlineFlags(more ...cli.Flag) []cli.Flag {
 	return append(configFlags(more...), jsonFlag)
 }
 
-func (s streams) clusterInit() *cli.Command {
-	return s.command(spec{
-		name: "init", usage: "create a cluster with this node as its first member", args: "[NAME]",
-		description: `Writes the cluster's identity, its certificate authority and its member list into the
+var clusterInitCommand = spec{
+	name: "init", usage: "create a cluster with this node as its first member", args: "[NAME]",
+	description: `Writes the cluster's identity, its certificate authority and its member list into the
 node's directory. The node must be stopped. If it has run as a single node, it keeps its
 disks. When run as root, the command switches to the user who owns that directory.
 
 Start the node afterwards. To add another node, run "petal cluster token" here and
 "petal node join --token TOKEN" there.`,
-		flags: offlineFlags(),
-		run: func(c *call) error {
-			conf, err := nodeConfig(c)
-			if err != nil {
-				return err
-			}
-			if err := offline.InitCluster(c.ctx(), conf, c.arg(0), c.err); err != nil {
-				return err
-			}
-			c.say("next: %s; then create a token for the next node with `petal cluster token`", startAdvice(c))
-			return c.done("first", conf.Node.Name)
-		},
-	})
+	flags: offlineFlags(),
+	run: func(c *call) error {
+		conf, err := nodeConfig(c)
+		if err != nil {
+			return err
+		}
+		if err := offline.InitCluster(c.ctx(), conf, c.arg(0), c.err); err != nil {
+			return err
+		}
+		c.say("next: %s; then create a token for the next node with `petal cluster token`", startAdvice(c))
+		return c.done("first", conf.Node.Name)
+	},
 }
 
 const longestToken = 30 * 24 * time.Hour
 
-func (s streams) clusterToken() *cli.Command {
-	return s.command(spec{
-		name: "token", usage: "create a token that lets a node join the cluster",
-		description: `Prints a token for "petal node join --token". Keep it secret: anyone who has it can join
+var clusterTokenCommand = spec{
+	name: "token", usage: "create a token that lets a node join the cluster",
+	description: `Prints a token for "petal node join --token". Keep it secret: anyone who has it can join
 the cluster until the token is used up or expires.`,
-		flags: nodeFlags(
-			durationFlag("expires", "the token expires after `TIME`", time.Hour),
-			&cli.IntFlag{Name: "uses", Usage: "the token can be used `N` times", Value: 1},
-		),
-		run: runClusterToken,
-	})
+	flags: nodeFlags(
+		durationFlag("expires", "the token expires after `TIME`", time.Hour),
+		&cli.IntFlag{Name: "uses", Usage: "the token can be used `N` times", Value: 1},
+	),
+	run: runClusterToken,
 }
 
 func runClusterToken(c *call) error {
@@ -70,10 +66,9 @@ func runClusterToken(c *call) error {
 	return c.line(t, nil, "%s", t.Token)
 }
 
-func (s streams) clusterRebalance() *cli.Command {
-	return s.command(spec{
-		name: "rebalance", usage: "turn automatic rebalancing on or off, or rebalance now", args: "on|off|now",
-		description: `Rebalancing is on in a new cluster, so a node that joins receives its share of the data
+var clusterRebalanceCommand = spec{
+	name: "rebalance", usage: "turn automatic rebalancing on or off, or rebalance now", args: "on|off|now",
+	description: `Rebalancing is on in a new cluster, so a node that joins receives its share of the data
 automatically. While it is off, data moves only to replace missing copies or to drain a
 node.
 
@@ -81,22 +76,21 @@ node.
 minute after a node has joined. Missing copies are replaced first. Rebalancing ends when
 every node has its share of each disk, to within one link. "petal cluster status" shows
 the progress, "petal events" shows the end, and "off" stops it.`,
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			word := c.arg(0)
-			var err error
-			switch word {
-			case "on", "off":
-				err = c.node().Rebalance(c.ctx(), word == "on")
-			case "now":
-				err = c.node().RebalanceNow(c.ctx())
-			default:
-				err = c.misuse(fmt.Sprintf("%q is not on, off or now", word), "usage: petal cluster rebalance on|off|now")
-			}
-			if err != nil {
-				return err
-			}
-			return c.done("rebalance", word)
-		},
-	})
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		word := c.arg(0)
+		var err error
+		switch word {
+		case "on", "off":
+			err = c.node().Rebalance(c.ctx(), word == "on")
+		case "now":
+			err = c.node().RebalanceNow(c.ctx())
+		default:
+			err = c.misuse(fmt.Sprintf("%q is not on, off or now", word), "usage: petal cluster rebalance on|off|now")
+		}
+		if err != nil {
+			return err
+		}
+		return c.done("rebalance", word)
+	},
 }

@@ -13,10 +13,9 @@ import (
 	"petal/appliance/offline"
 )
 
-func (s streams) clusterRecover() *cli.Command {
-	return s.command(spec{
-		name: "recover", usage: "recover from the permanent loss of the cluster state or of most nodes",
-		description: `Use this command if a single node has lost its directory or has restored it from a
+var clusterRecoverCommand = spec{
+	name: "recover", usage: "recover from the permanent loss of the cluster state or of most nodes",
+	description: `Use this command if a single node has lost its directory or has restored it from a
 backup, or if a cluster has permanently lost so many nodes that the rest has no quorum.
 
 Stop the node first. When run as root, the command switches to the node's user. It shows
@@ -37,12 +36,11 @@ If several nodes remain, run the command on the one with the highest "position",
 the others with --keep, and start them after this one. They keep their data. If the only
 remaining copy of some data lacks writes, it is not served until you run "petal link
 force"; petal prints the exact command.`,
-		flags: offlineFlags(
-			&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
-			&cli.BoolFlag{Name: "accept-loss",
-				Usage: "confirm that all other nodes are off permanently, and accept the loss of data that only they or absent bricks had"}),
-		run: runClusterRecover,
-	})
+	flags: offlineFlags(
+		&cli.StringFlag{Name: "keep", Usage: "other `NODES` that remain, separated by commas"},
+		&cli.BoolFlag{Name: "accept-loss",
+			Usage: "confirm that all other nodes are off permanently, and accept the loss of data that only they or absent bricks had"}),
+	run: runClusterRecover,
 }
 
 func runClusterRecover(c *call) (err error) {

@@ -13,16 +13,14 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) completion() *cli.Command {
-	return s.command(spec{
-		name: "completion", usage: "print the completion script of a shell", args: "SHELL",
-		description: `SHELL is bash, zsh or fish. To enable completion in the current bash session, run
+var completionCommand = spec{
+	name: "completion", usage: "print the completion script of a shell", args: "SHELL",
+	description: `SHELL is bash, zsh or fish. To enable completion in the current bash session, run
 
     source <(petal completion bash)
 
 The names of disks, targets and nodes are completed by asking the running node.`,
-		run: runCompletion,
-	})
+	run: runCompletion,
 }
 
 // The shells ask petal itself which words may come next. They pass all words before the current

@@ -20,24 +20,22 @@ import (
 // longestProfile limits --cpu.
 const longestProfile = 5 * time.Minute
 
-func (s streams) debug() *cli.Command {
-	return group("debug", "collect information for diagnosing a problem", s.command(spec{
-		name: "bundle", usage: "write a node's state, configuration, log and profiles into one file", args: "[FILE]",
-		description: `FILE is a .tar.gz archive that must not exist yet. The default is
+var debugCommand = group("debug", "collect information for diagnosing a problem", spec{
+	name: "bundle", usage: "write a node's state, configuration, log and profiles into one file", args: "[FILE]",
+	description: `FILE is a .tar.gz archive that must not exist yet. The default is
 petal-debug-TIME.tar.gz. It contains names and addresses, but no secrets and no data
 from disks.
 
 The command collects as much as it can, even if the node is down or has no quorum. The
 file missing.txt in the archive lists the rest. Profiles can be collected only on the
 node's own machine.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile + ", unless a node is named"},
-			&cli.StringFlag{Name: "log", Usage: "add the end of the log in `FILE`", DefaultText: "the service's log, from journalctl"},
-			durationFlag("cpu", "record a CPU profile for `TIME`; 0 for none", 5*time.Second),
-		),
-		run: runBundle,
-	}))
-}
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "config", Usage: "the node's petal.toml `FILE`", DefaultText: config.DefaultFile + ", unless a node is named"},
+		&cli.StringFlag{Name: "log", Usage: "add the end of the log in `FILE`", DefaultText: "the service's log, from journalctl"},
+		durationFlag("cpu", "record a CPU profile for `TIME`; 0 for none", 5*time.Second),
+	),
+	run: runBundle,
+})
 
 // bundleReport is the result of petal debug bundle.
 type bundleReport struct {

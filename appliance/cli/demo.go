@@ -17,10 +17,9 @@ import (
 // demoMaxNodes is the largest number of nodes on one placement ring.
 const demoMaxNodes = 64
 
-func (s streams) demo() *cli.Command {
-	command := s.command(spec{
-		name: "demo", usage: "run a demonstration cluster on this machine",
-		description: `Starts each node as a separate process, with node I listening on 127.0.0.I:PORT. Exports
+var demoCommand = spec{
+	name: "demo", usage: "run a demonstration cluster on this machine",
+	description: `Starts each node as a separate process, with node I listening on 127.0.0.I:PORT. Exports
 one disk as LUN 0 of ` + demo.Target + `, mirrored if there are several nodes. Then prints
 the line
 
@@ -40,22 +39,19 @@ node's admin socket, so that "petal status" works).
 DIR/nI holds the petal.toml, pid, log and data of node I. A later demo with the same DIR
 continues with the same data, but rewrites each petal.toml. SIGHUP makes a node reload
 that file. Without --dir, everything is removed at the end.`,
-		flags: []cli.Flag{
-			&cli.IntFlag{Name: "nodes", Usage: "start `N` nodes, 1 to 64", DefaultText: "the number in DIR, else 4", Value: 4},
-			&cli.StringFlag{Name: "dir", Usage: "keep everything in `DIR`", DefaultText: "a temporary directory"},
-			&cli.IntFlag{Name: "port", Usage: "listen on `PORT`", DefaultText: "the port used in DIR, else 3260", Value: 3260},
-			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the disk, unless it already exists in DIR", Value: "10GiB"},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
-			&cli.StringFlag{Name: "exec", Usage: "run `CMD` with sh, and stop the nodes when it ends"},
-			&cli.BoolFlag{Name: "plain", Usage: "connect the nodes without TLS, to measure its cost; unsafe on a shared network"},
-			&cli.StringSliceFlag{Name: "set", Usage: "write `TABLE.KEY=VALUE` into each node's petal.toml, such as time.replace=\"10s\""},
-			&cli.BoolFlag{Name: "unsupervised", Usage: "do not notify the cluster when a node's process ends, as if its machine had failed"},
-			&cli.Float64Flag{Name: "scale", Usage: "multiply the cluster's timeouts by `FACTOR`, for slow machines", Value: 1},
-		},
-		run: runDemo,
-	})
-	command.Subcommands = s.demoControls()
-	return command
+	flags: []cli.Flag{
+		&cli.IntFlag{Name: "nodes", Usage: "start `N` nodes, 1 to 64", DefaultText: "the number in DIR, else 4", Value: 4},
+		&cli.StringFlag{Name: "dir", Usage: "keep everything in `DIR`", DefaultText: "a temporary directory"},
+		&cli.IntFlag{Name: "port", Usage: "listen on `PORT`", DefaultText: "the port used in DIR, else 3260", Value: 3260},
+		&cli.StringFlag{Name: "size", Usage: "`SIZE` of the disk, unless it already exists in DIR", Value: "10GiB"},
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
+		&cli.StringFlag{Name: "exec", Usage: "run `CMD` with sh, and stop the nodes when it ends"},
+		&cli.BoolFlag{Name: "plain", Usage: "connect the nodes without TLS, to measure its cost; unsafe on a shared network"},
+		&cli.StringSliceFlag{Name: "set", Usage: "write `TABLE.KEY=VALUE` into each node's petal.toml, such as time.replace=\"10s\""},
+		&cli.BoolFlag{Name: "unsupervised", Usage: "do not notify the cluster when a node's process ends, as if its machine had failed"},
+		&cli.Float64Flag{Name: "scale", Usage: "multiply the cluster's timeouts by `FACTOR`, for slow machines", Value: 1},
+	},
+	run: runDemo, subs: demoControls(),
 }
 
 func runDemo(c *call) error {
@@ -142,7 +138,7 @@ Stop with Ctrl-C.%[5]s`, first.Socket(), d.URL(), first.Portal, demo.Target, kee
 }
 
 // demoControls returns the commands that act on the nodes of a running demo.
-func (s streams) demoControls() []*cli.Command {
+func demoControls() []spec {
 	each := func(do func(*call, *demo.Node) error) func(*call, []*demo.Node) error {
 		return func(c *call, nodes []*demo.Node) error {
 			for _, n := range nodes {
@@ -168,24 +164,24 @@ func (s streams) demoControls() []*cli.Command {
 		defer cancel()
 		return demo.Restart(ctx, nodes)
 	}
-	return []*cli.Command{
-		s.demoControl("kill", "kill the processes of nodes (SIGKILL)", "Nodes are numbered from 1.",
+	return []spec{
+		demoControl("kill", "kill the processes of nodes (SIGKILL)", "Nodes are numbered from 1.",
 			each(func(_ *call, n *demo.Node) error { return n.Kill() })),
-		s.demoControl("start", "restart nodes that were killed", "Waits until the nodes serve. They stop when the demo ends.", restart),
-		s.demoControl("pause", "freeze nodes (SIGSTOP)", "A paused node does not respond, like a virtual machine that is being migrated.",
+		demoControl("start", "restart nodes that were killed", "Waits until the nodes serve. They stop when the demo ends.", restart),
+		demoControl("pause", "freeze nodes (SIGSTOP)", "A paused node does not respond, like a virtual machine that is being migrated.",
 			signal(syscall.SIGSTOP)),
-		s.demoControl("resume", "resume paused nodes (SIGCONT)", "", signal(syscall.SIGCONT)),
-		s.demoControl("cut", "partition nodes from the rest of the cluster",
+		demoControl("resume", "resume paused nodes (SIGCONT)", "", signal(syscall.SIGCONT)),
+		demoControl("cut", "partition nodes from the rest of the cluster",
 			`The node stops sending to and receiving from other nodes, but its connections stay open.
 Hosts can still reach it. This does not work in a demo that was started with --plain.`, partition(true)),
-		s.demoControl("heal", "end the partition of nodes", "", partition(false)),
+		demoControl("heal", "end the partition of nodes", "", partition(false)),
 	}
 }
 
-func (s streams) demoControl(name, usage, description string, do func(*call, []*demo.Node) error) *cli.Command {
+func demoControl(name, usage, description string, do func(*call, []*demo.Node) error) spec {
 	dirFlag := &cli.StringFlag{Name: "dir", Usage: "`DIR` of the demo", EnvVars: []string{"PETAL_DIR"},
 		DefaultText: "the demo of PETAL_ADMIN, else the only running demo"}
-	return s.command(spec{name: name, usage: usage, args: "NODE...", description: description, flags: []cli.Flag{dirFlag, jsonFlag},
+	return spec{name: name, usage: usage, args: "NODE...", description: description, flags: []cli.Flag{dirFlag, jsonFlag},
 		run: func(c *call) error {
 			dir, err := demo.Find(c.String("dir"))
 			if err != nil {
@@ -201,5 +197,5 @@ func (s streams) demoControl(name, usage, description string, do func(*call, []*
 			}
 			words := strings.Join(c.Args().Slice(), " ")
 			return c.line(map[string]string{name: words, "dir": dir}, do(c, nodes), "%s %s: done, in %s", name, words, dir)
-		}})
+		}}
 }

@@ -11,10 +11,8 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) disk() *cli.Command {
-	return group("disk", "manage virtual disks", s.diskCreate(), s.diskList(), s.diskShow(), s.diskResize(), s.diskSet(),
-		s.diskRename(), s.diskDelete(), s.diskCopy(), s.diskFlatten(), s.diskSeal(), s.diskImport(), s.diskExport())
-}
+var diskCommand = group("disk", "manage virtual disks", diskCreateCommand, diskListCommand, diskShowCommand, diskResizeCommand, diskSetCommand,
+	diskRenameCommand, diskDeleteCommand, diskCopyCommand, diskFlattenCommand, diskSealCommand, diskImportCommand, diskExportCommand)
 
 func showDisk(w io.Writer, d api.Disk) {
 	lines := []string{
@@ -73,9 +71,7 @@ func showDisk(w io.Writer, d api.Disk) {
 	facts(w, lines...)
 }
 
-func (s streams) diskList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list all disks", flags: nodeFlags(), run: listing((*api.Client).Disks, showDisks)})
-}
+var diskListCommand = spec{name: "list", usage: "list all disks", flags: nodeFlags(), run: listing((*api.Client).Disks, showDisks)}
 
 // exportsOf returns the exports of a disk, or the reason why it has none.
 func exportsOf(d api.Disk) string {
@@ -115,9 +111,7 @@ func showDisks(w io.Writer, disks []api.Disk) {
 	columns(w, headers, rows)
 }
 
-func (s streams) diskShow() *cli.Command {
-	return s.command(spec{name: "show", usage: "show the details of a disk", args: "NAME", flags: nodeFlags(), run: runDiskShow})
-}
+var diskShowCommand = spec{name: "show", usage: "show the details of a disk", args: "NAME", flags: nodeFlags(), run: runDiskShow}
 
 func runDiskShow(c *call) error {
 	d, err := c.node().Disk(c.ctx(), c.arg(0))
@@ -129,23 +123,20 @@ func runDiskShow(c *call) error {
 	})
 }
 
-func (s streams) diskRename() *cli.Command {
-	return s.command(spec{
-		name: "rename", usage: "rename a disk", args: "NAME NEW",
-		description: `Hosts notice nothing. The disk keeps its contents, identity, LUNs and reservations. The
+var diskRenameCommand = spec{
+	name: "rename", usage: "rename a disk", args: "NAME NEW",
+	description: `Hosts notice nothing. The disk keeps its contents, identity, LUNs and reservations. The
 target that was created for the disk keeps its old name.`,
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Name: new(c.arg(1))})
-			return show(c, d, err, showDisk)
-		},
-	})
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Name: new(c.arg(1))})
+		return show(c, d, err, showDisk)
+	},
 }
 
-func (s streams) diskDelete() *cli.Command {
-	return s.command(spec{
-		name: "delete", usage: "delete a disk and all its data", args: "NAME",
-		description: `This cannot be undone. The target that was created for the disk is deleted too, unless
+var diskDeleteCommand = spec{
+	name: "delete", usage: "delete a disk and all its data", args: "NAME",
+	description: `This cannot be undone. The target that was created for the disk is deleted too, unless
 it has been put to another use. Clones of the disk are not affected. A disk that has
 snapshots is deleted only with --snapshots.
 
@@ -153,16 +144,15 @@ The command is refused while initiators are logged in to the disk at any node, o
 a node that may have such sessions does not respond. With --force, these initiators get
 I/O errors. A new disk with the same name then gets a different LUN, because a returning
 host would write to it as if it were the old disk.`,
-		flags: nodeFlags(
-			&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
-			&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},
-		),
-		run: func(c *call) error {
-			name := c.arg(0)
-			if err := c.node().DeleteDisk(c.ctx(), name, api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")}); err != nil {
-				return err
-			}
-			return c.done("deleted", name)
-		},
-	})
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"},
+		&cli.BoolFlag{Name: "snapshots", Usage: "also delete its snapshots"},
+	),
+	run: func(c *call) error {
+		name := c.arg(0)
+		if err := c.node().DeleteDisk(c.ctx(), name, api.DeleteDisk{Force: c.Bool("force"), Snapshots: c.Bool("snapshots")}); err != nil {
+			return err
+		}
+		return c.done("deleted", name)
+	},
 }

@@ -11,27 +11,25 @@ import (
 	"petal/appliance/health"
 )
 
-func (s streams) diskCopy() *cli.Command {
-	return s.command(spec{
-		name: "copy", usage: "copy a disk or a snapshot to a new disk", args: "DISK[@SNAPSHOT] NEW",
-		description: `NEW is an independent copy of DISK as it was when the command started, and may have a
+var diskCopyCommand = spec{
+	name: "copy", usage: "copy a disk or a snapshot to a new disk", args: "DISK[@SNAPSHOT] NEW",
+	description: `NEW is an independent copy of DISK as it was when the command started, and may have a
 different scheme. Hosts can keep using DISK. NEW becomes visible to hosts when the copy
 is complete. It inherits the access rules of DISK (initiators, CHAP, subnets), unless
 you give --to or --open.
 
 The copy continues if this command is interrupted, and "petal disk list" shows its
 progress. To cancel it, delete NEW.`,
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
-			noWaitFlag,
-		}, exportFlags()...)...),
-		run: func(c *call) error {
-			if err := checkScheme(c); err != nil {
-				return err
-			}
-			return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme")})
-		},
-	})
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: "the scheme of DISK"},
+		noWaitFlag,
+	}, exportFlags()...)...),
+	run: func(c *call) error {
+		if err := checkScheme(c); err != nil {
+			return err
+		}
+		return c.createDisk(api.NewDisk{Name: c.arg(1), From: c.arg(0), Copy: true, Scheme: c.String("scheme")})
+	},
 }
 
 var noWaitFlag = &cli.BoolFlag{Name: "no-wait", Usage: "return immediately and copy in the background"}
@@ -110,24 +108,22 @@ func copyProgress(x *api.Copy) string {
 	return text
 }
 
-func (s streams) diskFlatten() *cli.Command {
-	return s.command(spec{
-		name: "flatten", usage: "make a clone independent of its origin", args: "CLONE",
-		description: `A clone shares data with the disk that it was created from. This command copies the
+var diskFlattenCommand = spec{
+	name: "flatten", usage: "make a clone independent of its origin", args: "CLONE",
+	description: `A clone shares data with the disk that it was created from. This command copies the
 shared data, so that deleting the other disk frees its space. Hosts can keep using the
 clone.`,
-		flags: nodeFlags(noWaitFlag),
-		run: func(c *call) error {
-			d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})
-			if err == nil {
-				d, err = c.awaitReplacement(d)
-			}
-			if err == nil && d.CopiedTo == "" && d.Clone {
-				return copyCancelled(d)
-			}
-			return show(c, d, err, showDisk)
-		},
-	})
+	flags: nodeFlags(noWaitFlag),
+	run: func(c *call) error {
+		d, err := c.node().ChangeDisk(c.ctx(), c.arg(0), api.DiskChange{Flatten: true})
+		if err == nil {
+			d, err = c.awaitReplacement(d)
+		}
+		if err == nil && d.CopiedTo == "" && d.Clone {
+			return copyCancelled(d)
+		}
+		return show(c, d, err, showDisk)
+	},
 }
 
 // copyCancelled returns the error for a disk that is unchanged because the copy of its data was cancelled.

@@ -10,21 +10,19 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) diskCreate() *cli.Command {
-	return s.command(spec{
-		name: "create", usage: "create a disk and export it", args: "NAME", must: "--size SIZE",
-		description: `Creates an empty disk. It is thin-provisioned, so it takes space only as it is written.
+var diskCreateCommand = spec{
+	name: "create", usage: "create a disk and export it", args: "NAME", must: "--size SIZE",
+	description: `Creates an empty disk. It is thin-provisioned, so it takes space only as it is written.
 
 The disk is exported as a LUN of the target IQN_BASE:NAME. Every initiator may log in to
 that target, unless you give --to or later restrict it with "petal target acl" or "petal
 target chap".`,
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB or 10G (2^30 bytes each) or 10GB (10^9 bytes each)"},
-			&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
-		}, exportFlags()...)...),
-		run: runDiskCreate,
-	})
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "size", Usage: "`SIZE` such as 10GiB or 10G (2^30 bytes each) or 10GB (10^9 bytes each)"},
+		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096", Value: 512},
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
+	}, exportFlags()...)...),
+	run: runDiskCreate,
 }
 
 // exportFlags returns the flags for the behavior and the export of a new disk.

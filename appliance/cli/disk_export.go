@@ -15,18 +15,16 @@ import (
 	"petal/appliance/image"
 )
 
-func (s streams) diskExport() *cli.Command {
-	return s.command(spec{
-		name: "export", usage: "write a disk or a snapshot to an image file", args: "DISK[@SNAPSHOT] FILE",
-		description: `Writes a sparse raw image, or a qcow2 image if FILE ends in .qcow2. The file appears
+var diskExportCommand = spec{
+	name: "export", usage: "write a disk or a snapshot to an image file", args: "DISK[@SNAPSHOT] FILE",
+	description: `Writes a sparse raw image, or a qcow2 image if FILE ends in .qcow2. The file appears
 only when the image is complete, and an existing file is never overwritten. FILE may
 also be a block device, a pipe, or - for standard output.
 
 If you do not name a snapshot, the node creates a temporary one, so hosts can keep
 writing. It is deleted afterwards, even if the command fails.`,
-		flags: nodeFlags(&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
-		run:   runDiskExport,
-	})
+	flags: nodeFlags(&cli.StringFlag{Name: "format", Usage: "image `FORMAT`, raw or qcow2", DefaultText: "determined by the file name"}),
+	run:   runDiskExport,
 }
 
 // export is one run of petal disk export.

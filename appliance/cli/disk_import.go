@@ -23,10 +23,9 @@ import (
 	"petal/target/initiator"
 )
 
-func (s streams) diskImport() *cli.Command {
-	return s.command(spec{
-		name: "import", usage: "create a disk from an image or from a LUN of another iSCSI target", args: "FILE|iscsi://... NAME",
-		description: `FILE is a raw image, a block device, or an image whose name ends in .qcow2, .vmdk, .vhd,
+var diskImportCommand = spec{
+	name: "import", usage: "create a disk from an image or from a LUN of another iSCSI target", args: "FILE|iscsi://... NAME",
+	description: `FILE is a raw image, a block device, or an image whose name ends in .qcow2, .vmdk, .vhd,
 .vhdx, .vdi, .qed or .qcow. Formats other than raw need qemu-img. Use --format if the
 name does not show the format. Raw data can also come from a pipe, or from standard
 input if FILE is -. A URL names a LUN, as for "petal bench".
@@ -37,16 +36,15 @@ files, damaged images and images with a backing file are refused.
 The disk appears when it is complete. If the command is interrupted, run it again. It
 then reads the whole source, but writes only the blocks that differ from those already
 imported.`,
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "format", Usage: "image `FORMAT`: " + strings.Join(image.Formats(), ", "),
-				DefaultText: "determined by the file name"},
-			&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096",
-				DefaultText: "that of the device, LUN or GPT; otherwise 512"},
-			&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
-		}, exportFlags()...)...),
-		run: runDiskImport,
-	})
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "format", Usage: "image `FORMAT`: " + strings.Join(image.Formats(), ", "),
+			DefaultText: "determined by the file name"},
+		&cli.IntFlag{Name: "block-size", Usage: "logical block size in `BYTES`, 512 or 4096",
+			DefaultText: "that of the device, LUN or GPT; otherwise 512"},
+		&cli.StringFlag{Name: "size", Usage: "fail unless the source has exactly `SIZE`; this detects a pipe that ends early"},
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage, DefaultText: schemeDefault},
+	}, exportFlags()...)...),
+	run: runDiskImport,
 }
 
 func runDiskImport(c *call) error {

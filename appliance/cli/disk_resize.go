@@ -10,18 +10,16 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) diskResize() *cli.Command {
-	return s.command(spec{
-		name: "resize", usage: "grow or shrink a disk", args: "NAME SIZE",
-		description: `SIZE is the new size. With a plus sign, as in +10GiB, it is the amount to add.
+var diskResizeCommand = spec{
+	name: "resize", usage: "grow or shrink a disk", args: "NAME SIZE",
+	description: `SIZE is the new size. With a plus sign, as in +10GiB, it is the amount to add.
 Initiators are notified immediately (CAPACITY DATA HAS CHANGED), but most use the new
 size only after a rescan.`,
-		flags: nodeFlags(
-			&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost"},
-			&cli.BoolFlag{Name: "force", Usage: "shrink it even if initiators use it"},
-		),
-		run: runDiskResize,
-	})
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "shrink", Usage: "allow a smaller SIZE; the data beyond it is lost"},
+		&cli.BoolFlag{Name: "force", Usage: "shrink it even if initiators use it"},
+	),
+	run: runDiskResize,
 }
 
 func runDiskResize(c *call) error {

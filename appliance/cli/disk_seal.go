@@ -10,18 +10,16 @@ import (
 	"petal/cluster/phrase"
 )
 
-func (s streams) diskSeal() *cli.Command {
-	return s.command(spec{
-		name: "seal", usage: "erasure-code the mirrored data of a parity disk now", args: "NAME",
-		description: `A parity disk first stores new data as mirrored copies. Sealing converts them to data
+var diskSealCommand = spec{
+	name: "seal", usage: "erasure-code the mirrored data of a parity disk now", args: "NAME",
+	description: `A parity disk first stores new data as mirrored copies. Sealing converts them to data
 and parity shards, which take less space. It also happens automatically, at the interval
 set by cluster.cold_after. Small scattered writes stay mirrored.
 
 Hosts can keep using the disk. Sealing pauses while a node that holds a part of the disk
 is down, and continues if this command is interrupted.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return immediately and seal in the background"}),
-		run:   runDiskSeal,
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "no-wait", Usage: "return immediately and seal in the background"}),
+	run:   runDiskSeal,
 }
 
 func runDiskSeal(c *call) error {

@@ -10,20 +10,18 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) diskSet() *cli.Command {
-	return s.command(spec{
-		name: "set", usage: "change the settings of a disk", args: "NAME",
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "write", Usage: "write `MODE`: through acknowledges writes when they are durable, back acknowledges them earlier"},
-			&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
-			&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data is converted while hosts use it"},
-			&cli.StringFlag{Name: "offload",
-				Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on both disks"},
-			noWaitFlag,
-			&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data, after it was restored or is not needed"},
-		}, limitFlags()...)...),
-		run: runDiskSet,
-	})
+var diskSetCommand = spec{
+	name: "set", usage: "change the settings of a disk", args: "NAME",
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "write", Usage: "write `MODE`: through acknowledges writes when they are durable, back acknowledges them earlier"},
+		&cli.StringFlag{Name: "read-only", Usage: "refuse writes (`yes|no`)"},
+		&cli.StringFlag{Name: "scheme", Usage: schemeUsage + "; the data is converted while hosts use it"},
+		&cli.StringFlag{Name: "offload",
+			Usage: "perform offloaded copies by `data|map`; map is instant, keeps a snapshot, and must be set on both disks"},
+		noWaitFlag,
+		&cli.BoolFlag{Name: "clear-loss", Usage: "stop reporting that the disk has lost data, after it was restored or is not needed"},
+	}, limitFlags()...)...),
+	run: runDiskSet,
 }
 
 func runDiskSet(c *call) error {

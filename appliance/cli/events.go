@@ -15,10 +15,9 @@ import (
 	"petal/appliance/health"
 )
 
-func (s streams) events() *cli.Command {
-	return s.command(spec{
-		name: "events", usage: "show what has happened to the cluster's nodes, disks and targets",
-		description: `The cluster keeps its last thousand events. They are shown oldest first, each with its
+var eventsCommand = spec{
+	name: "events", usage: "show what has happened to the cluster's nodes, disks and targets",
+	description: `The cluster keeps its last thousand events. They are shown oldest first, each with its
 kind, such as member, disk, snapshot, target, brick, space, loss or refused. An event that
 raises an alert is marked ATTENTION, and one that ends an alert is marked resolved. The
 page troubleshooting.md of the manual explains their codes in brackets. With --json, every
@@ -26,13 +25,12 @@ event also has a code for what happened.
 
 With --follow the command runs until it is interrupted, even while the node restarts, and
 --json prints one event per line. Missed events are reported on standard error.`,
-		flags: nodeFlags(
-			&cli.Uint64Flag{Name: "after", Usage: "show only events after event `NUMBER`"},
-			&cli.IntFlag{Name: "last", Usage: "show only the last `N` events", DefaultText: "all"},
-			&cli.BoolFlag{Name: "follow", Usage: "keep running, and show events as they happen"},
-		),
-		run: runEvents,
-	})
+	flags: nodeFlags(
+		&cli.Uint64Flag{Name: "after", Usage: "show only events after event `NUMBER`"},
+		&cli.IntFlag{Name: "last", Usage: "show only the last `N` events", DefaultText: "all"},
+		&cli.BoolFlag{Name: "follow", Usage: "keep running, and show events as they happen"},
+	),
+	run: runEvents,
 }
 
 func runEvents(c *call) error {

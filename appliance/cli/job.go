@@ -4,20 +4,16 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 	"petal/cluster/phrase"
 )
 
-func jobCommand(s streams) *cli.Command {
-	return group("job", "show background work", s.command(spec{
-		name: "list", usage: "list the background jobs of all nodes",
-		description: `A job retries failed work by itself. If it keeps failing, "petal status" shows a condition.
+var jobCommand = group("job", "show background work", spec{
+	name: "list", usage: "list the background jobs of all nodes",
+	description: `A job retries failed work by itself. If it keeps failing, "petal status" shows a condition.
 The last error stays in the list after a later success, until the node restarts.`,
-		flags: nodeFlags(), run: listing((*api.Client).Jobs, showJobs),
-	}))
-}
+	flags: nodeFlags(), run: listing((*api.Client).Jobs, showJobs),
+})
 
 func showJobs(w io.Writer, list api.Jobs) {
 	var rows [][]string

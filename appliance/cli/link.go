@@ -12,14 +12,10 @@ import (
 	"petal/cluster/phrase"
 )
 
-func (s streams) link() *cli.Command {
-	return group("link", "show which nodes hold each part of the data, or force the use of a stale copy", s.linkList(), s.linkForce())
-}
+var linkCommand = group("link", "show which nodes hold each part of the data, or force the use of a stale copy", linkListCommand, linkForceCommand)
 
-func (s streams) linkList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the links, the groups of nodes that hold the same part of some disks", flags: nodeFlags(),
-		run: listing((*api.Client).Links, showLinks)})
-}
+var linkListCommand = spec{name: "list", usage: "list the links, the groups of nodes that hold the same part of some disks", flags: nodeFlags(),
+	run: listing((*api.Client).Links, showLinks)}
 
 func showLinks(w io.Writer, links []api.Link) {
 	rows := make([][]string, len(links))
@@ -64,10 +60,9 @@ func shardPlacesText(places []api.ShardPlace) string {
 	return spaced(words)
 }
 
-func (s streams) linkForce() *cli.Command {
-	return s.command(spec{
-		name: "force", usage: "serve a copy that lacks writes, because the current copies are permanently lost", args: "LINK...",
-		description: `LINK is a name from "petal link list". The command is recorded in an event, with the
+var linkForceCommand = spec{
+	name: "force", usage: "serve a copy that lacks writes, because the current copies are permanently lost", args: "LINK...",
+	description: `LINK is a name from "petal link list". The command is recorded in an event, with the
 name of the caller.
 
 Data that only the nodes in sync had is lost. This means all writes since the link
@@ -81,12 +76,11 @@ that it has not copied are lost. Reading them fails until they are rewritten.
 If the chosen copy is complete and the link has parity, a rebuild of shards stops
 waiting for the node that had them. Sealed blocks that cannot be computed without that
 node are lost.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "node", Usage: "use the copy on the node `NAME`"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "confirm the loss of the writes that this copy lacks"},
-		),
-		run: runLinkForce,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "node", Usage: "use the copy on the node `NAME`"},
+		&cli.BoolFlag{Name: "accept-loss", Usage: "confirm the loss of the writes that this copy lacks"},
+	),
+	run: runLinkForce,
 }
 
 func runLinkForce(c *call) error {

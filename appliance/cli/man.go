@@ -19,17 +19,15 @@ var (
 	manualTail string
 )
 
-func (s streams) man() *cli.Command {
-	return s.command(spec{name: "man", usage: "print the manual page: petal man | man -l -", run: func(c *call) error {
-		var b strings.Builder
-		fmt.Fprintf(&b, ".TH petal 8 \"\" \"petal %s\"\n%s\n.SH COMMANDS\n", appliance.Version, manualHead)
-		for _, command := range c.App.Commands {
-			writeManual(&b, "petal", command)
-		}
-		_, err := io.WriteString(c.out, b.String()+"\n"+manualTail)
-		return err
-	}})
-}
+var manCommand = spec{name: "man", usage: "print the manual page: petal man | man -l -", run: func(c *call) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, ".TH petal 8 \"\" \"petal %s\"\n%s\n.SH COMMANDS\n", appliance.Version, manualHead)
+	for _, command := range c.App.Commands {
+		writeManual(&b, "petal", command)
+	}
+	_, err := io.WriteString(c.out, b.String()+"\n"+manualTail)
+	return err
+}}
 
 // writeManual writes the section of a command, and those of the commands below it.
 func writeManual(b *strings.Builder, above string, c *cli.Command) {

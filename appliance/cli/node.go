@@ -6,21 +6,15 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 	"petal/cluster/meta"
 	"petal/cluster/phrase"
 )
 
-func (s streams) node() *cli.Command {
-	return group("node", "manage the nodes of the cluster", s.nodeList(), s.nodeJoin(),
-		s.nodeDrain(), s.nodeMaintenance(), s.nodeRemove(), s.nodeThrottle())
-}
+var nodeCommand = group("node", "manage the nodes of the cluster", nodeListCommand, nodeJoinCommand,
+	nodeDrainCommand, nodeMaintenanceCommand, nodeRemoveCommand, nodeThrottleCommand)
 
-func (s streams) nodeList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the nodes of the cluster", flags: nodeFlags(), run: listing((*api.Client).Nodes, showNodes)})
-}
+var nodeListCommand = spec{name: "list", usage: "list the nodes of the cluster", flags: nodeFlags(), run: listing((*api.Client).Nodes, showNodes)}
 
 const nodeArg = `NAME is a name or ID from "petal node list".` + "\n\n"
 
@@ -73,23 +67,21 @@ func showNodes(w io.Writer, nodes []api.Node) {
 	columns(w, headers, rows)
 }
 
-func (s streams) nodeMaintenance() *cli.Command {
-	return s.command(spec{
-		name: "maintenance", usage: "announce that a node will be off for a while and return with its data", args: "NAME on|off",
-		description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
+var nodeMaintenanceCommand = spec{
+	name: "maintenance", usage: "announce that a node will be off for a while and return with its data", args: "NAME on|off",
+	description: nodeArg + `Normally, when a node is off for more than five minutes, its copies are
 recreated on other nodes. During maintenance they are not, and other nodes take over its
 work where they can. The command lists the disks that would be unavailable while the
 node is off.`,
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			name, word := c.arg(0), c.arg(1)
-			if word != "on" && word != "off" {
-				return c.misuse(fmt.Sprintf("%q is neither on nor off", word), "usage: petal node maintenance NAME on|off")
-			}
-			m, err := c.node().MaintainNode(c.ctx(), name, word == "on")
-			return show(c, m, err, showMaintenance)
-		},
-	})
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		name, word := c.arg(0), c.arg(1)
+		if word != "on" && word != "off" {
+			return c.misuse(fmt.Sprintf("%q is neither on nor off", word), "usage: petal node maintenance NAME on|off")
+		}
+		m, err := c.node().MaintainNode(c.ctx(), name, word == "on")
+		return show(c, m, err, showMaintenance)
+	},
 }
 
 func showMaintenance(w io.Writer, m api.Maintenance) {
@@ -105,28 +97,24 @@ func showMaintenance(w io.Writer, m api.Maintenance) {
 	}
 }
 
-func (s streams) nodeRemove() *cli.Command {
-	return s.command(spec{
-		name: "remove", usage: "remove a node from the cluster permanently", args: "NAME",
-		description: nodeArg + `The command is refused while the node holds data (use "petal node drain"
+var nodeRemoveCommand = spec{
+	name: "remove", usage: "remove a node from the cluster permanently", args: "NAME",
+	description: nodeArg + `The command is refused while the node holds data (use "petal node drain"
 first), or if it is the only voter.
 
 The cluster gets a new certificate authority and new keys, so that the removed node's
 drives cannot be used to enter the cluster. The node knew the CHAP secrets, so change
 them. To return, the node must join again with an empty directory.`,
-		flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveNode),
-	})
+	flags: nodeFlags(), run: onName("removed", (*api.Client).RemoveNode),
 }
 
-func (s streams) nodeThrottle() *cli.Command {
-	return s.command(spec{
-		name: "throttle", usage: "limit how fast a node copies the blocks that it has missed", args: "RATE",
-		description: `RATE is in bytes per second, such as 20MiB, or "off" for no limit. It applies to the
+var nodeThrottleCommand = spec{
+	name: "throttle", usage: "limit how fast a node copies the blocks that it has missed", args: "RATE",
+	description: `RATE is in bytes per second, such as 20MiB, or "off" for no limit. It applies to the
 node that the command talks to, until that node restarts and uses resync_rate from its
 petal.toml again. Regardless of the limit, the node slows down while hosts are waiting
 for its drives.`,
-		flags: nodeFlags(), run: runNodeThrottle,
-	})
+	flags: nodeFlags(), run: runNodeThrottle,
 }
 
 func runNodeThrottle(c *call) (err error) {

@@ -10,19 +10,17 @@ import (
 	"petal/cluster/phrase"
 )
 
-func (s streams) nodeDrain() *cli.Command {
-	return s.command(spec{
-		name: "drain", usage: "move all data off a node, so that it can be removed", args: "NAME",
-		description: nodeArg + `The disks stay in use and keep their full redundancy. The command is refused
+var nodeDrainCommand = spec{
+	name: "drain", usage: "move all data off a node, so that it can be removed", args: "NAME",
+	description: nodeArg + `The disks stay in use and keep their full redundancy. The command is refused
 if the other nodes are too few or too small. The drain continues if this command is
 interrupted, and "petal cluster status" shows its progress. When it is complete, use
 "petal node remove".`,
-		flags: nodeFlags(
-			&cli.BoolFlag{Name: "wait", Usage: "wait until the node holds no data"},
-			&cli.BoolFlag{Name: "off", Usage: "stop the drain; the node keeps its data and may receive more"},
-		),
-		run: runNodeDrain,
-	})
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "wait", Usage: "wait until the node holds no data"},
+		&cli.BoolFlag{Name: "off", Usage: "stop the drain; the node keeps its data and may receive more"},
+	),
+	run: runNodeDrain,
 }
 
 func runNodeDrain(c *call) error {

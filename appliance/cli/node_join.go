@@ -35,16 +35,14 @@ func startAdvice(c *call) string {
 	return "start it with `" + strings.Join(words, " ") + "`"
 }
 
-func (s streams) nodeJoin() *cli.Command {
-	return s.command(spec{
-		name: "join", usage: "join this node to a cluster", must: "--token TOKEN",
-		description: `Sends the token to the node that created it, and stores the reply in this node's
+var nodeJoinCommand = spec{
+	name: "join", usage: "join this node to a cluster", must: "--token TOKEN",
+	description: `Sends the token to the node that created it, and stores the reply in this node's
 directory: an ID, a certificate and the addresses of the other nodes. This node must be
 stopped and must have no disks. When run as root, the command switches to the user who
 owns that directory. Start the node afterwards.`,
-		flags: offlineFlags(tokenFlag),
-		run:   func(c *call) error { return runJoin(c, false) },
-	})
+	flags: offlineFlags(tokenFlag),
+	run:   func(c *call) error { return runJoin(c, false) },
 }
 
 var tokenFlag = &cli.StringFlag{Name: "token", Usage: "`TOKEN` from petal cluster token; - reads it from standard input",
@@ -89,34 +87,32 @@ func (c *call) token() (string, error) {
 	return token, nil
 }
 
-func (s streams) witness() *cli.Command {
-	return s.command(spec{
-		name: "witness", usage: "run a node that only votes",
-		description: `A cluster of two nodes needs a third vote, or the failure of either node stops both. A
+var witnessCommand = spec{
+	name: "witness", usage: "run a node that only votes",
+	description: `A cluster of two nodes needs a third vote, or the failure of either node stops both. A
 witness votes, but holds no data and serves no disks, so any small machine is
 sufficient. If possible, place it at a third site.
 
 With --token, the node first joins the cluster. Otherwise the command is the same as
 "petal serve" with cluster.witness = true.`,
-		flags: offlineFlags(tokenFlag),
-		run: func(c *call) error {
-			if c.String("token") != "" {
-				if err := runJoin(c, true); err != nil {
-					return err
-				}
-			}
-			read := func() (*config.Config, error) {
-				conf, err := nodeConfig(c)
-				if err == nil {
-					conf.MakeWitness()
-				}
-				return conf, err
-			}
-			conf, err := read()
-			if err != nil {
+	flags: offlineFlags(tokenFlag),
+	run: func(c *call) error {
+		if c.String("token") != "" {
+			if err := runJoin(c, true); err != nil {
 				return err
 			}
-			return c.runNode(conf, read)
-		},
-	})
+		}
+		read := func() (*config.Config, error) {
+			conf, err := nodeConfig(c)
+			if err == nil {
+				conf.MakeWitness()
+			}
+			return conf, err
+		}
+		conf, err := read()
+		if err != nil {
+			return err
+		}
+		return c.runNode(conf, read)
+	},
 }

@@ -5,20 +5,16 @@ import (
 	"io"
 	"slices"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) notify() *cli.Command {
-	return group("notify", "test the notifications about events", s.command(spec{
-		name: "test", usage: "send a test message to the node's webhook and mail recipients",
-		description: `The receivers are configured under [notify] in the node's petal.toml. Any node may send
+var notifyCommand = group("notify", "test the notifications about events", spec{
+	name: "test", usage: "send a test message to the node's webhook and mail recipients",
+	description: `The receivers are configured under [notify] in the node's petal.toml. Any node may send
 notifications, so test each node. The exit status is 1 if a receiver did not accept the
 message.`,
-		flags: nodeFlags(), run: runNotifyTest,
-	}))
-}
+	flags: nodeFlags(), run: runNotifyTest,
+})
 
 func runNotifyTest(c *call) error {
 	outcomes, err := c.client().TestNotify(c.ctx())

@@ -15,15 +15,13 @@ import (
 	"petal/cluster/phrase"
 )
 
-func (s streams) replicate() *cli.Command {
-	return group("replicate", "replicate disks to another cluster, which can take over",
-		s.replicateSet(), s.replicateList(), s.replicateShow(), s.replicateNow(), s.replicateDelete(), s.replicateTakeover(), s.replicateYield())
-}
+var replicateCommand = group("replicate", "replicate disks to another cluster, which can take over",
+	replicateSetCommand, replicateListCommand, replicateShowCommand, replicateNowCommand,
+	replicateDeleteCommand, replicateTakeoverCommand, replicateYieldCommand)
 
-func (s streams) replicateSet() *cli.Command {
-	return s.command(spec{
-		name: "set", usage: "start or change the replication of disks to another cluster", args: "DISK[,DISK...]", must: "--to ADDRESS",
-		description: `The other cluster receives a replica of each disk: first all data, and then the changes
+var replicateSetCommand = spec{
+	name: "set", usage: "start or change the replication of disks to another cluster", args: "DISK[,DISK...]", must: "--to ADDRESS",
+	description: `The other cluster receives a replica of each disk: first all data, and then the changes
 from one snapshot to the next. Disks that are named together are replicated as of the
 same moment. Without --every, petal sends the latest snapshot, whether you or a schedule
 ("petal snapshot schedule") created it.
@@ -33,18 +31,17 @@ You need an access token of the other cluster with the role operator. Create it 
     petal access create replication --role operator
 
 To change a replication, repeat the whole command. The token may then be omitted.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "to",
-				Usage: "`ADDRESS` (admin.listen) of a node of the other cluster; with a comma-separated list, the first that responds is used"},
-			&cli.StringFlag{Name: "to-token-file", Usage: "read the access token of the other cluster from `FILE`, or from standard input (-)"},
-			&cli.StringFlag{Name: "as", Usage: "`NAME` of the replica; for several disks, a comma-separated list",
-				DefaultText: "the name of the disk"},
-			&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m"},
-			&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` snapshots in the other cluster", Value: 7},
-			&cli.StringFlag{Name: "scheme", Usage: "for new replicas, " + schemeUsage, DefaultText: "the other cluster's default"},
-		),
-		run: runReplicateSet,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "to",
+			Usage: "`ADDRESS` (admin.listen) of a node of the other cluster; with a comma-separated list, the first that responds is used"},
+		&cli.StringFlag{Name: "to-token-file", Usage: "read the access token of the other cluster from `FILE`, or from standard input (-)"},
+		&cli.StringFlag{Name: "as", Usage: "`NAME` of the replica; for several disks, a comma-separated list",
+			DefaultText: "the name of the disk"},
+		&cli.StringFlag{Name: "every", Usage: "create and send a snapshot every `TIME`, such as 15m, 1h or 1d; at least 1m"},
+		&cli.IntFlag{Name: "keep", Usage: "keep the newest `N` snapshots in the other cluster", Value: 7},
+		&cli.StringFlag{Name: "scheme", Usage: "for new replicas, " + schemeUsage, DefaultText: "the other cluster's default"},
+	),
+	run: runReplicateSet,
 }
 
 func runReplicateSet(c *call) (err error) {
@@ -70,14 +67,12 @@ func runReplicateSet(c *call) (err error) {
 	return show(c, made, err, func(w io.Writer, x api.Replication) { showReplications(w, []api.Replication{x}) })
 }
 
-func (s streams) replicateList() *cli.Command {
-	return s.command(spec{
-		name: "list", usage: "list the replications and their lag",
-		description: `LAG is the age of the latest snapshot that the other cluster has. Later writes are not
+var replicateListCommand = spec{
+	name: "list", usage: "list the replications and their lag",
+	description: `LAG is the age of the latest snapshot that the other cluster has. Later writes are not
 replicated yet. The state is LATE if the lag exceeds the interval by more than half, and
 by at least a minute.`,
-		flags: nodeFlags(), run: listing((*api.Client).Replications, showReplications),
-	})
+	flags: nodeFlags(), run: listing((*api.Client).Replications, showReplications),
 }
 
 func showReplications(w io.Writer, list []api.Replication) {
@@ -107,14 +102,12 @@ func replicationState(x api.Replication) string {
 	return "ok"
 }
 
-func (s streams) replicateShow() *cli.Command {
-	return s.command(spec{
-		name: "show", usage: "show how a disk is replicated", args: "DISK", flags: nodeFlags(),
-		run: func(c *call) error {
-			x, err := c.replicationOf(c.arg(0))
-			return show(c, x, err, showReplication)
-		},
-	})
+var replicateShowCommand = spec{
+	name: "show", usage: "show how a disk is replicated", args: "DISK", flags: nodeFlags(),
+	run: func(c *call) error {
+		x, err := c.replicationOf(c.arg(0))
+		return show(c, x, err, showReplication)
+	},
 }
 
 // replicationOf returns the replication that includes a disk.
@@ -157,14 +150,12 @@ func showReplication(w io.Writer, x api.Replication) {
 	facts(w, lines...)
 }
 
-func (s streams) replicateNow() *cli.Command {
-	return s.command(spec{
-		name: "now", usage: "create a snapshot and wait until the other cluster has it", args: "DISK",
-		description: `Use this command before a planned takeover, after stopping all writes to the disk. If
+var replicateNowCommand = spec{
+	name: "now", usage: "create a snapshot and wait until the other cluster has it", args: "DISK",
+	description: `Use this command before a planned takeover, after stopping all writes to the disk. If
 the snapshot cannot be sent, the command prints the reason and exits, and the cluster
 keeps trying.`,
-		flags: nodeFlags(), run: runReplicateNow,
-	})
+	flags: nodeFlags(), run: runReplicateNow,
 }
 
 func runReplicateNow(c *call) error {
@@ -202,18 +193,15 @@ func runReplicateNow(c *call) error {
 	return c.line(x, err, "%s is replicated", made)
 }
 
-func (s streams) replicateDelete() *cli.Command {
-	return s.command(spec{
-		name: "delete", usage: "stop replicating a disk and the disks that are replicated with it", args: "DISK",
-		description: `The replicas and their snapshots remain in the other cluster.`,
-		flags:       nodeFlags(), run: onName("deleted", (*api.Client).DeleteReplication),
-	})
+var replicateDeleteCommand = spec{
+	name: "delete", usage: "stop replicating a disk and the disks that are replicated with it", args: "DISK",
+	description: `The replicas and their snapshots remain in the other cluster.`,
+	flags:       nodeFlags(), run: onName("deleted", (*api.Client).DeleteReplication),
 }
 
-func (s streams) replicateTakeover() *cli.Command {
-	return s.command(spec{
-		name: "takeover", usage: "turn replicas into ordinary disks and export them", args: "DISK[,DISK...]",
-		description: `Run this command in the cluster that has the replicas. Each replica becomes an ordinary
+var replicateTakeoverCommand = spec{
+	name: "takeover", usage: "turn replicas into ordinary disks and export them", args: "DISK[,DISK...]",
+	description: `Run this command in the cluster that has the replicas. Each replica becomes an ordinary
 disk with the contents of its latest complete snapshot. Name related disks in one
 command, so that they get snapshots of the same moment.
 
@@ -224,42 +212,39 @@ of these options; you can repeat the command to add one.
 Afterwards this cluster refuses snapshots from the source cluster, which reports that as
 a problem. Make sure that no host still uses the disk in the source cluster, because the
 two disks are independent from now on.`,
-		flags: nodeFlags(initiatorsFlag(), openFlag(), &cli.BoolFlag{Name: "no-export", Usage: "do not export them"}),
-		run: func(c *call) error {
-			var req api.NewDisk
-			if err := c.applyExportFlags(&req); err != nil {
-				return err
-			}
-			now, err := c.node().TakeOver(c.ctx(),
-				api.Takeover{Disks: config.Words(c.Args().Slice()...), NoExport: req.NoExport, Initiators: req.Initiators, Open: req.Open})
-			return show(c, now, err, func(w io.Writer, now api.Switched) {
-				for _, d := range now.Disks {
-					where := "not exported"
-					if len(d.Exports) > 0 {
-						where = "exported as " + exports(d.Exports)
-					}
-					fmt.Fprintf(w, "%s has the contents of %s@%s, and is %s\n", d.Name, d.Name, now.Snapshot, where)
+	flags: nodeFlags(initiatorsFlag(), openFlag(), &cli.BoolFlag{Name: "no-export", Usage: "do not export them"}),
+	run: func(c *call) error {
+		var req api.NewDisk
+		if err := c.applyExportFlags(&req); err != nil {
+			return err
+		}
+		now, err := c.node().TakeOver(c.ctx(),
+			api.Takeover{Disks: config.Words(c.Args().Slice()...), NoExport: req.NoExport, Initiators: req.Initiators, Open: req.Open})
+		return show(c, now, err, func(w io.Writer, now api.Switched) {
+			for _, d := range now.Disks {
+				where := "not exported"
+				if len(d.Exports) > 0 {
+					where = "exported as " + exports(d.Exports)
 				}
-			})
-		},
-	})
+				fmt.Fprintf(w, "%s has the contents of %s@%s, and is %s\n", d.Name, d.Name, now.Snapshot, where)
+			}
+		})
+	},
 }
 
-func (s streams) replicateYield() *cli.Command {
-	return s.command(spec{
-		name: "yield", usage: "turn disks into replicas, after another cluster has taken them over", args: "DISK[,DISK...]",
-		description: `Run this command in the original cluster when it is available again. The disk is no
+var replicateYieldCommand = spec{
+	name: "yield", usage: "turn disks into replicas, after another cluster has taken them over", args: "DISK[,DISK...]",
+	description: `Run this command in the original cluster when it is available again. The disk is no
 longer exported, and its current contents are kept as a snapshot. Then run "petal
 replicate set" in the other cluster. It sends the changes since the latest snapshot that
 both clusters have.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "proceed even while hosts are logged in to the disk"}),
-		run: func(c *call) error {
-			now, err := c.node().Yield(c.ctx(), api.Yield{Disks: config.Words(c.Args().Slice()...), Force: c.Bool("force")})
-			return show(c, now, err, func(w io.Writer, now api.Switched) {
-				for _, d := range now.Disks {
-					fmt.Fprintf(w, "%s is a replica; its previous contents are in %s@%s\n", d.Name, d.Name, now.Snapshot)
-				}
-			})
-		},
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "proceed even while hosts are logged in to the disk"}),
+	run: func(c *call) error {
+		now, err := c.node().Yield(c.ctx(), api.Yield{Disks: config.Words(c.Args().Slice()...), Force: c.Bool("force")})
+		return show(c, now, err, func(w io.Writer, now api.Switched) {
+			for _, d := range now.Disks {
+				fmt.Fprintf(w, "%s is a replica; its previous contents are in %s@%s\n", d.Name, d.Name, now.Snapshot)
+			}
+		})
+	},
 }

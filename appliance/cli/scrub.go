@@ -15,31 +15,25 @@ import (
 	"petal/cluster/phrase"
 )
 
-func (s streams) scrub() *cli.Command {
-	return group("scrub", "verify and repair all stored data", s.scrubNow(), s.scrubStatus(), s.scrubSet())
-}
+var scrubCommand = group("scrub", "verify and repair all stored data", scrubNowCommand, scrubStatusCommand, scrubSetCommand)
 
-func (s streams) scrubStatus() *cli.Command {
-	return s.command(spec{
-		name: "status", usage: "show the progress of the scrub and the damage that it has found",
-		description: `Damage that could not be repaired is listed by disk and LBA until the next scrub, and
+var scrubStatusCommand = spec{
+	name: "status", usage: "show the progress of the scrub and the damage that it has found",
+	description: `Damage that could not be repaired is listed by disk and LBA until the next scrub, and
 the exit status is 6.`,
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			return c.scrubResult(c.node().Scrub(c.ctx()))
-		},
-	})
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		return c.scrubResult(c.node().Scrub(c.ctx()))
+	},
 }
 
-func (s streams) scrubNow() *cli.Command {
-	return s.command(spec{
-		name: "now", usage: "start a scrub of all data, regardless of the schedule",
-		description: `A scrub reads and verifies every copy and every shard, and repairs damaged ones from the
+var scrubNowCommand = spec{
+	name: "now", usage: "start a scrub of all data, regardless of the schedule",
+	description: `A scrub reads and verifies every copy and every shard, and repairs damaged ones from the
 others. Hosts can keep using the disks. The scrub continues if this command is
 interrupted.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "wait", Usage: "wait for the result; the exit status is 6 if damage remains"}),
-		run:   runScrubNow,
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "wait", Usage: "wait for the result; the exit status is 6 if damage remains"}),
+	run:   runScrubNow,
 }
 
 func runScrubNow(c *call) error {
@@ -56,18 +50,16 @@ func runScrubNow(c *call) error {
 	return c.scrubResult(x, err)
 }
 
-func (s streams) scrubSet() *cli.Command {
-	return s.command(spec{
-		name: "set", usage: "set the interval, rate and hours of automatic scrubs",
-		description: `A new cluster scrubs every 14 days, at 64MiB per second for each brick, at any time of
+var scrubSetCommand = spec{
+	name: "set", usage: "set the interval, rate and hours of automatic scrubs",
+	description: `A new cluster scrubs every 14 days, at 64MiB per second for each brick, at any time of
 day.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "every", Usage: "scrub all data every `TIME`, such as 7d, or off"},
-			&cli.StringFlag{Name: "rate", Usage: "read at most `SIZE` per second from each brick, such as 20MiB"},
-			&cli.StringFlag{Name: "between", Usage: "scrub only during these `HOURS` in UTC, such as 22:00-06:00, or always"},
-		),
-		run: runScrubSet,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "every", Usage: "scrub all data every `TIME`, such as 7d, or off"},
+		&cli.StringFlag{Name: "rate", Usage: "read at most `SIZE` per second from each brick, such as 20MiB"},
+		&cli.StringFlag{Name: "between", Usage: "scrub only during these `HOURS` in UTC, such as 22:00-06:00, or always"},
+	),
+	run: runScrubSet,
 }
 
 func runScrubSet(c *call) error {

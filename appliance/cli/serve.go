@@ -16,10 +16,9 @@ import (
 	"petal/appliance/config"
 )
 
-func (s streams) serve() *cli.Command {
-	return s.command(spec{
-		name: "serve", usage: "run a node",
-		description: `The node runs until SIGTERM or SIGINT. It then completes the commands in flight and
+var serveCommand = spec{
+	name: "serve", usage: "run a node",
+	description: `The node runs until SIGTERM or SIGINT. It then completes the commands in flight and
 stops. A second signal stops it immediately, without losing acknowledged writes. Logs go
 to standard error. When run as root, the command switches to the user who owns the
 node's directory.
@@ -31,15 +30,14 @@ With --dir instead of --config, the node needs no configuration file and keeps
 everything below DIR. Unless --portal is given, it listens on ` + config.DefaultPortal + `.
 
 To use several nodes, see "petal setup", or "petal cluster init" and "petal node join".`,
-		flags: configFlags(
-			&cli.BoolFlag{Name: "accept-loss",
-				Usage: "start even though acknowledged writes are lost, because the journal is damaged, " +
-					"or a brick is empty or outdated and no other node has all of its data"},
-			&cli.StringSliceFlag{Name: "accept-loss-of",
-				Usage: "like --accept-loss, but only for the brick at `PATH` (may be repeated); other missing bricks are not recreated"},
-		),
-		run: runServe,
-	})
+	flags: configFlags(
+		&cli.BoolFlag{Name: "accept-loss",
+			Usage: "start even though acknowledged writes are lost, because the journal is damaged, " +
+				"or a brick is empty or outdated and no other node has all of its data"},
+		&cli.StringSliceFlag{Name: "accept-loss-of",
+			Usage: "like --accept-loss, but only for the brick at `PATH` (may be repeated); other missing bricks are not recreated"},
+	),
+	run: runServe,
 }
 
 func runServe(c *call) error {

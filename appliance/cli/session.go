@@ -9,15 +9,11 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) session() *cli.Command {
-	return group("session", "list and end iSCSI sessions", s.sessionList(), s.sessionKill())
-}
+var sessionCommand = group("session", "list and end iSCSI sessions", sessionListCommand, sessionKillCommand)
 
-func (s streams) sessionList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the sessions of one node or of all nodes",
-		description: `A session ID is valid only on its node. Run "petal session kill" on that node.`,
-		flags:       nodeFlags(&cli.BoolFlag{Name: "all", Usage: "list the sessions of all nodes that respond"}), run: runSessionList})
-}
+var sessionListCommand = spec{name: "list", usage: "list the sessions of one node or of all nodes",
+	description: `A session ID is valid only on its node. Run "petal session kill" on that node.`,
+	flags:       nodeFlags(&cli.BoolFlag{Name: "all", Usage: "list the sessions of all nodes that respond"}), run: runSessionList}
 
 var sessionHeaders = []string{"id", "initiator", "target", "from", "portal", ">age", ">in flight"}
 
@@ -48,10 +44,8 @@ func showAllSessions(w io.Writer, sessions []api.NodeSession) {
 	columns(w, append([]string{"node"}, sessionHeaders...), rows)
 }
 
-func (s streams) sessionKill() *cli.Command {
-	return s.command(spec{
-		name: "kill", usage: "end a session", args: "ID",
-		description: `The initiator normally logs in again. To prevent that, use "petal target acl".`,
-		flags:       nodeFlags(), run: onName("killed", (*api.Client).KillSession),
-	})
+var sessionKillCommand = spec{
+	name: "kill", usage: "end a session", args: "ID",
+	description: `The initiator normally logs in again. To prevent that, use "petal target acl".`,
+	flags:       nodeFlags(), run: onName("killed", (*api.Client).KillSession),
 }

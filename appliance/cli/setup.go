@@ -21,10 +21,9 @@ import (
 // setupTimeout limits a whole setup, including mkfs on large drives.
 const setupTimeout = 30 * time.Minute
 
-func (s streams) setup() *cli.Command {
-	return s.command(spec{
-		name: "setup", usage: "set up this machine as a node: drives, petal.toml, cluster and service",
-		description: `Run this command once on each machine, as root. It asks for what it needs, shows its
+var setupCommand = spec{
+	name: "setup", usage: "set up this machine as a node: drives, petal.toml, cluster and service",
+	description: `Run this command once on each machine, as root. It asks for what it needs, shows its
 plan, and finally prints the command to run on the next machine. With --yes it uses
 defaults instead of asking, but you must still say where to store the data. If it is
 interrupted, run it again: it skips the steps that are done.
@@ -37,24 +36,23 @@ name it by its serial number. In that case everything on it is erased.
 
 --undo removes the service, the mounts and petal.toml, and keeps the data. To take a
 node out of a cluster permanently, first use "petal node drain" and "petal node remove".`,
-		flags: []cli.Flag{
-			&cli.BoolFlag{Name: "yes", Usage: "use the defaults and do not ask"},
-			&cli.StringFlag{Name: "token", Usage: "join a cluster with the token in `FILE`; - reads standard input"},
-			&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
-			&cli.StringSliceFlag{Name: "disk", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
-			&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
-			&cli.StringFlag{Name: "hosts", Usage: "`ADDRESS` that hosts connect to"},
-			&cli.StringFlag{Name: "nodes", Usage: "`ADDRESS` that other nodes connect to"},
-			&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`; both need a token", DefaultText: "not served"},
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the node in the cluster", DefaultText: "the machine's name"},
-			&cli.BoolFlag{Name: "replace-config", Usage: "replace a petal.toml that was edited by hand, and keep a copy of it"},
-			&cli.BoolFlag{Name: "undo", Usage: "reverse the setup, but keep the data"},
-			&cli.StringFlag{Name: "destroy-data", Usage: "with --undo: also destroy the data; `NAME` must be the name of this node"},
-			&cli.StringFlag{Name: "unused-node", Usage: "`ACTION`, check or discard, for a node that was never used", Hidden: true},
-			jsonFlag,
-		},
-		run: runSetup,
-	})
+	flags: []cli.Flag{
+		&cli.BoolFlag{Name: "yes", Usage: "use the defaults and do not ask"},
+		&cli.StringFlag{Name: "token", Usage: "join a cluster with the token in `FILE`; - reads standard input"},
+		&cli.BoolFlag{Name: "single", Usage: "set up a standalone node; it can become a cluster later"},
+		&cli.StringSliceFlag{Name: "disk", Usage: "store data on the drive with this `PATH` or serial number (may be repeated)"},
+		&cli.StringFlag{Name: "dir", Usage: "store data in `DIR`, on an existing file system"},
+		&cli.StringFlag{Name: "hosts", Usage: "`ADDRESS` that hosts connect to"},
+		&cli.StringFlag{Name: "nodes", Usage: "`ADDRESS` that other nodes connect to"},
+		&cli.StringFlag{Name: "dashboard", Usage: "serve the dashboard and the API at `ADDRESS`; both need a token", DefaultText: "not served"},
+		&cli.StringFlag{Name: "name", Usage: "`NAME` of the node in the cluster", DefaultText: "the machine's name"},
+		&cli.BoolFlag{Name: "replace-config", Usage: "replace a petal.toml that was edited by hand, and keep a copy of it"},
+		&cli.BoolFlag{Name: "undo", Usage: "reverse the setup, but keep the data"},
+		&cli.StringFlag{Name: "destroy-data", Usage: "with --undo: also destroy the data; `NAME` must be the name of this node"},
+		&cli.StringFlag{Name: "unused-node", Usage: "`ACTION`, check or discard, for a node that was never used", Hidden: true},
+		jsonFlag,
+	},
+	run: runSetup,
 }
 
 func runSetup(c *call) error {

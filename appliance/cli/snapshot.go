@@ -8,17 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) snapshot() *cli.Command {
-	return group("snapshot", "create, restore, clone and transfer snapshots",
-		s.snapshotCreate(), s.snapshotList(), s.snapshotShow(), s.snapshotDelete(), s.snapshotRollback(),
-		s.snapshotClone(), s.snapshotExport(), s.snapshotSchedule(),
-		s.snapshotDiff(), s.snapshotSend(), s.snapshotReceive())
-}
+var snapshotCommand = group("snapshot", "create, restore, clone and transfer snapshots",
+	snapshotCreateCommand, snapshotListCommand, snapshotShowCommand, snapshotDeleteCommand, snapshotRollbackCommand,
+	snapshotCloneCommand, snapshotExportCommand, snapshotScheduleCommand,
+	snapshotDiffCommand, snapshotSendCommand, snapshotReceiveCommand)
 
 // snapshotArg parses an argument of the form DISK@NAME.
 func snapshotArg(c *call, text string) (disk, name string, err error) {
@@ -75,32 +71,30 @@ func clonesOf(s api.Snapshot) string {
 	return spaced(words)
 }
 
-func (s streams) snapshotDelete() *cli.Command {
-	return s.command(spec{
-		name: "delete", usage: "delete snapshots", args: "DISK@NAME...",
-		description: `This cannot be undone. The disk, its other snapshots and its clones are not affected.
+var snapshotDeleteCommand = spec{
+	name: "delete", usage: "delete snapshots", args: "DISK@NAME...",
+	description: `This cannot be undone. The disk, its other snapshots and its clones are not affected.
 
 If offloaded copies ("--offload map") refer to a snapshot, it stays in the list until
 their data has been written out. That takes time and space.`,
-		flags: nodeFlags(),
-		run: func(c *call) error {
-			all := c.Args().Slice()
-			for _, text := range all { // none is deleted if one is mistyped
-				disk, name, err := snapshotArg(c, text)
-				if err == nil {
-					_, err = c.node().Snapshot(c.ctx(), disk, name)
-				}
-				if err != nil {
-					return err
-				}
+	flags: nodeFlags(),
+	run: func(c *call) error {
+		all := c.Args().Slice()
+		for _, text := range all { // none is deleted if one is mistyped
+			disk, name, err := snapshotArg(c, text)
+			if err == nil {
+				_, err = c.node().Snapshot(c.ctx(), disk, name)
 			}
-			for _, text := range all {
-				disk, name, _ := snapshotArg(c, text)
-				if err := c.node().DeleteSnapshot(c.ctx(), disk, name); err != nil {
-					return err
-				}
+			if err != nil {
+				return err
 			}
-			return c.result(map[string][]string{"deleted": all}, func(io.Writer) {})
-		},
-	})
+		}
+		for _, text := range all {
+			disk, name, _ := snapshotArg(c, text)
+			if err := c.node().DeleteSnapshot(c.ctx(), disk, name); err != nil {
+				return err
+			}
+		}
+		return c.result(map[string][]string{"deleted": all}, func(io.Writer) {})
+	},
 }

@@ -13,10 +13,9 @@ import (
 	"petal/appliance/config"
 )
 
-func (s streams) snapshotCreate() *cli.Command {
-	return s.command(spec{
-		name: "create", usage: "create snapshots of one or more disks at the same moment", args: "DISK[,DISK...]",
-		description: `Each disk gets a snapshot DISK@NAME. Hosts can keep using the disks; their writes are
+var snapshotCreateCommand = spec{
+	name: "create", usage: "create snapshots of one or more disks at the same moment", args: "DISK[,DISK...]",
+	description: `Each disk gets a snapshot DISK@NAME. Hosts can keep using the disks; their writes are
 delayed by a few milliseconds.
 
 The snapshots are crash-consistent: together they show what a power failure at that
@@ -28,12 +27,11 @@ with --after:
 
 One command accepts at most 256 disks. A disk, its clones and all their snapshots may
 number at most 512 together.`,
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the snapshots", DefaultText: "the time in UTC"},
-			&cli.StringSliceFlag{Name: "label", Usage: "attach the label `KEY=VALUE` (may be repeated)"},
-		}, hookFlags()...)...),
-		run: runSnapshotCreate,
-	})
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "name", Usage: "`NAME` of the snapshots", DefaultText: "the time in UTC"},
+		&cli.StringSliceFlag{Name: "label", Usage: "attach the label `KEY=VALUE` (may be repeated)"},
+	}, hookFlags()...)...),
+	run: runSnapshotCreate,
 }
 
 func runSnapshotCreate(c *call) error {

@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) snapshotDiff() *cli.Command {
-	return s.command(spec{
-		name: "diff", usage: "list the ranges that differ between two snapshots, for backup programs", args: "DISK@A [DISK[@B]]",
-		description: `Prints one line of JSON for each range that was written or zeroed between snapshots A
+var snapshotDiffCommand = spec{
+	name: "diff", usage: "list the ranges that differ between two snapshots, for backup programs", args: "DISK@A [DISK[@B]]",
+	description: `Prints one line of JSON for each range that was written or zeroed between snapshots A
 and B. It has "offset" and "length" in bytes, and "zero" if the range now reads as
 zeros. A range may have been rewritten with the same data. The ranges are sorted, and
 adjacent ranges are merged unless only one of them is zero.
@@ -24,8 +21,7 @@ With only one argument, the command lists the ranges of that disk or snapshot th
 data. Everything else reads as zeros.
 
 The time needed depends on the amount of changes, not on the size of the disk.`,
-		flags: nodeFlags(), run: runSnapshotDiff,
-	})
+	flags: nodeFlags(), run: runSnapshotDiff,
 }
 
 func runSnapshotDiff(c *call) error {

@@ -10,19 +10,17 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) snapshotList() *cli.Command {
-	return s.command(spec{
-		name: "list", usage: "list the snapshots of a disk, or of all disks", args: "[DISK]",
-		description: `The snapshots of each disk are listed oldest first. Snapshots with the same MOMENT were
+var snapshotListCommand = spec{
+	name: "list", usage: "list the snapshots of a disk, or of all disks", args: "[DISK]",
+	description: `The snapshots of each disk are listed oldest first. Snapshots with the same MOMENT were
 created together. SIZE is the size of the disk at that time. OWN is the space that only
 this snapshot adds: data that was written since the previous snapshot and is still kept.
 SHARED is the space of the earlier snapshots that it depends on.
 
 petal creates the snapshots with the label petal-offload for offloaded copies. For
 these, CLONES shows how much copied data refers to them.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "tree",
-			Usage: "show each snapshot below its parent; clones and rollbacks create branches"}), run: runSnapshotList,
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "tree",
+		Usage: "show each snapshot below its parent; clones and rollbacks create branches"}), run: runSnapshotList,
 }
 
 func runSnapshotList(c *call) error {
@@ -70,9 +68,7 @@ func asTree(list []api.Snapshot) (ordered []api.Snapshot, branches map[string]st
 	return ordered, branches
 }
 
-func (s streams) snapshotShow() *cli.Command {
-	return s.command(spec{name: "show", usage: "show the details of a snapshot", args: "DISK@NAME", flags: nodeFlags(), run: runSnapshotShow})
-}
+var snapshotShowCommand = spec{name: "show", usage: "show the details of a snapshot", args: "DISK@NAME", flags: nodeFlags(), run: runSnapshotShow}
 
 func runSnapshotShow(c *call) error {
 	disk, name, err := snapshotArg(c, c.arg(0))

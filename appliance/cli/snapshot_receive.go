@@ -11,10 +11,9 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) snapshotReceive() *cli.Command {
-	return s.command(spec{
-		name: "receive", usage: "create or update a disk from a snapshot stream", args: "[FILE] NAME",
-		description: `Reads the output of "petal snapshot send" from FILE or from standard input.
+var snapshotReceiveCommand = spec{
+	name: "receive", usage: "create or update a disk from a snapshot stream", args: "[FILE] NAME",
+	description: `Reads the output of "petal snapshot send" from FILE or from standard input.
 
 A full stream creates the disk NAME, with a snapshot that has the name of the original.
 The disk is exported only with --export. An incremental stream updates a disk that has
@@ -24,13 +23,12 @@ new snapshot.
 The disk is created or updated only when the stream is complete. Until then the data is
 stored in a disk named NAME.part-.... If the command is interrupted, run it again with
 the same snapshot to resume. To cancel, delete that disk.`,
-		flags: nodeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
-			&cli.BoolFlag{Name: "export", Usage: "export a new disk (implied by --to, --open, --target and --lun)"},
-			&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
-		}, newDiskFlags()...)...),
-		run: runSnapshotReceive,
-	})
+	flags: nodeFlags(append([]cli.Flag{
+		&cli.StringFlag{Name: "scheme", Usage: "for a new disk, " + schemeUsage, DefaultText: schemeDefault},
+		&cli.BoolFlag{Name: "export", Usage: "export a new disk (implied by --to, --open, --target and --lun)"},
+		&cli.BoolFlag{Name: "force", Usage: "change the disk even while hosts are logged in to it"},
+	}, newDiskFlags()...)...),
+	run: runSnapshotReceive,
 }
 
 func runSnapshotReceive(c *call) error {

@@ -11,23 +11,21 @@ import (
 	"petal/appliance/config"
 )
 
-func (s streams) snapshotRollback() *cli.Command {
-	return s.command(spec{
-		name: "rollback", usage: "restore a disk to the state of a snapshot", args: "DISK@NAME",
-		description: `The disk gets the contents and the size of the snapshot. All later writes are lost,
+var snapshotRollbackCommand = spec{
+	name: "rollback", usage: "restore a disk to the state of a snapshot", args: "DISK@NAME",
+	description: `The disk gets the contents and the size of the snapshot. All later writes are lost,
 unless --keep-as saves them in another snapshot. All snapshots remain, including later
 ones. At a terminal the command asks for confirmation.
 
 First unmount the disk on its hosts and log them out. While a host is logged in at any
 node, the command is refused without --force. A host that has the disk mounted still
 caches parts of the newer contents, and would corrupt the file system.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "keep-as", Usage: "save the current contents as the snapshot DISK@`NAME`"},
-			&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
-			&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
-		),
-		run: runSnapshotRollback,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "keep-as", Usage: "save the current contents as the snapshot DISK@`NAME`"},
+		&cli.BoolFlag{Name: "force", Usage: "roll back even while hosts are logged in to the disk"},
+		&cli.BoolFlag{Name: "yes", Usage: "do not ask"},
+	),
+	run: runSnapshotRollback,
 }
 
 func runSnapshotRollback(c *call) error {

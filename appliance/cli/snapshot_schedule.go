@@ -12,30 +12,26 @@ import (
 	"petal/appliance/config"
 )
 
-func (s streams) snapshotSchedule() *cli.Command {
-	return group("schedule", "create and delete snapshots automatically", s.scheduleSet(), s.scheduleList(), s.scheduleDelete())
-}
+var snapshotScheduleCommand = group("schedule", "create and delete snapshots automatically", scheduleSetCommand, scheduleListCommand, scheduleDeleteCommand)
 
-func (s streams) scheduleSet() *cli.Command {
-	return s.command(spec{
-		name: "set", usage: "create or change a schedule", args: "NAME DISK[,DISK...]",
-		description: `Snapshots are created at multiples of --every in UTC, so 1d means midnight. All disks
+var scheduleSetCommand = spec{
+	name: "set", usage: "create or change a schedule", args: "NAME DISK[,DISK...]",
+	description: `Snapshots are created at multiples of --every in UTC, so 1d means midnight. All disks
 get their snapshots at the same moment. The first ones are created immediately.
 
 The schedule keeps its newest snapshot and those that a --keep option selects. For
 example, --every 1h --keep-hourly 24 --keep-daily 7 keeps one snapshot for each of the
 last 24 hours and one for each of the last 7 days. It never deletes snapshots that you
 created yourself.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m", Value: "1h"},
-			&cli.IntFlag{Name: "keep-last", Usage: "keep the newest `N`"},
-			&cli.IntFlag{Name: "keep-hourly", Usage: "keep one for each of the last `N` hours"},
-			&cli.IntFlag{Name: "keep-daily", Usage: "keep one for each of the last `N` days"},
-			&cli.IntFlag{Name: "keep-weekly", Usage: "keep one for each of the last `N` weeks"},
-			&cli.IntFlag{Name: "keep-monthly", Usage: "keep one for each of the last `N` months"},
-		),
-		run: runScheduleSet,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "every", Usage: "`TIME` between two snapshots, such as 15m, 1h or 1d; at least 1m", Value: "1h"},
+		&cli.IntFlag{Name: "keep-last", Usage: "keep the newest `N`"},
+		&cli.IntFlag{Name: "keep-hourly", Usage: "keep one for each of the last `N` hours"},
+		&cli.IntFlag{Name: "keep-daily", Usage: "keep one for each of the last `N` days"},
+		&cli.IntFlag{Name: "keep-weekly", Usage: "keep one for each of the last `N` weeks"},
+		&cli.IntFlag{Name: "keep-monthly", Usage: "keep one for each of the last `N` months"},
+	),
+	run: runScheduleSet,
 }
 
 func runScheduleSet(c *call) error {
@@ -52,10 +48,8 @@ func runScheduleSet(c *call) error {
 	return c.line(x, err, "%s: %s every %s, keeps %s", x.Name, strings.Join(x.Disks, ","), formatSeconds(x.Every), retentionText(x.Keep))
 }
 
-func (s streams) scheduleList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list the snapshot schedules",
-		flags: nodeFlags(), run: listing((*api.Client).Schedules, showSchedules)})
-}
+var scheduleListCommand = spec{name: "list", usage: "list the snapshot schedules",
+	flags: nodeFlags(), run: listing((*api.Client).Schedules, showSchedules)}
 
 func showSchedules(w io.Writer, list []api.Schedule) {
 	rows := make([][]string, len(list))
@@ -74,11 +68,9 @@ func showSchedules(w io.Writer, list []api.Schedule) {
 	}
 }
 
-func (s streams) scheduleDelete() *cli.Command {
-	return s.command(spec{
-		name: "delete", usage: "delete a schedule", args: "NAME", description: `Its snapshots remain until you delete them.`,
-		flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteSchedule),
-	})
+var scheduleDeleteCommand = spec{
+	name: "delete", usage: "delete a schedule", args: "NAME", description: `Its snapshots remain until you delete them.`,
+	flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteSchedule),
 }
 
 // formatSeconds formats a duration without trailing zero units: 24h instead of 24h0m0s.

@@ -10,10 +10,9 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) snapshotSend() *cli.Command {
-	return s.command(spec{
-		name: "send", usage: "write a snapshot as a stream, for a backup or another cluster", args: "DISK@A [DISK@B]",
-		description: `The stream is compressed, has checksums, and omits ranges without data. With --since it
+var snapshotSendCommand = spec{
+	name: "send", usage: "write a snapshot as a stream, for a backup or another cluster", args: "DISK@A [DISK@B]",
+	description: `The stream is compressed, has checksums, and omits ranges without data. With --since it
 is incremental and contains only the changes since that snapshot. "petal snapshot
 receive" creates or updates a disk from it:
 
@@ -24,12 +23,11 @@ With two snapshots as arguments, the stream contains the changes from A to B.
 
 An existing file is never overwritten. A new file appears only when the stream is
 complete.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write it to `FILE`", Value: "-", DefaultText: "standard output"},
-			&cli.StringFlag{Name: "since", Usage: "send only the changes since this earlier `SNAPSHOT` of the disk"},
-		),
-		run: runSnapshotSend,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write it to `FILE`", Value: "-", DefaultText: "standard output"},
+		&cli.StringFlag{Name: "since", Usage: "send only the changes since this earlier `SNAPSHOT` of the disk"},
+	),
+	run: runSnapshotSend,
 }
 
 func runSnapshotSend(c *call) error {

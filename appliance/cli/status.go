@@ -5,20 +5,16 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 	"petal/cluster/phrase"
 )
 
-func (s streams) status() *cli.Command {
-	return s.command(spec{
-		name: "status", usage: "show the state of a node, its problems, and the disks that are not healthy",
-		description: "The exit status is 1 if a problem is listed or a disk is not healthy. The page\n" +
-			"troubleshooting.md of the manual explains the codes in brackets.\n" +
-			"petal cluster status shows the other nodes too.",
-		flags: nodeFlags(), run: runStatus,
-	})
+var statusCommand = spec{
+	name: "status", usage: "show the state of a node, its problems, and the disks that are not healthy",
+	description: "The exit status is 1 if a problem is listed or a disk is not healthy. The page\n" +
+		"troubleshooting.md of the manual explains the codes in brackets.\n" +
+		"petal cluster status shows the other nodes too.",
+	flags: nodeFlags(), run: runStatus,
 }
 
 // statusReport is the result of petal status.

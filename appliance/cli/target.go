@@ -12,11 +12,10 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) target() *cli.Command {
-	return group("target", "manage iSCSI targets, their LUNs and their access rules",
-		s.targetList(), s.targetShow(), s.targetCreate(), s.targetRename(), s.targetDelete(), s.targetMap(), s.targetUnmap(), s.targetMask(),
-		s.targetACL(), s.targetCHAP(), s.targetGroup(), s.targetOffer(), s.targetShare())
-}
+var targetCommand = group("target", "manage iSCSI targets, their LUNs and their access rules",
+	targetListCommand, targetShowCommand, targetCreateCommand, targetRenameCommand, targetDeleteCommand,
+	targetMapCommand, targetUnmapCommand, targetMaskCommand,
+	targetACLCommand, targetCHAPCommand, targetGroupCommand, targetOfferCommand, targetShareCommand)
 
 // targetResult prints a target that a request has returned, or returns the request's error.
 func (c *call) targetResult(t api.Target, err error) error {
@@ -107,9 +106,7 @@ func chapText(a api.CHAP) string {
 	return "user " + a.User + ", mutual user " + a.MutualUser
 }
 
-func (s streams) targetList() *cli.Command {
-	return s.command(spec{name: "list", usage: "list all targets", flags: nodeFlags(), run: listing((*api.Client).Targets, showTargets)})
-}
+var targetListCommand = spec{name: "list", usage: "list all targets", flags: nodeFlags(), run: listing((*api.Client).Targets, showTargets)}
 
 func showTargets(w io.Writer, targets []api.Target) {
 	rows := make([][]string, len(targets))
@@ -123,49 +120,41 @@ func showTargets(w io.Writer, targets []api.Target) {
 	columns(w, []string{"name", "luns", ">initiators", "chap", ">sessions here"}, rows)
 }
 
-func (s streams) targetShow() *cli.Command {
-	return s.command(spec{name: "show", usage: "show the details of a target", args: "IQN", flags: nodeFlags(), run: runTargetShow})
-}
+var targetShowCommand = spec{name: "show", usage: "show the details of a target", args: "IQN", flags: nodeFlags(), run: runTargetShow}
 
 func runTargetShow(c *call) error {
 	return c.targetResult(c.node().Target(c.ctx(), c.arg(0)))
 }
 
-func (s streams) targetCreate() *cli.Command {
-	return s.command(spec{name: "create", usage: "create a target without LUNs", args: "IQN", flags: nodeFlags(), run: runTargetCreate})
-}
+var targetCreateCommand = spec{name: "create", usage: "create a target without LUNs", args: "IQN", flags: nodeFlags(), run: runTargetCreate}
 
 func runTargetCreate(c *call) error {
 	return c.targetResult(c.node().CreateTarget(c.ctx(), c.arg(0)))
 }
 
-func (s streams) targetRename() *cli.Command {
-	return s.command(spec{
-		name: "rename", usage: "rename a target", args: "IQN NEW",
-		description: `The target keeps its LUNs, access list, accounts and portals, and its disks keep their
+var targetRenameCommand = spec{
+	name: "rename", usage: "rename a target", args: "IQN NEW",
+	description: `The target keeps its LUNs, access list, accounts and portals, and its disks keep their
 WWIDs. Hosts must discover it again.
 
 Without --force, the command is refused while initiators are logged in to the target at
 any node, or if hosts may remember other disks under the new name.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "rename it even while it is in use; its sessions end"}),
-		run: func(c *call) error {
-			return c.targetResult(c.node().RenameTarget(c.ctx(), c.arg(0), api.Rename{Name: c.arg(1), Force: c.Bool("force")}))
-		},
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "rename it even while it is in use; its sessions end"}),
+	run: func(c *call) error {
+		return c.targetResult(c.node().RenameTarget(c.ctx(), c.arg(0), api.Rename{Name: c.arg(1), Force: c.Bool("force")}))
+	},
 }
 
-func (s streams) targetDelete() *cli.Command {
-	return s.command(spec{
-		name: "delete", usage: "delete a target, but not its disks", args: "IQN",
-		description: `Without --force, the command is refused while initiators are logged in to the target at
+var targetDeleteCommand = spec{
+	name: "delete", usage: "delete a target, but not its disks", args: "IQN",
+	description: `Without --force, the command is refused while initiators are logged in to the target at
 any node.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"}),
-		run: func(c *call) error {
-			name := c.arg(0)
-			if err := c.node().DeleteTarget(c.ctx(), name, c.Bool("force")); err != nil {
-				return err
-			}
-			return c.done("deleted", name)
-		},
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "delete it even while it is in use"}),
+	run: func(c *call) error {
+		name := c.arg(0)
+		if err := c.node().DeleteTarget(c.ctx(), name, c.Bool("force")); err != nil {
+			return err
+		}
+		return c.done("deleted", name)
+	},
 }

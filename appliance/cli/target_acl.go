@@ -11,23 +11,21 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) targetACL() *cli.Command {
-	return s.command(spec{
-		name: "acl", usage: "show or change which initiators may log in", args: "IQN",
-		description: `Without flags, the command shows the access list of initiators and groups. An empty list
+var targetACLCommand = spec{
+	name: "acl", usage: "show or change which initiators may log in", args: "IQN",
+	description: `Without flags, the command shows the access list of initiators and groups. An empty list
 allows every initiator. With --from, an initiator must also connect from one of the
 given subnets.
 
 Sessions that are no longer allowed are ended at all nodes. The command lists the
 initiators that the new list would exclude, and asks for confirmation at a terminal.`,
-		flags: nodeFlags(
-			&cli.StringSliceFlag{Name: "add", Usage: "add `INITIATOR|GROUP` to the list (may be repeated)"},
-			&cli.StringSliceFlag{Name: "remove", Usage: "remove `INITIATOR|GROUP` from the list (may be repeated)"},
-			&cli.BoolFlag{Name: "clear", Usage: "empty the list first; the subnets are not changed"},
-			&cli.StringSliceFlag{Name: "from", Usage: "allow logins only from `SUBNET`[,...], such as 192.0.2.0/24, or from all"},
-		),
-		run: runTargetACL,
-	})
+	flags: nodeFlags(
+		&cli.StringSliceFlag{Name: "add", Usage: "add `INITIATOR|GROUP` to the list (may be repeated)"},
+		&cli.StringSliceFlag{Name: "remove", Usage: "remove `INITIATOR|GROUP` from the list (may be repeated)"},
+		&cli.BoolFlag{Name: "clear", Usage: "empty the list first; the subnets are not changed"},
+		&cli.StringSliceFlag{Name: "from", Usage: "allow logins only from `SUBNET`[,...], such as 192.0.2.0/24, or from all"},
+	),
+	run: runTargetACL,
 }
 
 func runTargetACL(c *call) error {

@@ -8,10 +8,9 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) targetCHAP() *cli.Command {
-	return s.command(spec{
-		name: "chap", usage: "show or set the CHAP accounts of a target or of discovery", args: "[IQN]",
-		description: `Without flags, the command shows the users. Secrets are read from files, or with "-"
+var targetCHAPCommand = spec{
+	name: "chap", usage: "show or set the CHAP accounts of a target or of discovery", args: "[IQN]",
+	description: `Without flags, the command shows the users. Secrets are read from files, or with "-"
 from standard input, one on each line. At a terminal the command prompts for them. They
 are never accepted on the command line, where all users of the machine could see them.
 
@@ -24,18 +23,17 @@ If the target has accounts and none applies, the initiator is refused.
 
 Removing an account ends the sessions that logged in with it, unless it was the last
 account. Other changes do not end sessions.`,
-		flags: nodeFlags(
-			&cli.BoolFlag{Name: "discovery", Usage: "use the account of discovery sessions instead of a target"},
-			&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
-			&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the initiator's secret, 12 to 255 bytes; - for standard input"},
-			&cli.StringFlag{Name: "mutual-user", Usage: "the target's `USER`, for mutual authentication"},
-			&cli.StringFlag{Name: "mutual-secret-file", Usage: "`FILE` with the target's secret"},
-			&cli.BoolFlag{Name: "off", Usage: "remove the account; if the target has no other, initiators log in without authentication"},
-			&cli.StringFlag{Name: "for", Usage: "the account of `INITIATOR|GROUP`, instead of the target's own"},
-			&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, so that initiators log in without authentication"},
-		),
-		run: runTargetCHAP,
-	})
+	flags: nodeFlags(
+		&cli.BoolFlag{Name: "discovery", Usage: "use the account of discovery sessions instead of a target"},
+		&cli.StringFlag{Name: "user", Usage: "the initiator's `USER`"},
+		&cli.StringFlag{Name: "secret-file", Usage: "`FILE` with the initiator's secret, 12 to 255 bytes; - for standard input"},
+		&cli.StringFlag{Name: "mutual-user", Usage: "the target's `USER`, for mutual authentication"},
+		&cli.StringFlag{Name: "mutual-secret-file", Usage: "`FILE` with the target's secret"},
+		&cli.BoolFlag{Name: "off", Usage: "remove the account; if the target has no other, initiators log in without authentication"},
+		&cli.StringFlag{Name: "for", Usage: "the account of `INITIATOR|GROUP`, instead of the target's own"},
+		&cli.BoolFlag{Name: "clear", Usage: "remove all accounts, so that initiators log in without authentication"},
+	),
+	run: runTargetCHAP,
 }
 
 func runTargetCHAP(c *call) error {

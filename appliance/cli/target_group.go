@@ -5,32 +5,28 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"petal/appliance/api"
 )
 
-func (s streams) targetGroup() *cli.Command {
-	return group("group", "manage named groups of initiators",
-		s.command(spec{name: "list", usage: "list the groups of initiators", flags: nodeFlags(), run: listing((*api.Client).Groups, showGroups)}),
-		s.command(spec{
-			name: "add", usage: "add initiators to a group, creating it if necessary", args: "GROUP INITIATOR...",
-			description: `A group can be used wherever an initiator can: in access lists, in LUN masks, and as the
+var targetGroupCommand = group("group", "manage named groups of initiators",
+	spec{name: "list", usage: "list the groups of initiators", flags: nodeFlags(), run: listing((*api.Client).Groups, showGroups)},
+	spec{
+		name: "add", usage: "add initiators to a group, creating it if necessary", args: "GROUP INITIATOR...",
+		description: `A group can be used wherever an initiator can: in access lists, in LUN masks, and as the
 owner of a CHAP account. A change to the group takes effect in all of them.`,
-			flags: nodeFlags(),
-			run:   func(c *call) error { return changeGroup(c, api.GroupChange{Add: c.split(c.Args().Tail(), nil)}) },
-		}),
-		s.command(spec{
-			name: "remove", usage: "remove initiators from a group", args: "GROUP INITIATOR...",
-			description: `The initiators immediately lose the access that they had only through the group: their
+		flags: nodeFlags(),
+		run:   func(c *call) error { return changeGroup(c, api.GroupChange{Add: c.split(c.Args().Tail(), nil)}) },
+	},
+	spec{
+		name: "remove", usage: "remove initiators from a group", args: "GROUP INITIATOR...",
+		description: `The initiators immediately lose the access that they had only through the group: their
 sessions end, or LUNs disappear. An empty group remains, and matches no initiator.`,
-			flags: nodeFlags(),
-			run:   runGroupRemove,
-		}),
-		s.command(spec{name: "delete", usage: "delete a group that no target uses", args: "GROUP",
-			flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteGroup)}),
-	)
-}
+		flags: nodeFlags(),
+		run:   runGroupRemove,
+	},
+	spec{name: "delete", usage: "delete a group that no target uses", args: "GROUP",
+		flags: nodeFlags(), run: onName("deleted", (*api.Client).DeleteGroup)},
+)
 
 func runGroupRemove(c *call) error {
 	groups, err := c.node().Groups(c.ctx())

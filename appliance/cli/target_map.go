@@ -9,18 +9,16 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) targetMap() *cli.Command {
-	return s.command(spec{
-		name: "map", usage: "add a disk to a target as a LUN", args: "IQN DISK",
-		description: `A host may mistake a new disk for the one that had the same LUN before. So without
+var targetMapCommand = spec{
+	name: "map", usage: "add a disk to a target as a LUN", args: "IQN DISK",
+	description: `A host may mistake a new disk for the one that had the same LUN before. So without
 --lun, petal reuses a LUN only if no other is free, or if the target is empty and not in
 use. Even then it avoids a LUN that was removed with --force.`,
-		flags: nodeFlags(
-			&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
-			&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
-		),
-		run: runTargetMap,
-	})
+	flags: nodeFlags(
+		&cli.IntFlag{Name: "lun", Usage: "use LUN `N`, 0 to 255", DefaultText: "the lowest free number", Value: -1},
+		&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...]", DefaultText: "all that may log in"},
+	),
+	run: runTargetMap,
 }
 
 func runTargetMap(c *call) error {
@@ -39,14 +37,12 @@ func runTargetMap(c *call) error {
 	return c.targetResult(c.node().MapLUN(c.ctx(), c.arg(0), lun, c.arg(1), mask...))
 }
 
-func (s streams) targetUnmap() *cli.Command {
-	return s.command(spec{
-		name: "unmap", usage: "remove a LUN from a target, without deleting the disk", args: "IQN LUN",
-		description: `Without --force, the command is refused while initiators are logged in to the target at
+var targetUnmapCommand = spec{
+	name: "unmap", usage: "remove a LUN from a target, without deleting the disk", args: "IQN LUN",
+	description: `Without --force, the command is refused while initiators are logged in to the target at
 any node.`,
-		flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "remove it even while it is in use"}),
-		run:   runTargetUnmap,
-	})
+	flags: nodeFlags(&cli.BoolFlag{Name: "force", Usage: "remove it even while it is in use"}),
+	run:   runTargetUnmap,
 }
 
 // lunArg returns the LUN that is the second argument.
@@ -69,17 +65,15 @@ func runTargetUnmap(c *call) error {
 	return c.done("unmapped", fmt.Sprintf("%s/%d", c.arg(0), lun))
 }
 
-func (s streams) targetMask() *cli.Command {
-	return s.command(spec{
-		name: "mask", usage: "set which initiators see a LUN", args: "IQN LUN", must: "--to INITIATOR|GROUP,...",
-		description: `The list replaces the LUN's current mask. With --to all, every initiator that may log in
+var targetMaskCommand = spec{
+	name: "mask", usage: "set which initiators see a LUN", args: "IQN LUN", must: "--to INITIATOR|GROUP,...",
+	description: `The list replaces the LUN's current mask. With --to all, every initiator that may log in
 sees the LUN. It has the same number for all of them.
 
 Hosts that are logged in at any node are notified. The command lists those that would
 lose the LUN, and asks for confirmation at a terminal.`,
-		flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...], or to all"}),
-		run:   runTargetMask,
-	})
+	flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "show the LUN only to `INITIATOR|GROUP`[,...], or to all"}),
+	run:   runTargetMask,
 }
 
 func runTargetMask(c *call) error {

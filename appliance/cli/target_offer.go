@@ -9,21 +9,19 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) targetOffer() *cli.Command {
-	return s.command(spec{
-		name: "offer", usage: "show or set the nodes and portals that offer a target", args: "IQN",
-		description: `A portal offers the target if both its node and its portal group are selected. Discovery
+var targetOfferCommand = spec{
+	name: "offer", usage: "show or set the nodes and portals that offer a target", args: "IQN",
+	description: `A portal offers the target if both its node and its portal group are selected. Discovery
 and multipath see only these portals. A login at another portal is redirected to one of
 them, and existing sessions at other portals are ended.
 
 While all selected nodes are down, no host can reach the target.`,
-		flags: nodeFlags(
-			&cli.StringSliceFlag{Name: "nodes", Usage: "offer it only at `NODE`[,...], or at all nodes with the value all"},
-			&cli.StringSliceFlag{Name: "portal-groups",
-				Usage: "offer it only at portals whose group in petal.toml (not the tag that discovery prints) is `N`[,...], or all"},
-		),
-		run: runTargetOffer,
-	})
+	flags: nodeFlags(
+		&cli.StringSliceFlag{Name: "nodes", Usage: "offer it only at `NODE`[,...], or at all nodes with the value all"},
+		&cli.StringSliceFlag{Name: "portal-groups",
+			Usage: "offer it only at portals whose group in petal.toml (not the tag that discovery prints) is `N`[,...], or all"},
+	),
+	run: runTargetOffer,
 }
 
 func runTargetOffer(c *call) error {

@@ -9,18 +9,16 @@ import (
 	"petal/appliance/api"
 )
 
-func (s streams) targetShare() *cli.Command {
-	return s.command(spec{
-		name: "share", usage: "prepare a disk for concurrent use by several hosts", args: "DISK", must: "--to INITIATOR|GROUP,...",
-		description: `Use this command for cluster file systems and failover clusters. It exports the disk if
+var targetShareCommand = spec{
+	name: "share", usage: "prepare a disk for concurrent use by several hosts", args: "DISK", must: "--to INITIATOR|GROUP,...",
+	description: `Use this command for cluster file systems and failover clusters. It exports the disk if
 necessary, turns off write-back, and makes the disk visible to exactly the given hosts.
 It does that with the target's access list or, if the target has other disks, with the
 LUN's mask. It then prints the settings that the hosts need.
 
 To add or remove a host, run the command again with the whole list, or change the group.`,
-		flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}),
-		run:   runTargetShare,
-	})
+	flags: nodeFlags(&cli.StringSliceFlag{Name: "to", Usage: "the hosts, as `INITIATOR|GROUP`[,...]"}),
+	run:   runTargetShare,
 }
 
 func runTargetShare(c *call) error {

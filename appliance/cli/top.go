@@ -20,10 +20,9 @@ import (
 // topEvery is the time between two samples.
 const topEvery = time.Second
 
-func (s streams) top() *cli.Command {
-	return s.command(spec{
-		name: "top", usage: "watch the load of the whole cluster by disk, host or node",
-		description: `Shows the reads and writes of about the last second, at all nodes. P50 and P99 are the
+var topCommand = spec{
+	name: "top", usage: "watch the load of the whole cluster by disk, host or node",
+	description: `Shows the reads and writes of about the last second, at all nodes. P50 and P99 are the
 median and the 99th percentile of the latency, measured from a command's arrival at a
 node. Disks and hosts without reads, writes or errors are not listed.
 
@@ -33,13 +32,12 @@ columns.
 
 Without a terminal, or with --once or --json, petal prints one sample. The JSON contains
 all three lists.`,
-		flags: nodeFlags(
-			&cli.StringFlag{Name: "by", Value: topKinds[0], Usage: "list by `KIND`: " + strings.Join(topKinds, ", ")},
-			&cli.StringFlag{Name: "sort", Value: topOrders[0], Usage: "sort by `ORDER`: " + strings.Join(topOrders, ", ")},
-			&cli.BoolFlag{Name: "once", Usage: "print one sample, even at a terminal"},
-		),
-		run: runTop,
-	})
+	flags: nodeFlags(
+		&cli.StringFlag{Name: "by", Value: topKinds[0], Usage: "list by `KIND`: " + strings.Join(topKinds, ", ")},
+		&cli.StringFlag{Name: "sort", Value: topOrders[0], Usage: "sort by `ORDER`: " + strings.Join(topOrders, ", ")},
+		&cli.BoolFlag{Name: "once", Usage: "print one sample, even at a terminal"},
+	),
+	run: runTop,
 }
 
 func runTop(c *call) error {

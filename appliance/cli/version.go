@@ -8,9 +8,7 @@ import (
 	"petal/appliance"
 )
 
-func (s streams) version() *cli.Command {
-	return s.command(spec{name: "version", usage: "print the version", flags: []cli.Flag{jsonFlag}, run: runVersion})
-}
+var versionCommand = spec{name: "version", usage: "print the version", flags: []cli.Flag{jsonFlag}, run: runVersion}
 
 func runVersion(c *call) error {
 	v := struct {
