@@ -2,25 +2,28 @@ package link
 
 import "petal/placement"
 
-// bucket is what the machine knows of one bucket: how far its own records go, and how
-// far those of the other members do.
+// bucket tracks how far the records of one bucket have progressed, here and at the other members. The records
+// after committed form a linked list in Machine.pending.
 //
-//	committed <= have[self] <= last; the list holds the records above committed
+// Invariant: committed <= have[self] <= last.
 type bucket struct {
-	last           placement.Stamp                     // last record taken
-	committed      placement.Stamp                     // last record committed
-	have           [placement.MaxSlots]placement.Stamp // durable at each member, as far as known; later records exclude a member out of sync
-	first          int32                               // first record above committed, in order; index in Machine.pending + 1
-	tail           int32                               // last of them
-	firstUndurable int32                               // first of them that is not durable here
-	joinStamp      placement.Stamp                     // head: the joiner's last record; joiner: the sync point being stored
-	unmarked       placement.Members                   // members out of sync that the records here omit, because their rejoin lost its head
-	following      placement.Members                   // members out of sync that get every write after their sync point (R9)
-	held           bool                                // head: admits no write until the sync point is sent
-	sending        bool                                // head: EffectSendSyncPoint is in progress
-	unacked        bool                                // head: the sync point is sent and not acknowledged
-	storing        bool                                // not head: a sync point is being stored
-	queued         bool                                // the bucket is in Machine.committedQueue
+	last      placement.Stamp // last record accepted
+	committed placement.Stamp // last record committed
+	// last record known to be durable at each member; for a member out of sync, later records list it as
+	// excluded
+	have           [placement.MaxSlots]placement.Stamp
+	first          int32           // first record of the list, as index in Machine.pending + 1
+	tail           int32           // last record of the list
+	firstUndurable int32           // first record of the list that is not durable here
+	joinStamp      placement.Stamp // head: the joiner's last record; joiner: the sync point being stored
+	// members out of sync that some records here do not list as excluded, because a rejoin was in progress
+	unmarked  placement.Members
+	following placement.Members // members out of sync that have a sync point and receive every later write (R9)
+	held      bool              // head: writes are blocked until the sync point is sent
+	sending   bool              // head: EffectSendSyncPoint is in progress
+	unacked   bool              // head: the sync point was sent but is not acknowledged yet
+	storing   bool              // not head: a sync point is being stored
+	queued    bool              // the bucket is in Machine.committedQueue
 }
 
 // everWritten reports whether the bucket has any record, here or at the joiner.
@@ -28,12 +31,12 @@ func (b *bucket) everWritten() bool {
 	return b.last != placement.Stamp{} || b.joinStamp != placement.Stamp{}
 }
 
-// pageBuckets is how many buckets are allocated at a time.
+// pageBuckets is the number of buckets allocated at a time.
 const pageBuckets = 8
 
 type page [pageBuckets]bucket
 
-// touch returns the bucket, and allocates it if it does not exist.
+// touch returns the bucket, allocating it if necessary.
 func (m *Machine) touch(b placement.Bucket) *bucket {
 	i := int(b) / pageBuckets
 	for i >= len(m.pages) {
@@ -69,10 +72,10 @@ func (m *Machine) each(f func(placement.Bucket, *bucket)) {
 type pendingRecord struct {
 	rec        Record
 	next       int32 // index in Machine.pending + 1
-	durable    bool  // here
-	marking    bool  // EffectMark is in progress: the record must not be committed before it is done
+	durable    bool  // durable on this member
+	marking    bool  // EffectMark is in progress; the record must not be committed until it completes
 	discarding bool  // EffectDiscard is in progress
-	discarded  bool  // EffectDiscard is done
+	discarded  bool  // EffectDiscard has completed
 }
 
 // push appends a record to the bucket's list.
@@ -99,8 +102,8 @@ func (m *Machine) push(b *bucket, r Record) {
 	m.undurable++
 }
 
-// shift takes the first record off the list. The record may be undurable only if it is
-// being discarded.
+// shift removes and returns the first record of the list. The record must be durable unless it is being
+// discarded.
 func (m *Machine) shift(b *bucket) Record {
 	i := b.first
 	s := &m.pending[i-1]
@@ -118,7 +121,7 @@ func (m *Machine) shift(b *bucket) Record {
 	return r
 }
 
-// find returns the record with stamp s, searching the list from index from, or nil.
+// find returns the record with stamp s, or nil. It searches the list starting at index from.
 func (m *Machine) find(from int32, s placement.Stamp) *pendingRecord {
 	for i := from; i != 0; i = m.pending[i-1].next {
 		if m.pending[i-1].rec.Stamp == s {
@@ -140,7 +143,7 @@ func (m *Machine) markDurable(b *bucket, s placement.Stamp) bool {
 	return m.advance(b)
 }
 
-// advance moves have[self] over the durable records at the front.
+// advance moves have[self] past consecutive durable records and reports whether it moved.
 func (m *Machine) advance(b *bucket) bool {
 	grew := false
 	for b.firstUndurable != 0 && m.pending[b.firstUndurable-1].durable {

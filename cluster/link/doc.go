@@ -1,17 +1,15 @@
-// Package link is the replication protocol of a link. A link is a replication group:
-// the members that keep the copies of some buckets. It is not a network connection.
+// Package link implements the replication protocol of a link. A link is a replication group: the members that
+// keep the copies of a set of buckets. It is not a network connection.
 //
-// The package is a pure machine for one member of one link. It decides what the member
-// does with writes, acknowledgements, configurations, leases and reconnections. An
-// event goes in, effects come out; there is no goroutine, clock, disk, socket or
-// randomness here, and nothing depends on map order. Package replica is the shell that
-// has those; package explore runs the same machine through every order of events of
-// small cases.
+// A Machine is the deterministic state machine of one member of one link. It takes events (writes,
+// acknowledgements, configurations, leases, reconnections) and returns effects. It uses no goroutines,
+// clocks, drives, sockets or randomness, and never depends on map order. The code that performs the effects
+// is called the shell. Package replica is the shell that ships; package explore runs the same machine through
+// every order of events in small cases.
 //
-// A link has one, two or three members, and one more while its data moves to another
-// node. The agreed configuration (placement.Config) names those in sync and one of
-// them as head. The head numbers the writes of each bucket; all members in sync keep
-// them:
+// A link has one, two or three members, plus one while its data moves to another node. Its configuration
+// (placement.Config), which is part of the cluster state, lists the members that are in sync and makes one of
+// them the head. The head numbers the writes of each bucket, and every member in sync stores them:
 //
 //	coordinator      head                              other members in sync
 //	   | write        |                                     |
@@ -23,25 +21,27 @@
 //	   |<-------------| Commit: visible, answered (R2, R4)  |
 //	   |              |- Committed, or on the next Replicate>| Commit: visible
 //
-// The rules of docs/internals/protocol.md and where they live here:
+// "Ver" is the version of the configuration. A record is "in doubt" at a member that has stored it but does
+// not know whether it is committed. A "mark" notes that a member out of sync lacks a block.
 //
-//	R1  stamp       every Msg carries ver; receive drops any other       message.go
+// The rules of docs/internals/protocol.md are implemented here:
+//
+//	R1  stamps      receive drops messages of any other ver              message.go
 //	R2  ack         ackSet, mayCommit                                    questions.go
-//	R3  order       Accept: only the next; resend after PeerUp           questions.go, replicate.go
+//	R3  order       Accept takes only the next record; resend            questions.go, replicate.go
 //	R4  visibility  MayRead                                              questions.go
 //	R5  lease       leased, StillMayRead, checkLapse                     lease.go
-//	R7  solo        alone in sync: marks, then commits under a lease     open.go
-//	R8  marks       excluded names the members that lack a record        questions.go
-//	R9  rejoin      bucket by bucket, from a sync point on               join.go, leave.go
-//	R10 opening     the union of what is durable                         open.go
-//	R11 index       SendRange has the shell read it                      open.go
-//	R14 witness     before a configuration opens                         machine.go
+//	R7  solo        a sole survivor marks, then commits under a lease    open.go
+//	R8  marks       Record.Excluded lists the members that lack it       questions.go
+//	R9  rejoin      bucket by bucket, starting at a sync point           join.go, leave.go
+//	R10 opening     commit the union of all durable records              open.go
+//	R11 index       EffectSendRange makes the shell read the index       open.go
+//	R14 versions    the brick stores a ver before that ver opens         machine.go
 //
-// A new member of the link rejoins like one that was out of sync (R9), but blank: it is
-// told to copy everything, whatever is remembered of its slot. A machine stands for one
-// member in one slot: when its node is dropped, or becomes blank, the shell ends it
-// and begins a new one, without records.
+// A new member joins in the same way as a member that was out of sync (R9), except that it is blank: it
+// copies everything, regardless of what the head remembers about its slot. A Machine represents one member in
+// one slot. When the member is dropped or becomes blank, the shell discards the Machine and creates a new one
+// without records.
 //
-// The link does not implement R6, R12 and R13, nor the use of leases for exclusion:
-// packages meta and replica do.
+// Packages meta and replica implement R6, R12, R13 and the use of leases for exclusion.
 package link

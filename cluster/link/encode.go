@@ -7,9 +7,9 @@ import (
 	"petal/placement"
 )
 
-// AppendState appends everything that decides what the machine will do, in a canonical
-// form: two machines that will behave alike, except for their complaints, have the same
-// bytes. Times of progress are left out. Package explore needs it.
+// AppendState appends a canonical encoding of the machine's state to b, for package explore. Two machines
+// that will behave identically have the same encoding. Progress times are omitted, so the two may still
+// differ in when they complain.
 func (m *Machine) AppendState(b []byte) []byte {
 	u := func(vs ...uint64) {
 		for _, v := range vs {
@@ -53,13 +53,13 @@ func (m *Machine) AppendState(b []byte) []byte {
 	return b
 }
 
-// LoadState gives m, which comes from New with the same Options, the state that
-// AppendState wrote, and returns the rest of b. It panics on anything else.
+// LoadState restores the state that AppendState encoded and returns the rest of b. The machine must have been
+// created with the same Options. LoadState panics on invalid input.
 func (m *Machine) LoadState(b []byte) []byte {
 	u := func() uint64 {
 		v, n := binary.Uvarint(b)
 		if n <= 0 {
-			panic("link: not a machine's state")
+			panic("link: invalid encoding of a machine's state")
 		}
 		b = b[n:]
 		return v
@@ -125,7 +125,7 @@ func (m *Machine) loadBucket(n placement.Bucket, u func() uint64, stamp func() p
 	k.last = last
 }
 
-// reset puts m into the state in which New returned it, but keeps its memory.
+// reset returns m to its initial state but keeps its allocated memory.
 func (m *Machine) reset() {
 	o, all := m.o, m.all
 	pages, slots, notes, entries, out := m.pages, m.pending[:0], m.committedQueue[:0], m.entries[:0], m.out[:0]

@@ -11,12 +11,11 @@ import (
 // Invariants reports whether the package was built with its expensive checks.
 const Invariants = true
 
-// check panics if an invariant that holds between events is broken. It checks nothing
-// when a rule is broken on purpose.
+// check panics if an invariant is violated between events. It does nothing if a Fault is set.
 func (m *Machine) check() {
 	m.checks++
 	if m.o.Fault != 0 || len(m.pages) > 16 && m.checks%256 != 0 {
-		return // of a large link now and then
+		return // a large link is checked only occasionally
 	}
 	assert := func(ok bool, format string, a ...any) {
 		if !ok {
@@ -25,12 +24,12 @@ func (m *Machine) check() {
 	}
 	assert(m.state != Open && m.state != Opening || m.inSync(), "out of sync")
 	assert(m.state != Leaving && m.state != Out || !m.inSync(), "in sync")
-	assert(!m.join.active || (m.state == Open || m.state == Closed) && m.Head() && !m.cfg.InSync.Has(m.join.member), "lets %d in", m.join.member)
+	assert(!m.join.active || (m.state == Open || m.state == Closed) && m.Head() && !m.cfg.InSync.Has(m.join.member), "invalid join of member %d", m.join.member)
 	var n counts
 	m.each(func(b placement.Bucket, k *bucket) { m.checkBucket(b, k, &n, assert) })
 	assert(n == counts{m.used, m.undurable, m.marking, m.discarding, m.storing, m.join.pipeline}, "counted %+v", n)
 	if m.state == Opening && m.open.planned {
-		assert(m.lagging() == m.open.behind, "%d lag, not %d", m.lagging(), m.open.behind)
+		assert(m.lagging() == m.open.behind, "%d copies of buckets are behind, but the counter is %d", m.lagging(), m.open.behind)
 	}
 }
 
@@ -42,7 +41,7 @@ func (m *Machine) checkBucket(b placement.Bucket, k *bucket, n *counts, assert f
 	assert(!self.Before(k.committed) && !k.last.Before(self), "bucket %d: committed %s, durable %s, last %s", b, k.committed, self, k.last)
 	assert(k.following == 0 || m.state == Out || m.join.active, "bucket %d: sync point for %#x", b, k.following)
 	assert(!k.held || m.join.active, "bucket %d: held", b)
-	assert(!k.sending || k.held && k.first == 0, "bucket %d: gathered with records in flight", b)
+	assert(!k.sending || k.held && k.first == 0, "bucket %d: sync point is being sent with records in flight", b)
 	prev, durable, tail := k.committed, true, int32(0)
 	for i := k.first; i != 0; i = m.pending[i-1].next {
 		s := &m.pending[i-1]
@@ -52,7 +51,7 @@ func (m *Machine) checkBucket(b placement.Bucket, k *bucket, n *counts, assert f
 			n.undurable++
 		}
 		if durable && !s.durable {
-			assert(k.firstUndurable == i, "bucket %d: fresh is not the first that is not durable", b)
+			assert(k.firstUndurable == i, "bucket %d: firstUndurable is wrong", b)
 			durable = false
 		}
 		if s.marking {
@@ -64,7 +63,7 @@ func (m *Machine) checkBucket(b placement.Bucket, k *bucket, n *counts, assert f
 		n.used++
 		prev, tail = s.rec.Stamp, i
 	}
-	assert(k.tail == tail && (!durable || k.firstUndurable == 0), "bucket %d: its list", b)
+	assert(k.tail == tail && (!durable || k.firstUndurable == 0), "bucket %d: inconsistent record list", b)
 	if k.storing {
 		n.storing++
 	}
@@ -73,7 +72,7 @@ func (m *Machine) checkBucket(b placement.Bucket, k *bucket, n *counts, assert f
 	}
 }
 
-// lagging counts what opening.behind should be.
+// lagging computes the correct value of opening.behind.
 func (m *Machine) lagging() (n int) {
 	m.each(func(_ placement.Bucket, b *bucket) {
 		to := m.unionStamp(b)

@@ -6,50 +6,47 @@ import (
 	"petal/placement"
 )
 
-// joining is the head's side of letting a member rejoin (R9), one member at a time:
+// joining is the head's state while a member rejoins (R9). Members rejoin one at a time:
 //
-//	member -> head    Rejoin: the last record it has, bucket by bucket
-//	head              bucket by bucket, some at a time: hold its writes until
-//	                  what is in flight is committed; then
-//	head   -> member  SyncPoint: which records are common, and the marks; from here
+//	member -> head    Rejoin: its last record of each bucket
+//	head              for a few buckets at a time: blocks new writes until
+//	                  the writes in flight are committed
+//	head   -> member  SyncPoint: the last common record, and the marks; from here
 //	                  on the head waits for the member's acknowledgements
-//	member            commits what is common, discards the rest of its tail,
+//	member            commits the common records, discards the rest of its tail,
 //	                  stores the marks as missing blocks
-//	member -> head    Ack: that is durable; the bucket's records go to it too
+//	member -> head    Ack, once that is durable; it then receives the bucket's records
 //	head   -> member  Opened: every bucket without a sync point is empty
-//	head              propose Rejoined
-//	all in sync       under a ver with the member in sync: drop its marks, then open
+//	head              proposes Rejoined
+//	all in sync       under the ver that includes the member: drop its marks, then open
 //
-// With three copies another member may be out of sync at the same time. Then the head
-// sends what it knows of that one along with each sync point: its marks, and the
-// bucket's history, which tells how much of its tail was committed. The joiner dropped
-// its own knowledge when it fell out of sync. It stores what the head sent before it
-// acknowledges, so it can let the other member rejoin if it becomes head next. A block
-// that the joiner misses itself and that is marked stays missing on the other member
-// too, until a member comes back that has it.
+// With three copies, a second member may be out of sync at the same time. Each sync point then also carries
+// the marks for that member and the bucket's history, which shows how much of that member's tail was
+// committed. The joiner dropped this information when it fell out of sync. It stores the head's version
+// before it acknowledges, so that it can let the second member rejoin if it becomes the next head. A marked
+// block that the joiner is missing also stays missing on the second member, until a member that has the block
+// returns.
 //
-// Until it has proposed, the head may abort the join when the member goes away: it
-// first marks the records in flight that do not name the member. After the proposal it
-// may not abort: the proposal may be agreed to at any time, and a record acknowledged
-// without the member would be lost with the head. It waits for the member, and repeats
-// the proposal, until the configuration changes.
+// Before it proposes Rejoined, the head may abort the join if the member disconnects. It first marks the
+// records in flight that do not list the member as excluded. After the proposal the head must not abort: raft
+// may commit the proposal at any time, and a record acknowledged without the member would then be lost if the
+// head failed. So the head waits for the member and repeats the proposal until the configuration changes.
 type joining struct {
 	active   bool
 	proposed bool
-	complete bool // all parts of the Rejoin have come
+	complete bool // all parts of the Rejoin message have arrived
 	member   placement.Member
 	session  uint64
-	next     int           // first bucket that startSyncPoints has not looked at yet
-	pipeline int           // buckets that are held or whose sync point is not acknowledged
-	since    time.Duration // the last sign of progress
+	next     int           // first bucket that startSyncPoints has not examined
+	pipeline int           // number of buckets that are held or have an unacknowledged sync point
+	since    time.Duration // time of the last progress
 }
 
-// joinWindow is how many buckets may wait for their sync point at a time.
+// joinWindow is the maximum number of sync points in progress.
 const joinWindow = 8
 
-// followers are the members out of sync that get the bucket's records: those that have
-// their sync point and, once Rejoined is proposed, the joiner for every bucket that was
-// never written to.
+// followers returns the members out of sync that receive the bucket's records. These are the members that
+// have a sync point. Once Rejoined is proposed, the joiner also follows every bucket that was never written.
 func (m *Machine) followers(b *bucket) placement.Members {
 	if m.join.proposed && !b.everWritten() {
 		return b.following.With(m.join.member)
@@ -65,7 +62,7 @@ func (m *Machine) revisit(n placement.Bucket, b *bucket) {
 	}
 }
 
-// receiveRejoin takes one part of a member's request to rejoin.
+// receiveRejoin handles one part of a member's request to rejoin.
 func (m *Machine) receiveRejoin(from placement.Member, msg *Msg, now time.Duration) {
 	j := &m.join
 	switch {
@@ -90,8 +87,8 @@ func (m *Machine) receiveRejoin(from placement.Member, msg *Msg, now time.Durati
 	}
 }
 
-// startSyncPoints holds further buckets for their sync point, and proposes Rejoined
-// when all buckets have one.
+// startSyncPoints holds the next buckets and starts their sync points. It proposes Rejoined when every bucket
+// has a sync point.
 func (m *Machine) startSyncPoints(now time.Duration) {
 	j := &m.join
 	if !j.active || !j.complete || j.proposed {
@@ -114,8 +111,8 @@ func (m *Machine) startSyncPoints(now time.Duration) {
 	}
 }
 
-// sendSyncPoint has the shell send the sync point of a held bucket, once none of its
-// records is in flight: then the marks in the brick are complete.
+// sendSyncPoint asks the shell to send the sync point of a held bucket. It does nothing while the bucket has
+// records in flight, because the marks in the brick are incomplete until then.
 func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 	if !b.held || b.sending || b.first != 0 {
 		return
@@ -132,13 +129,14 @@ func (m *Machine) sendSyncPoint(n placement.Bucket, b *bucket) {
 	m.emit(sp)
 }
 
-// common finds the last record that the joiner and this head have in common of a
-// bucket. The joiner says how far its records go. The head knows up to where its own
-// records were durable at the joiner: those do not name it as excluded. Both have the
-// same records up to the lesser of the two stamps. If the joiner's records end earlier
-// than they did, its drive has lost the end of its journal, and it must get the records
-// up to has again. After a restart the head knows this only of buckets that it has not
-// written to since.
+// common returns the last record of a bucket that both the joiner and the head have. The joiner reports its
+// last record. The head knows has, the last of its own records that was durable at the joiner, because the
+// records up to has do not list the joiner as excluded. The lower of the two stamps is the common one. If the
+// joiner reports less than has, its drive has lost the end of its journal, and it needs the records up to has
+// again.
+//
+// After a restart, the head knows has only for buckets that it has not written since the joiner's last
+// record. For the other buckets, known is false.
 func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {
 	x := m.join.member
 	switch {
@@ -155,7 +153,7 @@ func (m *Machine) common(b *bucket) (common, has placement.Stamp, known bool) {
 	return has, has, true
 }
 
-// syncPointSent lets the bucket admit writes again, which go to the joining member too.
+// syncPointSent unblocks the bucket's writes, which from here on also go to the joiner.
 func (m *Machine) syncPointSent(to placement.Member, n placement.Bucket, session uint64, now time.Duration) {
 	j := &m.join
 	b := m.look(n)
@@ -171,8 +169,8 @@ func (m *Machine) syncPointSent(to placement.Member, n placement.Bucket, session
 	}
 }
 
-// syncPointAcked handles the first acknowledgement after the sync point: the member has
-// stored the bucket's marks durably.
+// syncPointAcked handles the first acknowledgement after a sync point, which means that the joiner has stored
+// the bucket's marks durably.
 func (m *Machine) syncPointAcked(from placement.Member, n placement.Bucket, b *bucket, s placement.Stamp, now time.Duration) {
 	j := &m.join
 	if !b.unacked || !j.active || j.member != from {
@@ -186,8 +184,8 @@ func (m *Machine) syncPointAcked(from placement.Member, n placement.Bucket, b *b
 	m.startSyncPoints(now)
 }
 
-// abortJoin ends a join that is not proposed yet. Records in flight that do not name
-// the member are marked before they are committed without it (R8).
+// abortJoin cancels a join that has not been proposed yet. Records in flight that do not list the joiner as
+// excluded are marked before they are committed without it (R8).
 func (m *Machine) abortJoin(now time.Duration) {
 	j := m.join
 	if !j.active || j.proposed && !m.broken(FaultForgetProposed) {
@@ -212,5 +210,5 @@ func (m *Machine) forgetJoin() {
 	})
 }
 
-// Joining reports whether this head is letting a member rejoin.
+// Joining reports whether this member is the head and another member is rejoining.
 func (m *Machine) Joining() bool { return m.join.active }

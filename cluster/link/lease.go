@@ -2,25 +2,25 @@ package link
 
 import "time"
 
-// lease is what the machine knows of the node's lease.
+// lease is the machine's view of the node's lease.
 type lease struct {
-	until   time.Duration // when it ends; 0: there is none
-	applied uint64        // raft index applied
-	live    bool          // the lease has begun to count, so its end is a lapse
-	next    struct {      // a grant that waits for its index
+	until   time.Duration // expiry time; 0 if there is no lease
+	applied uint64        // last applied raft index
+	live    bool          // the lease has taken effect, so its expiry is a lapse
+	next    struct {      // a grant whose index is not applied yet
 		until time.Duration
 		index uint64
 	}
 }
 
-// leased reports whether the lease counts and has not ended (R5).
+// leased reports whether the lease is in effect at now (R5).
 func (m *Machine) leased(now time.Duration) bool {
 	return now < m.grant.until || m.broken(FaultNoLease) || m.broken(FaultSoloNoLease) && m.alone()
 }
 
-// granted takes a grant. If the lease before it has ended, Step has handled that lapse
-// already. Of several grants that wait for their index the first is kept, so that a
-// slow application delays the lease but never starves it.
+// granted handles a lease grant. If the previous lease has expired, Step has already handled the lapse. If
+// several grants wait for their index, the first is kept, so that slow application of the raft log delays the
+// lease but cannot starve it.
 func (m *Machine) granted(until time.Duration, index uint64, now time.Duration) {
 	g := &m.grant
 	switch {
@@ -32,10 +32,10 @@ func (m *Machine) granted(until time.Duration, index uint64, now time.Duration) 
 	case now >= g.next.until:
 		g.next.until, g.next.index = until, index
 	}
-	m.leaseCounts(now)
+	m.checkLeaseStart(now)
 }
 
-// applied moves the index that grants wait for.
+// applied records the applied raft index and activates a grant that was waiting for it.
 func (m *Machine) applied(index uint64, now time.Duration) {
 	g := &m.grant
 	g.applied = max(g.applied, index)
@@ -43,12 +43,12 @@ func (m *Machine) applied(index uint64, now time.Duration) {
 		g.until = max(g.until, g.next.until)
 		g.next.until, g.next.index = 0, 0
 	}
-	m.leaseCounts(now)
+	m.checkLeaseStart(now)
 }
 
-// leaseCounts acts when a grant has begun to count: a member alone in sync may open,
-// and a member whose lease had lapsed asks for a new ver.
-func (m *Machine) leaseCounts(now time.Duration) {
+// checkLeaseStart handles a lease that has just taken effect: a member alone in sync may open, a member whose
+// lease had lapsed proposes a new ver, and a member out of sync asks to rejoin.
+func (m *Machine) checkLeaseStart(now time.Duration) {
 	if m.grant.live || !m.leased(now) {
 		return
 	}
@@ -60,15 +60,15 @@ func (m *Machine) leaseCounts(now time.Duration) {
 	}
 }
 
-// checkLapse closes the machine if a lease that counted has ended.
+// checkLapse closes the machine if its lease has expired.
 func (m *Machine) checkLapse(now time.Duration) {
 	if m.grant.live && now >= m.grant.until {
 		m.leaseEnded()
 	}
 }
 
-// leaseEnded handles the end of a lease, which is a restart (R5). Records that are not
-// yet durable everywhere are decided under a new ver, by R10.
+// leaseEnded treats the end of a lease as a restart (R5). Opening the next ver (R10) decides the outcome of
+// records that are not yet durable on every member.
 func (m *Machine) leaseEnded() {
 	if !m.grant.live {
 		return

@@ -2,13 +2,13 @@ package link
 
 import "petal/placement"
 
-// This file is the side of R9 that is out of sync. The others may or may not have
-// committed the records that the member has in doubt, its tail. It keeps the tail until
-// the head says, bucket by bucket, which records both have in common: those are
-// committed, and the others discarded. The data beneath the tail is right except for
-// what the head wrote since, which the head's marks name.
+// This file implements R9 for the member that is out of sync. Its records in doubt are called its tail; the
+// other members may or may not have committed them. The member keeps the tail until the head reports, bucket
+// by bucket, which records the two have in common. It commits those and discards the rest. Its data from
+// before the tail is correct, except for blocks that the head has written since, and the head's marks list
+// those blocks.
 
-// leave requests to rejoin. It is called when the brick has no work of this link left.
+// leave enters the state Out and asks to rejoin. The brick must have no outstanding work for this link.
 func (m *Machine) leave() {
 	m.each(func(_ placement.Bucket, b *bucket) {
 		m.eachPending(b, func(s *pendingRecord) { s.marking = false })
@@ -21,21 +21,18 @@ func (m *Machine) leave() {
 	m.rejoin()
 }
 
-// restartRejoin repeats the request to rejoin, because the head or the connection to it is
-// new.
+// restartRejoin repeats the request to rejoin after the head or the connection to it has changed.
 func (m *Machine) restartRejoin() {
 	m.clearFollowing()
 	m.become(Leaving)
 	m.settle(0)
 }
 
-// clearFollowing forgets all sync points.
 func (m *Machine) clearFollowing() { m.each(func(_ placement.Bucket, b *bucket) { b.following = 0 }) }
 
-// rejoin requests the head to let this member back in, and tells it how far its records
-// go. Without a lease it sends no request: it would be excluded again at once, and what
-// it needs to get a lease (R5) comes after that. It sends the request when it has the
-// lease. A member whose brick has failed sends no request until the brick is repaired.
+// rejoin sends the head a request to rejoin, with this member's last durable record of each bucket. A member
+// without a lease postpones the request until it has one (R5), because it would be excluded again
+// immediately. A member whose brick has failed postpones it until the brick is repaired.
 func (m *Machine) rejoin() {
 	m.session++
 	m.syncPointsDone = false
@@ -45,9 +42,9 @@ func (m *Machine) rejoin() {
 	m.sendList(m.cfg.Head, Msg{Kind: MsgRejoin, Session: m.session}, m.durableStamps())
 }
 
-// repaired handles a brick that works again. A member out of sync requests to rejoin, perhaps again; the sync
-// point will list what it missed. If the member has not been excluded yet, it reopens under a new ver, as
-// after a lapsed lease.
+// repaired handles the recovery of a failed brick. A member out of sync asks to rejoin, possibly for the
+// second time; the sync points will list the blocks that it missed. A member that has not been excluded yet
+// reopens under a new ver, as it does after a lapsed lease.
 func (m *Machine) repaired() {
 	switch {
 	case m.state == Out:
@@ -59,8 +56,9 @@ func (m *Machine) repaired() {
 	}
 }
 
-// receiveSyncPoint takes one part of what this member lacks of a bucket: while it
-// rejoins (R9), or in R10 from a member whose index no longer has the records (R11).
+// receiveSyncPoint handles one part of a SyncPoint message, which lists the blocks of a bucket that this
+// member lacks. Such messages arrive during a rejoin (R9), and during opening (R10) if the sender's index has
+// dropped the records that this member needs (R11).
 func (m *Machine) receiveSyncPoint(from placement.Member, msg *Msg) {
 	b := m.touch(msg.Bucket)
 	switch {
@@ -71,7 +69,7 @@ func (m *Machine) receiveSyncPoint(from placement.Member, msg *Msg) {
 	default:
 		return
 	}
-	// What both have in common is committed before the blocks go missing.
+	// Commit the common records before the blocks are stored as missing.
 	if msg.First {
 		m.commitUpTo(b, msg.Prev)
 		m.discard(b)
@@ -90,7 +88,7 @@ func (m *Machine) receiveSyncPoint(from placement.Member, msg *Msg) {
 	}
 }
 
-// discard voids the bucket's records in doubt.
+// discard starts discarding the bucket's records in doubt.
 func (m *Machine) discard(b *bucket) {
 	m.eachPending(b, func(s *pendingRecord) {
 		if !s.discarding {
@@ -102,16 +100,16 @@ func (m *Machine) discard(b *bucket) {
 	b.last, b.have[m.o.Self] = b.committed, b.committed
 }
 
-// finishSyncPoint makes the sync point's stamp durable as the last committed stamp. It waits until the tail is
-// discarded, because that stamp would make the tail appear committed.
+// finishSyncPoint asks the shell to store the sync point's stamp as the last committed stamp. It does nothing
+// until the tail is discarded, because that stamp would make the tail appear committed.
 func (m *Machine) finishSyncPoint(n placement.Bucket, b *bucket) {
 	if b.storing && (b.first == 0 || m.broken(FaultFinishEarly)) {
 		m.emit(Effect{Kind: EffectFinishSyncPoint, Bucket: n, Stamp: b.joinStamp})
 	}
 }
 
-// discarded handles that the brick has durably voided a record. These events may come
-// in any order; the list is dropped when all of its records are void.
+// discarded handles EventDiscarded. These events may arrive in any order, so the bucket's list is dropped
+// only when all its records have been discarded.
 func (m *Machine) discarded(r Record) {
 	b := m.look(r.Bucket)
 	if b == nil {
@@ -135,8 +133,7 @@ func (m *Machine) discarded(r Record) {
 	m.settle(0)
 }
 
-// syncPointStored handles that a sync point is durable: from here on this member takes
-// all records of the bucket.
+// syncPointStored handles EventSyncPointStored. From here on this member accepts all records of the bucket.
 func (m *Machine) syncPointStored(n placement.Bucket) {
 	b := m.look(n)
 	if b == nil || !b.storing {

@@ -7,36 +7,37 @@ import (
 	"petal/placement"
 )
 
-// State is where a member stands in its link.
+// State is the state of a member in its link.
 //
 //	        in sync                               out of sync
 //	Idle ------------> Settling <---------.  ,-----------------> Leaving <---.
 //	                      |  ^            |  |                      |        |
-//	 all taken is durable,|  | a new ver  | rejoined       all taken|        | a new ver, or the
-//	 the witness written  v  |            |               is durable v        | head asks again
+//	  all records and the |  | a new ver  | rejoined     all records|        | a new ver, or the
+//	  ver are durable     v  |            |              are durable v        | head asks again
 //	                    Opening           '------------------------ Out -----'
 //	 the union is durable |
 //	 everywhere (R10)     v
-//	                     Open      lease ended, fenced or brick failed: from Settling,
-//	                               Opening and Open to Closed, from there only by a new ver
+//	                     Open
+//
+// Settling, Opening and Open change to Closed when the lease ends, the member is fenced or the brick fails.
+// Only a new ver ends Closed.
 type State uint8
 
 const (
 	Idle     State = iota // no configuration yet
-	Settling              // in sync under a new ver: waits until its own brick has finished the work of the old one
+	Settling              // in sync under a new ver; waits for its brick to finish the work of the old ver
 	Opening               // exchanges records with the other members (R10)
 	Open                  // admits writes and serves reads, under a lease
 	Closed                // waits for a new ver
-	Leaving               // out of sync: waits until its own brick has finished
-	Out                   // out of sync: requests to rejoin
+	Leaving               // out of sync; waits for its brick to finish outstanding work
+	Out                   // out of sync; asks to rejoin
 )
 
 var stateNames = [...]string{Idle: "idle", Settling: "settling", Opening: "opening", Open: "open", Closed: "closed", Leaving: "leaving", Out: "out"}
 
 func (s State) String() string { return name(stateNames[:], uint8(s), "state") }
 
-// edges are the legal changes of state: bit t of edges[s] allows the change from s to
-// t.
+// edges lists the legal transitions: bit t of edges[s] allows the change from s to t.
 var edges = [...]uint8{
 	Idle:     1<<Settling | 1<<Leaving,
 	Settling: 1<<Settling | 1<<Opening | 1<<Closed | 1<<Leaving,
@@ -47,44 +48,44 @@ var edges = [...]uint8{
 	Out:      1<<Settling | 1<<Leaving,
 }
 
-// Options are what a machine must know from the start.
+// Options configure a Machine.
 type Options struct {
 	Self      placement.Member
-	Copies    int           // members of the link while its Config has no Slots, 1 to placement.MaxSlots
-	Admission time.Duration // the head admits no write when less than this is left of its lease (R5)
-	Complain  time.Duration // the head complains of a member that has not acknowledged for this long
-	Window    int           // records in flight at most; 0: DefaultWindow
+	Copies    int           // number of members if the Config has no Slots, 1 to placement.MaxSlots
+	Admission time.Duration // the head admits writes only while at least this much of its lease remains (R5)
+	Complain  time.Duration // the head complains about a member that has not acknowledged for this long
+	Window    int           // maximum number of records in flight; 0 means DefaultWindow
 	Fault     Fault         // rules to break; for tests only
 }
 
-// DefaultWindow is how many records of a link a head has in flight at most.
+// DefaultWindow is the default limit on a head's records in flight.
 const DefaultWindow = 1 << 16
 
-// Machine is one member's side of one link. It is not safe for concurrent use:
-// the shell holds one mutex from a question to the Step that answers it.
+// Machine is the state machine of one member of one link. It is not safe for concurrent use. The shell must
+// hold one mutex from a call of Admit or Accept until the Step that reports the appended record.
 type Machine struct {
 	o     Options
 	all   placement.Members // slots that have a member
 	state State
 	cfg   placement.Config
 	grant lease
-	cause Cause             // of Closed
+	cause Cause             // reason for the state Closed
 	up    placement.Members // members whose ordered connection is up
 
 	recordedVer uint64 // ver that the brick has stored (R14)
-	undurable   int    // records taken but not yet durable
+	undurable   int    // records accepted but not yet durable
 	marking     int    // EffectMark in flight
 	discarding  int    // EffectDiscard in flight
 	storing     int    // sync points whose last part is being stored
 	dropping    int    // EffectDropMarks in flight
-	failed      bool   // the brick failed a record: the member is not in sync again before EventRepaired
+	failed      bool   // the brick failed to store a record; the member cannot rejoin before EventRepaired
 
 	open           opening
 	join           joining           // head: the member that is rejoining
-	lastInSync     placement.Members // members that were in sync when the machine opened last
-	knownAbsent    placement.Members // members out of sync for which bucket.have is right
-	session        uint64            // out of sync: the current attempt to rejoin
-	syncPointsDone bool              // out of sync: in this attempt every bucket that was ever written to has its sync point
+	lastInSync     placement.Members // members that were in sync when the machine last opened
+	knownAbsent    placement.Members // members out of sync for which bucket.have is valid
+	session        uint64            // out of sync: number of the current attempt to rejoin
+	syncPointsDone bool              // out of sync: every bucket that was ever written has a sync point from this attempt
 	wait           [placement.MaxSlots]waiting
 
 	pages   []*page
@@ -92,23 +93,23 @@ type Machine struct {
 	free    int32 // first free entry of pending, +1
 	used    int   // entries of pending in use
 
-	committedQueue []placement.Bucket // buckets whose commits the other members have not been told of
-	entries        []Entry            // memory of the lists in out
+	committedQueue []placement.Bucket // buckets with commits that have not been announced to the other members
+	entries        []Entry            // backing array of the lists in out
 	out            []Effect
-	checks         int // how often check was called
+	checks         int // number of calls of check
 }
 
-// waiting is the progress that the head sees in one member.
+// waiting tracks the progress of one member, as seen by the head.
 type waiting struct {
-	records int           // taken, not acknowledged
-	since   time.Duration // the last sign of progress
+	records int           // number of unacknowledged records
+	since   time.Duration // time of the last progress
 }
 
 // New returns the machine of a member that has no configuration yet. The caller
 // restores the buckets with Restore, and then passes events to Step.
 func New(o Options) *Machine {
 	if o.Copies < 1 || o.Copies > placement.MaxSlots || o.Self >= placement.MaxSlots {
-		panic(fmt.Sprintf("link: member %d of %d", o.Self, o.Copies))
+		panic(fmt.Sprintf("link: invalid options: member %d, %d copies", o.Self, o.Copies))
 	}
 	if o.Window == 0 {
 		o.Window = DefaultWindow
@@ -116,13 +117,13 @@ func New(o Options) *Machine {
 	return &Machine{o: o, all: placement.MembersOf(o.Copies)}
 }
 
-// Restore tells the machine what the brick holds of a bucket after a restart: the last
-// committed stamp and the prepared records in order of their stamps. All calls must
-// come before the first event. No member has acknowledged records behind a gap (R3):
-// Restore returns how many of prepared it keeps, and the shell voids the rest.
+// Restore loads the state of a bucket after a restart: the last committed stamp, and the prepared records in
+// stamp order. All calls must precede the first event. Restore returns the number of prepared records that it
+// keeps, which are those before the first gap. The shell discards the rest; no member has acknowledged them
+// (R3).
 func (m *Machine) Restore(b placement.Bucket, committed placement.Stamp, prepared []Record) int {
 	if m.state != Idle {
-		panic("link: Restore of a machine that is " + m.state.String())
+		panic("link: Restore called in state " + m.state.String())
 	}
 	bk := m.touch(b)
 	bk.last, bk.committed = committed, committed
@@ -137,8 +138,8 @@ func (m *Machine) Restore(b placement.Bucket, committed placement.Stamp, prepare
 	return len(prepared)
 }
 
-// follows reports whether a record t may come right after s: it has the next number of
-// the same ver, or is the first of a later one.
+// follows reports whether stamp t may directly follow s, that is, whether t has the next number in the same
+// ver or is the first stamp of a later ver.
 func follows(s, t placement.Stamp) bool {
 	if s.Ver == t.Ver {
 		return t.Seq == s.Seq+1
@@ -146,11 +147,9 @@ func follows(s, t placement.Stamp) bool {
 	return t.Ver > s.Ver && t.Seq == 1
 }
 
-// State returns the member's state.
 func (m *Machine) State() State { return m.state }
 
-// Config returns the configuration that the machine works under, or the zero Config if
-// it has none.
+// Config returns the current configuration, or the zero Config if there is none yet.
 func (m *Machine) Config() placement.Config { return m.cfg }
 
 // Head reports whether this member is in sync and the link's head.
@@ -161,13 +160,13 @@ func (m *Machine) inSync() bool { return m.cfg.InSync.Has(m.o.Self) }
 // alone reports whether this member is the only one in sync (R7).
 func (m *Machine) alone() bool { return m.cfg.InSync == placement.Members(0).With(m.o.Self) }
 
-// others are the members in sync except this one.
+// others returns the other members in sync.
 func (m *Machine) others() placement.Members { return m.cfg.InSync.Without(m.o.Self) }
 
-// absent are the members out of sync.
+// absent returns the members out of sync.
 func (m *Machine) absent() placement.Members { return m.all &^ m.cfg.InSync }
 
-// slotsOf are the slots of a configuration that have a member.
+// slotsOf returns the occupied slots of a configuration.
 func (m *Machine) slotsOf(c placement.Config) placement.Members {
 	if c.Slots != 0 {
 		return c.Slots
@@ -178,13 +177,13 @@ func (m *Machine) slotsOf(c placement.Config) placement.Members {
 // become changes the state. It panics if edges does not allow the change.
 func (m *Machine) become(s State) {
 	if edges[m.state]>>s&1 == 0 {
-		panic(fmt.Sprintf("link: %s to %s", m.state, s))
+		panic(fmt.Sprintf("link: illegal transition from %s to %s", m.state, s))
 	}
 	m.state = s
 }
 
-// Step takes one event at time now and returns the effects that the shell must carry
-// out, in order. The slice and the lists in it are valid until the next Step.
+// Step handles one event at time now and returns the effects that the shell must perform, in order. The slice
+// and the lists in it are valid until the next Step.
 func (m *Machine) Step(ev *Event, now time.Duration) []Effect {
 	m.out, m.entries = m.out[:0], m.entries[:0]
 	m.checkLapse(now)
@@ -230,8 +229,8 @@ func (m *Machine) Step(ev *Event, now time.Duration) []Effect {
 	return m.out
 }
 
-// apply takes a configuration. One that is not newer only moves the index that leases
-// wait for.
+// apply handles EventConfig. If the configuration is not newer than the current one, only the applied raft
+// index advances.
 func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 	if c.Ver > m.cfg.Ver {
 		m.emitClosed(CauseConfig)
@@ -255,13 +254,14 @@ func (m *Machine) apply(c placement.Config, index uint64, now time.Duration) {
 	m.settle(now)
 }
 
-// dropVoidMarks drops the marks that a new configuration makes void (R9). A member in
-// sync stores what it lacks as missing blocks of its own. If its marks were dropped
-// here later than at the others, it could be told after its next absence to copy blocks
-// that it has copied already. A member out of sync does not learn what happens: all
-// that it knows of the others is void, until the head that lets it rejoin sends it
-// again. The machine neither opens nor requests to rejoin before the marks are durably
-// dropped. Marks for members that have left the link are of no use.
+// dropVoidMarks drops the marks that a new configuration makes obsolete (R9). The machine neither opens nor
+// asks to rejoin until they are durably dropped. There are three kinds:
+//
+//   - Marks for members in sync, which keep their own list of missing blocks. If these marks were kept, such
+//     a member could be asked after its next absence to copy blocks that it has already copied.
+//   - All marks, if this member is out of sync, because it stops seeing the link's writes. The head sends
+//     current marks when this member rejoins.
+//   - Marks for members that have left the link.
 func (m *Machine) dropVoidMarks(left placement.Members) {
 	void := m.others() | left
 	if !m.inSync() {
@@ -284,14 +284,14 @@ func (m *Machine) dropMarks(of placement.Member, ver uint64) {
 	m.emit(Effect{Kind: EffectDropMarks, Member: of, Ver: ver})
 }
 
-// emitClosed tells the shell that the machine has stopped serving, if it was open.
+// emitClosed notifies the shell that the machine has stopped serving, if it was open.
 func (m *Machine) emitClosed(c Cause) {
 	if m.state == Open {
 		m.emit(Effect{Kind: EffectClosed, Ver: m.cfg.Ver, Cause: c})
 	}
 }
 
-// closeFor stops a machine that is in sync until there is a new ver.
+// closeFor stops a machine that is in sync until the next ver.
 func (m *Machine) closeFor(c Cause) {
 	switch m.state {
 	case Settling, Opening, Open:
@@ -311,8 +311,7 @@ func (m *Machine) fence(ver uint64) {
 	m.propose(ProposeFenced, m.o.Self)
 }
 
-// settle ends the states Settling and Leaving, once the brick has no work of this link
-// left.
+// settle leaves the state Settling or Leaving once the brick has no outstanding work for this link.
 func (m *Machine) settle(now time.Duration) {
 	if m.undurable != 0 || m.storing != 0 || m.discarding != 0 || m.dropping != 0 {
 		return

@@ -6,9 +6,9 @@ import (
 	"petal/placement"
 )
 
-// receive takes a message. It drops one of another ver (R1): an older one no longer
-// counts, and a newer one is sent again when this member has applied that ver and says
-// so. It also drops messages that the current state has no use for.
+// receive handles a message. It drops messages that do not apply to the current state, and messages of
+// another ver (R1). An older ver is obsolete. A message of a newer ver is sent again after this member has
+// applied that ver and reported so.
 func (m *Machine) receive(from placement.Member, msg *Msg, now time.Duration) {
 	if from == m.o.Self || from >= placement.MaxSlots || int(msg.Bucket) >= placement.Buckets {
 		return
@@ -51,20 +51,20 @@ func (m *Machine) acknowledgeAgain(from placement.Member, msg *Msg) {
 	m.send(from, Msg{Kind: MsgAck, Bucket: msg.Bucket, Stamp: b.have[m.o.Self]})
 }
 
-// receiveCommitted commits the records that the head says are committed.
+// receiveCommitted commits the records that the head reports as committed.
 func (m *Machine) receiveCommitted(from placement.Member, list []Entry) {
 	if from != m.cfg.Head || m.Head() || m.state != Open && m.state != Out && !m.broken(FaultAnyVer) {
 		return
 	}
 	for _, e := range list {
-		// Out of sync, a bucket without a sync point has a tail that the head may not know.
+		// On a member out of sync, a bucket without a sync point may have a tail that the head never saw.
 		if b := m.look(e.Bucket); b != nil && (m.state != Out || b.following.Has(m.o.Self)) {
 			m.commitUpTo(b, e.Stamp)
 		}
 	}
 }
 
-// receiveAsk tells the head how far this member's records go.
+// receiveAsk reports this member's last durable records to the head.
 func (m *Machine) receiveAsk(from placement.Member) {
 	if from != m.cfg.Head {
 		return
@@ -77,9 +77,8 @@ func (m *Machine) receiveAsk(from placement.Member) {
 	}
 }
 
-// peerUp handles a new connection, on which nothing has been sent. A member that wants
-// something of the head requests it again, and an open head repeats what the member may
-// have missed.
+// peerUp handles a new connection, on which nothing has been sent yet. A member repeats its outstanding
+// request to the head, and an open head resends the messages that the member may have missed.
 func (m *Machine) peerUp(p placement.Member, now time.Duration) {
 	if p >= placement.MaxSlots || p == m.o.Self {
 		return
@@ -94,8 +93,8 @@ func (m *Machine) peerUp(p placement.Member, now time.Duration) {
 	}
 }
 
-// catchUp tells a member in sync that the link is open, and sends the records again
-// that it has not acknowledged since (R3).
+// catchUp notifies a member in sync that the link is open, and resends the records that the member has not
+// acknowledged (R3).
 func (m *Machine) catchUp(p placement.Member) {
 	m.send(p, Msg{Kind: MsgOpened})
 	if !m.broken(FaultNoOrder) {
@@ -112,14 +111,14 @@ func (m *Machine) peerDown(p placement.Member, now time.Duration) {
 	m.wait[p].since = now
 	if m.join.active && m.join.member == p {
 		m.abortJoin(now)
-		if !m.join.active && m.state == Open { // another may have asked meanwhile
+		if !m.join.active && m.state == Open { // another member may have asked to rejoin in the meantime
 			m.askAbsent()
 		}
 	}
 }
 
-// TickIn returns how soon the machine needs an EventTick. Commits must be announced
-// within a millisecond (R4); complaints and repetitions have more time.
+// TickIn returns how soon the machine needs an EventTick. Commits must be announced within a millisecond
+// (R4); complaints and repeated proposals are less urgent.
 func (m *Machine) TickIn() time.Duration {
 	if len(m.committedQueue) > 0 || m.broken(FaultNoOrder) && m.used > 0 {
 		return time.Millisecond
@@ -127,12 +126,12 @@ func (m *Machine) TickIn() time.Duration {
 	return m.o.Complain / 4
 }
 
-// tick announces commits, repeats proposals that may have been lost on the way to meta,
-// and complains of members that do not answer.
+// tick announces commits, repeats proposals that may have been lost, and complains about members that do not
+// answer.
 func (m *Machine) tick(now time.Duration) {
 	m.sendCommitted()
 	switch {
-	case m.failed && !m.alone(): // a member that reports its own failure serves nothing under that version (R6)
+	case m.failed && !m.alone(): // a member that reports its own failure must stop serving under this ver (R6)
 		m.closeFor(CauseFailed)
 		m.propose(ProposeComplain, m.o.Self)
 	case m.state == Closed && m.cause == CauseFenced:
@@ -144,7 +143,7 @@ func (m *Machine) tick(now time.Duration) {
 	}
 }
 
-// waitsFor reports whether this head still needs something from a member.
+// waitsFor reports whether the head is waiting for a member to connect or answer.
 func (m *Machine) waitsFor(who placement.Member) (waits bool) {
 	switch {
 	case !m.up.Has(who):
@@ -158,8 +157,8 @@ func (m *Machine) waitsFor(who placement.Member) (waits bool) {
 	return waits
 }
 
-// tickHead complains of members in sync that do not answer (docs/internals/protocol.md,
-// Exclusion), and drives the join.
+// tickHead complains about members in sync that do not answer (docs/internals/protocol.md, Exclusion). It
+// also repeats the proposal of a join, or aborts a stalled join.
 func (m *Machine) tickHead(now time.Duration) {
 	for k := m.others(); m.broken(FaultNoOrder) && k != 0; k = k.Without(k.First()) {
 		m.resend(k.First())

@@ -6,27 +6,29 @@ import (
 	"petal/placement"
 )
 
-// opening is the state of R10.
+// opening is the state of the exchange that opens a configuration (R10):
 //
-//	all     -> head   Summary: the last durable stamp of each bucket
-//	head    -> member Want: what the head lacks  member -> head  Recover..., original stamps
-//	head    -> all    Recover...: what they lack all    -> head  Ack
-//	head              behind == 0: commits all; Opened -> all, which commit all and serve
+//	all    -> head    Summary: the last durable stamp of each bucket
+//	head   -> member  Want: the records that the head lacks
+//	member -> head    Recover: those records, with their original stamps
+//	head   -> all     Recover: the records that each member lacks
+//	all    -> head    Ack
+//	head   -> all     Opened, once behind is 0; all members commit everything and serve
 //
-// A ver has one head, which never uses a number twice, so records with equal stamps are
-// equal; and each member has a prefix of the bucket's records (R3). So the union of
-// what is durable is, bucket by bucket, what the member with the greatest last stamp
-// has. A member alone in sync does the same, with no other member to ask.
+// Each ver has one head, which never reuses a number, so records with equal stamps are identical. Each member
+// has a prefix of a bucket's records (R3). The union of the durable records of a bucket is therefore held by
+// the member with the highest last stamp. A member alone in sync follows the same steps without sending
+// messages.
 type opening struct {
 	summaries placement.Members // head: members whose Summary is complete
 	planned   bool              // head: behind is valid
-	behind    int               // head: pairs of a bucket and a member that lacks records of it
+	behind    int               // head: number of (bucket, member) pairs in which the member lacks records
 	opened    bool              // not head: the head has sent Opened
 }
 
-// beginOpening starts the exchange, when every record that this member took is durable.
-// The members out of sync may lack the records in doubt, whatever the journal says:
-// those are marked before they are committed (R7, R8).
+// beginOpening starts the exchange. All records of this member must be durable. Members out of sync may lack
+// the records in doubt even if the journal does not list them as excluded, so these records are marked before
+// they are committed (R7, R8).
 func (m *Machine) beginOpening(now time.Duration) {
 	m.open = opening{}
 	m.each(func(_ placement.Bucket, b *bucket) {
@@ -45,9 +47,9 @@ func (m *Machine) beginOpening(now time.Duration) {
 	m.exchange(now)
 }
 
-// exchange takes this member's part in the exchange, but not before its marks are
-// durable. Otherwise a sync point could come while the member may not yet commit the
-// records that both have, and it would discard them.
+// exchange performs this member's next step of the exchange, once its marks are durable. If it started
+// earlier, a sync point could arrive while the member cannot yet commit the common records, and the member
+// would discard them.
 func (m *Machine) exchange(now time.Duration) {
 	switch {
 	case m.state != Opening || m.marking != 0:
@@ -58,7 +60,7 @@ func (m *Machine) exchange(now time.Duration) {
 	}
 }
 
-// mark makes sure that the marks of a record name all members that may lack it.
+// mark ensures that a record is marked for every member that may lack it.
 func (m *Machine) mark(s *pendingRecord) {
 	lack := m.absent() &^ s.rec.Excluded
 	if lack == 0 || m.broken(FaultNoTakeoverMarks) {
@@ -72,7 +74,7 @@ func (m *Machine) mark(s *pendingRecord) {
 	m.emit(Effect{Kind: EffectMark, Members: lack, Rec: s.rec})
 }
 
-// marked handles that the marks of a record are durable.
+// marked handles EventMarked.
 func (m *Machine) marked(r Record, now time.Duration) {
 	b := m.look(r.Bucket)
 	if b == nil {
@@ -91,10 +93,9 @@ func (m *Machine) marked(r Record, now time.Duration) {
 	}
 }
 
-// summarize tells the head the last durable stamp of each bucket.
+// summarize sends the head the last durable stamp of each bucket.
 func (m *Machine) summarize() { m.sendList(m.cfg.Head, Msg{Kind: MsgSummary}, m.durableStamps()) }
 
-// durableStamps lists the last durable stamp of each bucket.
 func (m *Machine) durableStamps() []Entry {
 	at := len(m.entries)
 	m.each(func(n placement.Bucket, b *bucket) {
@@ -105,8 +106,8 @@ func (m *Machine) durableStamps() []Entry {
 	return m.entries[at:]
 }
 
-// receiveSummary takes one part of a member's Summary. A head that is already open
-// sends Opened again, because the member missed it.
+// receiveSummary handles one part of a member's Summary. A head that is already open resends Opened, because
+// the member must have missed it.
 func (m *Machine) receiveSummary(from placement.Member, msg *Msg, now time.Duration) {
 	if !m.Head() || !m.cfg.InSync.Has(from) {
 		return
@@ -145,7 +146,8 @@ func (m *Machine) takeHave(of placement.Member, list []Entry) {
 	}
 }
 
-// plan requests and sends the records that are lacking, once all Summaries have come.
+// plan requests the records that the head lacks and sends those that other members lack. It does nothing
+// until all Summaries have arrived.
 func (m *Machine) plan(now time.Duration) {
 	if m.open.summaries&m.others() != m.others() {
 		return
@@ -167,7 +169,7 @@ func (m *Machine) plan(now time.Duration) {
 	m.tryOpen(now)
 }
 
-// unionStamp is the last stamp of a bucket that is durable at any member in sync.
+// unionStamp returns the highest stamp of a bucket that is durable on any member in sync.
 func (m *Machine) unionStamp(b *bucket) placement.Stamp {
 	to := b.have[m.o.Self]
 	if m.broken(FaultHeadWins) || m.broken(FaultNoExchange) {
@@ -184,8 +186,7 @@ func (m *Machine) unionStamp(b *bucket) placement.Stamp {
 	return to
 }
 
-// requestMissing requests the records up to to that this head lacks from a member that
-// has them.
+// requestMissing asks a member that has the bucket up to stamp to for the records that the head lacks.
 func (m *Machine) requestMissing(n placement.Bucket, b *bucket, to placement.Stamp) {
 	for k := m.others(); k != 0; k = k.Without(k.First()) {
 		if b.have[k.First()] == to {
@@ -195,7 +196,7 @@ func (m *Machine) requestMissing(n placement.Bucket, b *bucket, to placement.Sta
 	}
 }
 
-// receiveWant has the shell send the records that the head lacks.
+// receiveWant asks the shell to send the records that the head lacks.
 func (m *Machine) receiveWant(from placement.Member, msg *Msg) {
 	b := m.look(msg.Bucket)
 	if b == nil || m.state != Opening || from != m.cfg.Head || msg.Stamp != b.have[m.o.Self] || !msg.Prev.Before(msg.Stamp) {
@@ -208,8 +209,7 @@ func (m *Machine) sendRange(to placement.Member, n placement.Bucket, prev, last 
 	m.emit(Effect{Kind: EffectSendRange, Member: to, Bucket: n, Ver: m.cfg.Ver, Prev: prev, Stamp: last, Members: m.absent()})
 }
 
-// sendMissing sends a bucket's records to the members that lack some. This head has
-// all.
+// sendMissing sends each member the records of a bucket that it lacks. The head must have all of them.
 func (m *Machine) sendMissing(n placement.Bucket, b *bucket, to placement.Stamp) {
 	for k := m.others(); k != 0; k = k.Without(k.First()) {
 		if h := b.have[k.First()]; h.Before(to) {
@@ -218,8 +218,7 @@ func (m *Machine) sendMissing(n placement.Bucket, b *bucket, to placement.Stamp)
 	}
 }
 
-// checkBehind counts a member, perhaps this one, that has caught up with the union of a
-// bucket.
+// checkBehind updates opening.behind if the member, which may be this one, has all records of the bucket.
 func (m *Machine) checkBehind(n placement.Bucket, b *bucket, who placement.Member, now time.Duration) {
 	if !m.open.planned || b.have[who] != m.unionStamp(b) {
 		return
@@ -231,8 +230,8 @@ func (m *Machine) checkBehind(n placement.Bucket, b *bucket, who placement.Membe
 	m.tryOpen(now)
 }
 
-// receiveOpened handles the head's message that the union is durable everywhere or, to
-// a member that rejoins, that every bucket without a sync point is empty.
+// receiveOpened handles MsgOpened. For a member in sync it means that the union is durable everywhere. For a
+// rejoining member it means that every bucket without a sync point is empty.
 func (m *Machine) receiveOpened(from placement.Member, session uint64, now time.Duration) {
 	if m.state == Out && from == m.cfg.Head && session == m.session {
 		m.syncPointsDone = true
@@ -243,9 +242,9 @@ func (m *Machine) receiveOpened(from placement.Member, session uint64, now time.
 	}
 }
 
-// mayOpen reports whether this member may commit the records in doubt and serve.
-// Nothing may be on its way to the brick. At the head no member may lack a record;
-// another member needs the head's Opened. A member alone in sync needs a lease (R7).
+// mayOpen reports whether this member may commit its records in doubt and start serving. The brick must have
+// no outstanding writes for this link. The head also requires that no member lacks a record, and the other
+// members require the head's Opened. A member alone in sync needs a lease (R7).
 func (m *Machine) mayOpen(now time.Duration) bool {
 	switch {
 	case m.state != Opening || m.marking != 0 || m.undurable != 0 || m.storing != 0:
@@ -292,9 +291,9 @@ func (m *Machine) tryOpen(now time.Duration) {
 	}
 }
 
-// resetHave records what each member has of a bucket when the link opens. Members in
-// sync have all of it. Members that were in sync until now have what was committed
-// before, because all later records name them.
+// resetHave sets bucket.have when the link opens. Members in sync have every record. Members that have just
+// fallen out of sync have the records committed before this opening, because all later records list them as
+// excluded.
 func (m *Machine) resetHave(b *bucket, whole placement.Stamp) {
 	for i := range placement.MaxSlots {
 		switch who := placement.Member(i); {

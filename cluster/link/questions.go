@@ -6,19 +6,18 @@ import (
 	"petal/placement"
 )
 
-// The questions change nothing. Where the answer is Take, the shell appends
-// the record to the brick and tells Step (EventAppended) before it lets go of
-// the link's mutex.
+// The methods in this file do not modify the machine. If one returns Take, the shell must append the record
+// to the brick and pass EventAppended to Step before it releases the link's mutex.
 
-// Admit reports whether this node, as head, may admit a write of b now, under which
-// stamp, and which members will lack it (R8).
+// Admit reports whether this member may admit a write to b as the head. It also returns the write's stamp and
+// the members that will lack the write (R8).
 //
-//	Take       append it under the stamp
-//	GoToHead   in sync, but not head
-//	OutOfDate  out of sync: ask the head
-//	NotOpen    opening, or closed until a new ver
-//	NoLease    less than the admission window is left of the lease (R5)
-//	Held       the bucket waits for a sync point, or the window is full: try again in a moment
+//	Take       append the write with this stamp
+//	GoToHead   this member is in sync but is not the head
+//	OutOfDate  this member is out of sync; ask the head
+//	NotOpen    the machine is opening, or closed until a new ver
+//	NoLease    less than Options.Admission remains of the lease (R5)
+//	Held       the bucket waits for a sync point, or the window is full; retry shortly
 func (m *Machine) Admit(b placement.Bucket, now time.Duration) (placement.Stamp, placement.Members, Verdict) {
 	switch v := m.serves(now + m.o.Admission); {
 	case v != Serve:
@@ -38,7 +37,7 @@ func (m *Machine) Admit(b placement.Bucket, now time.Duration) (placement.Stamp,
 	return m.nextStamp(bk), m.lacking(bk), Take
 }
 
-// nextStamp numbers the head's next record of the bucket (R3).
+// nextStamp returns the stamp of the bucket's next record (R3).
 func (m *Machine) nextStamp(b *bucket) placement.Stamp {
 	if b.last.Ver == m.cfg.Ver {
 		return placement.Stamp{Ver: m.cfg.Ver, Seq: b.last.Seq + 1}
@@ -46,19 +45,18 @@ func (m *Machine) nextStamp(b *bucket) placement.Stamp {
 	return placement.Stamp{Ver: m.cfg.Ver, Seq: 1}
 }
 
-// lacking are the members that will not get the bucket's next record (R8).
+// lacking returns the members that will not receive the bucket's next record (R8).
 func (m *Machine) lacking(b *bucket) placement.Members {
 	return m.absent() &^ m.followers(b)
 }
 
-// ackSet are the members on which a record of the bucket must be durable before it is
-// committed (R2).
+// ackSet returns the members on which a record of the bucket must be durable before it is committed (R2).
 func (m *Machine) ackSet(bk *bucket) placement.Members { return m.cfg.InSync | bk.following }
 
-// mayCommit reports whether the bucket's first record in doubt may be committed (R2):
-// it is durable here and on every other member of the ackSet. A member alone in sync
-// needs a lease at that moment (R5); with a second member, that one's check of the ver
-// is the fence. A record whose mark is not durable yet has to wait (R8).
+// mayCommit reports whether the bucket's first record in doubt may be committed (R2). The record must be
+// durable on every member of the ackSet, and its marks must be durable (R8). A member alone in sync also
+// needs a lease at this moment (R5). With a second member no lease is needed, because that member rejects
+// records of an old ver.
 func (m *Machine) mayCommit(b *bucket, now time.Duration) bool {
 	if b.first == 0 {
 		return false
@@ -75,13 +73,13 @@ func (m *Machine) mayCommit(b *bucket, now time.Duration) bool {
 	return !m.alone() || m.leased(now)
 }
 
-// Accept reports whether this member may take the record of a Replicate or Recover
-// message.
+// Accept reports whether this member may append the record of a Replicate or Recover message.
 //
-//	Take       append it under the message's stamp
-//	Duplicate  it is here: give the message to Step, which acknowledges again
-//	OldVer, NewerVer, NotOpen, OutOfDate, Gap: drop it; its sender sends again
-//	           what matters when the reason is gone
+//	Take       append the record with the message's stamp
+//	Duplicate  the record is already here; pass the message to Step, which acknowledges it again
+//
+// For OldVer, NewerVer, NotOpen, OutOfDate and Gap, drop the message. The sender resends the record later if
+// it is still needed.
 func (m *Machine) Accept(from placement.Member, msg *Msg) Verdict {
 	switch {
 	case m.broken(FaultAnyVer) && msg.Kind == MsgReplicate:
@@ -110,9 +108,8 @@ func (m *Machine) acceptReplicate(from placement.Member, msg *Msg, bk *bucket) V
 	switch m.state {
 	case Open:
 	case Out:
-		// A rejoining member takes records only of buckets that have their sync
-		// point. When all buckets that need one have it, a bucket that was never
-		// written to needs none (R9).
+		// A rejoining member accepts records only for buckets that have a sync point. The exception is a
+		// bucket that was never written, once all other buckets have their sync points (R9).
 		if !bk.following.Has(m.o.Self) && !(m.syncPointsDone && bk.last == placement.Stamp{}) {
 			return OutOfDate
 		}
@@ -152,14 +149,13 @@ func (m *Machine) acceptRecover(from placement.Member, msg *Msg, bk *bucket) Ver
 	return Take
 }
 
-// MayRead reports whether this member may serve a read of b now. conflict says that the
-// brick has a prepared record of one of the blocks (R4): only the head knows whether it
-// is committed. The shell redirects reads of blocks that the brick reports as missing
-// (R9).
+// MayRead reports whether this member may serve a read of b. The caller sets conflict if the brick has a
+// prepared record for one of the blocks; only the head knows whether such a record is committed (R4). The
+// shell redirects reads of blocks that the brick reports as missing (R9).
 //
-//	Serve      read, then ask StillMayRead before the data is used
-//	GoToHead   a record of these blocks is in doubt here
-//	OutOfDate, NotOpen, NoLease as in Admit
+//	Serve      read, then call StillMayRead before using the data
+//	GoToHead   a record for these blocks is in doubt here
+//	OutOfDate, NotOpen, NoLease: see Admit
 func (m *Machine) MayRead(b placement.Bucket, conflict bool, now time.Duration) Verdict {
 	switch v := m.serves(now); {
 	case v != Serve:
@@ -170,14 +166,14 @@ func (m *Machine) MayRead(b placement.Bucket, conflict bool, now time.Duration) 
 	return Serve
 }
 
-// StillMayRead reports whether data that was read after MayRead returned Serve under
-// ver may be used (R5).
+// StillMayRead reports whether the result of a read may be used, given that MayRead returned Serve for it
+// under ver (R5).
 func (m *Machine) StillMayRead(ver uint64, now time.Duration) bool {
 	return ver == m.cfg.Ver && m.serves(now) == Serve
 }
 
-// serves returns Serve if the machine is open with a lease that lasts beyond now, else
-// the reason why not.
+// serves returns Serve if the machine is open and its lease lasts beyond now. Otherwise it returns the reason
+// for refusing.
 func (m *Machine) serves(now time.Duration) Verdict {
 	switch {
 	case m.state == Leaving || m.state == Out:

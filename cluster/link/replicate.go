@@ -6,7 +6,7 @@ import (
 	"petal/placement"
 )
 
-// appended handles a record that the brick took, after Admit or Accept returned Take.
+// appended handles EventAppended.
 func (m *Machine) appended(r Record, committed placement.Stamp, now time.Duration) {
 	b := m.touch(r.Bucket)
 	if m.o.Fault != 0 && !b.last.Before(r.Stamp) {
@@ -36,16 +36,15 @@ func (m *Machine) replicate(r Record, b *bucket, now time.Duration) {
 			w.since = now
 		}
 		w.records++
-		// A rejoining member takes no record before it has stored the sync point.
+		// A rejoining member accepts no records before it has stored the sync point.
 		if !b.unacked || m.cfg.InSync.Has(k.First()) {
 			m.sendRecord(k.First(), r, b)
 		}
 	}
 }
 
-// addUnmarked remembers which members out of sync a record does not name, because the
-// head is letting them rejoin. If the join is aborted, this member's records do not say
-// who lacks them.
+// addUnmarked notes the members out of sync that a record does not list as excluded, which happens while they
+// are rejoining. If the join is aborted, this member's records do not show that they lack the write.
 func (m *Machine) addUnmarked(r Record, b *bucket) {
 	b.unmarked |= m.absent().Without(m.o.Self) &^ r.Excluded
 }
@@ -59,8 +58,8 @@ func (m *Machine) sendRecord(to placement.Member, r Record, b *bucket) {
 	}})
 }
 
-// resend sends the records again that a member has not acknowledged (R3), and the
-// commits of the buckets written to under this ver.
+// resend sends a member the records that it has not acknowledged (R3), and the last commit of each bucket
+// written under this ver.
 func (m *Machine) resend(to placement.Member) {
 	at := len(m.entries)
 	m.each(func(n placement.Bucket, b *bucket) {
@@ -79,8 +78,8 @@ func (m *Machine) resend(to placement.Member) {
 	m.sendList(to, Msg{Kind: MsgCommitted}, m.entries[at:])
 }
 
-// sendList sends a message in as many parts as its list needs. A kind that has a first
-// and a last part is sent once even if the list is empty.
+// sendList sends a message in as many parts as its list needs. Every kind except MsgCommitted has a first and
+// a last part, and is sent even if the list is empty.
 func (m *Machine) sendList(to placement.Member, msg Msg, list []Entry) {
 	whole := msg.Kind != MsgCommitted
 	for first := true; len(list) > 0 || first && whole; first = false {
@@ -92,7 +91,7 @@ func (m *Machine) sendList(to placement.Member, msg Msg, list []Entry) {
 	}
 }
 
-// durable handles that a record is durable in the brick, or has failed.
+// durable handles EventDurable.
 func (m *Machine) durable(r Record, failed bool, now time.Duration) {
 	if failed {
 		m.failed = true
@@ -110,7 +109,7 @@ func (m *Machine) durable(r Record, failed bool, now time.Duration) {
 	m.settle(now)
 }
 
-// durableGrew acts when the durable prefix of a bucket became longer here.
+// durableGrew handles the growth of a bucket's durable prefix on this member.
 func (m *Machine) durableGrew(n placement.Bucket, b *bucket, now time.Duration) {
 	switch {
 	case m.state == Opening && m.Head():
@@ -122,7 +121,7 @@ func (m *Machine) durableGrew(n placement.Bucket, b *bucket, now time.Duration) 
 	}
 }
 
-// receiveAck handles a member's acknowledgement: it has the bucket durably up to s.
+// receiveAck handles a member's report that the bucket is durable there up to s.
 func (m *Machine) receiveAck(from placement.Member, n placement.Bucket, s placement.Stamp, now time.Duration) {
 	b := m.look(n)
 	if b == nil || !m.Head() || b.last.Before(s) && m.state == Open {
@@ -151,7 +150,7 @@ func (m *Machine) receiveAck(from placement.Member, n placement.Bucket, s placem
 	}
 }
 
-// tryCommit commits what mayCommit allows, in order (R3).
+// tryCommit commits records in order (R3) as long as mayCommit allows.
 func (m *Machine) tryCommit(n placement.Bucket, b *bucket, now time.Duration) {
 	for m.mayCommit(b, now) {
 		m.commit(b)
@@ -160,15 +159,14 @@ func (m *Machine) tryCommit(n placement.Bucket, b *bucket, now time.Duration) {
 	m.sendSyncPoint(n, b)
 }
 
-// commit commits the bucket's first record.
 func (m *Machine) commit(b *bucket) {
 	r := m.shift(b)
 	b.committed = r.Stamp
 	m.emit(Effect{Kind: EffectCommit, Rec: r})
 }
 
-// queueCommitted puts a bucket on the list of those whose commits the other members
-// must learn of within a millisecond (R4).
+// queueCommitted queues a bucket whose commits must be announced to the other members within a millisecond
+// (R4).
 func (m *Machine) queueCommitted(n placement.Bucket, b *bucket) {
 	if !b.queued && m.ackSet(b).Without(m.o.Self) != 0 {
 		b.queued = true
@@ -198,8 +196,7 @@ func (m *Machine) sendCommitted() {
 	}
 }
 
-// commitUpTo commits, at a member that is not head, the records up to s, which the head
-// says are committed.
+// commitUpTo commits the records up to s, which the head has reported as committed.
 func (m *Machine) commitUpTo(b *bucket, s placement.Stamp) {
 	for b.first != 0 {
 		sl := &m.pending[b.first-1]

@@ -7,39 +7,39 @@ import (
 	"petal/placement"
 )
 
-// Record is one write of a bucket, as the machine knows it.
+// Record describes one write to a bucket, without its data.
 type Record struct {
 	Bucket   placement.Bucket
 	Stamp    placement.Stamp
-	Excluded placement.Members // members that lack it, as its journal record says (R8)
-	Ref      uint64            // the shell's own name for it, which the machine only returns
+	Excluded placement.Members // members that lack the write, as stored in its journal record (R8)
+	Ref      uint64            // the shell's identifier for the record; opaque to the machine
 }
 
-// Entry is a stamp of a bucket in the list of a message.
+// Entry is an element of Msg.List.
 type Entry struct {
 	Bucket placement.Bucket
 	Stamp  placement.Stamp
 }
 
-// ListMax is the greatest number of entries in a message.
+// ListMax is the maximum number of entries in a message.
 const ListMax = 512
 
 // MsgKind is the kind of a message.
 type MsgKind uint8
 
-// All messages between two members travel on one ordered connection. When it goes down,
-// everything in flight may be lost; nothing is lost otherwise.
+// All messages between two members travel on one ordered connection. Messages are lost only when that
+// connection goes down.
 const (
-	MsgReplicate MsgKind = iota + 1 // head: a record; the shell adds the data
-	MsgAck                          // the sender has Bucket durably up to Stamp
-	MsgCommitted                    // head: the stamps in List are committed
-	MsgAsk                          // head: asks how far the member's records go; answered by Summary or Rejoin
-	MsgSummary                      // in sync: List is the last durable stamp of each bucket
-	MsgWant                         // head: requests Bucket's records after Prev up to Stamp
-	MsgRecover                      // a record of an earlier ver, with its own stamp; Prev is the one before it
-	MsgSyncPoint                    // what the receiver lacks of Bucket up to Stamp; the shell adds the marks
-	MsgOpened                       // head: every record is durable on every member; commit and serve
-	MsgRejoin                       // out of sync: requests to rejoin; List as in Summary
+	MsgReplicate MsgKind = iota + 1 // from the head: a record; the shell adds the data
+	MsgAck                          // Bucket is durable at the sender up to Stamp
+	MsgCommitted                    // from the head: the stamps in List are committed
+	MsgAsk                          // from the head: a request for a Summary or Rejoin
+	MsgSummary                      // from a member in sync: List is the last durable stamp of each bucket
+	MsgWant                         // from the head: a request for Bucket's records after Prev up to Stamp
+	MsgRecover                      // a record of an earlier ver, with its original stamp; Prev is its predecessor
+	MsgSyncPoint                    // the blocks of Bucket that the receiver lacks, up to Stamp; the shell adds the marks
+	MsgOpened                       // from the head: every record is durable on every member; commit and serve
+	MsgRejoin                       // from a member out of sync: a request to rejoin; List as in Summary
 )
 
 var msgNames = [...]string{
@@ -53,61 +53,61 @@ func (k MsgKind) String() string { return name(msgNames[:], uint8(k), "message")
 // zero.
 type Msg struct {
 	Kind        MsgKind
-	Ver         uint64            // of the link; all kinds (R1)
+	Ver         uint64            // all kinds: version of the link (R1)
 	Bucket      placement.Bucket  // Replicate, Ack, Want, Recover, SyncPoint
 	Stamp       placement.Stamp   // Replicate, Ack, Want, Recover, SyncPoint
-	Prev        placement.Stamp   // Want, Recover; SyncPoint: records up to here are common
-	Committed   placement.Stamp   // Replicate: what else of the bucket is committed
+	Prev        placement.Stamp   // Want, Recover; SyncPoint: last common record
+	Committed   placement.Stamp   // Replicate: last committed stamp of the bucket
 	Excluded    placement.Members // Replicate, Recover
-	Session     uint64            // Rejoin, SyncPoint, Opened: the attempt to rejoin that it belongs to; 0 in SyncPoint, Opened: R10
-	First, Last bool              // Summary, Rejoin, SyncPoint come in parts
-	List        []Entry           // Committed, Summary, Rejoin: at most ListMax. In effects valid until the next Step
+	Session     uint64            // Rejoin, SyncPoint, Opened: number of the attempt to rejoin; 0 during opening (R10)
+	First, Last bool              // Summary, Rejoin, SyncPoint: set on the first and last part
+	List        []Entry           // Committed, Summary, Rejoin: at most ListMax entries; in an Effect, valid until the next Step
 }
 
 // EventKind is the kind of an event.
 type EventKind uint8
 
 const (
-	// EventConfig: the raft state up to Index is applied and contains Config. The shell
-	// passes this event at every application, so that leases begin to count (R5), but
-	// not before this process's own Start has been applied.
+	// EventConfig reports that the raft log is applied up to Index and that the link's configuration is
+	// Config. The shell passes it whenever the log advances, so that lease grants take effect (R5), but not
+	// before this process's own Start command is applied.
 	EventConfig EventKind = iota + 1
-	// EventLease: the node was granted a lease until Until, which counts once Index
-	// is applied. If Until is zero, the lease is given up.
+	// EventLease reports that the node was granted a lease until Until, which takes effect once Index is
+	// applied. If Until is zero, the node has given up its lease.
 	EventLease
-	// EventFence: the link's configuration Ver is being replaced by one that may lack
-	// this node. The machine stops and confirms that.
+	// EventFence reports that configuration Ver is being replaced by one that may exclude this member. The
+	// machine stops serving and confirms that it has stopped.
 	EventFence
 	EventUp   // the ordered connection to Member is up, with nothing sent on it
-	EventDown // it is down, and everything in flight is lost
-	// EventAppended: the brick took Rec, after Admit or Accept returned Take under the
-	// same lock. At a member that is not head, Committed is the message's.
+	EventDown // the connection to Member is down, and messages in flight are lost
+	// EventAppended reports that the brick has accepted Rec, after Admit or Accept returned Take under the
+	// same lock. On a member other than the head, Committed is copied from the message.
 	EventAppended
-	// EventDurable: Rec is durable in the brick or, if Failed, never will be.
+	// EventDurable reports that Rec is durable in the brick or, if Failed is set, that it never will be.
 	EventDurable
-	// EventMessage: Msg came from Member. EventAppended takes the place of this event
-	// for a Replicate or Recover for which Accept returned Take.
+	// EventMessage reports that Msg arrived from Member. For a Replicate or Recover for which Accept returned
+	// Take, the shell passes EventAppended instead.
 	EventMessage
 	EventMarked          // EffectMark of Rec is durable
 	EventDiscarded       // EffectDiscard of Rec is durable
 	EventVersionRecorded // EffectRecordVersion of Ver is durable
-	EventSyncPointSent   // EffectSendSyncPoint to Member of Bucket is done: its last part is in progress in the ordered connection
+	EventSyncPointSent   // EffectSendSyncPoint has handed its last part to the connection to Member
 	EventSyncPointStored // EffectFinishSyncPoint of Bucket is durable
 	EventDropped         // an EffectDropMarks is durable
-	EventRepaired        // the brick, which failed a record for lack of space or was too slow to rejoin, works again
+	EventRepaired        // the brick works again after it ran out of space or was too slow to rejoin
 	EventTick            // time has passed; see Machine.TickIn
 )
 
 var eventNames = [...]string{
 	EventConfig: "config", EventLease: "lease", EventFence: "fence", EventUp: "up", EventDown: "down",
 	EventAppended: "appended", EventDurable: "durable", EventMessage: "message", EventMarked: "marked",
-	EventDiscarded: "discarded", EventVersionRecorded: "witnessed", EventSyncPointSent: "sync-point-sent",
-	EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventRepaired: "mended", EventTick: "tick",
+	EventDiscarded: "discarded", EventVersionRecorded: "version-recorded", EventSyncPointSent: "sync-point-sent",
+	EventSyncPointStored: "sync-point-stored", EventDropped: "dropped", EventRepaired: "repaired", EventTick: "tick",
 }
 
 func (k EventKind) String() string { return name(eventNames[:], uint8(k), "event") }
 
-// Event is something that happened. Fields that a kind does not use are ignored.
+// Event is the input of Step. Fields that a kind does not use are ignored.
 type Event struct {
 	Kind      EventKind
 	Config    placement.Config // Config
@@ -120,94 +120,95 @@ type Event struct {
 	Rec       Record           // Appended, Durable, Marked, Discarded
 	Committed placement.Stamp  // Appended
 	Failed    bool             // Durable
-	Msg       *Msg             // Message; not kept
+	Msg       *Msg             // Message; not retained
 }
 
 // EffectKind is the kind of an effect.
 type EffectKind uint8
 
 const (
-	// EffectSend: send Msg to Member. The shell adds the data of Rec to a Replicate.
-	// Sending may fail silently if the connection is down.
+	// EffectSend asks the shell to send Msg to Member, adding the data of Rec to a Replicate. The message may
+	// be dropped silently if the connection is down.
 	EffectSend EffectKind = iota + 1
-	// EffectCommit: Rec is committed (R2). It is visible from now on, the operation
-	// that waits for it is answered, and its result is remembered (R12).
+	// EffectCommit reports that Rec is committed (R2). The shell makes it visible, answers the waiting
+	// operation and remembers the result (R12).
 	EffectCommit
-	// EffectDiscard: this member was excluded with Rec in doubt, and the members that
-	// stayed in sync do not have Rec (R9). Make the record void, durably, and then pass
-	// EventDiscarded. The operation that waits for it is told to look for the new head.
+	// EffectDiscard reports that this member was excluded while Rec was in doubt, and that the members in
+	// sync do not have Rec (R9). The shell durably discards the record and then passes EventDiscarded. It
+	// redirects the waiting operation to the new head.
 	EffectDiscard
-	// EffectMark: Members lack Rec too, although its journal record does not say so.
-	// Pass EventMarked when that is durable (R7, R8).
+	// EffectMark reports that Members also lack Rec, although its journal record does not list them. The
+	// shell stores marks for them and passes EventMarked when the marks are durable (R7, R8).
 	EffectMark
-	// EffectRecordVersion: the brick stores Ver and whether this member is alone in sync
-	// under it (R14). Then pass EventVersionRecorded.
+	// EffectRecordVersion asks the shell to store Ver in the brick, along with whether this member is alone
+	// in sync (R14), and then to pass EventVersionRecorded.
 	EffectRecordVersion
-	// EffectSendRange: Member lacks the records of Bucket after Prev up to Stamp. Send
-	// each as Recover, in order, with Members added to its Excluded. The shell reads
-	// records that have left the journal from the chunks, and their stamps from the
-	// index (R11). If the index no longer has them, send SyncPoint with Session 0,
-	// Stamp and Prev, every block that this node has of the bucket (not those that it
-	// misses), and what goes with every SyncPoint (see EffectSendSyncPoint).
+	// EffectSendRange asks the shell to send Member the records of Bucket after Prev up to Stamp, in order,
+	// each as a Recover with Members added to its Excluded. For records that have left the journal, the shell
+	// takes the data from the chunks and the stamps from the index (R11).
+	//
+	// If the index has dropped those records, the shell sends a SyncPoint instead, with Session 0, Stamp and
+	// Prev. It lists every block of the bucket that this member has (not its missing blocks), and includes
+	// the marks and history that accompany every SyncPoint.
 	EffectSendRange
-	// EffectSendSyncPoint: send SyncPoint to Member, with Common as its Prev: the marks
-	// of Bucket for Member, and by the index all records of it after Prev up to Till
-	// that do not name Member. If the index does not have all of those, or with All,
-	// send instead every block that this node has of the bucket (not those that it
-	// misses). First make durable that this member's own records of the bucket up to
-	// Stamp are committed: it may become the only one that has the marked blocks, and
-	// must not take them for a tail after a crash. Then pass EventSyncPointSent. No
-	// record of the bucket is in flight, and none is admitted meanwhile.
+	// EffectSendSyncPoint asks the shell to send Member a SyncPoint whose Prev is Common, and then to pass
+	// EventSyncPointSent. Meanwhile the bucket has no records in flight and admits none.
 	//
-	// With Blank, the data that Member has is invalid: send every block that this
-	// node has of the bucket, and every one that it misses itself. Marks and index do
-	// not matter.
+	// The shell must first store durably that this member's records of Bucket up to Stamp are committed. This
+	// member may end up with the only copy of the marked blocks, and must not mistake them for a tail after a
+	// crash.
 	//
-	// With All the machine does not know what both have in common. The shell finds it
-	// in the bucket's history: the greatest committed stamp not after Prev. If the
-	// history does not go back so far, it is the zero Stamp. But while this node
-	// misses blocks of the bucket, it sends no SyncPoint in that case: Member might
-	// discard a tail that was committed, and that is the last copy of those blocks.
+	// The SyncPoint lists the blocks of Bucket that are marked for Member, and the blocks of all records in
+	// the index after Prev up to Till that do not list Member as excluded. If the index lacks some of those
+	// records, or if All is set, it instead lists every block of the bucket that this member has (not its
+	// missing blocks).
 	//
-	// Every SyncPoint is accompanied by the marks of Bucket for all other members out
-	// of sync, and by its history: Member may be head next, and let them rejoin.
+	// If Blank is set, Member's data is invalid. The SyncPoint lists every block of the bucket that this
+	// member has or is missing, regardless of marks and index.
+	//
+	// If All is set, the machine does not know the last common record. The shell looks it up in the bucket's
+	// history: it is the highest committed stamp not after Prev. If the history does not reach back that far,
+	// the shell uses the zero Stamp, unless this member is missing blocks of the bucket. In that case it
+	// sends no SyncPoint, because Member might discard a committed tail that is the last copy of those
+	// blocks.
+	//
+	// Every SyncPoint also carries the bucket's history and its marks for all other members out of sync,
+	// because Member may be the next head and have to let them rejoin.
 	EffectSendSyncPoint
-	// EffectStoreSyncPoint: the message in hand is a part of a SyncPoint. Store its
-	// blocks as missing here, after the commits of this Step and before anything
-	// appended later, and store the marks and history that came with it.
+	// EffectStoreSyncPoint asks the shell to store the current message, which is a part of a SyncPoint. The
+	// shell stores its blocks as missing, after the commits of this Step and before any later append. It also
+	// stores the accompanying marks and history.
 	EffectStoreSyncPoint
-	// EffectFinishSyncPoint: when all of Bucket's SyncPoint is durable, make Stamp the
-	// bucket's last committed stamp, durably. Then pass EventSyncPointStored.
+	// EffectFinishSyncPoint asks the shell to wait until the whole SyncPoint of Bucket is durable, to store
+	// Stamp durably as the bucket's last committed stamp, and then to pass EventSyncPointStored.
 	EffectFinishSyncPoint
-	// EffectDropMarks: forget all marks for Member that were made under a lower Ver,
-	// then pass EventDropped. Either Member is in sync and has stored what it lacks as
-	// missing blocks of its own, or this node is out of sync, and the head that lets
-	// it rejoin sends newer marks. Most often there are none.
+	// EffectDropMarks asks the shell to delete all marks for Member that were made before Ver, and then to
+	// pass EventDropped. Usually there are none. See Machine.dropVoidMarks for the reasons.
 	EffectDropMarks
-	EffectOpened // the machine serves under Ver from now on: operations that wait may try again
-	EffectClosed // the machine has stopped serving; Cause tells why
-	// EffectPropose: propose What to meta. The machine repeats this until the
-	// configuration changes.
+	EffectOpened // the machine has started serving under Ver; waiting operations may retry
+	EffectClosed // the machine has stopped serving because of Cause
+	// EffectPropose asks the shell to propose What to package meta. The machine repeats the proposal until
+	// the configuration changes.
 	EffectPropose
 )
 
 var effectNames = [...]string{
-	EffectSend: "send", EffectCommit: "commit", EffectDiscard: "discard", EffectMark: "mark", EffectRecordVersion: "witness",
+	EffectSend: "send", EffectCommit: "commit", EffectDiscard: "discard", EffectMark: "mark", EffectRecordVersion: "record-version",
 	EffectSendRange: "send-range", EffectSendSyncPoint: "send-sync-point", EffectStoreSyncPoint: "store-sync-point",
-	EffectFinishSyncPoint: "seal-sync-point", EffectDropMarks: "drop-marks",
+	EffectFinishSyncPoint: "finish-sync-point", EffectDropMarks: "drop-marks",
 	EffectOpened: "opened", EffectClosed: "closed", EffectPropose: "propose",
 }
 
 func (k EffectKind) String() string { return name(effectNames[:], uint8(k), "effect") }
 
-// Proposal is a change that the machine proposes to meta. All are conditional on the
-// link's Ver: if it has changed, they are void.
+// Proposal is a change of the configuration that the machine requests from package meta. A proposal is
+// ignored if the link's Ver has changed in the meantime.
 type Proposal uint8
 
 const (
-	ProposeRejoined Proposal = iota + 1 // Member has everything except the blocks that it knows to miss: it is in sync. Refused only for its Ver
-	ProposeComplain                     // the head cannot replicate to Member; from Member itself: its brick fails
-	ProposeReopen                       // a new ver with the same members: the lease lapsed (R5), and there is a new one
+	ProposeRejoined Proposal = iota + 1 // Member is in sync: it has all blocks except those it knows to be missing; refused only for an old Ver
+	ProposeComplain                     // the head cannot replicate to Member or, if Member is the proposer, its brick has failed
+	ProposeReopen                       // request for a new ver with the same members, after a lapsed lease was replaced (R5)
 	ProposeFenced                       // this member has stopped, as EventFence requested
 )
 
@@ -222,15 +223,14 @@ const (
 	CauseConfig Cause = iota + 1 // a new configuration
 	CauseLapsed                  // the lease ended (R5)
 	CauseFenced                  // EventFence
-	CauseFailed                  // the brick failed a record
+	CauseFailed                  // the brick failed to store a record
 )
 
 var causeNames = [...]string{CauseConfig: "config", CauseLapsed: "lapsed", CauseFenced: "fenced", CauseFailed: "failed"}
 
 func (c Cause) String() string { return name(causeNames[:], uint8(c), "cause") }
 
-// Effect is something that the shell must do. Effects are carried out in the order
-// given.
+// Effect is an action that the shell must perform. The comment on each field lists the kinds that use it.
 type Effect struct {
 	Kind    EffectKind
 	What    Proposal          // Propose
@@ -251,21 +251,21 @@ type Effect struct {
 	Msg     Msg               // Send
 }
 
-// Verdict is the answer to a question.
+// Verdict is the result of Admit, Accept and MayRead.
 type Verdict uint8
 
 const (
-	Take      Verdict = iota + 1 // Admit, Accept: append it
-	Serve                        // MayRead: read, then ask StillMayRead
-	Duplicate                    // Accept: the record is here; give the message to Step, which acknowledges again
-	GoToHead                     // not head, or a read that only the head can decide (R4)
+	Take      Verdict = iota + 1 // Admit, Accept: append the record
+	Serve                        // MayRead: read, then call StillMayRead
+	Duplicate                    // Accept: the record is already here; pass the message to Step
+	GoToHead                     // only the head can admit this write or serve this read (R4)
 	OutOfDate                    // this member is out of sync
-	NotOpen                      // there is no configuration, or the machine is opening or closed: it may open soon
-	NoLease                      // there is no lease, or too little is left of it
-	Held                         // the bucket waits a moment for its sync point (R9), or too much is in flight
-	OldVer                       // the message is of an older configuration: drop it (R1)
-	NewerVer                     // the message is of a configuration not applied here yet: drop it; it is sent again if it matters
-	Gap                          // not the next record, or not from a member that may send it: drop it
+	NotOpen                      // the machine has no configuration, or is opening or closed; it may open soon
+	NoLease                      // there is no lease, or it expires too soon
+	Held                         // the bucket is waiting for its sync point (R9), or too many records are in flight
+	OldVer                       // the message belongs to an older configuration; drop it (R1)
+	NewerVer                     // the message belongs to a configuration not yet applied here; drop it, it is resent if needed
+	Gap                          // the record is out of order, or its sender may not send it; drop it
 )
 
 var verdictNames = [...]string{
