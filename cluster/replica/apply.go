@@ -13,13 +13,12 @@ import (
 	"petal/placement"
 )
 
-// Apply takes a new cluster state. States come in the order of their index, and the first one must
-// include this process's own start. Only one call of Apply, SetLease, Up, Down or Add may run at a
-// time.
+// Apply installs a new cluster state. States must arrive in index order, and the first must include this
+// process's own start. Calls of Apply, SetLease, Up, Down and Add must not overlap.
 func (s *Server) Apply(st *meta.State) { s.apply(viewOf(st, s.view.Load(), s.c.Self)) }
 
-// viewOf makes a node's view of the cluster state. It looks only at the disks and families that
-// have changed since the view before.
+// viewOf builds a node's view of the cluster state. It examines only the disks and families that have changed
+// since the old view.
 func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 	v := &view{index: st.Index(), state: st, release: st.Release(), parts: old.parts, gmaps: map[uint32]*placement.GMap{}}
 	for _, g := range st.GMaps() {
@@ -72,15 +71,15 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 			p := change(now.Family)
 			d := &diskView{vver: now.VVer, held: now.Held, readsHeld: now.ReadsHeld, gmap: st.GMap(f.GMap), family: p.families[f.ID]}
 			d.descend(f, now.Epoch, now.FirstEpoch)
-			d.yields = now.Copy != nil || meta.IsPart(now.Name)
+			d.lowPriority = now.Copy != nil || meta.IsPart(now.Name)
 			p.disks[diskKey{now.Family, now.FirstEpoch}] = d
 			v.newDisks = append(v.newDisks, d)
 			return d
 		}
 		return nil
 	}
-	// A disk that takes over a snapshot or another disk's data has the same key, so remove the old entries
-	// first.
+	// A disk that takes over the data of a snapshot or another disk has the same key, so remove the old
+	// entries first.
 	st.DisksSince(before, func(then, _ *meta.Disk) { disk(then, nil) })
 	st.SnapshotsSince(before, func(then, _ *meta.Snapshot) { disk(then.AsDisk(), nil) })
 	st.DisksSince(before, func(_, now *meta.Disk) { disk(nil, now) })
@@ -91,7 +90,7 @@ func viewOf(st *meta.State, old *view, self placement.NodeID) *view {
 		}
 		for _, x := range st.Merges(now) {
 			if d := disk(nil, x.AsDisk()); d != nil {
-				d.into, d.merges, d.yields = x.Into, x.Moves(), x.Itself()
+				d.into, d.merges, d.lowPriority = x.Into, x.Moves(), x.Itself()
 				if x.Stays {
 					for _, o := range now.Over(x.Into) {
 						d.over = append(d.over, brick.Over{Epoch: o.ID, Parent: o.Parent, Read: !o.Unnamed})
@@ -137,8 +136,8 @@ func (s *Server) apply(v *view) {
 	s.retryBarriers()
 }
 
-// updateMembers creates a member for each link on this node, removes the others, and passes the new
-// configuration to all. s.notifyMu is held.
+// updateMembers creates a member for each link on this node, removes obsolete members, and passes the new
+// configuration to the rest. s.notifyMu is held.
 func (s *Server) updateMembers(v *view) {
 	s.mu.Lock()
 	over, fresh := s.addAndRemove(v)
@@ -168,8 +167,8 @@ func (s *Server) updateMembers(v *view) {
 	}
 }
 
-// addAndRemove removes the members whose links do not reside on this node any more, and makes new
-// ones. It returns what is left over of the removed ones, and the new members. s.mu is held.
+// addAndRemove adds and removes members to match v. It returns the links whose local data must be discarded,
+// and the new members. s.mu is held.
 func (s *Server) addAndRemove(v *view) (over []leftover, fresh []*linkMember) {
 	leave := func(x leftover) {
 		over = append(over, x)
@@ -221,7 +220,7 @@ func (s *Server) prefer(a, b *linkView) {
 	}
 }
 
-// addMember makes the member of a link. s.mu is held.
+// addMember creates and registers the member of a link. s.mu is held.
 func (s *Server) addMember(st *store, v *linkView) *linkMember {
 	l := newLinkMember(s, st, v)
 	l.restore(st.inDoubt[v.id])
@@ -234,7 +233,7 @@ func (s *Server) addMember(st *store, v *linkView) *linkMember {
 	return l
 }
 
-// removeMember is the opposite of addMember. s.mu is held.
+// removeMember unregisters a member. s.mu is held.
 func (s *Server) removeMember(l *linkMember) {
 	same := func(x *linkMember) bool { return x == l }
 	if s.members[l.id] = slices.DeleteFunc(slices.Clone(s.members[l.id]), same); len(s.members[l.id]) == 0 {
@@ -244,7 +243,7 @@ func (s *Server) removeMember(l *linkMember) {
 	s.updateRoute(l.id)
 }
 
-// routesOf returns the members that serve the links of a gmap. s.mu is held.
+// routesOf returns the route table of a gmap, creating it if necessary. s.mu is held.
 func (s *Server) routesOf(g *placement.GMap) routeTable {
 	if s.routes[g.ID] == nil {
 		x := make(routeTable, g.NumLinks)
@@ -256,14 +255,14 @@ func (s *Server) routesOf(g *placement.GMap) routeTable {
 	return s.routes[g.ID]
 }
 
-// updateRoute sends operations on a link to its first member here. s.mu is held.
+// updateRoute routes a link's operations to its first member on this node. s.mu is held.
 func (s *Server) updateRoute(id placement.LinkID) {
 	if x := s.routes[id.GMap]; x != nil {
 		x[id.Position].Store(s.routed(id))
 	}
 }
 
-// routed returns the member that operations on a link go to, or nil. s.mu is held.
+// routed returns the member that receives a link's operations, or nil. s.mu is held.
 func (s *Server) routed(id placement.LinkID) *linkMember {
 	if all := s.members[id]; len(all) > 0 {
 		return all[0]
@@ -271,7 +270,7 @@ func (s *Server) routed(id placement.LinkID) *linkMember {
 	return nil
 }
 
-// begin tells a new member which peers are up, and the lease. s.mu is not held, because the member
+// begin passes the connected peers and the lease to a new member. s.mu must not be held, because the member
 // may need it.
 func (l *linkMember) begin(up map[placement.NodeID]uint64, lease leaseGrant) {
 	l.lock()
@@ -286,7 +285,7 @@ func (l *linkMember) begin(up map[placement.NodeID]uint64, lease leaseGrant) {
 	l.unlockAndRun()
 }
 
-// member returns the member that operations on a link go to, or nil.
+// member is routed for callers that do not hold s.mu.
 func (s *Server) member(id placement.LinkID) *linkMember {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -300,15 +299,15 @@ func (s *Server) membersOf(id placement.LinkID) []*linkMember {
 	return s.members[id]
 }
 
-// allMembers returns the members of all links, in the order of LinkID.
+// allMembers returns the members of all links, sorted by LinkID.
 func (s *Server) allMembers() []*linkMember {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.order
 }
 
-// SetLease sets the end of this node's lease and the raft index from which on the lease counts
-// (R5). With until 0 the node has no lease.
+// SetLease sets the expiry time of this node's lease and the raft index at which the lease takes effect (R5).
+// If until is 0, the node has no lease.
 func (s *Server) SetLease(until time.Duration, index uint64) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
@@ -327,7 +326,7 @@ func (s *Server) SetLease(until time.Duration, index uint64) {
 // waiting for the index.
 func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeID]uint64) {
 	l.lock()
-	if l.agreed.same(v) {
+	if l.linkView.same(v) {
 		l.step(&link.Event{Kind: link.EventConfig, Config: v.config, Index: index})
 		l.unlockAndRun()
 		return
@@ -342,8 +341,8 @@ func (l *linkMember) configure(v *linkView, index uint64, up map[placement.NodeI
 	l.unlockAndRun()
 }
 
-// replaceMembers drops the members whose slots are empty or have another member, and returns these
-// slots. The mutex is held.
+// replaceMembers updates the slots whose node has changed, disconnects their previous members, and returns
+// those slots. The mutex is held.
 func (l *linkMember) replaceMembers(v *linkView) (changed placement.Members) {
 	for m := range placement.Member(placement.MaxSlots) {
 		now := v.node(m)
@@ -368,7 +367,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.earlyMarks = nil
 		l.backfill.resetBackoff()
 	}
-	l.agreed, l.filling = *v, v.filling
+	l.linkView, l.filling = *v, v.filling
 	l.step(&link.Event{Kind: link.EventConfig, Config: v.config, Index: index})
 	l.verNow.Store(l.ver)
 	l.headNow.Store(uint64(l.node(l.m.Config().Head)))
@@ -376,7 +375,7 @@ func (l *linkMember) setConfig(v *linkView, index uint64) {
 		l.step(&link.Event{Kind: link.EventFence, Ver: v.config.Ver})
 	}
 	if l.m.State() != link.Open && l.m.State() != link.Opening && l.m.State() != link.Settling {
-		l.retryDue = true // answer the operations that wait for the link to open
+		l.retryDue = true // answer the operations that are waiting for the link to open
 	}
 	l.reportSyncPoints()
 	l.recountBarriers()

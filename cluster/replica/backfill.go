@@ -10,12 +10,12 @@ import (
 	"petal/placement"
 )
 
-// backfill copies the blocks that are missing here from the other members, in the background (R9).
-// It has a limit in flight and in bytes per second. When no block is missing any more, or only
-// blocks that no member has, it proposes that this member is filled.
+// backfill copies this member's missing blocks from the other members in the background (R9), within limits
+// on chunks in flight and bytes per second. It proposes Filled when no block is missing, or when no member
+// has any of the blocks that are still missing.
 //
-// Blocks may be missing without the cluster state knowing it: those of records that were lost here,
-// and that the other members have forgotten when the link opens (R10, R11).
+// Blocks can be missing although the cluster state does not say so. That happens if this member has lost
+// records that the other members have already dropped from their history when the link opens (R10, R11).
 type backfill struct {
 	l             *linkMember
 	next          brick.Mark // the next listing starts after this mark
@@ -24,31 +24,31 @@ type backfill struct {
 	listing       bool
 	queued        bool          // waiting in the node's copy queue
 	since         time.Duration // start time; links are copied oldest first, so that later links can rejoin meanwhile
-	sleeping      bool          // a timer will wake it
-	full          bool          // there is no space for it
-	copied        uint64        // blocks, since the last rejoin
-	left          uint64        // blocks to copy, as of the last list; notListed before the first
+	sleeping      bool          // a timer will call wake
+	full          bool          // the brick has no space for the copies
+	copied        uint64        // blocks copied since the last rejoin
+	left          uint64        // blocks left to copy, as of the last listing; notListed before the first
 	rate          rateMeter
 	unanswered    int           // marks in this pass for which some member did not answer
 	absent        uint64        // blocks in this pass that no member in sync has
-	lastAbsent    uint64        // absent, for the previous pass
+	lastAbsent    uint64        // value of absent in the previous pass
 	lastAbsentVer uint64        // link version of the previous pass
-	backoff       time.Duration // how long to wait if a pass brings nothing
+	backoff       time.Duration // delay after a pass that copied nothing
 	pausedUntil   time.Duration // no fetch is sent before this time
 
 	syncPoints  []placement.Bucket // durable sync points not yet reported to the machine
-	reportTimer bool               // a timer will try again
+	reportTimer bool               // a timer will call reportSyncPoints again
 }
 
 const (
 	backfillWindow = 8   // chunks in flight
 	backfillBatch  = 256 // marks listed at a time
 	backfillRetry  = 500 * time.Millisecond
-	backfillIdle   = 30 * time.Second // at most between two passes that bring nothing
-	// backfillSure is the backoff at which unavailable blocks are considered lost: by then all members have
-	// reported them absent for about that long. Giving up sooner is unsafe, because a briefly unreachable
-	// drive also fails its reads, and this member may be about to replace it.
-	backfillSure = 16 * backfillRetry
+	backfillIdle   = 30 * time.Second // maximum delay between two passes that copy nothing
+	// backfillLostAfter is the backoff at which unavailable blocks are considered lost. By then all members
+	// have reported them absent for about that long. Giving up sooner is unsafe, because a briefly
+	// unreachable drive also fails its reads, and this member may be about to replace that drive.
+	backfillLostAfter = 16 * backfillRetry
 )
 
 // notListed means that no listing has been made, so only the brick's count is known.
@@ -56,7 +56,7 @@ const notListed = ^uint64(0)
 
 func (p *backfill) init(l *linkMember) { p.l, p.left = l, notListed }
 
-// wake continues with the copying, if there is any to do. The mutex is held.
+// wake starts or continues copying if blocks are missing. The mutex is held.
 func (p *backfill) wake() {
 	l := p.l
 	if l.closed || l.m.State() != link.Open || !l.filling.Has(l.self) && l.store.MissingCount(l.id) == 0 {
@@ -79,7 +79,7 @@ func (p *backfill) wake() {
 			if l.m.Config().InSync.Len() == 1 {
 				p.proposeDespiteLoss()
 			}
-			return // a peer that comes up wakes it
+			return // wake is called again when a peer connects
 		}
 		if !l.s.copyIn.room(l.s.copyLimit(), p.since, p.slotFree) {
 			p.queued = true
@@ -87,7 +87,7 @@ func (p *backfill) wake() {
 			return
 		}
 		if wait := l.s.fill.take(l.s.now(), chunkBytes(p.list[0].Mask)); wait > 0 {
-			p.sleep(min(wait, backfillRetry)) // the rate may be changed
+			p.sleep(min(wait, backfillRetry)) // wake early, because the rate may be changed
 			return
 		}
 		m := p.list[0]
@@ -118,7 +118,7 @@ func (p *backfill) end() {
 	p.l.afterUnlock = append(p.l.afterUnlock, s.copyIn.leave(s.copyLimit())...)
 }
 
-// listMissing lists the next missing blocks.
+// listMissing lists the next batch of missing blocks.
 func (p *backfill) listMissing() {
 	if p.listing || p.inFlight > 0 {
 		return // list again when the previous batch is finished
@@ -139,7 +139,7 @@ func (p *backfill) listMissing() {
 		case len(list) > 0:
 			p.next = list[len(list)-1]
 			p.wake()
-		case from != (brick.Mark{}): // once more from the beginning
+		case from != (brick.Mark{}): // start another pass
 			p.next = brick.Mark{}
 			p.endPass()
 		default:
@@ -149,16 +149,16 @@ func (p *backfill) listMissing() {
 	})
 }
 
-// countLeft finds out how much is left from a list that begins behind from. The store counts
-// blocks as missing until their copies are in its map, some time after they are there. A list
-// that has all missing blocks is exact. The mutex is held.
+// countLeft updates the number of blocks left to copy, from a listing that started after from. The brick's
+// count (stored) lags, because it includes copied blocks until they reach the map. A listing that contains
+// all missing blocks is exact. The mutex is held.
 func (p *backfill) countLeft(from brick.Mark, stored uint64) {
 	listed := uint64(0)
 	for _, m := range p.list {
-		listed += uint64(blocks(m.Mask))
+		listed += uint64(m.Mask.Len())
 	}
 	switch {
-	case from != (brick.Mark{}): // what was copied since the first list is subtracted already
+	case from != (brick.Mark{}): // blocks copied since the first listing are already subtracted
 		p.left = max(p.left, listed)
 	case len(p.list) < backfillBatch:
 		p.left = listed
@@ -167,8 +167,8 @@ func (p *backfill) countLeft(from brick.Mark, stored uint64) {
 	}
 }
 
-// endPass ends a pass over all missing blocks. The blocks that no member could give are asked for
-// again, ever less often if all members have said that they do not have them. The mutex is held.
+// endPass finishes a pass over all missing blocks. The next pass requests the remaining blocks again, with
+// exponential backoff if all members have reported that they do not have them. The mutex is held.
 func (p *backfill) endPass() {
 	p.lastAbsent, p.lastAbsentVer = p.absent, p.l.ver
 	switch {
@@ -179,7 +179,7 @@ func (p *backfill) endPass() {
 	default:
 		p.backoff = 0
 	}
-	if p.unanswered == 0 && p.absent > 0 && p.backoff >= backfillSure {
+	if p.unanswered == 0 && p.absent > 0 && p.backoff >= backfillLostAfter {
 		p.proposeDespiteLoss()
 	}
 	if p.unanswered, p.absent = 0, 0; p.backoff > 0 {
@@ -188,10 +188,10 @@ func (p *backfill) endPass() {
 	p.wake()
 }
 
-// proposeDespiteLoss proposes Filled although blocks are missing, if no member can supply them: all other
-// members in sync (if any) have been asked, one of them is complete, and no absent member may have the
-// blocks. The blocks stay missing, read as medium errors, and are requested again periodically. Waiting for
-// them would block the removal of members forever. The mutex is held.
+// proposeDespiteLoss proposes Filled although blocks are missing, provided that no member can supply them.
+// The caller has asked all other members in sync. If there are any, one of them must be complete, and every
+// member out of sync must be blank. The blocks stay missing, read as medium errors, and are requested again
+// periodically. Waiting for them would block the removal of members forever. The mutex is held.
 func (p *backfill) proposeDespiteLoss() {
 	l := p.l
 	others := l.m.Config().InSync.Without(l.self)
@@ -200,12 +200,10 @@ func (p *backfill) proposeDespiteLoss() {
 	}
 }
 
-// resetBackoff requests the missing blocks again soon, because there is a new member to ask. The mutex is
-// held.
+// resetBackoff ends the backoff because there is a new member to ask. The mutex is held.
 func (p *backfill) resetBackoff() { p.backoff, p.pausedUntil = 0, 0 }
 
-// unrecoverable returns how many of the blocks that are missing here no member has any more. The
-// mutex is held.
+// unrecoverable returns how many of this member's missing blocks exist on no other member. The mutex is held.
 func (p *backfill) unrecoverable(missing uint64) uint64 {
 	l := p.l
 	switch {
@@ -219,7 +217,7 @@ func (p *backfill) unrecoverable(missing uint64) uint64 {
 	return 0
 }
 
-// allCopied proposes that this member is filled, again and again until that is agreed.
+// allCopied proposes Filled, and repeats the proposal until the cluster state reflects it.
 func (p *backfill) allCopied() {
 	p.left = 0
 	if p.proposeFilled() {
@@ -227,7 +225,8 @@ func (p *backfill) allCopied() {
 	}
 }
 
-// proposeFilled proposes that this member is filled, if that is not agreed yet.
+// proposeFilled proposes Filled if the cluster state lists this member as filling, and reports whether it
+// did.
 func (p *backfill) proposeFilled() bool {
 	l := p.l
 	if !l.filling.Has(l.self) {
@@ -254,25 +253,25 @@ func (p *backfill) sleep(d time.Duration) {
 	})
 }
 
-// copyChunk copies the missing blocks of one chunk. It asks one source after another for what is
-// still missing; heard says whether all sources before have answered. The mutex is held.
-func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, heard bool) {
+// copyChunk copies the missing blocks of one chunk. It asks the sources in turn for the blocks that are still
+// missing; allAnswered is true if no source has failed to answer so far. The mutex is held.
+func (p *backfill) copyChunk(m brick.Mark, sources placement.Members, allAnswered bool) {
 	p.begin()
 	l := p.l
 	head := l.m.Config().Head
 	from := sources.First()
 	if sources.Has(head) {
-		from = head // no other member is less likely to miss it, too
+		from = head // the head is the least likely to be missing the blocks too
 	}
 	ver := l.ver
-	done := func(f *fetch) { p.receive(m, f, ver, sources.Without(from), heard && f.status == wire.OK) }
+	done := func(f *fetch) { p.receive(m, f, ver, sources.Without(from), allAnswered && f.status == wire.OK) }
 	l.sendFetch(&fetch{l: l, to: from, key: m.Key, mask: m.Mask, raw: true, done: done})
 }
 
-// receive appends the blocks that a source has sent, and asks the sources that are left for the
-// rest. The answer counts only under the version of its question, since a later sync point may have
-// made the blocks missing again.
-func (p *backfill) receive(m brick.Mark, f *fetch, ver uint64, left placement.Members, heard bool) {
+// receive appends the blocks that a source has sent and asks the remaining sources for the rest. It ignores
+// the reply if the link's version has changed since the request, because a later sync point may have made the
+// blocks missing again.
+func (p *backfill) receive(m brick.Mark, f *fetch, ver uint64, left placement.Members, allAnswered bool) {
 	l := p.l
 	l.lock()
 	defer l.unlockAndRun()
@@ -280,28 +279,28 @@ func (p *backfill) receive(m brick.Mark, f *fetch, ver uint64, left placement.Me
 	current := ver == l.ver && l.m.State() == link.Open && !l.closed
 	switch {
 	case current && f.status == wire.OK:
-		there := f.data | f.zeros | f.seals.Mask
+		present := f.data | f.zeros | f.seals.Mask
 		if m.Mask&^f.bad != 0 {
 			p.backoff = 0
 		}
 		p.fill(m, brick.Write, f.data, f)
 		p.fill(m, brick.Zero, f.zeros, f)
 		p.fill(m, brick.Seal, f.seals.Mask, f)
-		p.fill(m, brick.Absent, m.Mask&^there&^f.bad, f)
+		p.fill(m, brick.Absent, m.Mask&^present&^f.bad, f)
 		m.Mask = f.bad
 		switch {
 		case m.Mask == 0:
 		case left != 0:
-			p.copyChunk(m, left, heard)
+			p.copyChunk(m, left, allAnswered)
 		default:
-			if heard {
-				p.absent += uint64(blocks(m.Mask))
+			if allAnswered {
+				p.absent += uint64(m.Mask.Len())
 			} else {
 				p.unanswered++
 			}
 		}
 	case current && f.status != wire.NotReady && left != 0:
-		p.copyChunk(m, left, heard)
+		p.copyChunk(m, left, allAnswered)
 	default:
 		p.unanswered++
 	}
@@ -316,7 +315,7 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 	l := p.l
 	r := &brick.Record{Kind: kind, Key: m.Key, Mask: mask, Link: l.id, Bucket: m.Bucket}
 	if kind == brick.Write {
-		r.Buf = f.refs.Join(l.s.c.Pool, 0, blocks(mask)*placement.BlockSize)
+		r.Buf = f.refs.Join(l.s.c.Pool, 0, mask.Len()*placement.BlockSize)
 		r.Sum = f.sum
 	} else if kind == brick.Seal {
 		r.Seals = new(f.seals)
@@ -330,9 +329,9 @@ func (p *backfill) fill(m brick.Mark, kind brick.Kind, mask placement.Mask, f *f
 			p.end()
 			if err == nil {
 				p.full = false
-				p.copied += uint64(blocks(mask))
-				p.left -= min(p.left, uint64(blocks(mask)))
-				p.rate.add(l.s.now(), uint64(blocks(mask))*placement.BlockSize)
+				p.copied += uint64(mask.Len())
+				p.left -= min(p.left, uint64(mask.Len()))
+				p.rate.add(l.s.now(), uint64(mask.Len())*placement.BlockSize)
 			}
 			p.wake()
 		})

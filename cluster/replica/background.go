@@ -9,10 +9,11 @@ import (
 	"petal/placement"
 )
 
-// background carries out an Erase, MoveSeals or Lose (docs/internals/protocol.md, Folding). The task has the block lock.
+// background performs an Erase, MoveSeals or Lose (see merges in docs/internals/protocol.md). The task holds
+// the block lock.
 func (t *task) background() {
 	op, d, r := t.op, t.d, t.rec
-	if !d.merges && (op.Kind != Lose || !d.yields) {
+	if !d.merges && (op.Kind != Lose || !d.lowPriority) {
 		t.reply(wire.Invalid)
 		return
 	}
@@ -61,15 +62,15 @@ func (t *task) findSeals() error {
 	return nil
 }
 
-// childKey returns the task's chunk at the child of its merge.
+// childKey returns the key of the task's chunk in the child epoch of the merge.
 func (t *task) childKey() placement.Key {
 	k := t.op.Key
 	k.Node = t.d.lineage[0]
 	return k
 }
 
-// sealsChanged reports whether the child has got a record for the blocks since findSeals. The stripes that it
-// found may be deleted then. The mutex is held.
+// sealsChanged reports whether the blocks were written in the child epoch since findSeals, in which case
+// their stripes may have been deleted. The mutex is held.
 func (t *task) sealsChanged() bool { return t.watch.written[t.childKey()]&t.rec.Mask != 0 }
 
 // mergesInto reports whether a merge may be moving blocks into the key's epoch.
@@ -81,8 +82,8 @@ func (v *view) mergesInto(k placement.Key) bool {
 	return f != nil && f.Has(k.Node) && f.Epoch(k.Node).Unnamed
 }
 
-// nearlyFull reports whether a brick of the link has only the space left that background work leaves to hosts.
-// This node's brick is measured, because the cluster state is up to a second late.
+// nearlyFull reports whether any brick of the link is so full that background work must leave the remaining
+// space to hosts. It measures this node's brick directly, because the cluster state lags by up to a second.
 func (l *linkMember) nearlyFull() bool {
 	s := l.s.view.Load().state
 	return l.store.nearlyFull(s) || slices.ContainsFunc(s.LinkBricks(l.id), s.NearlyFull)
@@ -96,8 +97,8 @@ func (st *store) nearlyFull(s *meta.State) bool {
 	return used*100 >= total*meta.FullPercent
 }
 
-// leavesSpaceToHosts reports whether the member copies nothing for now, because it is new in the link and its
-// brick is nearly full. A member that returns copies what it has missed as long as there is any space.
+// leavesSpaceToHosts reports whether backfill must pause because this member is new to the link and its brick
+// is nearly full. A returning member keeps copying as long as there is any space.
 func (l *linkMember) leavesSpaceToHosts() bool {
 	s := l.s.view.Load().state
 	return s != nil && s.LinkInfo(l.id).Coming.Has(l.self) && l.store.nearlyFull(s)
@@ -109,7 +110,7 @@ type losses struct {
 	changed bool
 }
 
-// note checks whether a committed record changes the set.
+// note checks whether a committed record changes the set of lost blocks.
 func (x *losses) note(r *brick.Record) {
 	if len(x.known) > 0 && x.known[r.Key]&r.Mask != 0 || r.Kind == brick.Seal && r.Seals.Lost() != 0 {
 		x.changed = true
@@ -126,15 +127,15 @@ func (h Head) WatchLoss(k placement.Key, m placement.Mask) {
 	h.l.losses.known[k] |= m
 }
 
-// LossChanged reports whether blocks of WatchLoss were written or erased, or any were marked as lost, since
-// ResetLosses.
+// LossChanged reports whether, since ResetLosses, a block passed to WatchLoss was written or erased, or any
+// block was marked as lost.
 func (h Head) LossChanged() bool {
 	h.l.lock()
 	defer h.l.unlockAndRun()
 	return h.l.losses.changed
 }
 
-// ResetLosses forgets the blocks of WatchLoss, and returns what LossChanged would have.
+// ResetLosses clears the watched blocks and returns the previous value of LossChanged.
 func (h Head) ResetLosses() (changed bool) {
 	h.l.lock()
 	defer h.l.unlockAndRun()

@@ -11,11 +11,11 @@ import (
 	"petal/placement"
 )
 
-// barrier waits until no operation on some virtual disks that was admitted under an older VVer can
-// newly take effect through one member (docs/internals/protocol.md, Barriers).
+// barrier is one member's part of a barrierRequest. It completes when no operation that was admitted under an
+// older VVer of the disks can still take effect through this member (docs/internals/protocol.md, Barriers).
 type barrier struct {
 	q    *barrierRequest
-	left int // operations admitted under an older one and not committed
+	left int // uncommitted operations that were admitted under an older VVer
 }
 
 // BarrierID identifies a barrier by the requesting node and a number chosen by that node, which repeats the
@@ -32,40 +32,39 @@ type DiskVer struct {
 	VVer   uint64
 }
 
-// barrierRequest is a barrier that a node waits for.
+// barrierRequest is another node's, or this node's, request for a barrier.
 type barrierRequest struct {
 	id    BarrierID
 	disks []DiskVer
-	until time.Duration // the asking node has given up by then
+	until time.Duration // time at which the requesting node gives up
 	done  func([]LinkVer)
 	vvers map[diskKey]uint64 // required vver for each epoch that the disks have written to; set by begin
 
-	// Under the node's mutex.
+	// Guarded by Server.mu.
 	left    int // members that have not answered
 	answers []answer
 
-	dead atomic.Bool // forgotten, or answered
+	dead atomic.Bool // expired or answered
 }
 
-// answer says that nothing older takes effect through one member of this node.
+// answer records that one member of this node has completed a barrier.
 type answer struct {
 	LinkVer
 	by placement.Member
 }
 
-// barriersMax bounds the requests that are open at a time: two for each node that a cluster may
-// have. A node whose request is dropped repeats it.
+// barriersMax limits the open requests to two for each node of the largest possible cluster. A node whose
+// request is dropped repeats it.
 const barriersMax = 1024
 
-// Barrier calls done when no operation on the disks that was admitted under a lower VVer can newly
-// take effect through this node. From its Apply of that VVer on, the node refuses such
-// operations. Those that it had admitted are committed by then, and those of an earlier head too
-// (R10). There is at least one disk, and all have the same gmap.
+// Barrier calls done when no operation on the disks that was admitted under a lower VVer can still take
+// effect through this node. The node refuses such operations once it has applied the new VVer. When done is
+// called, the operations that it admitted earlier are committed, and so are those of earlier heads (R10).
+// There must be at least one disk, and all disks must have the same gmap.
 //
-// done gets the links of that gmap that this node is a member of, with the Ver under which that
-// holds. It is called at most once, without locks, and not before all VVers have been applied here.
-// It is not called if an earlier request for the same barrier is still open. After Times.Barrier
-// the request is forgotten.
+// done receives this node's links of that gmap, each with the Ver under which the guarantee holds. It is
+// called at most once, without locks, and not before all VVers have been applied here. It is not called if an
+// earlier request for the same barrier is still open, or if the request expires after Times.Barrier.
 func (s *Server) Barrier(id BarrierID, disks []DiskVer, done func([]LinkVer)) {
 	now := s.now()
 	q := &barrierRequest{id: id, disks: disks, until: now + s.c.Times.Barrier, done: done}
@@ -81,7 +80,7 @@ func (s *Server) Barrier(id BarrierID, disks []DiskVer, done func([]LinkVer)) {
 	s.startBarrier(q)
 }
 
-// forgetBarriers removes the requests that are answered or too old. s.mu is held.
+// forgetBarriers removes answered and expired requests. s.mu is held.
 func (s *Server) forgetBarriers(now time.Duration) {
 	s.barriers = slices.DeleteFunc(s.barriers, func(q *barrierRequest) bool {
 		if q.until <= now {
@@ -91,7 +90,7 @@ func (s *Server) forgetBarriers(now time.Duration) {
 	})
 }
 
-// startBarrier asks the members as soon as the state of that version has been applied.
+// startBarrier passes the request to the members, unless the disks' new versions have not been applied yet.
 func (s *Server) startBarrier(q *barrierRequest) {
 	s.mu.Lock()
 	gmap := q.begin(s.view.Load())
@@ -144,7 +143,7 @@ func (q *barrierRequest) begin(v *view) (gmap *placement.GMap) {
 	return gmap
 }
 
-// barrierAnswered takes the answer of a member. With the last one the node answers.
+// barrierAnswered records a member's answer and completes the request after the last one.
 func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	s.mu.Lock()
 	if a != nil {
@@ -162,9 +161,9 @@ func (s *Server) barrierAnswered(q *barrierRequest, a *answer) {
 	}
 }
 
-// answered returns what this node can answer when its members have answered: for each link the
-// least version, if all of its members in sync have answered. A member whose brick is not open may
-// have records in doubt, which count if it is in sync.
+// answered combines the members' answers. It returns each link for which all of this node's members in sync
+// have answered, with the lowest version among the answers. A member in sync whose brick is not open cannot
+// be skipped, because its records in doubt may still be committed.
 func (v *view) answered(by []answer) (links []LinkVer) {
 	slices.SortFunc(by, func(a, b answer) int { return cmp.Or(compareLinks(a.Link, b.Link), cmp.Compare(a.Ver, b.Ver)) })
 	for i, x := range by {
@@ -211,7 +210,7 @@ func (l *linkMember) recountBarriers() {
 	}
 }
 
-// leaveBarriers tells the barriers that a task is not in flight any more.
+// leaveBarriers notifies the barriers that a task has completed.
 func (l *linkMember) leaveBarriers(t *task) {
 	if len(l.barriers) == 0 {
 		return
@@ -224,8 +223,9 @@ func (l *linkMember) leaveBarriers(t *task) {
 	l.checkBarriers()
 }
 
-// checkBarriers ends the barriers that need not wait any more. An open link has committed all that
-// its earlier heads admitted, and a member that is out of sync has no record that will ever count.
+// checkBarriers completes the barriers that have nothing left to wait for. That is safe in two cases: an open
+// link has committed everything that earlier heads admitted, and the records of a member out of sync cannot
+// newly take effect.
 func (l *linkMember) checkBarriers() {
 	switch l.m.State() {
 	case link.Open, link.Leaving, link.Out:

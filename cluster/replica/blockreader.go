@@ -12,30 +12,30 @@ import (
 	"petal/placement"
 )
 
-// blockReader reads whole blocks of a task's chunk: for a Read, or the rest of the blocks that a
-// small write changes in part. If blocks are missing here or can't be read, the head gets them from
-// another member in sync, and any other member sends the reader to the head. Sealed blocks any member
-// reads from their shards, and referenced ones from their source.
+// blockReader reads whole blocks of a task's chunk, for a Read or for the read-modify-write of partial
+// blocks. If blocks are missing or unreadable here, the head fetches them from another member in sync,
+// whereas other members redirect the reader to the head. Any member can read sealed blocks from their shards
+// and referenced blocks from their source.
 //
 //	MayRead -> brick -> StillMayRead -> then
 //	   ^         |            |
-//	   |         '-- lacking: fetch from others, one after another; then shards; then the source
-//	   '----------------------' no: the link has changed during the read
+//	   |         '-- unavailable: try other members in turn, then shards, then the source
+//	   '----------------------' no: the link changed during the read
 type blockReader struct {
 	t        *task
 	rd       brick.ReadOp
 	then     func(*task)
-	onShards func(*shard.Blocks, bool) // takeShards
+	onShards func(*shard.Blocks, bool) // takeShards, bound once
 	spare    cache.Refs                // memory for merge
 
-	gate       *readGate         // open when the read began; nil: the machine was asked
-	ver        uint64            // under which MayRead said yes
-	head       bool              // this node was head then
-	lacking    placement.Mask    // still to be fetched from other members
+	gate       *readGate         // gate through which the read started; nil if the machine was asked
+	ver        uint64            // version under which the read was allowed
+	head       bool              // this member was the head at that time
+	lacking    placement.Mask    // blocks still to be fetched from other members
 	toAsk      placement.Members // members that have not been asked yet
 	unanswered bool              // a member that was asked has not answered
-	fetched    shard.Blocks      // from other members, and from shards
-	reference  *meta.Reference   // of the chunk, or nil
+	fetched    shard.Blocks      // blocks from other members and from shards
+	reference  *meta.Reference   // the chunk's reference, or nil
 	failed     *placement.Seals  // seals whose shards the previous attempt could not read
 }
 
@@ -50,8 +50,8 @@ func (x *blockReader) reset() {
 	x.rd.Lineage, x.rd.Err, x.then, x.gate, x.failed, x.reference = nil, nil, nil, nil, nil, nil
 }
 
-// start reads count blocks from first on. It calls then with the blocks in rd.Bufs, unless the task
-// has ended with an error.
+// start reads count blocks beginning at first. On success it calls then, with the blocks in rd.Bufs.
+// Otherwise it answers the task with an error.
 func (x *blockReader) start(first, count int, then func(*task)) {
 	x.rd.First, x.rd.Count, x.then = first, count, then
 	if x.t.op.Kind == Read && x.enterGate() {
@@ -61,7 +61,7 @@ func (x *blockReader) start(first, count int, then func(*task)) {
 	x.restart()
 }
 
-// enterGate begins a read without the mutex, if the read gate is open.
+// enterGate reports whether the read gate allows the read to start without the mutex.
 func (x *blockReader) enterGate() bool {
 	t := x.t
 	g := t.l.readGate.Load()
@@ -72,7 +72,6 @@ func (x *blockReader) enterGate() bool {
 	return true
 }
 
-// issue starts the read of the brick.
 func (x *blockReader) issue() {
 	t := x.t
 	x.reference, x.rd.Lineage = t.d.referenceAt(t.op.Key.Chunk)
@@ -104,9 +103,9 @@ func (x *blockReader) restart() {
 	}
 }
 
-// allowed reports whether the task may read now (R4, R5). A task that will write must be at the
-// head, because what it reads becomes part of what it writes, and an open head has everything that
-// was ever committed (R10).
+// allowed reports whether the task may read now (R4, R5). A task that will write must run on the head,
+// because the data that it reads becomes part of the write, and only an open head is sure to have every
+// committed record (R10).
 func (x *blockReader) allowed(now time.Duration) wire.Status {
 	t, l := x.t, x.t.l
 	write := t.op.Kind != Read
@@ -133,7 +132,7 @@ func (x *blockReader) allowed(now time.Duration) wire.Status {
 	}
 }
 
-// read continues when the brick has answered.
+// read handles the result of the brick's read.
 func (x *blockReader) read() {
 	t := x.t
 	t.s.meter.end()
@@ -183,8 +182,7 @@ func (x *blockReader) fetch() {
 			x.fetch()
 			return
 		}
-		// That member has a record of these blocks in doubt: the read waits for a
-		// moment and starts again.
+		// The member has a record for these blocks in doubt. Wait briefly and start over.
 		x.dropFetched()
 		x.rd.Bufs.Release()
 		t.l.lock()
@@ -196,7 +194,7 @@ func (x *blockReader) fetch() {
 	}})
 }
 
-// readShards gets the blocks that are sealed, and ends the read.
+// readShards reads the sealed blocks, if any, and then completes the read.
 func (x *blockReader) readShards() {
 	if t := x.t; x.rd.Seals.Mask != 0 {
 		if lost := x.rd.Seals.Lost(); lost != 0 {
@@ -209,7 +207,7 @@ func (x *blockReader) readShards() {
 	x.complete(0)
 }
 
-// endLost ends a read that has met blocks which are marked as lost.
+// endLost fails a read of blocks that are marked as lost.
 func (x *blockReader) endLost(lost placement.Mask) {
 	t := x.t
 	x.dropFetched()
@@ -256,9 +254,9 @@ func (x *blockReader) complete(lost placement.Mask) {
 	x.readSource()
 }
 
-// endIncomplete fails a read with unavailable blocks. They are a medium error only if every member that may
-// hold them has reported that it does not. That means the members in sync and, for blocks missing here, also
-// those out of sync that are not blank.
+// endIncomplete fails a read with unavailable blocks. The status is a medium error only if every member that
+// may hold the blocks has reported that it does not. Those are the members in sync and, for blocks missing
+// here, also the members out of sync that are not blank.
 func (x *blockReader) endIncomplete() {
 	t := x.t
 	if x.unanswered || t.l.memberUnreachable() || x.rd.Missing&x.lacking != 0 && t.l.mayReturn() {
@@ -273,7 +271,7 @@ func (x *blockReader) endIncomplete() {
 	t.reply(wire.Medium)
 }
 
-// merge puts the fetched blocks in the place of those that were lacking.
+// merge replaces the unavailable blocks in rd.Bufs with the fetched ones.
 func (x *blockReader) merge() {
 	old, bufs := x.rd.Bufs, x.spare
 	i := x.rd.First
@@ -297,9 +295,9 @@ func (x *blockReader) dropFetched() {
 	x.lacking, x.toAsk, x.unanswered = 0, 0, false
 }
 
-// stillValid reports whether what was read may be used. A read gate that is open under the same
-// version as before has been open all the time: whatever closes it, even a lapsed lease, ends with
-// a new version.
+// stillValid reports whether the data that was read may be used. If the read gate is open under the same
+// version as at the start, it has been open throughout: after any closure, even by a lapsed lease, only a new
+// version reopens it.
 func (x *blockReader) stillValid(now time.Duration) bool {
 	l := x.t.l
 	if g := x.gate; g != nil {
@@ -312,7 +310,7 @@ func (x *blockReader) stillValid(now time.Duration) bool {
 	return !l.closed && l.m.StillMayRead(x.ver, now)
 }
 
-// finish gives the task what was read, if it is still valid (R5).
+// finish passes the data to the task if the read is still valid (R5), and otherwise starts over.
 func (x *blockReader) finish() {
 	t := x.t
 	now := t.s.now()

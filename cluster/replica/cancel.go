@@ -5,14 +5,14 @@ import (
 	"petal/placement"
 )
 
-// Cancel ends the operation id on a chunk permanently (R12). done gets its outcome:
+// Cancel settles the outcome of the operation id on a chunk permanently (R12). done receives one of:
 //
 //	OK                           the operation has taken effect
-//	Canceled                     it never did and never will, here or on any other member
-//	NotReady, NoLease, Redirect  nothing is known yet; head is the server to ask instead, 0 if unknown
+//	Canceled                     it has not taken effect and never will, on any member
+//	NotReady, NoLease, Redirect  the outcome is unknown; head is the node to ask instead, 0 if unknown
 //
-// Only the head of an open link can decide that: it has committed every record that may have taken
-// effect anywhere (R10). done is called once, without locks, before Cancel returns or later.
+// Only the head of an open link can decide, because it has committed every record that may have taken effect
+// anywhere (R10). done is called once, without locks, possibly before Cancel returns.
 func (s *Server) Cancel(id placement.OpID, key placement.Key, done func(st wire.Status, head placement.NodeID)) {
 	l, known := s.memberOf(key)
 	if !known {
@@ -69,14 +69,14 @@ func (l *linkMember) cancel(id placement.OpID, done func(wire.Status, placement.
 		return wire.OK, false
 	}
 	l.s.tombstones.add(id, now, l.store.history.keep())
-	l.retryParked() // if the operation waits, it gets its answer
+	l.retryParked() // answer the operation if it is parked
 	return wire.Canceled, false
 }
 
-// canceled reports whether the operation was cancelled before it was admitted.
+// canceled reports whether the operation was canceled before it was admitted.
 func (s *Server) canceled(id placement.OpID) bool { return s.tombstones.has(id) }
 
-// cancelFor cancels an operation of another node.
+// cancelFor handles a Cancel message from another node.
 func (s *Server) cancelFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.CancelReply, Op: m.Op, Key: m.Key, Link: m.Link}
 	if m.Op.Coordinator != uint32(from) {

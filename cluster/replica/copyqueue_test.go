@@ -45,13 +45,13 @@ func TestCopyingYieldsToHosts(t *testing.T) {
 		}
 		d := &busiest{spy: w.nodes[0].s.stores[0].Store.(spy)}
 		w.nodes[0].s.stores[0].Store = d
-		w.run(2 * hostsFor)
+		w.run(2 * hostActiveFor)
 		stop := false
 		var work func()
 		work = func() {
 			if !stop {
 				w.read(w.nodes[0], w.chunkOf(0, 0), 0, 4096)
-				w.after(hostsFor/4, work)
+				w.after(hostActiveFor/4, work)
 			}
 		}
 		if hosts {

@@ -10,23 +10,24 @@ import (
 	"petal/placement"
 )
 
-// A node leaves a link when its slot is emptied or given to another node. It starts afresh in a
-// link when its data are invalid (R14), as when it has just been added. In both cases nothing
-// of the old member may meet the new one:
+// A node leaves a link when its slot is emptied or given to another node. It starts over in a link when its
+// data is invalid (R14), for example because it has just been added. In both cases a new member must not see
+// any state of the old one, so the node takes these steps:
 //
-//	the member closes -> its records in doubt are given up -> the link's data are
-//	discarded -> if the server is still a member of the link, it makes a new one
+//  1. It closes the member and abandons its records in doubt.
+//  2. It discards the link's data.
+//  3. If the node still belongs to the link, it creates a new member.
 //
-// Until then operations are sent to other nodes. After a crash in between, the next start
-// discards the rest: the data of links that name this node as blank, or not at all.
+// Meanwhile operations are redirected to other nodes. If the node crashes in between, the next start discards
+// the data of all links that list this node as blank or not at all.
 
-// continues reports whether the member continues under a new configuration.
+// continues reports whether the member survives the change to configuration v.
 func (l *linkMember) continues(v *linkView) bool {
 	return v.self == l.self && v.brick == l.store.number && (!v.blank() || v.config.Ver == l.blankVer)
 }
 
-// quit stops a member. It calls then once the member's remaining work reaches the brick only through the
-// journal, in order.
+// quit stops a member. It calls then once all of the member's remaining work is in the brick's journal, which
+// preserves its order.
 func (l *linkMember) quit(then func()) {
 	l.lock()
 	l.close()
@@ -34,14 +35,13 @@ func (l *linkMember) quit(then func()) {
 		l.afterUnlock = append(l.afterUnlock, func() { l.s.barrierAnswered(b.q, nil) })
 	}
 	l.barriers = nil
-	l.answerInFlight(wire.NotReady) // the others may commit it
+	l.answerInFlight(wire.NotReady) // the other members may still commit them
 	l.onQuit = then
 	l.abandonAll()
 	l.unlockAndRun()
 }
 
-// abandonAll gives up the records of a member that has quit, as soon as all of them are durable.
-// The mutex is held.
+// abandonAll abandons the records of a member that has quit, once all of them are durable. The mutex is held.
 func (l *linkMember) abandonAll() {
 	if l.onQuit == nil || l.writing > 0 {
 		return
@@ -56,7 +56,7 @@ func (l *linkMember) abandonAll() {
 		}
 		l.tasks[i] = nil
 		ended = append(ended, t)
-		if !t.ackedEarly { // else it is committed in the brick
+		if !t.ackedEarly { // a record that was acknowledged early is already committed in the brick
 			records = append(records, t.rec)
 		}
 	}
@@ -70,8 +70,8 @@ func (l *linkMember) abandonAll() {
 	})
 }
 
-// abandon gives up records in doubt, the last of each bucket first. It calls done when that is
-// durable, or never will be.
+// abandon discards records in doubt, newest first within each bucket. It calls done when that is durable or
+// has failed.
 func (st *store) abandon(records []*brick.Record, done func()) {
 	slices.SortFunc(records, func(a, b *brick.Record) int {
 		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(b.Ver, a.Ver), cmp.Compare(b.Seq, a.Seq))
@@ -89,18 +89,18 @@ func (st *store) abandon(records []*brick.Record, done func()) {
 	one(nil)
 }
 
-// leftover is a link of which a brick still has data or records.
+// leftover is a link whose data or records must be removed from a brick.
 type leftover struct {
 	id     placement.LinkID
 	store  *store
-	member *linkMember // nil: the link has none there
+	member *linkMember // nil if the link has no member on the brick
 }
 
-// discardLink ends the member, if there is one, and discards what the brick has of the link. The
-// store's leaving lists the link until that is done.
+// discardLink stops the member, if any, and discards the link's data on the brick. The link stays in
+// store.leaving until that completes.
 func (s *Server) discardLink(x leftover) {
 	s.c.Log.Info("discarding the local copy of a link", "link", x.id, "brick", x.store.number)
-	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // it may wait for the drive
+	then := func() { s.c.Clock.AfterFunc(0, func() { s.discardData(x.id, x.store) }) } // discardData may block on the drive
 	if x.member != nil {
 		x.member.quit(then)
 		return
@@ -128,7 +128,7 @@ func (s *Server) discardData(id placement.LinkID, st *store) {
 	})
 }
 
-// discarded lets the node start afresh in a link, if the link still is stored on it.
+// discarded completes discardLink, and creates a new member if the link is still assigned to the brick.
 func (s *Server) discarded(id placement.LinkID, st *store) {
 	if s.closed.Load() {
 		return
@@ -145,8 +145,8 @@ func (s *Server) discarded(id placement.LinkID, st *store) {
 	s.updateMembers(v)
 }
 
-// leftBehind returns the links for which a newly opened brick has data or records in doubt although they are
-// not assigned to it, provided that the data is certainly older than the cluster state. s.mu is held.
+// leftBehind returns the links that have data or records in doubt on a newly opened brick but are not
+// assigned to it. It returns a link only if its data is certainly older than the cluster state. s.mu is held.
 func (s *Server) leftBehind(st *store, v *view) (left []placement.LinkID) {
 	if st.leftoversFound {
 		return nil

@@ -23,37 +23,36 @@ type Server struct {
 	notifyMu sync.Mutex // serializes notifications, so that all members see changes in one order; locked first
 	latency  latencyMonitors
 
-	mu            sync.Mutex                         // of what follows; taken before a member's
-	stores        []*store                           // the bricks, the first one first; replaced, not modified
-	members       map[placement.LinkID][]*linkMember // two while a link moves between bricks, and operations go to the first; replaced, not modified
-	order         []*linkMember                      // by LinkID
+	mu            sync.Mutex                         // guards the fields below; locked before a member's mutex
+	stores        []*store                           // the bricks, starting with brick 0; copy-on-write
+	members       map[placement.LinkID][]*linkMember // two while a link moves between bricks, of which the first gets the operations; copy-on-write
+	order         []*linkMember                      // all members, sorted by LinkID
 	routes        map[uint32]routeTable              // by gmap
-	up            map[placement.NodeID]uint64        // incarnations of the nodes that are up, this one among them
+	up            map[placement.NodeID]uint64        // incarnations of the nodes that are up, including this one
 	lease         leaseGrant
-	awaitingState []*task           // wait for a newer cluster state
-	barriers      []*barrierRequest // not answered yet
+	awaitingState []*task           // tasks waiting for a newer cluster state
+	barriers      []*barrierRequest // unanswered requests
 	waitTimer     times.Timer
 
 	loopback       loopback
 	tombstones     tombstones
 	fill           throttle
-	earlyMarksRate throttle // chunks per second that are listed for blank members
+	earlyMarksRate throttle // limits the chunks per second that are listed for blank members
 	earlyMarks     earlyMarksQueue
 	lastHostIO     atomic.Int64  // time of the latest host I/O on this node
 	copyIn         copyQueue     // limits the chunks that are copied to this node
-	copyOut        copyQueue     // and those that are read for others
-	damaged        atomic.Uint64 // messages whose data did not match their sums
-	repaired       atomic.Uint64 // blocks
+	copyOut        copyQueue     // limits the chunks that are read for copies to other nodes
+	damaged        atomic.Uint64 // number of messages with checksum errors
+	repaired       atomic.Uint64 // number of repaired blocks
 }
 
-// leaseGrant is this node's lease (R5).
 type leaseGrant struct {
 	until time.Duration
 	index uint64 // raft index at which the lease takes effect
 }
 
-// New returns a Server that takes over what is in Config.Recovery. It serves nothing until Apply
-// and SetLease have given it the cluster state and a lease.
+// New returns a Server that resumes from Config.Recovery. It serves nothing until it has a cluster state
+// (Apply) and a lease (SetLease).
 func New(c Config) *Server {
 	c.setDefaults()
 	s := &Server{c: c, members: map[placement.LinkID][]*linkMember{}, routes: map[uint32]routeTable{}, up: map[placement.NodeID]uint64{c.Self: c.Incarnation}}
@@ -67,8 +66,8 @@ func New(c Config) *Server {
 
 func (s *Server) now() time.Duration { return s.c.Clock.Now() }
 
-// Do carries out an operation and calls op.Done with its outcome, before it returns or later. A
-// write with status OK is durable on all members in sync, unless op.Lazy was set.
+// Do performs an operation and calls op.Done with the outcome, possibly before Do returns. A write with
+// status OK is durable on all members in sync, unless op.Lazy was set.
 func (s *Server) Do(op *Op) {
 	op.Result = Result{Bufs: op.Bufs[:0]}
 	if !op.valid() {
@@ -83,15 +82,15 @@ func (s *Server) Do(op *Op) {
 	s.route(t)
 }
 
-// answer ends an operation that has no task.
+// answer completes an operation without involving a task.
 func (s *Server) answer(op *Op, st wire.Status) {
 	op.Status = st
 	s.meter.fill(&op.Load)
 	op.Done(op)
 }
 
-// route finds the member that a task is for and starts it. If the coordinator has seen a newer
-// state than this node, the task waits for that state (R1).
+// route finds the task's member and starts the task. If the coordinator has seen a newer cluster state than
+// this node, the task waits for that state (R1).
 func (s *Server) route(t *task) {
 	op := t.op
 	v := s.view.Load()
@@ -131,14 +130,13 @@ func (s *Server) route(t *task) {
 	t.begin()
 }
 
-// replyRead answers a read with its data.
 func (t *task) replyRead() {
 	op, rd := t.op, &t.reader.rd
 	op.Bufs, rd.Bufs = rd.Bufs, op.Bufs
 	t.reply(wire.OK)
 }
 
-// awaitState has a task wait for a newer state, up to maxWait.
+// awaitState makes a task wait up to maxWait for a newer cluster state.
 func (s *Server) awaitState(t *task) {
 	now := s.now()
 	s.mu.Lock()
@@ -157,7 +155,7 @@ func (s *Server) awaitState(t *task) {
 // maxWait is how long an operation waits for an imminent change before it is answered.
 func (s *Server) maxWait() time.Duration { return s.c.Times.Admission / 2 }
 
-// retryAwaiting routes the tasks again that waited for a newer state.
+// retryAwaiting routes the tasks in awaitingState again.
 func (s *Server) retryAwaiting() {
 	s.mu.Lock()
 	ts := s.awaitingState
@@ -168,7 +166,7 @@ func (s *Server) retryAwaiting() {
 	}
 }
 
-// armWaitTimer sets the timer that ends waits which are too long. s.mu is held.
+// armWaitTimer schedules retryWaiting. s.mu is held.
 func (s *Server) armWaitTimer() {
 	if s.waitTimer != nil || s.closed.Load() {
 		return
@@ -176,8 +174,7 @@ func (s *Server) armWaitTimer() {
 	s.waitTimer = s.c.Clock.AfterFunc(s.maxWait()/4, s.retryWaiting)
 }
 
-// retryWaiting tries all waiting operations again. Those that have waited for too long get an
-// answer.
+// retryWaiting retries all waiting operations, and fails those that have timed out.
 func (s *Server) retryWaiting() {
 	s.mu.Lock()
 	s.waitTimer = nil
@@ -192,8 +189,9 @@ func (s *Server) retryWaiting() {
 	}
 }
 
-// park has a task wait until the machine opens, or for a moment. It returns admitted, or NotReady
-// if the task has waited for maxWait. The mutex is held.
+// park makes a task wait until the machine opens or a short time has passed. It returns admitted if the task
+// is parked, and otherwise the status with which to fail it. A task waits at most maxWait in total. The mutex
+// is held.
 func (l *linkMember) park(t *task, retry func(*task), now time.Duration) wire.Status {
 	switch {
 	case l.closed:
@@ -225,7 +223,7 @@ func (l *linkMember) retryParked() {
 	}
 }
 
-// mayServe returns OK if the machine serves, as head if asHead is set.
+// mayServe returns OK if the machine is serving and, if asHead is set, is the head.
 func (l *linkMember) mayServe(now time.Duration, asHead bool) wire.Status {
 	switch v := l.m.MayRead(0, false, now); {
 	case l.closed:
@@ -238,7 +236,7 @@ func (l *linkMember) mayServe(now time.Duration, asHead bool) wire.Status {
 	return wire.OK
 }
 
-// refusal returns the status of an operation that the machine does not admit.
+// refusal converts the machine's refusal to a status.
 func (l *linkMember) refusal(v link.Verdict) wire.Status {
 	switch v {
 	case link.GoToHead, link.OutOfDate:
@@ -249,8 +247,7 @@ func (l *linkMember) refusal(v link.Verdict) wire.Status {
 	return wire.NotReady
 }
 
-// head returns the link's head, as far as this node knows, and the version under which it is
-// head.
+// head returns the link's head and version, as far as this node knows them.
 func (l *linkMember) head() (placement.NodeID, uint64) {
 	if l == nil {
 		return 0, 0

@@ -1,12 +1,11 @@
-// Package replica runs this node's link members. It receives
-// operations on chunks, from coordinators here and on other nodes, and carries
-// them out on all members of the chunk's link, or on none.
+// Package replica runs the link members of one node. It receives operations on chunks from coordinators on
+// this and other nodes, and performs each operation on all members of the chunk's link or on none.
 //
 //	coordinator: Do                other members: Receive
 //	        |                              |
 //	   dedupe R12, age R13                 |
 //	   lease R5, vver R1                   |
-//	   block lock, rest of the block       |
+//	   block lock, read-modify-write       |
 //	        |                              |
 //	        v      one mutex per link      v
 //	   +---------------------------------------+      Send
@@ -14,21 +13,20 @@
 //	   +---------------------------------------+
 //	        |  Append, Commit, Abandon     ^ durable
 //	        v                              |
-//	              brick of this server
+//	              a brick of this node
 //
-// The decisions are made by link.Machine, which knows neither data nor disks. The
-// cluster state comes by Apply and SetLease from package meta. This package handles
-// the data: it reads the rest of the blocks that a small write changes in part,
-// compares, keeps the members' journals in the order of the stamps, copies what a
-// member lacks (R9), and answers.
+// A link.Machine ("the machine") makes the protocol's decisions, but never sees data or disks. This package
+// is its shell and handles the data: it does the read-modify-write for partial blocks and for COMPARE AND
+// WRITE, appends records to the journal in stamp order, copies the blocks that a member lacks (R9), and sends
+// the replies. The cluster state and the lease come from package meta, through Apply and SetLease.
 //
-// It is not the coordinator: it sees one chunk at a time, and knows nothing of
-// commands, initiators or reservations. It only knows that a virtual disk has a
-// VVer, and that operations of an older one must not take effect any more.
+// This package is not the coordinator. It sees one chunk at a time and knows nothing about commands,
+// initiators or reservations. It knows only that a disk has a version (VVer), and that an operation with an
+// older version must not take effect.
 //
-// The package works by callbacks. It has no goroutine, takes the time from a
-// Clock, and gives the same answers in the same order for the same calls. All
-// methods may be called from any goroutine. No callback is made under a lock.
+// The package uses callbacks and starts no goroutines. It takes the time from a Clock and is deterministic:
+// the same calls give the same results in the same order. All methods may be called from any goroutine.
+// Callbacks run without locks held.
 //
-// The rules R1 to R14 are in docs/internals/protocol.md.
+// The rules R1 to R14 are described in docs/internals/protocol.md.
 package replica

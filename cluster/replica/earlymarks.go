@@ -12,21 +12,20 @@ import (
 	"petal/placement"
 )
 
-// earlyMarks tells a blank member what there is to copy before it rejoins (R9). The member has to
-// copy all of each bucket, and to list that takes tenths of a second where a bucket has much. If
-// the list were part of the sync point, the writes of the bucket would wait for it. So the member's
-// Rejoin waits instead:
+// earlyMarks sends a blank member the lists of blocks to copy before it rejoins (R9). The member must copy
+// every bucket in full, and listing a large bucket takes tenths of a second. If the list were part of the
+// sync point, the bucket's writes would be blocked for that long. So the head delays the member's Rejoin
+// instead:
 //
 //	member -> head    Rejoin
-//	head   -> member  bucket by bucket: a list of all that is here; the head remembers up to
-//	                  which record each list goes
-//	head              gives the Rejoin to the machine, which sets the sync points: what is
-//	                  left to list are the blocks of the records since then
+//	head   -> member  for each bucket, a list of all its blocks; the head notes the
+//	                  last record that the list covers
+//	head              passes the Rejoin to the machine; each sync point then lists only
+//	                  the blocks of later records
 //
-// A list that names too much does no harm, because the member has nothing. If the member has been
-// away meanwhile, or there is a new version, it gets all lists again. A node sends the lists of
-// one link after another: they take CPU that hosts need, and so the sync points of its links do not
-// all come at a time either.
+// Extra blocks in a list are harmless, because the member has no data. If the member disconnects or the
+// version changes, the head sends all lists again. A node sends the lists for one link at a time, because
+// listing takes CPU time from hosts, and because this spreads out the sync points of its links.
 type earlyMarks struct {
 	l        *linkMember
 	member   placement.Member
@@ -34,19 +33,19 @@ type earlyMarks struct {
 	msg      link.Msg // the Rejoin
 	complete bool
 
-	upTo   map[placement.Bucket]placement.Stamp // the list has all that was committed up to there
-	bucket placement.Bucket                     // being listed
-	begun  bool                                 // a part of its list has been sent
+	upTo   map[placement.Bucket]placement.Stamp // last committed record that each bucket's list covers
+	bucket placement.Bucket                     // the bucket being sent
+	begun  bool                                 // part of its list has been sent
 	marks  []brick.Mark                         // the rest of its list
 }
 
 const (
-	// earlyMarksPerSecond is how many chunks a node lists in a second, for all members together: each
-	// member's brick has to write every one down.
+	// earlyMarksPerSecond limits the chunks that a node lists per second for all members together, because
+	// the receiving bricks have to store a mark for every chunk.
 	earlyMarksPerSecond = 50_000
 )
 
-// holdRejoin reports whether a member's Rejoin has to wait for its lists. The mutex is held.
+// holdRejoin reports whether a member's Rejoin must wait until its lists are sent. The mutex is held.
 func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	c := l.m.Config()
 	if msg.Kind != link.MsgRejoin || msg.Ver != l.ver || !msg.First || !msg.Last || l.closed || l.m.State() != link.Open || !l.m.Head() ||
@@ -64,7 +63,7 @@ func (l *linkMember) holdRejoin(from placement.Member, msg *link.Msg) bool {
 	return !x.complete
 }
 
-// earlyMarksQueue has the links for which a node has lists to send. It works on the first one.
+// earlyMarksQueue holds the links for which this node has lists to send, and serves them in order.
 type earlyMarksQueue struct {
 	mu      sync.Mutex
 	waiting []*earlyMarks // if not empty, next is running or scheduled
@@ -94,9 +93,9 @@ func (q *earlyMarksQueue) next() {
 	}
 }
 
-// sendNext sends the next part of the lists. When all are sent, it gives the Rejoin to the machine.
-// It returns when to continue, or that this link is finished. The mutex is not held, because the map
-// has to be read.
+// sendNext sends the next part of the lists, or passes the Rejoin to the machine after the last part. It
+// returns the delay before the next call, or over if the link should leave the queue. The mutex is not held,
+// because the brick's map has to be read.
 func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 	l, s := x.l, x.l.s
 	l.lock()
@@ -132,7 +131,7 @@ func (x *earlyMarks) sendNext() (pause time.Duration, over bool) {
 			if !x.begun {
 				x.bucket++
 			}
-		} else { // the connection has no room: another link may continue
+		} else { // the connection is congested; give another link a turn
 			s.c.Clock.AfterFunc(10*time.Millisecond, func() { s.earlyMarks.add(x) })
 			over = true
 		}
@@ -154,7 +153,7 @@ func (x *earlyMarks) list() bool {
 		}
 		marks, _, err := l.allBlocks(x.bucket, true, nil)
 		if err != nil {
-			continue // it will be listed with the sync point
+			continue // the sync point will list this bucket
 		}
 		x.marks = marks
 		l.lock()
@@ -165,8 +164,8 @@ func (x *earlyMarks) list() bool {
 	return false
 }
 
-// since returns the blocks of the records that came after a member's lists. It returns false if the
-// member has not got all lists, or if some of the records are forgotten. The mutex is held.
+// since returns the blocks of the records that were committed after the lists were made. It returns false if
+// the member has not received all lists, or if the history lacks some of the records. The mutex is held.
 func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
 	if x == nil || !x.complete || x.member != e.Member || x.ver != e.Ver {
 		return nil, false
@@ -178,9 +177,9 @@ func (x *earlyMarks) since(e *link.Effect) (marks []brick.Mark, ok bool) {
 	return marks, ok
 }
 
-// learnEarlyMarks takes the list that a head sends to a blank member. With the first part of a
-// bucket's list, all that the member has of the bucket counts as missing, too.
-func (l *linkMember) learnEarlyMarks(from placement.Member, m *wire.Message) {
+// receiveEarlyMarks stores a list that the head has sent to this blank member. With the first part of a
+// bucket's list, it also marks all of this member's own blocks of the bucket as missing.
+func (l *linkMember) receiveEarlyMarks(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 0)
 	if !ok {
 		return
@@ -194,7 +193,7 @@ func (l *linkMember) learnEarlyMarks(from placement.Member, m *wire.Message) {
 		marks = append(marks, own...)
 	}
 	l.lock()
-	if l.mayLearn(from, m) && l.m.Config().Blank.Has(l.self) {
+	if l.acceptsHandover(from, m) && l.m.Config().Blank.Has(l.self) {
 		l.addMissing(m.Bucket, marks)
 	}
 	l.unlockAndRun()

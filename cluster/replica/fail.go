@@ -5,14 +5,12 @@ import (
 	"petal/cluster/wire"
 )
 
-// A brick that has failed takes no record any more, and what it holds is unknown. Its links continue
-// with the other copies: the machine closes permanently and complains of itself until it is excluded
-// (R6). The operations in flight here are answered at once, because the other members decide their
-// outcome (R12), and release their locks. Operations that waited for these locks, and later ones,
-// are refused by admit.
+// A failed brick accepts no more records, and its contents are unknown. Its links continue with the other
+// copies: the machine closes permanently and complains about itself until it is excluded (R6). Operations in
+// flight are answered immediately and release their locks, because the other members decide their outcome
+// (R12). Operations that were waiting for those locks, and all later ones, are refused by admit.
 
-// fail tells the machine that this node's drive has failed, and answers the operations in flight:
-// their outcome is not known here. The mutex is held.
+// fail reports a drive failure to the machine and answers the operations in flight. The mutex is held.
 func (l *linkMember) fail(err error) {
 	if !l.broken {
 		l.broken = true
@@ -22,8 +20,8 @@ func (l *linkMember) fail(err error) {
 	l.step(&link.Event{Kind: link.EventDurable, Failed: true})
 }
 
-// answerInFlight answers the operations in flight with st and releases their locks. Their outcome
-// will not be known here. The mutex is held.
+// answerInFlight answers the operations in flight with st and releases their locks. It is for cases in which
+// this member will never learn their outcome. The mutex is held.
 func (l *linkMember) answerInFlight(st wire.Status) {
 	for _, t := range l.tasks {
 		if t == nil || t.ackedEarly || t.op == nil { // check ackedEarly first: such a task clears op without the mutex
@@ -37,7 +35,7 @@ func (l *linkMember) answerInFlight(st wire.Status) {
 				l.store.locks.Release(&t.lock)
 			}
 			l.s.answer(op, st)
-			t.unuse()
+			t.unref()
 		})
 	}
 }
@@ -63,18 +61,18 @@ func (l *linkMember) checkSpace() {
 // checkDrive detects a drive failure that no write has reported because the link was idle or only read. It
 // also detects that the drive has stopped or resumed responding. The mutex is held.
 func (l *linkMember) checkDrive() {
-	err, silent := l.store.Failed(), l.store.silent.Load()
+	err, silent := l.store.Failed(), l.store.unresponsive.Load()
 	switch {
 	case l.broken:
 	case err != nil:
 		l.fail(err)
-	case silent && !l.silent && l.m.Config().InSync.Has(l.self) && l.m.Config().InSync&^l.filling.With(l.self) != 0:
-		l.silent = true
+	case silent && !l.unresponsive && l.m.Config().InSync.Has(l.self) && l.m.Config().InSync&^l.filling.With(l.self) != 0:
+		l.unresponsive = true
 		l.s.c.Log.Error("leaving a link because the drive is not responding", "link", l.id)
 		l.answerInFlight(wire.Failed)
 		l.step(&link.Event{Kind: link.EventDurable, Failed: true})
-	case !silent && l.silent && (l.m.State() == link.Out || l.m.State() == link.Closed):
-		l.silent = false
+	case !silent && l.unresponsive && (l.m.State() == link.Out || l.m.State() == link.Closed):
+		l.unresponsive = false
 		l.s.c.Log.Info("rejoining a link because the drive is responding again", "link", l.id)
 		l.step(&link.Event{Kind: link.EventRepaired})
 	}

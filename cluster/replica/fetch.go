@@ -12,7 +12,7 @@ import (
 	"petal/placement"
 )
 
-// fetch asks another member for blocks.
+// fetch is a request for blocks from another member.
 type fetch struct {
 	l     *linkMember
 	to    placement.Member
@@ -24,21 +24,21 @@ type fetch struct {
 	until time.Duration
 	done  func(*fetch)
 
-	// The answer. Blocks that are in none of data, zeros, seals and bad have never been written.
+	// The reply. Requested blocks that are in none of data, zeros, seals and bad were never written.
 	status wire.Status
 	data   placement.Mask
 	zeros  placement.Mask
 	bad    placement.Mask
 	seals  placement.Seals
 	sum    [placement.BlocksPerChunk]uint32
-	refs   cache.Refs // of data, in order: whole blocks
+	refs   cache.Refs // the whole blocks in data, in order
 }
 
 // codeRaw in a Fetch requests a single epoch. The VVer field of a Fetch carries the floor.
 const codeRaw = 1
 
-// fetch asks a member for blocks. f.done is called once, without the mutex: the
-// references are released when it returns.
+// fetch asks a member for blocks. f.done is called once, without the mutex, and f.refs is released when it
+// returns.
 func (l *linkMember) fetch(f *fetch) {
 	f.l = l
 	l.lock()
@@ -71,7 +71,7 @@ func (l *linkMember) sendFetch(f *fetch) {
 	})
 }
 
-// endFetch ends a request. The mutex is held.
+// endFetch completes a request with status st. The mutex is held.
 func (l *linkMember) endFetch(f *fetch, st wire.Status) {
 	for i, x := range l.fetches {
 		if x == f {
@@ -86,7 +86,7 @@ func (l *linkMember) endFetch(f *fetch, st wire.Status) {
 	}
 }
 
-// endFetches ends the requests for which over returns true. The mutex is held.
+// endFetches fails the requests for which over returns true. The mutex is held.
 func (l *linkMember) endFetches(over func(*fetch) bool) {
 	for i := 0; i < len(l.fetches); {
 		if f := l.fetches[i]; over(f) {
@@ -113,8 +113,8 @@ func (l *linkMember) expireFetches(now time.Duration) {
 	}
 }
 
-// takeBlocks adds the blocks of the answer to got, or to seals, and returns which there are. Zeros come
-// from the pool; a block that has never been written reads as zeros, too.
+// takeBlocks adds the blocks of the reply to got, or to seals if they are sealed, and returns the blocks that
+// it added. Zeroed and unwritten blocks use the pool's zero buffer.
 func (f *fetch) takeBlocks(got *shard.Blocks, seals *placement.Seals) placement.Mask {
 	if f.status != wire.OK {
 		return 0
@@ -127,11 +127,11 @@ func (f *fetch) takeBlocks(got *shard.Blocks, seals *placement.Seals) placement.
 	return f.mask &^ f.bad
 }
 
-// receiveFetched takes the answer to a request.
+// receiveFetched handles the reply to a fetch.
 func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 	if m.Mask|m.Zeros|m.Bad != 0 && m.Status == wire.OK && !m.Verify() || m.Mask != 0 && m.Flags&wire.FlagZero != 0 {
-		l.s.damaged.Add(1) // checksum mismatch
-		return             // the request will time out
+		l.s.damaged.Add(1)
+		return // checksum mismatch; the request will time out
 	}
 	l.lock()
 	for _, f := range l.fetches {
@@ -152,7 +152,7 @@ func (l *linkMember) receiveFetched(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// fetchReply is the answer to another member's request, while its blocks are being read.
+// fetchReply is the state of a reply to another member's fetch while the blocks are read.
 type fetchReply struct {
 	l  *linkMember
 	to placement.Member
@@ -163,8 +163,8 @@ type fetchReply struct {
 	floor  placement.Epoch
 }
 
-// answerFetch answers the request of another member. It gives no block with a record in doubt: the
-// other member may already know that the record is committed (R4).
+// answerFetch handles another member's fetch. It refuses if a record for the blocks is in doubt here, because
+// the other member may already know that the record is committed (R4).
 func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	x := &fetchReply{l: l, to: from, copies: m.Code&codeRaw != 0, floor: placement.Epoch(m.VVer)}
 	x.m = wire.Message{Kind: wire.Fetched, Link: l.id, Ver: m.Ver, Key: m.Key, Index: m.Index}
@@ -193,7 +193,7 @@ func (l *linkMember) answerFetch(from placement.Member, m *wire.Message) {
 	x.begin()
 }
 
-// begin reads the blocks. Reads for copying wait for their turn.
+// begin starts the read. Reads for background copies wait in copyOut.
 func (x *fetchReply) begin() {
 	s := x.l.s
 	if x.copies {
@@ -216,7 +216,7 @@ func (x *fetchReply) send() {
 	x.l.sendTo(x.to, &x.m)
 }
 
-// read sends what was read.
+// read sends the result of the brick's read.
 func (x *fetchReply) read() {
 	s := x.l.s
 	s.meter.end()
@@ -259,7 +259,7 @@ func (x *fetchReply) read() {
 		}
 	}
 	if x.m.Mask == 0 {
-		x.m.Flags |= wire.FlagZero // no data
+		x.m.Flags |= wire.FlagZero
 	} else {
 		x.m.SetSums()
 	}

@@ -24,7 +24,7 @@ func TestUnavailableBlocksStayMissing(t *testing.T) {
 	w.nodes[0].rot(t, data[:512])
 	w.nodes[1].start()
 	w.until("it is let in", 10*time.Second, func() bool { return w.link(link10).config.InSync.Len() == 2 })
-	w.run(backfillSure)
+	w.run(backfillLostAfter)
 	w.opened()
 	for _, n := range w.nodes {
 		x := w.read(n, c, 0, 4096)

@@ -10,17 +10,17 @@ import (
 	"petal/placement"
 )
 
-// A sync point of a link with three copies brings more than the receiver lacks of the bucket (R9):
-// the receiver also learns the bucket's history, and what the other members lack that are out of
-// sync. All of it goes into one journal in the order in which it came, so it is durable when the
-// sync point is. If the receiver becomes head, it can let those members in.
+// In a link with three copies, a sync point carries more than the blocks that the receiver lacks (R9). It
+// also hands over the bucket's history and the marks for the other members that are out of sync, so that the
+// receiver can let those members rejoin if it becomes the head. The receiver writes all of this to one
+// journal in order of arrival, so it is durable when the sync point is.
 //
-//	LinkControl, codeHistory   from u64, then ver u64, seq u64 of each end
+//	LinkControl, codeHistory   from u64, then ver u64 and seq u64 of the last record of each ver
 //	LinkControl, codeMarks     members u8, then marks as in Missing
-//	LinkControl, codeKeep      marks as in Missing: the blocks that the member keeps when the
-//	                           sync point marks all that it has
+//	LinkControl, codeKeep      marks as in Missing: the blocks that the receiver keeps although
+//	                           the sync point marks all its blocks as missing
 
-// handOver sends what goes with a sync point. The mutex is not held.
+// handOver sends the history and marks that accompany a sync point. The mutex is not held.
 func (l *linkMember) handOver(e *link.Effect) bool {
 	l.lock()
 	out := l.slots() &^ l.m.Config().InSync &^ placement.Members(0).With(e.Member)
@@ -71,10 +71,10 @@ func (l *linkMember) sendControl(e *link.Effect, code uint8) bool {
 	return l.sendTo(e.Member, m)
 }
 
-// mayLearn reports whether to accept data that accompanies a sync point. The message may belong to an earlier
+// acceptsHandover reports whether to accept data that accompanies a sync point. The message may belong to an earlier
 // rejoin attempt: under the same version its content is still true, or at worst marks too many blocks. The
 // mutex is held.
-func (l *linkMember) mayLearn(from placement.Member, m *wire.Message) bool {
+func (l *linkMember) acceptsHandover(from placement.Member, m *wire.Message) bool {
 	c := l.m.Config()
 	if l.closed {
 		return false
@@ -88,8 +88,8 @@ func (l *linkMember) mayLearn(from placement.Member, m *wire.Message) bool {
 	return false
 }
 
-// learnHistory takes what sendHistory sent.
-func (l *linkMember) learnHistory(from placement.Member, m *wire.Message) {
+// receiveHistory handles the message from sendHistory.
+func (l *linkMember) receiveHistory(from placement.Member, m *wire.Message) {
 	const most = 256 // far more than a brick keeps
 	if len(m.Body)%16 != 8 || len(m.Body) > 16*most || m.Bucket >= placement.Buckets {
 		return
@@ -104,14 +104,14 @@ func (l *linkMember) learnHistory(from placement.Member, m *wire.Message) {
 		h.Ends = append(h.Ends, s)
 	}
 	l.lock()
-	if l.mayLearn(from, m) {
+	if l.acceptsHandover(from, m) {
 		delete(l.keepBlocks, m.Bucket) // a sync point begins with its history
 		l.store.AddHistory(l.id, m.Bucket, h)
 	}
 	l.unlockAndRun()
 }
 
-// sendKeep tells a member of which blocks of a bucket it has to keep its own data, because they are
+// sendKeep sends a member the blocks of a bucket for which it must keep its own data, because they are
 // missing here.
 func (l *linkMember) sendKeep(e *link.Effect, marks []brick.Mark) bool {
 	l.lock()
@@ -127,14 +127,14 @@ func (l *linkMember) sendKeep(e *link.Effect, marks []brick.Mark) bool {
 	return true
 }
 
-// keepMax bounds the remembered blocks of sendKeep: 32 bytes each.
+// keepMax limits the marks in keepBlocks for one bucket. Each takes 32 bytes.
 const keepMax = 1 << 20
 
-// learnKeep takes what sendKeep sent.
-func (l *linkMember) learnKeep(from placement.Member, m *wire.Message) {
+// receiveKeep handles the message from sendKeep.
+func (l *linkMember) receiveKeep(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 0)
 	l.lock()
-	if ok && l.mayLearn(from, m) && len(l.keepBlocks[m.Bucket])+len(marks) <= keepMax {
+	if ok && l.acceptsHandover(from, m) && len(l.keepBlocks[m.Bucket])+len(marks) <= keepMax {
 		if l.keepBlocks == nil {
 			l.keepBlocks = map[placement.Bucket][]brick.Mark{}
 		}
@@ -143,8 +143,8 @@ func (l *linkMember) learnKeep(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// learnMarks takes what sendOthers sent.
-func (l *linkMember) learnMarks(from placement.Member, m *wire.Message) {
+// receiveMarks handles the message from sendOthers.
+func (l *linkMember) receiveMarks(from placement.Member, m *wire.Message) {
 	marks, ok := parseMarks(m, 1)
 	if !ok {
 		return
@@ -152,7 +152,7 @@ func (l *linkMember) learnMarks(from placement.Member, m *wire.Message) {
 	l.lock()
 	who := placement.Members(m.Body[0]) & l.slots()
 	who &^= l.m.Config().InSync.With(l.self)
-	if who != 0 && l.mayLearn(from, m) {
+	if who != 0 && l.acceptsHandover(from, m) {
 		l.store.AddMarks(l.id, who, marks, l.ver, func(err error) {
 			if err != nil {
 				l.runLocked(func() { l.fail(err) })
@@ -162,7 +162,6 @@ func (l *linkMember) learnMarks(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// appendMarks encodes marks as parseMarks wants them.
 func appendMarks(b []byte, marks []brick.Mark) []byte {
 	for _, x := range marks {
 		b = wire.AppendMark(b, wire.Mark{Key: x.Key, Mask: x.Mask})
@@ -170,7 +169,8 @@ func appendMarks(b []byte, marks []brick.Mark) []byte {
 	return b
 }
 
-// parseMarks decodes a message's marks behind skip bytes; false if they are none.
+// parseMarks decodes the marks that follow the first skip bytes of a message's body. It returns false if they
+// are invalid.
 func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 	if len(m.Body) < skip {
 		return nil, false
@@ -184,7 +184,7 @@ func parseMarks(m *wire.Message, skip int) (marks []brick.Mark, ok bool) {
 	return marks, ok && err == nil
 }
 
-// resendAfter is the least time between two requests to a head to send its records again.
+// resendAfter is the minimum interval between two requests of askResend.
 const resendAfter = 50 * time.Millisecond
 
 // askResend asks the head to resend unacknowledged records (R3) after one arrived damaged. It sends a

@@ -16,12 +16,12 @@ import (
 type Head struct {
 	Link  placement.LinkID
 	Ver   uint64
-	Brick uint32 // on which the link lies here
+	Brick uint32 // number of the brick that stores the link on this node
 
 	l *linkMember
 }
 
-// Heads returns the links that this node leads now, in the order of LinkID.
+// Heads returns the links of which this node is the serving head, sorted by LinkID.
 func (s *Server) Heads() (all []Head) {
 	for _, l := range s.allMembers() {
 		if h := (Head{l.id, l.verNow.Load(), l.store.number, l}); h.Leads() {
@@ -34,14 +34,14 @@ func (s *Server) Heads() (all []Head) {
 // State returns the cluster state under which this node runs operations.
 func (s *Server) State() *meta.State { return s.view.Load().state }
 
-// Leads reports whether the link is open under the version, with a lease. If so it has been all the time
-// since Heads, and the brick has every record that is committed anywhere (R5, R10).
+// Leads reports whether the link is still open under h.Ver, with a lease. If so, it has been open ever since
+// Heads returned h, and the brick has every record that is committed on any member (R5, R10).
 func (h Head) Leads() bool {
 	g := h.l.readGate.Load()
 	return g != nil && g.head && g.ver == h.Ver && h.l.s.now() < g.until
 }
 
-// MissesForGood reports whether blocks are missing here and no member has any of them.
+// MissesForGood reports whether this member has missing blocks and no other member has any of them.
 func (h Head) MissesForGood() bool {
 	missing := uint64(max(0, h.l.store.MissingCount(h.Link)))
 	h.l.lock()
@@ -49,7 +49,7 @@ func (h Head) MissesForGood() bool {
 	return missing > 0 && h.l.backfill.unrecoverable(missing) == missing
 }
 
-// Reopen asks for a new version of the link.
+// Reopen proposes a new version of the link.
 func (h Head) Reopen() {
 	h.l.s.c.Propose(Proposal{Kind: Reopen, Link: h.Link, Member: h.l.self, By: h.l.self, Ver: h.Ver})
 }
@@ -65,7 +65,7 @@ func (h Head) Changes(f placement.Family) Changes {
 	return h.l.changes[f]
 }
 
-// countChange counts a committed record. The mutex is held.
+// countChange updates l.changes for a committed record. The mutex is held.
 func (l *linkMember) countChange(r *brick.Record) {
 	c, known := l.changes[r.Key.Family]
 	if l.changes == nil {
@@ -83,13 +83,13 @@ func (l *linkMember) countChange(r *brick.Record) {
 }
 
 // Watch records which blocks of a family are written at one member, including writes in flight when the watch
-// starts. For all other blocks, data read after the start is current. Comparing checksums would not suffice:
+// starts. For all other blocks, data read after the start is current. Comparing checksums is no substitute:
 // all blocks that end with their own CRC32C, as in some file systems, have the same checksum.
 type Watch struct {
 	l       *linkMember
 	family  placement.Family
-	written map[placement.Key]placement.Mask // under the member's mutex; nil: it is of WatchSeals
-	moved   []*placement.Seals               // likewise; only of WatchSeals
+	written map[placement.Key]placement.Mask // guarded by the member's mutex; nil for WatchSeals
+	moved   []*placement.Seals               // guarded by the member's mutex; used only by WatchSeals
 }
 
 // Watch starts a watch, which uses memory for each written chunk until Stop.
@@ -112,14 +112,14 @@ func (h Head) WatchSeals(f placement.Family) *Watch {
 	return h.l.startWatch(&Watch{l: h.l, family: f})
 }
 
-// Seals returns what a watch of WatchSeals has noted. The caller must not modify it.
+// Seals returns the seals recorded since WatchSeals. The caller must not modify them.
 func (w *Watch) Seals() []*placement.Seals {
 	w.l.lock()
 	defer w.l.unlockAndRun()
 	return w.moved
 }
 
-// startWatch gives a new watch the records in flight and all later ones. The mutex is held.
+// startWatch registers a new watch and adds the records in flight to it. The mutex is held.
 func (l *linkMember) startWatch(w *Watch) *Watch {
 	for _, t := range l.tasks {
 		if t != nil {
@@ -140,14 +140,13 @@ func (w *Watch) add(r *brick.Record) {
 	}
 }
 
-// Written returns the blocks of a chunk that have been noted.
+// Written returns the blocks of a chunk that were written during the watch.
 func (w *Watch) Written(k placement.Key) placement.Mask {
 	w.l.lock()
 	defer w.l.unlockAndRun()
 	return w.written[k]
 }
 
-// Stop ends the watch.
 func (w *Watch) Stop() {
 	w.l.lock()
 	defer w.l.unlockAndRun()
@@ -159,7 +158,7 @@ func (w *Watch) Stop() {
 // block's contents, and needs no lock, operation ID or vver.
 //
 // done is called once, without locks. OK means that the record is committed. Otherwise it will never be
-// committed under this version, but the opening of the next version may find it.
+// committed under this version, but opening the next version may still commit it.
 func (h Head) Seal(w *Watch, key placement.Key, seals placement.Seals, done func(wire.Status)) {
 	l := h.l
 	t := l.s.newTask()
@@ -176,7 +175,7 @@ func (h Head) Seal(w *Watch, key placement.Key, seals placement.Seals, done func
 	}
 }
 
-// admitSeal is admitLocked for a seal, which waits for nothing.
+// admitSeal is like admitLocked, but fails instead of parking the task.
 func (t *task) admitSeal(key placement.Key, seals *placement.Seals) wire.Status {
 	l, r, now := t.l, t.rec, t.s.now()
 	if l.closed || l.ver != t.ver {

@@ -9,29 +9,29 @@ import (
 	"petal/placement"
 )
 
-// history is what a node remembers of the records that were committed recently on one of its
-// bricks, of all links there. With it, the node says which blocks a member lacks that is some
-// records behind (R11), and recognizes an operation that is sent a second time (R12).
+// history is an index of the records that were recently committed on one brick, for all its links. The node
+// uses it to list the blocks that a lagging member lacks (R11), and to recognize an operation that is sent a
+// second time (R12).
 //
-//	        floor of each bucket
-//	          v
-//	  ... | 12/7 | 12/8 | 12/9 | 13/1     per bucket, linked from the last one back
-//	forgotten \______ remembered ______/
+//	      floor of each bucket
+//	        v
+//	... | 12/7 | 12/8 | 12/9 | 13/1     per bucket, linked from newest to oldest
+//	dropped \______ retained ________/
 //
-// It is a queue in memory, made of pages. After a restart it begins with the records that are still
-// in the journal. Nothing is looked up in it in normal operation: the index of the operations is
-// made when one is sent again.
+// The history is an in-memory queue made of pages. After a restart it begins with the records that are still
+// in the journal. Normal operation only appends to it; the index by operation ID is built on demand, when an
+// operation is sent again.
 type history struct {
-	minKeep time.Duration // lower bound of keep, from the cluster's times
+	minKeep time.Duration // lower bound of keep, derived from the cluster's times
 
-	mu    sync.Mutex // of what follows; taken last
+	mu    sync.Mutex // guards the fields below; locked last
 	pages []*[historyPage]committedRecord
 	spare *[historyPage]committedRecord
 	first uint64 // position of the oldest entry
 	next  uint64 // position of the next entry
 	gmaps map[uint32]*bucketHistories
 
-	opIndex map[placement.OpID]uint64 // position, of the entries up to indexed; nil: no operation was looked up recently
+	opIndex map[placement.OpID]uint64 // positions of the entries before indexed; nil until the first lookup
 	indexed uint64
 
 	knownOps map[placement.OpID]time.Duration // expiry times of operations committed by others before this member rejoined
@@ -39,49 +39,47 @@ type history struct {
 
 // bucketHistories locates the history of each bucket of a gmap.
 type bucketHistories [placement.Buckets]struct {
-	last  uint64          // position of its latest entry, +1; 0: none
+	last  uint64          // position of the bucket's newest entry + 1; 0 if none
 	from  uint64          // earlier positions belong to a previous membership and are ignored
-	floor placement.Stamp // nothing up to here is remembered
+	floor placement.Stamp // records up to this stamp are not in the history
 }
 
 type committedRecord struct {
 	stamp  placement.Stamp
 	op     placement.OpID
 	key    placement.Key
-	prev   uint64        // position of the bucket's entry before, +1; 0: none
-	at     time.Duration // when it was committed; 0: before this process
-	gmap   uint32        // of its link
+	prev   uint64        // position of the bucket's previous entry + 1; 0 if none
+	at     time.Duration // commit time; 0 if committed before this process started
+	gmap   uint32
 	bucket placement.Bucket
 	mask   placement.Mask
 }
 
-// A journal of 1 GiB holds at most as many records as are remembered, 72 bytes
-// each: so whatever may be lost from a member's journal is remembered by the
-// others (R11), and every operation of the last seconds with it (R12). Where
-// that is not enough, the floor says so, and more is copied.
+// historyMax is the most records that a journal of 1 GiB can hold. So every record that one member can lose
+// from its journal is still in the history of the others (R11), as are the operations of the last seconds
+// (R12). An entry takes 72 bytes. If the history is too short after all, the floor shows that, and more
+// blocks are copied.
 const (
 	historyPage = 1 << 12
 	historyMax  = 1 << 18
-	// historyLimit bounds it where 10 s have more records than that: 100,000 a
-	// second.
+	// historyLimit is the hard limit, which applies if more than historyMax records are committed within
+	// keepOpsFor. It suffices for 100,000 records per second.
 	historyLimit = 1 << 20
 
-	// keepOpsFor is how long operations are remembered at least, if there is room,
-	// and longer if the cluster's times are: no coordinator sends one again after
-	// that (R13).
+	// keepOpsFor is the minimum time for which operations are remembered, up to historyLimit. It grows with
+	// the cluster's times. No coordinator resends an operation after that time (R13).
 	keepOpsFor = 10 * time.Second
 
-	// opsMax is how many of a bucket's latest operations are sent to a member that is
-	// let in.
+	// opsMax is the maximum number of a bucket's recent operations that are sent to a rejoining member.
 	opsMax = 4096
 )
 
 func (h *history) init(t times.Times) {
-	h.minKeep = 4 * t.Lease // no coordinator has commands older than two leases, and no head admits one later than another
+	h.minKeep = 4 * t.Lease // coordinators send no command older than two leases, and heads admit none later than one more
 	h.gmaps = map[uint32]*bucketHistories{}
 }
 
-// keep is how long operations are remembered.
+// keep returns how long operations are remembered.
 func (h *history) keep() time.Duration { return max(keepOpsFor, h.minKeep) }
 
 func (h *history) at(pos uint64) *committedRecord {
@@ -105,7 +103,7 @@ func (h *history) setFloor(gmap uint32, b placement.Bucket, s placement.Stamp) {
 	h.mu.Unlock()
 }
 
-// setFloorIfNew is setFloor for a bucket of which nothing is remembered.
+// setFloorIfNew is like setFloor, but only for a bucket without entries.
 func (h *history) setFloorIfNew(gmap uint32, b placement.Bucket, s placement.Stamp) {
 	h.mu.Lock()
 	if x := &h.of(gmap)[b]; x.last == 0 {
@@ -114,7 +112,7 @@ func (h *history) setFloorIfNew(gmap uint32, b placement.Bucket, s placement.Sta
 	h.mu.Unlock()
 }
 
-// drop forgets the buckets of a link that is left, or a whole gmap.
+// drop removes the history of the given buckets, or of the whole gmap if buckets is nil.
 func (h *history) drop(gmap uint32, buckets func(placement.Bucket) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -130,16 +128,15 @@ func (h *history) drop(gmap uint32, buckets func(placement.Bucket) bool) {
 	}
 }
 
-// add remembers a record that has just been committed. Those of a bucket come in
-// the order of their stamps.
+// add appends a record that has just been committed. The records of a bucket must be added in stamp order.
 func (h *history) add(r *brick.Record, now time.Duration) {
 	h.mu.Lock()
 	h.put(committedRecord{stamp: r.Stamp(), op: r.Op, key: r.Key, mask: r.Mask, gmap: r.Link.GMap, bucket: r.Bucket, at: now})
 	h.mu.Unlock()
 }
 
-// restore remembers the records that were found in the journal. The first record of a bucket, and
-// each sync point, only set the floor: what came before them is not known.
+// restore adds the records found in the journal. The first record of a bucket, and each sync point, set the
+// floor, because the records before them are unknown.
 func (h *history) restore(recent []brick.Recent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -154,8 +151,8 @@ func (h *history) restore(recent []brick.Recent) {
 	}
 }
 
-// put makes room for an entry and adds it. An operation that may still be sent again is forgotten
-// only if memory holds historyLimit records.
+// put makes room for an entry and appends it. It drops an operation that may still be resent only if the
+// history has reached historyLimit.
 func (h *history) put(p committedRecord) {
 	for n := h.next - h.first; n == historyLimit || n >= historyMax && p.at-h.at(h.first).at > h.keep(); n = h.next - h.first {
 		h.forget()
@@ -197,12 +194,12 @@ func (h *history) tookEffect(id placement.OpID) bool {
 			h.mu.Unlock()
 			return done
 		}
-		h.mu.Unlock() // so that records can be added meanwhile
+		h.mu.Unlock() // let other goroutines add records
 	}
 }
 
-// lookUp finds an operation in the index, or adds the next page to the index. over reports that
-// done is the answer.
+// lookUp adds at most one page of entries to the index and looks up the operation. The result done is final
+// only if over is true.
 func (h *history) lookUp(id placement.OpID) (done, over bool) {
 	if _, ok := h.knownOps[id]; ok {
 		return true, true
@@ -218,9 +215,8 @@ func (h *history) lookUp(id placement.OpID) (done, over bool) {
 	return done, done || h.indexed == h.next
 }
 
-// since calls f for the records of a bucket after prev up to last, oldest
-// first. It reports false, before the first call, if some of them are forgotten.
-// f must not call the history.
+// since calls f for the records of a bucket after prev up to last, oldest first. If the history lacks some of
+// them, it returns false without calling f. f must not use the history.
 func (h *history) since(gmap uint32, b placement.Bucket, prev, last placement.Stamp, f func(*committedRecord)) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -245,8 +241,8 @@ func (h *history) since(gmap uint32, b placement.Bucket, prev, last placement.St
 	return true
 }
 
-// recentOps calls f for the operations of a bucket that may be sent again, latest first. f must not
-// call the history.
+// recentOps calls f for the operations of a bucket that may still be resent, newest first. f must not use the
+// history.
 func (h *history) recentOps(gmap uint32, b placement.Bucket, now time.Duration, f func(placement.OpID)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,27 +9,27 @@ import (
 	"petal/placement"
 )
 
-// latencyMonitor measures how fast a node makes records durable, as seen from here: this node's
-// disk, or another node with its disk and the network. It times one record at a time. The link's
-// machine complains of a node that has stopped; this type finds one that still works, but far too
-// slowly (docs/internals/protocol.md, Exclusion).
+// latencyMonitor measures how long a node takes to make records durable: the drive's latency for this node,
+// and the drive's plus the network's for another node. It times one record at a time. The link's machine
+// detects a node that has stopped answering; this type detects one that answers far too slowly
+// (docs/internals/protocol.md, Exclusion).
 type latencyMonitor struct {
 	timing atomic.Bool
 
 	mu     sync.Mutex
-	link   placement.LinkID // of the record that is timed; zero: none
+	link   placement.LinkID // link of the record being timed; zero if none
 	bucket placement.Bucket
 	stamp  placement.Stamp
 	began  time.Duration
-	nextAt time.Duration // when the next may be timed
+	nextAt time.Duration // earliest time to start the next measurement
 
-	windowStart time.Duration // of the current window; 0: none yet
-	n, slow     int           // records timed in it, and those that took longer than Times.Complain
-	slowWindows int           // windows in a row in which too many records took longer
+	windowStart time.Duration // start of the current window; 0 before the first
+	n, slow     int           // records timed in this window, and how many took longer than Times.Complain
+	slowWindows int           // consecutive windows with too many slow records
 }
 
-// A node counts as slow after latencyWindows slow windows in a row. Each window is long enough
-// for a record or two that take too long.
+// A node is reported as slow after latencyWindows consecutive slow windows. Each window is long enough to
+// contain one or two slow records.
 const latencyWindows = 2
 
 func latencyWindow(complain time.Duration) time.Duration { return 5 * complain / latencyWindows }
@@ -60,8 +60,8 @@ func (p *latencyMonitor) end(link placement.LinkID, b placement.Bucket, s placem
 	}
 	took := now - p.began
 	p.count(took, complain)
-	// Disks take records in groups. A record that comes right after a group has been
-	// taken waits for one group, and others wait for two: so the start is varied.
+	// The journal writes records in groups. A record waits for one group or for two, depending on when it
+	// arrives, so vary the start of the measurement.
 	p.nextAt = now + took*time.Duration(p.n%4)/4
 	p.link = placement.LinkID{}
 	p.timing.Store(false)
@@ -73,9 +73,9 @@ func (p *latencyMonitor) count(took, complain time.Duration) {
 	}
 }
 
-// endWindow ends a window, if it is time, and reports whether the node is slow: whether a quarter
-// of the timed records took too long, in latencyWindows windows in a row. Records whose
-// acknowledgement was lost do not count.
+// endWindow closes the current window if it is due, and reports whether the node is slow. A node is slow if
+// at least a quarter of the timed records took too long in latencyWindows consecutive windows. Records whose
+// acknowledgement was lost are ignored.
 func (p *latencyMonitor) endWindow(now, complain time.Duration) (slow bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -103,7 +103,7 @@ func (l *linkMember) timeRecord(b placement.Bucket, s placement.Stamp, now time.
 	}
 }
 
-// reportSlow proposes Slow for each slow node, in the name of a link that it belongs to.
+// reportSlow proposes Slow for each slow node, through one link that the node belongs to.
 func (s *Server) reportSlow(now time.Duration) {
 	for _, id := range s.latency.slow(now, s.c.Times.Complain) {
 		for _, l := range s.allMembers() {
@@ -120,7 +120,6 @@ type latencyMonitors struct {
 	of map[placement.NodeID]*latencyMonitor
 }
 
-// latencyOf returns the monitor of a node.
 func (s *Server) latencyOf(id placement.NodeID) *latencyMonitor {
 	x := &s.latency
 	x.mu.Lock()
@@ -134,7 +133,7 @@ func (s *Server) latencyOf(id placement.NodeID) *latencyMonitor {
 	return x.of[id]
 }
 
-// slow ends the windows that are due, and returns the nodes that are slow.
+// slow closes the windows that are due and returns the slow nodes.
 func (x *latencyMonitors) slow(now, complain time.Duration) (slow []placement.NodeID) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

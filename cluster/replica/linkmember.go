@@ -12,68 +12,67 @@ import (
 	"petal/placement"
 )
 
-// linkMember is one member of a link on this node: the machine that decides, the records in
-// flight, and what was committed recently.
+// linkMember is one member of a link on this node. It holds the link's machine and the records in flight.
 //
-// One mutex guards all of it. While it is held, the brick gets the machine's decisions in their
-// order. unlockAndRun releases the mutex and then answers the operations that have ended. The brick
-// may report the end of long work (Abandon, AddMarks ...) from within a call that is made under the
-// mutex; such a report goes through the inbox, which unlockAndRun empties.
+// One mutex guards the whole struct. The machine's effects are passed to the brick while the mutex is held,
+// which preserves their order. unlockAndRun releases the mutex and then answers the completed operations. The
+// brick may call the completion function of a long operation (Abandon, AddMarks, ...) from within a call made
+// under the mutex. Such completions go through the inbox, which unlockAndRun drains.
 type linkMember struct {
 	s        *Server
-	store    *store // the brick that the link is stored on here
+	store    *store // the brick that stores this member's copy
 	id       placement.LinkID
 	self     placement.Member
 	blankVer uint64                            // version at which this member started blank, or 0
-	nodes    [placement.MaxSlots]atomic.Uint32 // by Member; changed under the mutex
+	nodes    [placement.MaxSlots]atomic.Uint32 // indexed by Member; written under the mutex
 
-	verNow, headNow atomic.Uint64 // version and head, to be read without the mutex
+	verNow, headNow atomic.Uint64 // version and head, readable without the mutex
 	readGate        atomic.Pointer[readGate]
-	leaseUntil      time.Duration // the end of the node's lease; under the mutex
+	leaseUntil      time.Duration // expiry of the node's lease; guarded by the mutex
 
 	mu             sync.Mutex
 	m              *link.Machine
-	agreed         linkView          // the configuration that the machine has
-	ver            uint64            // of the machine's configuration
+	linkView       linkView          // the configuration last passed to the machine
+	ver            uint64            // version of that configuration
 	verSince       time.Duration     // time at which ver was applied
-	filling        placement.Members // in sync, and missing blocks
-	peers          placement.Members // that are up
+	filling        placement.Members // members in sync that have missing blocks
+	peers          placement.Members // connected members
 	avail          [placement.MaxSlots]space
-	latency        [placement.MaxSlots]*latencyMonitor // by member
-	writing        int                                 // records that are not durable yet
-	onQuit         func()                              // called when the member has quit and its records are given up
-	tasks          []*task                             // in flight, by ref-1; nil: free
-	free           []uint64                            // refs
+	latency        [placement.MaxSlots]*latencyMonitor // indexed by Member
+	writing        int                                 // number of records that are not durable yet
+	onQuit         func()                              // called when the member has quit and its records are abandoned
+	tasks          []*task                             // tasks in flight, indexed by ref-1; nil entries are free
+	free           []uint64                            // unused refs
 	used           int
-	parked         taskList // wait for the machine to open, or for a sync point
-	retryDue       bool     // they may try again
-	finished       taskList // unlockAndRun answers them
-	retrying       taskList // unlockAndRun tries them again
-	afterUnlock    []func() // unlockAndRun calls them without the mutex
+	parked         taskList // waiting for the machine to open, or for a sync point
+	retryDue       bool     // the parked tasks should be retried
+	finished       taskList // to be answered by unlockAndRun
+	retrying       taskList // to be retried by unlockAndRun
+	afterUnlock    []func() // to be called by unlockAndRun, without the mutex
 	barriers       []*barrier
 	fetches        []*fetch
 	watches        []*Watch
 	losses         losses
-	changes        map[placement.Family]Changes // of a parity link
-	tag            uint64                       // of the last fetch
+	changes        map[placement.Family]Changes // only for parity links
+	tag            uint64                       // tag of the last fetch
 	backfill       backfill
 	repairs        int           // repairs in progress
 	tail           []link.Record // to be discarded after the current step
 	syncPointMarks []brick.Mark  // marks of the message being handled
-	resendAsked    time.Duration // when the head was asked last to send its records again
+	resendAsked    time.Duration // time of the last askResend
 	resyncBound    resyncBound
-	earlyMarks     *earlyMarks // of a blank member; nil: there is none
+	earlyMarks     *earlyMarks // lists being sent to a blank member, or nil
 	rejoinProbe    rejoinProbe
 	keepBlocks     map[placement.Bucket][]brick.Mark // blocks that the next sync point must not mark as missing
 
-	now    time.Duration // of the current step
-	closed bool          // the machine gets no more events
-	broken bool          // the drive has failed
-	full   bool          // left the link for lack of space
-	silent bool          // left the link because the drive is not responding
+	now          time.Duration // time of the current step
+	closed       bool          // the machine gets no more events
+	broken       bool          // the drive has failed
+	full         bool          // left the link for lack of space
+	unresponsive bool          // left the link because the drive is not responding
 
-	tickAt       time.Duration // when tick comes; 0: never
-	noticeQueued bool          // in the node's notices
+	tickAt       time.Duration // time of the next tick; 0 if none is scheduled
+	noticeQueued bool          // this member is in Server.notices
 	tick         times.Timer
 
 	inbox struct {
@@ -83,9 +82,9 @@ type linkMember struct {
 		calls  []func()
 	}
 
-	msg     wire.Message // to be sent
+	msg     wire.Message // scratch space for outgoing messages
 	body    []byte       // body of msg
-	entries []link.Entry // of a message received
+	entries []link.Entry // scratch space for the list of an incoming message
 }
 
 // taskList is a queue of tasks, linked by next.
@@ -107,7 +106,7 @@ func (q *taskList) take() *task {
 	return t
 }
 
-// newLinkMember makes the member of a link. s.mu is held.
+// newLinkMember is called with s.mu held.
 func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	l := &linkMember{s: s, store: st, id: v.id, self: v.self}
 	if v.blank() {
@@ -124,12 +123,12 @@ func newLinkMember(s *Server, st *store, v *linkView) *linkMember {
 	return l
 }
 
-// node returns the member in a slot, 0 if there is none.
+// node returns the node in a slot, or 0 if the slot is empty.
 func (l *linkMember) node(m placement.Member) placement.NodeID {
 	return placement.NodeID(l.nodes[m].Load())
 }
 
-// slotOf returns which member a node is; the first, if it has two.
+// slotOf returns a node's slot, or the first one if it has two.
 func (l *linkMember) slotOf(id placement.NodeID) (placement.Member, bool) {
 	for m := range l.nodes {
 		if id != 0 && l.node(placement.Member(m)) == id {
@@ -149,11 +148,11 @@ func (l *linkMember) slots() (all placement.Members) {
 	return all
 }
 
-// needsPair reports whether a node has two members of the link, so that messages have to name
-// theirs.
+// needsPair reports whether any node has two members of the link. Messages must then identify their sending
+// and receiving members.
 func (l *linkMember) needsPair() bool {
 	for m := range l.nodes {
-		if first, there := l.slotOf(l.node(placement.Member(m))); there && first != placement.Member(m) {
+		if first, ok := l.slotOf(l.node(placement.Member(m))); ok && first != placement.Member(m) {
 			return true
 		}
 	}
@@ -165,8 +164,8 @@ func (l *linkMember) alone() bool { return l.slots().Len() == 1 }
 
 func (l *linkMember) lock() { l.mu.Lock() }
 
-// unlockAndRun does what has become due and releases the mutex. Then it answers the operations that
-// have ended, tries the parked ones again, and calls what was put off until the mutex is free.
+// unlockAndRun drains the inbox and releases the mutex. It then answers the completed operations, retries the
+// parked ones, and calls the functions in afterUnlock.
 func (l *linkMember) unlockAndRun() {
 	for {
 		l.drain()
@@ -212,8 +211,8 @@ func (l *linkMember) drain() {
 	}
 }
 
-// postEvent gives the machine an event: at once, or when the holder of the mutex releases it. It
-// may be called with the mutex held.
+// postEvent passes an event to the machine, either immediately or when the current holder releases the mutex.
+// It may be called with the mutex held.
 func (l *linkMember) postEvent(ev link.Event) {
 	l.inbox.Lock()
 	l.inbox.events = append(l.inbox.events, ev)
@@ -224,7 +223,7 @@ func (l *linkMember) postEvent(ev link.Event) {
 	}
 }
 
-// runLocked runs f under the mutex: at once, or when the holder of the mutex releases it.
+// runLocked runs f under the mutex, either immediately or when the current holder releases it.
 func (l *linkMember) runLocked(f func()) {
 	l.inbox.Lock()
 	l.inbox.calls = append(l.inbox.calls, f)
@@ -235,7 +234,7 @@ func (l *linkMember) runLocked(f func()) {
 	}
 }
 
-// step passes an event to the machine and carries out the effects. The mutex is held.
+// step passes an event to the machine and performs the effects. The mutex is held.
 func (l *linkMember) step(ev *link.Event) { l.stepAt(ev, l.s.now()) }
 
 func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
@@ -255,15 +254,15 @@ func (l *linkMember) stepAt(ev *link.Event, now time.Duration) {
 	l.armTick(now)
 }
 
-// readGate lets reads in without the mutex (R4, R5). While it is open, the machine would allow
-// every read under its version up to the time until.
+// readGate admits reads without the mutex (R4, R5). While linkMember.readGate is not nil, the machine would
+// allow every read under ver before the time until.
 type readGate struct {
 	ver   uint64
-	until time.Duration // of the lease
+	until time.Duration // expiry of the lease
 	head  bool
 }
 
-// updateReadGate opens or closes the read gate as the machine's state demands. The mutex is held.
+// updateReadGate opens or closes the read gate to match the machine's state. The mutex is held.
 func (l *linkMember) updateReadGate(ev *link.Event) {
 	g := l.readGate.Load()
 	if l.closed || l.m.State() != link.Open {
@@ -280,7 +279,7 @@ func (l *linkMember) updateReadGate(ev *link.Event) {
 		return
 	}
 	if !l.m.StillMayRead(l.ver, n.until-1) {
-		return // the new grant does not count yet (R5), so the read gate of the one before stays
+		return // the new grant is not in effect yet (R5), so keep the previous gate
 	}
 	l.readGate.Store(n)
 }
@@ -324,7 +323,6 @@ func (l *linkMember) wake() {
 	l.backfill.wake()
 }
 
-// armTick sets the timer for the machine's next tick.
 func (l *linkMember) armTick(now time.Duration) {
 	in := l.m.TickIn()
 	if in <= noticeDelay {
@@ -353,7 +351,8 @@ func (l *linkMember) armTick(now time.Duration) {
 	})
 }
 
-// propose asks for a change of the cluster state. The machine asks again until the change shows.
+// propose requests a change of the cluster state. The machine repeats the request until the change is
+// applied.
 func (l *linkMember) propose(e *link.Effect) {
 	p := Proposal{Link: l.id, Member: e.Member, By: l.self, Ver: e.Ver}
 	switch e.What {
@@ -392,7 +391,7 @@ func (l *linkMember) removeTask(ref uint64) *task {
 	return t
 }
 
-// commit makes a record visible and ends the operation that wrote it.
+// commit makes a record visible and completes the operation that wrote it.
 func (l *linkMember) commit(r link.Record) {
 	t := l.removeTask(r.Ref)
 	if !t.ackedEarly {
@@ -400,7 +399,7 @@ func (l *linkMember) commit(r link.Record) {
 	}
 	l.store.history.add(t.rec, l.now)
 	l.losses.note(t.rec)
-	if l.agreed.parity {
+	if l.linkView.parity {
 		l.countChange(t.rec)
 	}
 	l.finished.push(t)

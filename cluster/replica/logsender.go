@@ -11,38 +11,37 @@ import (
 	"petal/placement"
 )
 
-// logSender sends a member the records of a bucket that it lacks, in order and under their own
-// stamps (R10). Records in doubt come from the journal. Committed ones are sent with the current
-// content of their blocks, because the later records will follow.
+// logSender sends a member the records of a bucket that it lacks, in order and with their original stamps
+// (R10). Records in doubt come from the journal. Committed records are sent with the current contents of
+// their blocks, which is safe because all later records are sent too.
 type logSender struct {
 	l    *linkMember
 	e    link.Effect
 	recs []rangeRecord
 	rd   brick.ReadOp
-	at   int // of recs: being read
+	at   int // index in recs of the record being read
 }
 
-// rangeRecord is a record to be sent.
 type rangeRecord struct {
 	stamp    placement.Stamp
 	op       placement.OpID
 	key      placement.Key
 	mask     placement.Mask
 	excluded placement.Members
-	zero     bool // it has no data
+	zero     bool // the record has no data
 	seals    *placement.Seals
 	flags    wire.Flags
-	task     *task // of a record in doubt, whose data are the task's; nil: committed
+	task     *task // holds the data of a record in doubt; nil for a committed record
 	sum      [placement.BlocksPerChunk]uint32
 	refs     cache.Refs
 }
 
-// rangeMax is how many records are sent one by one. A member that lacks more of one bucket gets a
-// list of the blocks to fetch.
+// rangeMax is the maximum number of records that are sent individually. A member that lacks more records of
+// one bucket receives a list of blocks to fetch instead.
 const rangeMax = 256
 
-// sendRange starts to send the records that Member lacks of Bucket, after Prev and up to Stamp. The
-// machine is opening: no record of this range is committed or admitted meanwhile.
+// sendRange handles link.EffectSendRange. The machine is opening, so no record in the range is committed or
+// admitted meanwhile.
 func (l *linkMember) sendRange(e link.Effect) {
 	x := &logSender{l: l, e: e}
 	known := l.store.history.since(l.id.GMap, e.Bucket, e.Prev, e.Stamp, func(p *committedRecord) {
@@ -53,7 +52,7 @@ func (l *linkMember) sendRange(e link.Effect) {
 			continue
 		}
 		if s := t.rec.Stamp(); e.Prev.Before(s) && !e.Stamp.Before(s) {
-			t.users.Add(1) // until drop
+			t.users.Add(1) // dropped by release
 			x.recs = append(x.recs, rangeRecord{
 				stamp: s, op: t.rec.Op, key: t.rec.Key, mask: t.rec.Mask, excluded: t.rec.Excluded | e.Members,
 				zero: t.rec.Kind != brick.Write, seals: t.rec.Seals, task: t, sum: t.rec.Sum, flags: flagsOf(t.rec),
@@ -71,8 +70,8 @@ func (l *linkMember) sendRange(e link.Effect) {
 	l.afterUnlock = append(l.afterUnlock, x.next)
 }
 
-// current reports whether the link is still opening under the version for which the range was
-// asked. As long as it is, no record of the range is committed or given up.
+// current reports whether the link is still opening under the version of the request. As long as it is, no
+// record in the range is committed or discarded.
 func (x *logSender) current() bool {
 	x.l.lock()
 	defer x.l.unlockAndRun()
@@ -83,7 +82,7 @@ func (x *logSender) valid() bool {
 	return x.l.ver == x.e.Ver && x.l.m.State() == link.Opening && !x.l.closed
 }
 
-// next reads the next record's data, or sends them all.
+// next reads the data of the next record, or sends all records if none is left to read.
 func (x *logSender) next() {
 	for ; x.at < len(x.recs); x.at++ {
 		r := &x.recs[x.at]
@@ -108,7 +107,7 @@ func (x *logSender) next() {
 	x.send()
 }
 
-// read takes the data of a record.
+// read handles the result of reading a record's data.
 func (x *logSender) read() {
 	r := &x.recs[x.at]
 	if !x.current() {
@@ -118,11 +117,11 @@ func (x *logSender) read() {
 	}
 	if erased := r.key.Node != 1 && x.rd.Absent&r.mask != 0; x.rd.Err != nil || erased { // in the first epoch, absent means zeros
 		x.rd.Bufs.Release()
-		x.sendSyncPoint() // the blocks can't be read here, or are sealed or erased; the member will fetch them
+		x.sendSyncPoint() // the blocks are unreadable here, sealed or erased; the member will fetch them
 		return
 	}
 	if r.task != nil {
-		r.sum = r.task.rec.Sum // reading may have changed it
+		r.sum = r.task.rec.Sum // ReadPrepared may have changed the checksums
 		r.refs, x.rd.Bufs = x.rd.Bufs, nil
 	} else {
 		x.pick(r)
@@ -131,7 +130,7 @@ func (x *logSender) read() {
 	x.next()
 }
 
-// pick takes the blocks of the record's mask from those that were read.
+// pick selects the record's blocks from the range that was read.
 func (x *logSender) pick(r *rangeRecord) {
 	i, n := x.rd.First, 0
 	for _, ref := range x.rd.Bufs {
@@ -148,7 +147,7 @@ func (x *logSender) pick(r *rangeRecord) {
 	r.zero = x.rd.Zero&r.mask == r.mask
 }
 
-// send sends the records, each with the stamp of the one before it.
+// send sends the records, each with the stamp of its predecessor.
 func (x *logSender) send() {
 	l := x.l
 	l.lock()
@@ -163,7 +162,7 @@ func (x *logSender) send() {
 			if r.zero {
 				p.refs = nil
 			}
-			if l.s.view.Load().mergesInto(r.key) { // neither the history nor the journal remembers that
+			if l.s.view.Load().mergesInto(r.key) { // neither the history nor the journal stores the merge flag
 				p.flags |= wire.FlagMerge
 			}
 			l.sendRecord(x.e.Member, &msg, r.op, p)
@@ -179,13 +178,13 @@ func (x *logSender) release() {
 		x.recs[i].refs.Release()
 		if t := x.recs[i].task; t != nil {
 			x.recs[i].task = nil
-			t.unuse()
+			t.unref()
 		}
 	}
 }
 
-// sendSyncPoint sends a list of what to fetch instead of the records: the blocks of the records
-// that are known, or of the whole bucket if some are forgotten (R11).
+// sendSyncPoint sends a list of blocks to fetch in place of the records. It lists the records' blocks, or the
+// whole bucket if the history lacks some of the records (R11).
 func (x *logSender) sendSyncPoint() {
 	l := x.l
 	defer x.release()

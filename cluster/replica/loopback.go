@@ -8,43 +8,42 @@ import (
 	"petal/cluster/wire"
 )
 
-// loopback carries messages between two members of a link on this same node, while the link moves
-// from one of its bricks to another. It acts as a connection between them: messages are copied when
-// they are sent, and delivered later, in order, by a caller that holds no lock of a member. No
-// message gets lost as long as the process runs, so each of the two members always counts as up to
-// the other.
+// loopback carries messages between two members of a link on the same node, while the link moves from one
+// brick to another. Like a connection, it copies messages when they are sent and delivers them later, in
+// order, with no member's mutex held. It never loses a message, so the two members always see each other as
+// up.
 type loopback struct {
-	mu         sync.Mutex // taken after a member's
+	mu         sync.Mutex // locked after a member's mutex
 	list       []wire.Message
-	delivering bool // a delivery is in progress, or will be
-	closed     bool // the node is closed
+	delivering bool // a delivery is running or scheduled
+	closed     bool
 }
 
-// send takes a copy of a message, which names the two members.
+// send queues a copy of a message, whose Pair must identify the two members.
 func (x *loopback) send(s *Server, m *wire.Message) {
-	letter := *m
-	letter.Body, letter.Data = slices.Clone(m.Body), nil
+	queued := *m
+	queued.Body, queued.Data = slices.Clone(m.Body), nil
 	if n := m.DataLength(); n > 0 {
 		// Copy the data: after a failure the caller may reuse the memory of a write, and this copy may be the
 		// one that takes effect.
 		buf := s.c.Pool.Get(n)
 		copyBlocks(buf.Bytes(), m.Data)
-		letter.Data = cache.Refs{{Buf: buf, Len: n}}
+		queued.Data = cache.Refs{{Buf: buf, Len: n}}
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.closed {
-		letter.Data.Release()
+		queued.Data.Release()
 		return
 	}
-	x.list = append(x.list, letter)
+	x.list = append(x.list, queued)
 	if !x.delivering {
 		x.delivering = true
 		s.c.Clock.AfterFunc(0, s.deliverLoopback)
 	}
 }
 
-// take returns the messages to deliver. If there are none, the delivery ends.
+// take returns the queued messages. If there are none, it marks the delivery as finished.
 func (x *loopback) take() []wire.Message {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -54,8 +53,7 @@ func (x *loopback) take() []wire.Message {
 	return list
 }
 
-// deliverLoopback delivers the messages that have been sent until now, and has later ones delivered
-// after that.
+// deliverLoopback delivers the queued messages and schedules another delivery for later ones.
 func (s *Server) deliverLoopback() {
 	list := s.loopback.take()
 	for i := range list {

@@ -145,7 +145,7 @@ func TestOpensDespiteUnreadableBlocks(t *testing.T) {
 	w.nodes[1].back(image)
 	w.nodes[1].start()
 	w.opened()
-	w.run(backfillSure)
+	w.run(backfillLostAfter)
 	x := w.read(w.head(c), c, 0, 65536)
 	w.done(x)
 	if x.Status != wire.Medium || x.Bad != 1 {

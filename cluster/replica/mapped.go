@@ -10,13 +10,13 @@ import (
 	"petal/placement"
 )
 
-// Mapped calls done with the chunks from key.Chunk to last that hold data of the disk at key, or have missing
-// blocks. It lists only chunks of the given links (positions in the disk's gmap), in ascending order and up
-// to most; more reports that there may be others.
+// Mapped lists the chunks from key.Chunk to last that hold data of the disk identified by key, or that have
+// missing blocks. It includes only chunks of the given links (positions in the disk's gmap). done receives at
+// most most chunks in ascending order; more is true if there may be others.
 //
-// If since is an epoch of the disk's lineage, Mapped lists the blocks that were written, zeroed or given a
-// reference after that epoch. For a merge that keeps the children it lists the covered blocks of the epoch
-// or, without since, the blocks that should move into the youngest child.
+// If since is an epoch in the disk's lineage, Mapped lists the blocks that were written, zeroed or given a
+// reference after that epoch. For a merge that keeps the child epochs, it lists the covered blocks of the
+// merged epoch or, without since, the blocks that should move into the youngest child.
 //
 // The status is NotReady unless this node is the head of all the links. Mapped may block on the drive.
 func (s *Server) Mapped(links *placement.Positions, key placement.Key, since placement.Epoch, last placement.Chunk, most int,
@@ -42,14 +42,14 @@ func (s *Server) Mapped(links *placement.Positions, key placement.Key, since pla
 		done(nil, false, wire.NotReady)
 		return
 	}
-	// A brick with more chunks has listed most of them, so the first most entries of the sorted list have no
-	// gap.
+	// Every brick that has further chunks has listed its full quota, so the sorted list has no gaps within
+	// that quota.
 	slices.SortFunc(list, func(a, b MappedChunk) int { return cmp.Compare(a.Chunk, b.Chunk) })
 	done(list[:min(most, len(list))], more || len(list) > most, wire.OK)
 }
 
-// mapped lists the chunks of those of links that reside on the brick.
-func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q question, last placement.Chunk,
+// mapped is Mapped for the links on this brick.
+func (st *store) mapped(d *diskView, links *placement.Positions, key placement.Key, q mappedQuery, last placement.Chunk,
 	most int) (list []MappedChunk, more bool, err error) {
 	ours := func(c placement.Chunk) bool {
 		b := placement.BucketOf(key.Family, c)
@@ -93,9 +93,9 @@ func (st *store) mapped(d *diskView, links *placement.Positions, key placement.K
 	return list, false, nil
 }
 
-// candidates yields, in order, the chunks from the key's to last that may have what is asked for. An
-// error is the last element.
-func (st *store) candidates(d *diskView, key placement.Key, q question, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
+// candidates yields, in order, the chunks from key.Chunk to last that may match the query. It stops after an
+// error.
+func (st *store) candidates(d *diskView, key placement.Key, q mappedQuery, last placement.Chunk) iter.Seq2[placement.Chunk, error] {
 	var only []placement.Epoch
 	if q.zeros {
 		only = q.epochs
@@ -120,9 +120,9 @@ func (st *store) candidates(d *diskView, key placement.Key, q question, last pla
 	}
 }
 
-// maskOf returns the blocks of a chunk that are asked for. A block that is read from a source counts as
-// holding data, although the source may have a hole there.
-func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement.Chunk) (placement.Mask, error) {
+// maskOf returns the blocks of a chunk that match the query. A referenced block is reported as holding data,
+// although its source may have a hole there.
+func (st *store) maskOf(d *diskView, f placement.Family, q mappedQuery, c placement.Chunk) (placement.Mask, error) {
 	r, above := d.referenceAt(c)
 	switch {
 	case r == nil || len(above) > q.layers:
@@ -141,33 +141,33 @@ func (st *store) maskOf(d *diskView, f placement.Family, q question, c placement
 // Written is a flag for Mapped's since argument that omits references.
 const Written placement.Epoch = 1 << 31
 
-// question selects the blocks that Mapped lists.
-type question struct {
-	epochs []placement.Epoch // the youngest of its lineage
+// mappedQuery selects the blocks that Mapped lists.
+type mappedQuery struct {
+	epochs []placement.Epoch // the epochs to search: a prefix of the disk's lineage
 	layers int               // number of epochs whose references are included
 	zeros  bool              // include zeroed blocks
 }
 
 // since selects the disk's epochs that are younger than epoch, or all if it is 0. It returns false if the
 // disk does not read that epoch.
-func (d *diskView) since(epoch placement.Epoch) (question, bool) {
+func (d *diskView) since(epoch placement.Epoch) (mappedQuery, bool) {
 	switch {
 	case d == nil:
-		return question{}, true
+		return mappedQuery{}, true
 	case epoch == 0:
-		return question{epochs: d.lineage, layers: len(d.lineage)}, true
+		return mappedQuery{epochs: d.lineage, layers: len(d.lineage)}, true
 	}
 	i := slices.Index(d.lineage, epoch&^Written)
-	q := question{epochs: d.lineage[:max(i, 0)], layers: i, zeros: true}
+	q := mappedQuery{epochs: d.lineage[:max(i, 0)], layers: i, zeros: true}
 	if epoch&Written != 0 {
 		q.layers = 0
 	}
 	return q, i >= 0
 }
 
-// leads returns the bricks on which links lie, and the sum of the versions under which this node
-// is their head, open and with a lease. Versions only rise, so as long as the sum is the same, so
-// is each version. The sum is 0 if this node does not lead them all.
+// leads checks that this node is the serving head of all the links. If so, it returns the sum of their
+// versions and the bricks that store them; otherwise ver is 0. Versions only increase, so an unchanged sum
+// means that no version has changed.
 func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bricks []*store) {
 	if d == nil || d.readsHeld {
 		return 0, nil
@@ -192,11 +192,11 @@ func (s *Server) leads(d *diskView, links *placement.Positions) (ver uint64, bri
 	return ver, bricks
 }
 
-// Flush calls done when everything that this node has acknowledged is durable on its drives, or
-// with the reason why that will never be. A failed drive does not count if other members have
-// everything that is stored on it. done is called without locks.
+// Flush calls done when all writes that this node has acknowledged are durable on its drives, or with an
+// error if they never will be. A failed drive is ignored if other members have complete copies of all its
+// links. done is called without locks.
 func (s *Server) Flush(done func(error)) {
-	if s.lazy.n.Load() == 0 { // the usual case: all that was acknowledged is durable
+	if s.lazy.n.Load() == 0 { // the usual case: all acknowledged writes are durable
 		done(s.flushed(nil))
 		return
 	}

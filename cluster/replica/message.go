@@ -9,20 +9,19 @@ import (
 	"petal/placement"
 )
 
-// This table says how the machine's messages are sent. Each kind has a wire kind, and its list
-// becomes Progress elements. A value without a field of its own uses one that the kind leaves free:
+// The machine's messages are encoded as follows. A message's list becomes Progress elements. A value that has
+// no field in wire.Message is stored in a field that its kind does not use.
 //
-//	Replicate            Replicate, the record's data; Committed
-//	Recover              Replicate with FlagRecovery; Committed is Prev
-//	Cut                  Missing, the marks; Index is Session, Committed is Prev
-//	Want                 Want; Committed is Prev
-//	Ack, Summary, Opened, Rejoin under their names; Index is Session
-//	Committed, Ask       LinkControl with a Code of their own
-//	-                    LinkControl: operations of a bucket, before a Cut (R12)
-//	-                    LinkControl: its history and marks for others, before a Cut (R9)
-//	-                    LinkControl: what a blank member is to copy, before a Rejoin counts
+//	Replicate            Replicate, with the record's data
+//	Recover              Replicate with FlagRecovery; Committed holds Prev
+//	SyncPoint            Missing, with the marks; Index holds Session, Committed holds Prev
+//	Want                 Want; Committed holds Prev
+//	Ack, Summary, Opened, Rejoin: the wire kind of the same name; Index holds Session
+//	Committed, Ask       LinkControl with codeCommitted or codeAsk
 //
-// First and Last are two bits of Code.
+// First and Last are bits of Code. This package also sends LinkControl messages that the machine does not
+// see: before a SyncPoint, the bucket's recent operations (R12), history and marks for other members (R9);
+// and before a blank member rejoins, the blocks that it must copy.
 const (
 	codeFirst     = 1 << 0
 	codeLast      = 1 << 1
@@ -35,7 +34,7 @@ const (
 
 	codeEarlyMarks = codeMarks | codeKeep // to a blank member, before its sync points
 
-	codeWhole = 1 << 2 // in a SyncPoint's first part: all that the member has counts as missing, except for what it has to keep
+	codeWhole = 1 << 2 // in the first part of a SyncPoint: all the receiver's blocks of the bucket are missing, except those sent with codeKeep
 )
 
 var wireKinds = [...]wire.Kind{
@@ -44,7 +43,7 @@ var wireKinds = [...]wire.Kind{
 	link.MsgOpened: wire.Opened, link.MsgRejoin: wire.Rejoin,
 }
 
-// send sends a message of the machine. The mutex is held.
+// send handles link.EffectSend. The mutex is held.
 func (l *linkMember) send(e *link.Effect) {
 	if e.Msg.Kind == link.MsgReplicate {
 		t := l.tasks[e.Rec.Ref-1]
@@ -72,7 +71,7 @@ func (l *linkMember) sendTo(to placement.Member, m *wire.Message) bool {
 	return true
 }
 
-// message puts msg into the member's wire message, ready to be sent.
+// message encodes msg in l.msg and returns it.
 func (l *linkMember) message(msg *link.Msg) *wire.Message {
 	m := &l.msg
 	*m = wire.Message{
@@ -101,18 +100,18 @@ func (l *linkMember) message(msg *link.Msg) *wire.Message {
 	return m
 }
 
-// payload is what a record writes.
+// payload is the content of a record.
 type payload struct {
 	key   placement.Key
 	mask  placement.Mask
 	sum   *[placement.BlocksPerChunk]uint32
-	buf   *slab.Buf // nil: zeros, or seals
+	buf   *slab.Buf // nil for zeros, for seals, and if refs holds the data
 	seals *placement.Seals
 	refs  cache.Refs
 	flags wire.Flags
 }
 
-// flagsOf returns the flags that a record has in a message because it belongs to a merge.
+// flagsOf returns the message flags for a record that belongs to a merge.
 func flagsOf(r *brick.Record) (f wire.Flags) {
 	if r.Merge {
 		f |= wire.FlagMerge
@@ -145,8 +144,8 @@ func (l *linkMember) sendRecord(to placement.Member, msg *link.Msg, op placement
 	m.Data = m.Data[:0]
 }
 
-// parse converts a message of another member to one of the machine, with its list in this member's
-// memory. It returns false if the machine has no such message, or if the list is not valid.
+// parse converts a wire message to a message for the machine, whose list is stored in l.entries. It returns
+// false if the message is not for the machine or its list is invalid.
 func (l *linkMember) parse(m *wire.Message, msg *link.Msg) bool {
 	*msg = link.Msg{Ver: m.Ver, Bucket: m.Bucket, Stamp: m.Stamp, Committed: m.Committed, Excluded: m.Excluded, Session: m.Index}
 	msg.First, msg.Last = m.Code&codeFirst != 0, m.Code&codeLast != 0

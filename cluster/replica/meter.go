@@ -12,8 +12,8 @@ import (
 	"petal/placement"
 )
 
-// meter counts how busy this node's drives are with reads, for the coordinators that choose where
-// to read (docs/internals/protocol.md, Coordinators). They measure themselves how long a read takes.
+// meter counts the reads in flight on this node's drives. Coordinators combine this count with their own
+// latency measurements to choose a copy to read (docs/internals/protocol.md, Coordinators).
 type meter struct {
 	queue        atomic.Int32
 	spaceChecked atomic.Int64 // time of the latest free space measurement
@@ -24,23 +24,23 @@ func (m *meter) end()   { m.queue.Add(-1) }
 
 func (m *meter) fill(l *wire.Load) { l.Queue = uint32(max(0, m.queue.Load())) }
 
-// fillLoad is fill for a member of the link. It also says how much space is left. On a brick that is
-// full this is the room for merges, which is less than lowSpaceBytes.
+// fillLoad is like meter.fill, but also reports the free space of the member's brick. For a full brick it
+// reports the space reserved for merges, which is less than lowSpaceBytes.
 func (l *linkMember) fillLoad(x *wire.Load) {
 	l.s.meter.fill(x)
 	x.Avail = max(l.store.avail.Load(), l.store.mergeRoom.Load())
 }
 
-// lazyMeter bounds the memory of writes that are acknowledged before they are durable.
+// lazyMeter limits the memory of lazy writes, which are acknowledged before they are durable.
 type lazyMeter struct {
 	max   int64
 	bytes atomic.Int64
 	n     atomic.Int64
-	lost  atomic.Pointer[error] // why one of them will never be durable
+	lost  atomic.Pointer[error] // first error that kept a lazy write from becoming durable
 }
 
-// take reserves memory for a lazy write. If none is left, it returns false: then the write is
-// acknowledged when it is durable, and its sync makes the lazy ones durable, too.
+// take reserves memory for a lazy write, or returns false if none is left. The write is then acknowledged
+// only when it is durable, and its sync also makes the earlier lazy writes durable.
 func (m *lazyMeter) take(b *slab.Buf) bool {
 	w := weight(b)
 	if m.bytes.Add(w) > m.max {
@@ -63,13 +63,13 @@ func weight(b *slab.Buf) int64 {
 	return int64(b.Size())
 }
 
-// tombstones are operations that were cancelled before they arrived (R12). A tombstone is removed
-// when no message that was sent before the cancellation can arrive any more.
+// tombstones holds the operations that were canceled before they arrived (R12). A tombstone expires when no
+// message sent before the cancellation can still arrive.
 type tombstones struct {
 	n   atomic.Int32
 	mu  sync.Mutex
-	ids map[placement.OpID]time.Duration // until
-	old []placement.OpID                 // in order of time
+	ids map[placement.OpID]time.Duration // expiry times
+	old []placement.OpID                 // oldest first
 }
 
 func (x *tombstones) add(id placement.OpID, now, keep time.Duration) {
@@ -103,19 +103,19 @@ func (x *tombstones) has(id placement.OpID) bool {
 // members can have in flight to it, so a member never runs out of space in the middle of a record.
 const lowSpaceBytes = 64 << 20
 
-// lowMergeBytes is the same for the records of a merge, which has half as much in flight.
+// lowMergeBytes is lowSpaceBytes for the records of a merge. It is twice what a merge has in flight.
 const lowMergeBytes = 2 << 20
 
-// Shared returns the part of a brick's size, in bytes, that writes with a copy on another brick can
-// use.
+// Shared returns how many bytes of a brick of size total are usable by replicated writes.
 func Shared(total uint64) uint64 { return max(total, lowSpaceBytes) - lowSpaceBytes }
 
 // rejoinSpaceBytes is the space that a member needs to rejoin after it has left for lack of space.
 const rejoinSpaceBytes = 2 * lowSpaceBytes
 
-// meterSpace measures free space. Heads normally learn it from acknowledgements, but a head that believes
-// space is low sends no records to acknowledge. So members report it unasked while it is low, and for a while
-// afterwards. Every link's tick calls meterSpace, which acts once per spaceCheckEvery.
+// meterSpace measures the free space of all bricks. Heads normally learn it from acknowledgements, but a head
+// that believes space is low sends no records to acknowledge. So members report their free space unprompted
+// while it is low, and for some time afterwards. Every link's tick calls meterSpace, which runs at most once
+// per spaceCheckEvery.
 func (s *Server) meterSpace() {
 	now, m := s.now(), &s.meter
 	if last := m.spaceChecked.Load(); now-time.Duration(last) < spaceCheckEvery && last != 0 || !m.spaceChecked.CompareAndSwap(last, int64(now)) {
@@ -136,8 +136,7 @@ func (s *Server) meterSpace() {
 	}
 }
 
-// meterSpace measures how much space is left on the brick, and reports whether the heads have to be
-// told.
+// meterSpace measures the brick's free space and reports whether it should be sent to the heads.
 func (st *store) meterSpace(now time.Duration) bool {
 	_, avail, _ := st.Space()
 	st.avail.Store(avail)
@@ -145,24 +144,24 @@ func (st *store) meterSpace(now time.Duration) bool {
 		st.mergeRoom.Store(st.MergeRoom())
 		st.lowSpaceAt.Store(int64(now) + 1)
 	}
-	tight := time.Duration(st.lowSpaceAt.Load())
-	if tight == 0 || now-tight > sendSpaceFor || now-time.Duration(st.spaceSentAt.Load()) < st.s.c.Times.Renewal {
+	lowAt := time.Duration(st.lowSpaceAt.Load())
+	if lowAt == 0 || now-lowAt > sendSpaceFor || now-time.Duration(st.spaceSentAt.Load()) < st.s.c.Times.Renewal {
 		return false
 	}
 	st.spaceSentAt.Store(int64(now))
 	return true
 }
 
-// spaceCheckEvery is the time between two measurements of the space. Hosts write only a fraction of
+// spaceCheckEvery is the interval between measurements of free space. Hosts can write only a fraction of
 // lowSpaceBytes in that time.
 const spaceCheckEvery = 10 * time.Millisecond
 
-// sendSpaceFor is how long members continue telling heads that there is space again. It is long enough
-// for a connection to come back.
+// sendSpaceFor is how long members keep reporting their free space after it has recovered. It is long enough
+// for a broken connection to be reestablished.
 const sendSpaceFor = 10 * time.Second
 
-// sendSpace tells the head of the link how much space is left here, by an Ack that acknowledges
-// nothing. The mutex is held.
+// sendSpace reports the brick's free space to the head, in an Ack that acknowledges no record. The mutex is
+// held.
 func (l *linkMember) sendSpace() {
 	c := l.m.Config()
 	if l.closed || c.Head == l.self || !c.InSync.Has(l.self) || !l.peers.Has(c.Head) {
@@ -173,15 +172,16 @@ func (l *linkMember) sendSpace() {
 	l.sendTo(c.Head, m)
 }
 
-// hasSpace reports whether all the blocks of a write have space already, so that the write needs
-// none here or on the other members, whose copies are alike. It may have to read the map.
+// hasSpace reports whether all blocks of a write are already allocated. Such a write needs no new space here
+// or on the other members, which have the same blocks. hasSpace may have to read the brick's map.
 func (t *task) hasSpace() bool {
 	var has brick.Sums
 	return t.l.store.Sums(t.rec.Key, &has) == nil && t.rec.Mask&^(has.Valid|has.Missing) == 0
 }
 
-// peerLowOnSpace reports whether another member in sync is nearly out of space. This node's brick
-// refuses a record itself. A merge needs less, because it frees what it takes.
+// peerLowOnSpace reports whether another member in sync is nearly out of space. This node's brick needs no
+// check, because it refuses the record itself. The threshold for merges is lower, because they free as much
+// as they allocate.
 func (l *linkMember) peerLowOnSpace(merge bool) bool {
 	least := uint64(lowSpaceBytes)
 	if merge {

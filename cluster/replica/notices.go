@@ -7,7 +7,7 @@ import (
 	"petal/cluster/link"
 )
 
-// noticeDelay is the time within which a machine wants to tell the other members of commits (R4).
+// noticeDelay is the time within which the head announces commits to the other members (R4).
 const noticeDelay = time.Millisecond
 
 // notices lists the members that have commits to announce. A node has about a hundred links with little to

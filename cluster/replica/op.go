@@ -9,19 +9,19 @@ import (
 	"petal/placement"
 )
 
-// OpKind says what an Op does to its bytes.
+// OpKind is the kind of an Op.
 type OpKind uint8
 
 const (
 	Read            OpKind = iota // returns the bytes
 	Write                         // writes Buf
-	Zero                          // makes the bytes read as zeros; whole blocks give their space back
+	Zero                          // makes the bytes read as zeros, and frees whole blocks
 	CompareAndWrite               // writes the second half of Buf if the bytes equal the first half
 
-	// These are for background work, and concern all blocks that the bytes touch.
+	// The remaining kinds are for background work. They affect every block that the byte range touches.
 	Erase     // erases the blocks in the child epoch of a merge; the parent must have them
-	MoveSeals // copies their seals from the child of a merge to the parent; Bad holds the blocks whose seals the parent already had
-	Lose      // marks them as lost in a merge or a copy: reading them is a medium error until they are written
+	MoveSeals // copies the blocks' seals from the child epoch of a merge to the parent; Bad returns those that the parent already had
+	Lose      // marks the blocks as lost in a merge or a copy; reads return a medium error until they are rewritten
 )
 
 var opKindNames = [...]string{
@@ -35,45 +35,43 @@ func (k OpKind) String() string {
 	return "unknown"
 }
 
-// Op is an operation on bytes of one chunk: a command of an initiator, or the part of one that lies
-// in the chunk. The caller fills in the fields before Result, calls Server.Do, and leaves the op
-// alone until Done, which is called exactly once. After that the op is the caller's again and may
-// be reused.
+// Op is an operation on a byte range of one chunk: an initiator's command, or the part of a command that lies
+// in the chunk. The caller sets the fields before Result, calls Server.Do, and must not touch the op until
+// Done is called, which happens exactly once. The op may then be reused.
 type Op struct {
 	Kind OpKind
-	// ID identifies the op among all chunks of all commands. If the op is sent again, to this node or
-	// to another, it keeps its ID (R12).
+	// ID uniquely identifies the op in the cluster. An op that is resent, to any node, keeps its ID (R12).
 	ID placement.OpID
 	// Again must be set on every attempt but the first, since the op may already have reached a node.
 	Again bool
-	// Local asks for a read that fails with Redirect if this node can't serve it from its own drives.
+	// Local makes a read fail with Redirect if this node cannot serve it from its own drives.
 	Local bool
 	// Lazy allows a write to be acknowledged before it is durable (docs/internals/target.md).
 	Lazy bool
 
 	// Key identifies the chunk, and the disk by its first epoch.
 	Key placement.Key
-	// From and To are bytes of the chunk, From < To, multiples of 512.
+	// From and To are byte offsets in the chunk. They are multiples of 512, and From < To.
 	From, To uint32
-	// VVer is the version of the virtual disk on which the coordinator has based the op (R1).
+	// VVer is the version of the disk that the coordinator saw when it created the op (R1).
 	VVer uint64
-	// Ver is the link's version as far as the coordinator knows, 0 if it does not. If it is lower than
-	// this node's, the status is Redirect; if it is higher, the op waits a little.
+	// Ver is the link's version as the coordinator knows it, or 0. If it is lower than this node's, the
+	// status is Redirect; if it is higher, the op waits briefly for that version.
 	Ver uint64
-	// Age is an upper bound of the time that the op has been in flight to this node (R13).
+	// Age is an upper bound on the time that the op took to reach this node (R13).
 	Age time.Duration
 
-	// Buf of a Write has the blocks that [From, To) touches, whole and in order; its bytes outside of
-	// the range are ignored and may be changed. Buf of a CompareAndWrite has To-From bytes to compare,
-	// then as many to write. Do takes its own references. Nobody may change the memory before Done, nor
-	// after it if the op succeeded.
+	// For a Write, Buf holds the whole blocks that [From, To) touches, in order; bytes outside the range are
+	// ignored and may be overwritten. For a CompareAndWrite, Buf holds To-From bytes to compare, followed by
+	// as many to write. Do takes its own references. The memory must not be modified before Done, nor
+	// afterwards if the op succeeded.
 	Buf *slab.Buf
-	// Sum has the CRC32C of the part of each block of a Write that lies within [From, To). The sums of
-	// whole blocks are stored as they are.
+	// Sum holds, for each block of a Write, the CRC32C of the part that lies within [From, To). The checksums
+	// of whole blocks are stored unchanged.
 	Sum [placement.BlocksPerChunk]uint32
 
-	// Done is called when the op has ended. It is called without locks, before Do returns or later,
-	// from any goroutine, and must not block.
+	// Done is called when the op completes. It is called without locks, from any goroutine and possibly
+	// before Do returns, and must not block.
 	Done func(*Op)
 	// Owner is for the caller's use.
 	Owner any
@@ -81,53 +79,51 @@ type Op struct {
 	Result
 }
 
-// Result is how an op ended.
+// Result is the outcome of an Op.
 type Result struct {
-	// Status is OK, or says why the op had no effect:
+	// Status is OK, or the reason for the failure:
 	//
-	//	Miscompare        At is the first byte of the chunk that differs
-	//	NoSpace, Invalid  the op has not taken effect, and never will
-	//	Medium            a Read, or the rest of a block that a write changes in part:
-	//	                  no copy has the blocks Bad; Bufs has zeros for them
-	//	Redirect          ask Head, or look at the agreed state again if Head is 0
-	//	OldVVer           this server has the newer VVerHere: look at the agreed state again
+	//	Miscompare        At is the offset in the chunk of the first byte that differs
+	//	NoSpace, Invalid  the op has not taken effect and never will
+	//	Medium            no copy has the blocks in Bad, which a Read or a partial write
+	//	                  needed; Bufs has zeros for them
+	//	Redirect          ask Head or, if Head is 0, consult the cluster state again
+	//	OldVVer           this node has the newer VVerHere; consult the cluster state again
 	//	NotReady, NoLease, TooOld
-	//	                  try again, at this server or another
-	//	Canceled          the op was ended by Cancel
-	//	Failed            this server's disk has failed
+	//	                  try again, on this node or another
+	//	Canceled          the op was stopped by Cancel
+	//	Failed            this node's drive has failed
 	//
-	// After NotReady, NoLease and Failed an op that writes may still take effect,
-	// because its record may be durable on some member. Only another Do with the
-	// same ID, or Cancel, tells.
+	// After NotReady, NoLease or Failed, a write may still take effect, because its record may be durable on
+	// some member. To learn the outcome, call Do again with the same ID, or call Cancel.
 	Status wire.Status
-	// Bufs are the blocks that a Read touches, whole and in order. The caller releases them.
+	// Bufs holds the whole blocks that a Read touches, in order. The caller releases them.
 	Bufs cache.Refs
 	Bad  placement.Mask
 	At   uint32
-	// Head and VerHere come with Redirect: the node to ask instead, 0 if unknown, and the link's
-	// version at this node.
+	// Head and VerHere are set for Redirect. Head is the node to ask instead, or 0 if unknown. VerHere is the
+	// link's version on this node.
 	Head    placement.NodeID
 	VerHere uint64
-	// VVerHere is the virtual disk's VVer at this node.
+	// VVerHere is the disk's VVer on this node.
 	VVerHere uint64
-	// Load is the node's load when the op ended. Coordinators choose the next copy to read by it
-	// (docs/internals/protocol.md).
+	// Load is the node's load when the op completed. Coordinators use it to choose the copy for the next
+	// read.
 	Load wire.Load
 }
 
-// first and count are the blocks that the op touches.
+// first and count describe the range of blocks that the op touches.
 func (op *Op) first() int { return int(op.From / placement.BlockSize) }
 func (op *Op) count() int { return int((op.To-1)/placement.BlockSize) - op.first() + 1 }
 func (op *Op) bytes() int { return int(op.To - op.From) }
 
-// mask is the set of blocks that the op touches.
 func (op *Op) mask() placement.Mask { return placement.Span(op.first(), op.count()) }
 
-// head and tail report whether the first and the last block are touched in part.
-func (op *Op) head() bool { return op.From%placement.BlockSize != 0 }
-func (op *Op) tail() bool { return op.To%placement.BlockSize != 0 }
+// partialFirst and partialLast report whether the op starts or ends inside a block.
+func (op *Op) partialFirst() bool { return op.From%placement.BlockSize != 0 }
+func (op *Op) partialLast() bool  { return op.To%placement.BlockSize != 0 }
 
-// valid reports whether the op makes sense: everything else relies on it.
+// valid reports whether the op is well-formed. The rest of the package assumes that it is.
 func (op *Op) valid() bool {
 	if op.From >= op.To || op.To > placement.ChunkSize || op.From%sector != 0 || op.To%sector != 0 {
 		return false
@@ -147,6 +143,6 @@ func (op *Op) valid() bool {
 }
 
 const (
-	sector   = 512       // the least logical block
+	sector   = 512       // smallest logical block size
 	maxChunk = 1<<48 - 1 // offsets are below 2^64 bytes
 )

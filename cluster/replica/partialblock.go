@@ -9,35 +9,35 @@ import (
 	"petal/placement"
 )
 
-// An operation that changes blocks in part reads the rest of them under the block
-// lock, and only then becomes a record.
+// This file implements read-modify-write. An operation that changes part of a block reads the rest of the
+// block under the block lock before it creates its record.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 const bs = placement.BlockSize
 
-// mergeFirst completes the first block of a write, and perhaps the last, which
-// may be the same.
+// mergeFirst fills in the partial first block of a write, and then the last block if that is partial too. The
+// two may be the same block.
 func (t *task) mergeFirst() {
 	op := t.op
 	t.rec.Sum = op.Sum
 	old := t.reader.rd.Bufs[0].Bytes()
 	block := op.Buf.Bytes()[:bs]
 	copy(block, old[:op.From%bs])
-	if op.tail() && op.count() > 1 {
+	if op.partialLast() && op.count() > 1 {
 		t.rec.Sum[0] = crc32.Checksum(block, castagnoli)
 		t.reader.rd.Bufs.Release()
 		t.reader.start(op.first()+op.count()-1, 1, (*task).completeLast)
 		return
 	}
-	if op.tail() {
+	if op.partialLast() {
 		copy(block[op.To%bs:], old[op.To%bs:])
 	}
 	t.rec.Sum[0] = crc32.Checksum(block, castagnoli)
 	t.merged()
 }
 
-// mergeLast completes the last block of a write whose first is whole.
+// mergeLast fills in the partial last block of a write that starts at a block boundary.
 func (t *task) mergeLast() {
 	t.rec.Sum = t.op.Sum
 	t.completeLast()
@@ -89,8 +89,8 @@ func (t *task) sum(mem []byte) {
 	}
 }
 
-// zeroEdges zeroes a range that does not end at block borders, if it isn't zero yet. Blocks that
-// are all zeros then give their space back.
+// zeroEdges zeroes a range that is not block-aligned, unless it is already zero. If all affected blocks end
+// up zero, they are freed.
 func (t *task) zeroEdges() {
 	op, refs := t.op, t.reader.rd.Bufs
 	n := op.count() * bs
@@ -115,7 +115,6 @@ func (t *task) zeroEdges() {
 	t.submit(brick.Write, buf)
 }
 
-// onlyZeros reports whether b is all zeros.
 func onlyZeros(b []byte) bool {
 	var zeros [512]byte
 	for len(b) > len(zeros) {
@@ -127,7 +126,6 @@ func onlyZeros(b []byte) bool {
 	return string(b) == string(zeros[:len(b)])
 }
 
-// copyBlocks copies the blocks of refs, in order, to dst.
 func copyBlocks(dst []byte, refs cache.Refs) {
 	for _, r := range refs {
 		dst = dst[copy(dst, r.Bytes()):]

@@ -9,9 +9,8 @@ import (
 	"petal/placement"
 )
 
-// Up says that messages can be sent to a node's process. Down says that the connection is lost,
-// with all messages in flight in both directions. The calls alternate for each node. Up comes
-// before the first message of a connection, and Down after the last.
+// Up reports a new connection to a node's process. It must precede the connection's first message. For each
+// node, calls of Up and Down must alternate.
 func (s *Server) Up(peer placement.NodeID, incarnation uint64) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
@@ -21,7 +20,8 @@ func (s *Server) Up(peer placement.NodeID, incarnation uint64) {
 	s.peer(peer, true)
 }
 
-// Down is the opposite of Up.
+// Down reports that the connection to a node is lost, along with the messages in flight in both directions.
+// It must follow the connection's last message.
 func (s *Server) Down(peer placement.NodeID) {
 	s.notifyMu.Lock()
 	defer s.notifyMu.Unlock()
@@ -43,7 +43,7 @@ func (s *Server) peer(peer placement.NodeID, up bool) {
 	}
 }
 
-// peer tells the machine that a member's connection is up or down. The mutex is held.
+// peer notifies the machine that a member's connection is up or down. The mutex is held.
 func (l *linkMember) peer(m placement.Member, up bool) {
 	ev := link.Event{Kind: link.EventDown, Member: m}
 	l.peers = l.peers.Without(m)
@@ -63,8 +63,8 @@ func (l *linkMember) peer(m placement.Member, up bool) {
 	l.backfill.wake()
 }
 
-// others returns the other members in sync that can be reached. It takes the mutex; sources is for
-// callers that hold it.
+// others returns the other members that are in sync and connected. Callers that hold the mutex use sources
+// instead.
 func (l *linkMember) others() placement.Members {
 	l.lock()
 	defer l.unlockAndRun()
@@ -75,30 +75,29 @@ func (l *linkMember) sources() placement.Members {
 	return l.m.Config().InSync.Without(l.self) & l.peers
 }
 
-// memberUnreachable reports whether a member in sync can't be reached. What it has is not lost.
+// memberUnreachable reports whether any member in sync is disconnected. Its blocks must not be considered
+// lost.
 func (l *linkMember) memberUnreachable() bool {
 	l.lock()
 	defer l.unlockAndRun()
 	return l.m.Config().InSync.Without(l.self)&^l.peers != 0
 }
 
-// mayReturn reports whether a member that is out of sync may bring back what is missing here. A
-// member can't if it is agreed that its data are invalid (R14), as after the operator has
-// accepted the loss.
+// mayReturn reports whether a member out of sync may return with the blocks that are missing here. A blank
+// member cannot, because its data is invalid (R14), for example after an administrator has accepted the loss.
 func (l *linkMember) mayReturn() bool {
 	l.lock()
 	defer l.unlockAndRun()
 	return l.awaited() != 0
 }
 
-// awaited returns the members that may bring back what is missing here. The mutex is held.
+// awaited returns the members for which mayReturn holds. The mutex is held.
 func (l *linkMember) awaited() placement.Members {
 	return l.slots() &^ l.m.Config().InSync &^ l.m.Config().Blank
 }
 
-// Receive takes a message of another node that is meant for a member: those of the classes
-// replicate, request and background, except for the replies to a coordinator (Reply, CancelReply,
-// MappedReply, FlushReply). It does not keep m.
+// Receive handles a message from another node. It takes the classes replicate, request and background, except
+// for replies to a coordinator (Reply, CancelReply, MappedReply, FlushReply). It does not retain m.
 func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Message) {
 	switch m.Kind {
 	case wire.Write, wire.Read, wire.Zero, wire.CompareAndWrite, wire.Erase, wire.MoveSeals, wire.Lose:
@@ -114,14 +113,13 @@ func (s *Server) Receive(from placement.NodeID, incarnation uint64, m *wire.Mess
 		s.flushFor(from, m)
 		return
 	}
-	if l, who := s.addressee(from, m); l != nil { // without a member here the message is dropped, and sent again if it matters
+	if l, who := s.addressee(from, m); l != nil { // otherwise drop the message; it is resent if needed
 		l.receive(who, m)
 	}
 }
 
-// addressee returns the member here that a message of another node is for, and the member that
-// sends it; nil if there is none. A message that does not name the two was sent under a version in
-// which no node has a second member.
+// addressee returns the local member that a message is for, or nil, and the sending member. A message without
+// a Pair was sent under a version in which no node has two members.
 func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember, placement.Member) {
 	who, to, named := m.Pair.Members()
 	for _, l := range s.membersOf(m.Link) {
@@ -136,7 +134,6 @@ func (s *Server) addressee(from placement.NodeID, m *wire.Message) (*linkMember,
 	return nil, 0
 }
 
-// receive takes a message of another member.
 func (l *linkMember) receive(who placement.Member, m *wire.Message) {
 	switch m.Kind {
 	case wire.Replicate:
@@ -152,24 +149,24 @@ func (l *linkMember) receive(who placement.Member, m *wire.Message) {
 	}
 }
 
-// toMachine gives the machine a message, or takes what the message brings for this package.
+// toMachine handles the control messages of this package, and passes other messages to the machine.
 func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 	if m.Kind == wire.LinkControl {
 		switch m.Code {
 		case codeOps:
-			l.learnOps(m)
+			l.receiveOps(m)
 			return
 		case codeHistory:
-			l.learnHistory(from, m)
+			l.receiveHistory(from, m)
 			return
 		case codeMarks:
-			l.learnMarks(from, m)
+			l.receiveMarks(from, m)
 			return
 		case codeKeep:
-			l.learnKeep(from, m)
+			l.receiveKeep(from, m)
 			return
 		case codeEarlyMarks:
-			l.learnEarlyMarks(from, m)
+			l.receiveEarlyMarks(from, m)
 			return
 		}
 	}
@@ -177,7 +174,7 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 	l.lock()
 	if m.Kind == wire.Ack {
 		l.avail[from] = space{true, m.Load.Avail}
-		if m.Stamp == (placement.Stamp{}) { // it tells only how much space is left
+		if m.Stamp == (placement.Stamp{}) { // the Ack only reports free space
 			l.unlockAndRun()
 			return
 		}
@@ -189,8 +186,8 @@ func (l *linkMember) toMachine(from placement.Member, m *wire.Message) {
 	l.unlockAndRun()
 }
 
-// receiveRecord takes a record of another member (R3). It checks the data against their checksums
-// before it uses anything of the message.
+// receiveRecord handles a record from another member (R3). It verifies the checksums before it uses the
+// message.
 func (l *linkMember) receiveRecord(from placement.Member, m *wire.Message) {
 	var msg link.Msg
 	if !validRecord(m) || !m.Verify() {
@@ -231,7 +228,7 @@ func (l *linkMember) appendRecord(from placement.Member, m *wire.Message, msg *l
 		r.Kind = brick.Absent
 	}
 	r.Merge = m.Flags&wire.FlagMerge != 0
-	s.view.Load().see(r.Key)
+	s.view.Load().noteEpoch(r.Key)
 	t.users.Store(2)
 	if err := l.store.Append(r); err != nil {
 		t.recycle()

@@ -87,7 +87,7 @@ func (x *coordinator) send() {
 					data = append(data, make([]byte, bs)...)
 					continue
 				}
-				k := rank(m.Mask, int(i)) * bs
+				k := (m.Mask & (1<<i - 1)).Len() * bs
 				var flat []byte
 				for _, r := range m.Data {
 					flat = append(flat, r.Bytes()...)

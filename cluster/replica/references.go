@@ -13,8 +13,8 @@ import (
 // A chunk with a reference (meta.Reference) is read from the reference's epoch and younger epochs. Blocks
 // that none of them has are read from the source snapshot (docs/internals/protocol.md, References).
 
-// ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. s is a
-// state that has the source. It does not block.
+// ReadSource fills buf with the bytes of a source at off, and calls done once, from any goroutine. The
+// cluster state s contains the source. ReadSource must not block.
 type ReadSource func(s *meta.State, from meta.Source, off uint64, buf []byte, done func(error))
 
 // layer holds the references of one epoch of a disk's lineage.
@@ -46,12 +46,12 @@ func (d *diskView) referenceAt(c placement.Chunk) (*meta.Reference, []placement.
 	return nil, d.lineage
 }
 
-// nextReferenced returns the first chunk from c on with a reference in one of the youngest epochs, or
-// maxChunk+1.
-func (d *diskView) nextReferenced(nodes int, c placement.Chunk) placement.Chunk {
+// nextReferenced returns the first chunk at or after c that has a reference in one of the disk's n youngest
+// epochs, or maxChunk+1.
+func (d *diskView) nextReferenced(n int, c placement.Chunk) placement.Chunk {
 	next := placement.Chunk(maxChunk + 1)
 	for _, l := range d.layers {
-		if rest := l.From(c); len(rest) > 0 && l.epochs <= nodes {
+		if rest := l.From(c); len(rest) > 0 && l.epochs <= n {
 			next = min(next, max(c, rest[0].At))
 		}
 	}
@@ -73,7 +73,8 @@ func (x *blockReader) floor() placement.Epoch {
 	return x.rd.Lineage[len(x.rd.Lineage)-1]
 }
 
-// readSource ends a read that has all blocks but those which come from a source.
+// readSource reads the referenced blocks, if any, from their source and finishes the read. All other blocks
+// have been read.
 func (x *blockReader) readSource() {
 	t, absent := x.t, x.rd.Absent&x.mask()
 	if absent == 0 {
@@ -87,8 +88,8 @@ func (x *blockReader) readSource() {
 	x.readAbsent(absent, 0)
 }
 
-// readAbsent reads blocks from the source by one request, with those between them, and then the later ones. If
-// the source has lost only such a block in between, it reads around it.
+// readAbsent reads the blocks in absent from the source with a single request that spans any gaps, and then
+// reads the blocks in later. If the source has lost a block in a gap, the request is split around it.
 func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	t, first := x.t, firstBlock(absent)
 	buf, off := t.s.c.Pool.Get((lastBlock(absent)-first+1)*bs), x.reference.OffsetOf(t.op.Key.Chunk)
@@ -111,7 +112,7 @@ func (x *blockReader) readAbsent(absent, later placement.Mask) {
 	})
 }
 
-// sourceFailed continues when readAbsent has failed.
+// sourceFailed fails or splits a request of readAbsent.
 func (x *blockReader) sourceFailed(lost, absent, later placement.Mask) {
 	before := absent & (lost&-lost - 1)
 	switch {

@@ -6,21 +6,20 @@ import (
 	"petal/cluster/link"
 )
 
-// rejoinProbe keeps a member with a slow drive from requesting to rejoin. From the first sync point
-// on (R9), the head would have to wait for that disk with every write, for as long as the disk works
-// at all. So before the member requests it, it makes something durable, twice. If that takes longer
-// than a quarter of Times.Complain, it tries again after Times.Complain.
+// rejoinProbe keeps a member with a slow drive from asking to rejoin. After the first sync point (R9), every
+// write at the head would have to wait for that drive. So the member first times two durable writes. If
+// either takes longer than a quarter of Times.Complain, it probes again after Times.Complain.
 type rejoinProbe struct {
 	l          *linkMember
-	passed     bool          // the drive has just been quick enough
-	allowed    bool          // the current Rejoin may be sent, all of its parts
-	passedOnce bool          // the first of the two writes was quick
+	passed     bool          // the drive has just passed the probe
+	allowed    bool          // all parts of the current Rejoin may be sent
+	passedOnce bool          // the first of the two writes was fast enough
 	running    bool          // a write is in progress, or a timer will start one
 	passedAt   time.Duration // time at which passed was set
 }
 
-// allows reports whether a part of a Rejoin may be sent. If not, the machine gets an EventRepaired
-// when the drive is quick enough, and begins a new Rejoin. The mutex is held.
+// allows reports whether a part of a Rejoin may be sent. If not, the machine receives EventRepaired once the
+// drive passes the probe, and then starts a new Rejoin. The mutex is held.
 func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	now := x.l.s.now()
 	if msg.First {
@@ -33,7 +32,7 @@ func (x *rejoinProbe) allows(msg *link.Msg) bool {
 	return x.allowed
 }
 
-// run makes something durable and measures how long it takes. The mutex is held.
+// run times one durable write. The mutex is held.
 func (x *rejoinProbe) run() {
 	if x.running {
 		return
@@ -62,7 +61,7 @@ func (x *rejoinProbe) measured(took time.Duration) {
 	switch {
 	case took > complain/4 || l.full:
 		x.passedOnce = false
-	case !x.passedOnce: // the write may have come right before the end of a slow one
+	case !x.passedOnce: // one write can be fast by chance, if it arrives just before a slow one completes
 		x.passedOnce = true
 		x.run()
 		return

@@ -7,11 +7,12 @@ import (
 	"petal/placement"
 )
 
-// repairsMax bounds how many chunks of a link are repaired at a time.
+// repairsMax limits the concurrent chunk repairs in one link.
 const repairsMax = 16
 
-// Repair copies blocks that can't be read on a brick from other members of their link, and puts them
-// back (docs/internals/storage.md, Checksums). done is called once, without locks, when what could be had is durable.
+// Repair replaces unreadable blocks on a brick with copies from other members of the link
+// (docs/internals/storage.md, Checksums). done is called once, without locks, when all blocks that could be
+// fetched are durable.
 func (s *Server) Repair(link placement.LinkID, brick uint32, key placement.Key, bad placement.Mask, done func()) {
 	for _, l := range s.membersOf(link) {
 		if l.store.number == brick {
@@ -46,7 +47,7 @@ func (l *linkMember) repair(key placement.Key, bad placement.Mask, done func()) 
 	x.next()
 }
 
-// next asks the next member for what is still bad, or ends the repair. The mutex is held.
+// next asks the next member for the remaining bad blocks, or finishes the repair. The mutex is held.
 func (x *repair) next() {
 	l := x.l
 	if x.bad &^= x.watch.written[x.key]; x.bad == 0 || x.toAsk == 0 || !x.current() {
@@ -56,13 +57,13 @@ func (x *repair) next() {
 	}
 	from := x.toAsk.First()
 	x.toAsk = x.toAsk.Without(from)
-	l.sendFetch(&fetch{l: l, to: from, key: x.key, mask: x.bad, raw: true, done: x.putBack})
+	l.sendFetch(&fetch{l: l, to: from, key: x.key, mask: x.bad, raw: true, done: x.receive})
 }
 
 func (x *repair) current() bool { return !x.l.closed && x.l.m.State() == link.Open && x.l.ver == x.ver }
 
-// putBack appends what a member has sent.
-func (x *repair) putBack(f *fetch) {
+// receive appends the blocks that a member has sent.
+func (x *repair) receive(f *fetch) {
 	l := x.l
 	l.lock()
 	defer l.unlockAndRun()

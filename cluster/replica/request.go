@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// request is an operation of another node's coordinator. It is pooled.
+// request is an operation from another node's coordinator. Requests are pooled.
 type request struct {
 	Op
 	s     *Server
@@ -30,11 +30,11 @@ func newRequest() *request {
 	return r
 }
 
-// CodeAgain in the Code of a Write, Zero or CompareAndWrite says that Op.Again is set.
+// CodeAgain in the Code of a Write, Zero or CompareAndWrite message stands for Op.Again.
 const CodeAgain = 1
 
-// request carries out an operation of another node. It refuses data that do not match their
-// checksums (docs/internals/storage.md, Checksums).
+// request performs an operation for another node. It refuses data that does not match its checksums
+// (docs/internals/storage.md, Checksums).
 func (s *Server) request(from placement.NodeID, m *wire.Message) {
 	r := newRequest()
 	r.s, r.from, r.link, r.room = s, from, m.Link, m.Keep()
@@ -64,7 +64,7 @@ func (s *Server) request(from placement.NodeID, m *wire.Message) {
 		st = wire.Damaged
 	}
 	if st == wire.OK && r.ID.Coordinator != uint32(from) {
-		st = wire.Invalid // a node sends operations only of its own coordinator
+		st = wire.Invalid // a node may send only its own coordinator's operations
 	}
 	if st != wire.OK {
 		r.Result = Result{Bufs: r.Bufs[:0]}
@@ -102,7 +102,7 @@ func (r *request) answer() {
 	room.Return()
 }
 
-// data adds the bytes that were read to m, without the blocks that are the pool's zeros.
+// data adds the bytes that were read to m. Blocks in the pool's zero buffer are only flagged in m.Zeros.
 func (r *request) data(m *wire.Message) {
 	block := uint32(r.first())
 	for _, ref := range r.Bufs {
@@ -123,7 +123,7 @@ func (r *request) data(m *wire.Message) {
 	m.SetSums()
 }
 
-// flushFor carries out Flush for another node.
+// flushFor handles a Flush message from another node.
 func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.FlushReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	s.Flush(func(err error) {
@@ -132,10 +132,10 @@ func (s *Server) flushFor(from placement.NodeID, m *wire.Message) {
 	})
 }
 
-// mappedMax bounds the chunks of one answer.
+// mappedMax is the maximum number of chunks in a MappedReply.
 const mappedMax = 4096
 
-// mappedFor carries out Mapped for another node.
+// mappedFor handles a Mapped message from another node.
 func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	reply := wire.Message{Kind: wire.MappedReply, Op: m.Op, Key: m.Key, Link: m.Link, Index: m.Index}
 	most := mappedMax
@@ -160,7 +160,7 @@ func (s *Server) mappedFor(from placement.NodeID, m *wire.Message) {
 	})
 }
 
-// mappedSize is an element of a MappedReply's body: chunk u64, mask u16.
+// mappedSize is the size of an element of a MappedReply's body: chunk u64, mask u16.
 const mappedSize = 10
 
 // AppendMapped appends the body of a MappedReply to b.

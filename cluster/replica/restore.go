@@ -9,8 +9,8 @@ import (
 	"petal/placement"
 )
 
-// takeRecovery takes what opening the brick has found: the records that were committed recently (R11,
-// R12), and those in doubt, by link.
+// takeRecovery loads the results of a brick's recovery: the recently committed records (R11, R12), and the
+// records in doubt of each link.
 func (s *Server) takeRecovery(st *store, rec *brick.Recovery) {
 	if rec == nil {
 		return
@@ -25,8 +25,7 @@ func (s *Server) takeRecovery(st *store, rec *brick.Recovery) {
 	}
 }
 
-// restore tells a new machine what the brick holds: the last committed record of each bucket, and
-// the records in doubt.
+// restore loads the last committed stamp and the records in doubt of each bucket into a new machine.
 func (l *linkMember) restore(inDoubt []*brick.Record) {
 	prepared := map[placement.Bucket][]*brick.Record{}
 	buckets := map[placement.Bucket]placement.Stamp{}
@@ -52,8 +51,8 @@ func sortedKeys(m map[placement.Bucket]placement.Stamp) []placement.Bucket {
 	return keys
 }
 
-// restoreBucket gives the machine a bucket's records in doubt. Records behind a gap were never
-// acknowledged, and are given up.
+// restoreBucket loads one bucket into the machine. Records after a gap were never acknowledged, and are
+// abandoned.
 func (l *linkMember) restoreBucket(b placement.Bucket, committed placement.Stamp, prepared []*brick.Record) {
 	slices.SortFunc(prepared, func(a, b *brick.Record) int {
 		return cmp.Or(cmp.Compare(a.Ver, b.Ver), cmp.Compare(a.Seq, b.Seq))

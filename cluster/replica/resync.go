@@ -10,16 +10,16 @@ import (
 	"petal/placement"
 )
 
-// marksMax is how many marks go into one message and one record of the brick.
+// marksMax is the maximum number of marks in one message or journal record.
 const marksMax = 4096
 
-// addMarks makes it durable that members lack a record although the record's own journal entry does
-// not say so (R7, R8).
+// addMarks durably notes that members lack a record whose journal entry does not list them as excluded (R7,
+// R8).
 func (l *linkMember) addMarks(r link.Record, members placement.Members) {
 	rec := l.tasks[r.Ref-1].rec
 	l.store.AddMarks(l.id, members, []brick.Mark{markOf(rec)}, l.ver, func(err error) {
 		if err != nil {
-			return // the brick has failed; so will the record's link
+			return // the brick has failed, which will stop this member
 		}
 		l.postEvent(link.Event{Kind: link.EventMarked, Rec: r})
 	})
@@ -29,15 +29,15 @@ func markOf(r *brick.Record) brick.Mark {
 	return brick.Mark{Key: r.Key, Bucket: r.Bucket, Mask: r.Mask}
 }
 
-// discardTail gives up the records in doubt of a member that was excluded (R9), the last of a
-// bucket first, and tells the machine of each. The mutex is held.
+// discardTail abandons the records in doubt of a member that was excluded (R9), newest first, and passes
+// EventDiscarded to the machine for each. The mutex is held.
 func (l *linkMember) discardTail(tail []link.Record) {
 	for i := len(tail) - 1; i >= 0; i-- {
 		r := tail[i]
 		t := l.removeTask(r.Ref)
 		l.store.Abandon(t.rec, func(err error) {
 			l.runLocked(func() {
-				t.result = wire.NotReady // the others may have committed it
+				t.result = wire.NotReady // the other members may have committed it
 				l.finished.push(t)
 				if err == nil {
 					l.step(&link.Event{Kind: link.EventDiscarded, Rec: r})
@@ -47,11 +47,10 @@ func (l *linkMember) discardTail(tail []link.Record) {
 	}
 }
 
-// sendSyncPoint sends a member the sync point of a bucket, with what the member lacks of it (R9):
-// the blocks that are marked for it, and those of the records that it had and has lost. It sends a
-// list of everything if what the member has is unknown and the marks may be incomplete, or if the
-// member's data are invalid. No record of the bucket is in flight, and none is admitted until
-// the machine hears that the sync point is sent.
+// sendSyncPoint handles link.EffectSendSyncPoint (R9). The sync point normally lists the blocks that are
+// marked for the member, and those of records that the member once had but has lost. It lists the whole
+// bucket if the member is blank, or if its state is unknown and the marks may be incomplete. The bucket has
+// no records in flight and admits none until the machine receives EventSyncPointSent.
 func (l *linkMember) sendSyncPoint(e link.Effect) {
 	var marks []brick.Mark
 	known := !e.All
@@ -74,9 +73,8 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	case !known:
 		how = scopeHeld
 	}
-	// First it becomes durable that all these records are committed here. Otherwise
-	// they could be taken for a tail after a crash, and be given up in favour of the
-	// very member that has to get them.
+	// First store durably that these records are committed here. Otherwise they could be mistaken for a tail
+	// after a crash, and be discarded in favor of the very member that lacks them.
 	l.store.AddMissing(l.id, e.Bucket, nil, e.Stamp, func(err error) {
 		if err == nil {
 			l.runLocked(func() { l.afterUnlock = append(l.afterUnlock, func() { l.finishSyncPoint(&e, marks, how) }) })
@@ -84,18 +82,18 @@ func (l *linkMember) sendSyncPoint(e link.Effect) {
 	})
 }
 
-// copyScope is how much a sync point tells a member to copy. Each value includes the ones before.
+// copyScope selects the blocks that a sync point lists. Each value includes the preceding ones.
 type copyScope uint8
 
 const (
 	scopeRecent copyScope = iota // the blocks of the records that sendSyncPoint has found
 	scopeMarked                  // the blocks that are marked for the member
-	scopeHeld                    // all blocks that are here, because it is not known what the member has lost
-	scopeAll                     // also the blocks that are missing here, because the member's data are invalid (R14)
+	scopeHeld                    // all blocks that this member has, because the other member's losses are unknown
+	scopeAll                     // also the blocks that are missing here, because the other member is blank (R14)
 )
 
-// finishSyncPoint completes the marks of a sync point and sends them. The mutex is not held,
-// because the map may have to be read.
+// finishSyncPoint collects the remaining marks of a sync point and sends it. The mutex is not held, because
+// the brick's map may have to be read.
 func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how copyScope) {
 	var keep []brick.Mark
 	var err error
@@ -106,8 +104,9 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 		marks, keep, err = l.allBlocks(e.Bucket, how == scopeAll, marks)
 	}
 	if err == nil && e.All && (how == scopeMarked || how == scopeHeld) && !l.findCommon(e) {
-		l.s.c.Log.Warn("a member cannot rejoin yet because the records that it shares with the head are unknown", "link", l.id, "bucket", e.Bucket, "member", e.Member)
-		return // the join will be given up
+		l.s.c.Log.Warn("a member cannot rejoin yet because the records that it shares with the head are unknown",
+			"link", l.id, "bucket", e.Bucket, "member", e.Member)
+		return // the join will time out
 	}
 	if err != nil {
 		return
@@ -119,7 +118,7 @@ func (l *linkMember) finishSyncPoint(e *link.Effect, marks []brick.Mark, how cop
 	})
 }
 
-// marksOf appends the marks that the brick has of a bucket for a member.
+// marksOf appends the brick's marks for one member and bucket to marks.
 func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks []brick.Mark) ([]brick.Mark, error) {
 	var from placement.Key
 	dst := make([]brick.Mark, 0, 256)
@@ -136,9 +135,9 @@ func (l *linkMember) marksOf(to placement.Member, bucket placement.Bucket, marks
 	}
 }
 
-// allBlocks appends all blocks of the chunks of a bucket that this node has anything of. With
-// missing they include the blocks that are missing here. Otherwise it returns those in keep, except
-// for blocks that are already in marks: the member has to keep what it has of them.
+// allBlocks appends to marks all blocks of every chunk of the bucket that exists on this brick. If missing is
+// false, it omits the blocks that are missing here and returns them in keep, unless marks already lists them.
+// The receiving member must keep its own data for the blocks in keep.
 func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []brick.Mark) (all, keep []brick.Mark, err error) {
 	marked := map[placement.Key]placement.Mask{}
 	for _, m := range marks {
@@ -181,8 +180,8 @@ func (l *linkMember) allBlocks(bucket placement.Bucket, missing bool, marks []br
 	return marks, keep, err
 }
 
-// ownBlocks returns all that this node has of a bucket, except for the blocks that it has to
-// keep. The head that sends a list may have nothing left of these chunks that would name them.
+// ownBlocks returns all blocks of the bucket's chunks on this brick, except those in keep. The head's list
+// cannot be relied on for these chunks, because the head may have no trace of a chunk that was zeroed.
 func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (marks []brick.Mark, err error) {
 	kept := map[placement.Key]placement.Mask{}
 	for _, m := range keep {
@@ -197,13 +196,13 @@ func (l *linkMember) ownBlocks(bucket placement.Bucket, keep []brick.Mark) (mark
 	return marks, err
 }
 
-// belongs reports whether a family's chunks are spread by the link's gmap.
+// belongs reports whether a family uses the link's gmap.
 func (s *Server) belongs(f placement.Family, id placement.LinkID) bool {
 	return s.view.Load().part(f).families[f].in(id.GMap)
 }
 
-// sendMarks sends a sync point in as many parts as it needs. With whole, all that the member has of
-// the bucket counts as marked.
+// sendMarks sends a sync point in as many parts as it needs. If whole is set, the receiver also treats all
+// its own blocks of the bucket as missing.
 func (l *linkMember) sendMarks(e *link.Effect, marks []brick.Mark, whole bool) bool {
 	l.lock()
 	defer l.unlockAndRun()
@@ -227,8 +226,8 @@ func (l *linkMember) sendMarks(e *link.Effect, marks []brick.Mark, whole bool) b
 	return true
 }
 
-// sendOps tells a member that rejoins which operations of a bucket have taken effect recently. If
-// it is head when one of them is sent again, it recognizes the operation (R12). The mutex is held.
+// sendOps sends a rejoining member the IDs of the bucket's recent operations, so that it recognizes a resent
+// operation if it becomes the head (R12). The mutex is held.
 func (l *linkMember) sendOps(e *link.Effect) {
 	m := &l.msg
 	*m = wire.Message{Kind: wire.LinkControl, Link: l.id, Ver: e.Ver, Bucket: e.Bucket, Code: codeOps, Data: m.Data[:0]}
@@ -245,8 +244,8 @@ func (l *linkMember) sendOps(e *link.Effect) {
 
 const opSize = 16
 
-// learnOps takes what sendOps sent.
-func (l *linkMember) learnOps(m *wire.Message) {
+// receiveOps handles the message from sendOps.
+func (l *linkMember) receiveOps(m *wire.Message) {
 	l.lock()
 	defer l.unlockAndRun()
 	if m.Ver != l.ver || len(m.Body) > opsMax*opSize {
@@ -258,7 +257,7 @@ func (l *linkMember) learnOps(m *wire.Message) {
 	}
 }
 
-// receiveSyncPoint takes a part of the list of what this node lacks of a bucket.
+// receiveSyncPoint handles one part of a sync point.
 func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	var msg link.Msg
 	marks, ok := parseMarks(m, 0)
@@ -268,11 +267,11 @@ func (l *linkMember) receiveSyncPoint(from placement.Member, m *wire.Message) {
 	if m.Code&codeWhole != 0 {
 		l.lock()
 		keep := l.keepBlocks[m.Bucket]
-		ok := l.mayLearn(from, m)
+		ok := l.acceptsHandover(from, m)
 		l.unlockAndRun()
 		own, err := l.ownBlocks(m.Bucket, keep)
 		if !ok || err != nil {
-			return // the sender will have to begin again
+			return // the sender will have to start over
 		}
 		marks = append(marks, own...)
 	}
@@ -301,8 +300,8 @@ func (l *linkMember) addMissing(bucket placement.Bucket, marks []brick.Mark) {
 	}
 }
 
-// commitSyncPoint makes the stamp of a sync point the bucket's last one, together with the missing
-// blocks that came before: every record up to it is here, or its blocks are known to be missing.
+// commitSyncPoint stores the stamp of a sync point as the bucket's last stamp, after the missing blocks.
+// Every record up to that stamp is then either present or known to be missing.
 func (l *linkMember) commitSyncPoint(e *link.Effect) {
 	bucket := e.Bucket
 	l.store.history.setFloor(l.id.GMap, bucket, e.Stamp)
@@ -318,10 +317,10 @@ func (l *linkMember) commitSyncPoint(e *link.Effect) {
 	})
 }
 
-// reportSyncPoints notifies the machine of finished sync points. They may have left a member in sync with missing
-// blocks (R10, R11). The cluster state must record that first; otherwise this member could be kept in
-// preference to the one that has the blocks, and they would be lost. So the member proposes Rejoined for
-// itself, and no member serves the link until raft commits it. The mutex is held.
+// reportSyncPoints notifies the machine of stored sync points. During opening, they may have left a member in
+// sync with missing blocks (R10, R11). The cluster state must record that first; otherwise this member could
+// be kept in preference to the one that has the blocks, and they would be lost. So the member proposes
+// Rejoined for itself, and no member serves the link until raft commits the proposal. The mutex is held.
 func (l *linkMember) reportSyncPoints() {
 	if len(l.backfill.syncPoints) == 0 {
 		return
@@ -341,14 +340,14 @@ func (l *linkMember) reportSyncPoints() {
 		}
 		return
 	}
-	sealed := l.backfill.syncPoints
+	stored := l.backfill.syncPoints
 	l.backfill.syncPoints = nil
-	for _, bucket := range sealed {
+	for _, bucket := range stored {
 		l.step(&link.Event{Kind: link.EventSyncPointStored, Bucket: bucket})
 	}
 }
 
-// dropMarks removes the marks for a member that are void.
+// dropMarks handles link.EffectDropMarks.
 func (l *linkMember) dropMarks(e *link.Effect) {
 	done := func(err error) {
 		if err == nil { // else the brick has failed
@@ -368,7 +367,7 @@ func (s *Server) bucketsOf(id placement.LinkID) func(placement.Bucket) bool {
 	return func(b placement.Bucket) bool { return g != nil && g.LinkOf(b) == id }
 }
 
-// familiesOf returns the families whose chunks a link has a part of.
+// familiesOf returns the families that use the link's gmap.
 func (s *Server) familiesOf(id placement.LinkID) (out []placement.Family) {
 	for _, p := range s.view.Load().parts {
 		for f, g := range p.families {

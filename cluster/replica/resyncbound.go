@@ -8,18 +8,18 @@ import (
 	"petal/placement"
 )
 
-// resyncBound is the version of a link up to which there may be records here that do not name a
-// member which is out of sync. It is the last version under which other members were in sync or
-// rejoining. All later records name the absent member (R8). So a head that does not know what
-// the other member has, because it was restarted, can rely on its marks, if the other member has
-// every record up to that version: it copies what that member has missed, and not whole buckets.
+// resyncBound is the last version of a link under which other members were in sync or rejoining. Records up
+// to that version may omit a member that is now out of sync, but all later records list it as excluded (R8).
+// After a restart, the head does not know which records the other member has. If that member turns out to
+// have every record up to the bound, the head can still rely on its marks, and the member copies only the
+// blocks that it missed instead of whole buckets.
 //
-// The bound is in the superblock before the version opens, or before the first sync point is sent,
-// so it outlives changes of members. It is void when records have been lost from the journal, since
-// marks may be among them.
+// The bound is stored in the superblock before the version opens or its first sync point is sent, so it
+// survives changes of membership. It is invalid if records were lost from the journal, because those may have
+// included marks.
 type resyncBound struct {
-	bound   uint64 // the bound before the current attempt to let the other member in; 0: unknown
-	durable uint64 // the bound with this attempt, as the superblock has it
+	bound   uint64 // the bound before the other member's current attempt to rejoin; 0 if unknown
+	durable uint64 // the bound including this attempt, as stored in the superblock
 	session uint64 // the number of the attempt
 	lost    bool   // records were lost from the journal
 }
@@ -31,12 +31,12 @@ func (x *resyncBound) init(l *linkMember) {
 	}
 }
 
-// endAttempt ends the attempt to let the other member in. That member may lose what it got by it,
-// so the bound rises.
+// endAttempt finishes the other member's attempt to rejoin. The bound rises, because that member may lose the
+// records that it received during the attempt.
 func (x *resyncBound) endAttempt() { x.bound, x.session = x.durable, 0 }
 
-// lastUnmarked returns the last record of a bucket that need not name the absent member: all later
-// ones do. It returns false if that is not known. The mutex is held.
+// lastUnmarked returns the last record of a bucket that may omit the absent member; all later records list it
+// as excluded. It returns false if that record is unknown. The mutex is held.
 func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool) {
 	x := &l.resyncBound
 	if x.session != e.Session {
@@ -48,12 +48,12 @@ func (l *linkMember) lastUnmarked(e *link.Effect) (till placement.Stamp, ok bool
 	}
 	h := l.store.History(l.id, e.Bucket)
 	till, ok = h.Common(placement.Stamp{Ver: x.bound, Seq: math.MaxUint64})
-	// A bucket without records needed no sync point, and so nothing was written down.
+	// A bucket without records needed no sync point, so the bound was not updated for it.
 	return till, ok && till != placement.Stamp{}
 }
 
-// recordJoin calls done when the superblock says that a member is rejoining under this version.
-// It comes before the version's first sync point is sent. The mutex is not held.
+// recordJoin raises the bound in the superblock to ver and then calls done. It must complete before the
+// version's first sync point is sent. The mutex is not held.
 func (l *linkMember) recordJoin(ver uint64, done func()) {
 	l.lock()
 	noted := l.resyncBound.durable >= ver
@@ -64,7 +64,7 @@ func (l *linkMember) recordJoin(ver uint64, done func()) {
 	}
 	l.store.updateLinkVersion(l.id, func(m *brick.LinkVersion) { m.ResyncBound = shortVer(ver) }, func(err error) {
 		if err != nil {
-			return // the join will be given up
+			return // the join will time out
 		}
 		l.lock()
 		l.resyncBound.durable = max(l.resyncBound.durable, ver)

@@ -14,7 +14,7 @@ import (
 	"petal/placement"
 )
 
-// Store is what a Server needs of a brick. *brick.Brick implements it and documents the methods.
+// Store is the part of a brick that a Server uses. *brick.Brick implements it and documents the methods.
 type Store interface {
 	Append(*brick.Record) error
 	Commit(*brick.Record)
@@ -54,10 +54,9 @@ type Store interface {
 	Discard(link placement.LinkID, buckets func(placement.Bucket) bool, families []placement.Family, done func(error))
 }
 
-// Transport carries messages to other nodes. Send copies what it needs of m before it returns. It
-// never blocks and never calls back, and it returns false if there is no connection or no room.
-// Messages of one class arrive in the order of the calls. When the connection breaks, all later
-// ones are lost until Down and Up have been called.
+// Transport carries messages to other nodes. Send does not retain m, never blocks and never calls back. It
+// returns false if the connection is down or its queue is full. Messages of one class arrive in the order of
+// the calls. When the connection breaks, all later messages are lost until Down and Up have been called.
 type Transport interface {
 	Send(to placement.NodeID, m *wire.Message) bool
 }
@@ -67,64 +66,64 @@ type Shards interface {
 	Read(link placement.LinkID, key placement.Key, seals *placement.Seals, done func(got *shard.Blocks, sure bool))
 }
 
-// Config has the parameters of a Server. Self, Incarnation, Store, Pool, Clock, Times and Propose
-// are required; Transport too, unless all links have one member.
+// Config configures a Server. Self, Incarnation, Store, Pool, Clock, Times and Propose are required.
+// Transport is required unless all links have a single member.
 type Config struct {
 	Self        placement.NodeID
 	Incarnation uint64
 	Store       Store
-	Recovery    *brick.Recovery // what opening the brick has found; nil: it has found nothing
+	Recovery    *brick.Recovery // result of opening the brick; nil if nothing was found
 	Pool        *slab.Pool
-	Cache       *cache.Cache // the brick's, if it has one
+	Cache       *cache.Cache // the brick's cache, if any
 	Clock       times.Clock
 	Times       times.Times
 	Transport   Transport
 	Shards      Shards     // required if there are parity disks
 	ReadSource  ReadSource // required if there are references
-	// Propose asks for a change of the cluster state (package meta). The node repeats the call until
-	// Apply brings the change, so an attempt may fail without a report. Propose must not block or call
+	// Propose requests a change of the cluster state (package meta). The Server repeats the call until Apply
+	// delivers the change, so an attempt may fail without being reported. Propose must not block or call
 	// back.
 	Propose func(Proposal)
 	Log     *slog.Logger // default: none
 
-	// LazyBytes bounds the memory of writes that were acknowledged before they are durable; default 64
-	// MiB. Beyond it, writes are acknowledged when they are durable.
+	// LazyBytes limits the memory of writes that are acknowledged but not yet durable; the default is 64 MiB.
+	// Beyond the limit, writes are acknowledged only when they are durable.
 	LazyBytes int64
-	// FillRate bounds the copying of missing blocks over all links, in bytes per second; default 1
-	// GiB/s, negative: no bound. While hosts are active, less is copied anyway. See SetFillRate.
+	// FillRate limits the copying of missing blocks for all links together, in bytes per second. The default
+	// is 1 GiB/s, and a negative value means no limit. Copying also slows down while hosts are active. See
+	// SetFillRate.
 	FillRate int64
 }
 
-// Proposal is a change of the cluster state that a Server asks for.
+// Proposal is a change of the cluster state that a Server requests.
 type Proposal struct {
 	Kind   ProposalKind
 	Link   placement.LinkID
 	Member placement.Member // the member that the proposal is about
 	By     placement.Member // this node's member
-	Ver    uint64           // the link's version; the proposal is void under any other
+	Ver    uint64           // the link's version; the proposal is ignored under any other
 }
 
-// ProposalKind says what change is proposed.
+// ProposalKind is the kind of a Proposal.
 type ProposalKind uint8
 
 const (
-	// Rejoined says that Member has all that it needs to be in sync again, except for blocks that it
-	// knows to be missing (R9). The head proposes it, or a member in sync that has come to miss blocks,
-	// for itself.
+	// Rejoined reports that Member is in sync again, apart from blocks that it knows to be missing (R9). The
+	// head proposes it for a returning member. A member in sync proposes it for itself when it finds that it
+	// has missing blocks.
 	Rejoined ProposalKind = iota + 1
-	// Filled says that Member, which is this node's, misses no block any more, or only
-	// blocks that no member has.
+	// Filled reports that Member, which is on this node, has no missing blocks left, or only blocks that no
+	// member has.
 	Filled
-	// Complain says that the head has not been able to replicate to Member for
-	// Times.Complain (docs/internals/protocol.md, Exclusion). If Member is this node's, its disk
-	// has failed.
+	// Complain reports that the head has been unable to replicate to Member for Times.Complain
+	// (docs/internals/protocol.md, Exclusion). If Member is the proposer, its drive has failed.
 	Complain
-	// Reopen asks for a new Ver, because this node's lease had lapsed (R5) and is back.
+	// Reopen requests a new Ver, because this node has a lease again after a lapse (R5).
 	Reopen
-	// Fenced says that this node has stopped serving the link, as it was asked to.
+	// Fenced confirms that this node has stopped serving the link, as requested.
 	Fenced
-	// Slow says that Member, which may be this node's, has taken longer than
-	// Times.Complain for many of its latest records (docs/internals/protocol.md, Exclusion).
+	// Slow reports that Member, which may be on this node, took longer than Times.Complain for many of its
+	// recent records (docs/internals/protocol.md, Exclusion).
 	Slow
 )
 
@@ -159,17 +158,17 @@ type LinkStatus struct {
 	Serving bool // the link is open under Ver, and this node has a lease as far as it knows
 	State   string
 
-	InFlight int    // operations that are not committed
-	Marks    uint64 // blocks that the members out of sync lack, as counted here
+	InFlight int    // uncommitted operations
+	Marks    uint64 // blocks that are marked here for the members out of sync
 	Missing  uint64 // blocks that are missing here
-	// Unrecoverable is how many of the missing blocks no member has any more, as far as all have been
-	// asked. Reading one is a medium error, and writing it makes it good again.
+	// Unrecoverable is the number of missing blocks that all other members have reported not to have. Reading
+	// such a block returns a medium error until it is rewritten.
 	Unrecoverable uint64
 	Copied        uint64        // blocks copied to this member since it last rejoined
-	Rate          uint64        // present speed of the copying, in bytes per second
-	Full          bool          // there is no space here: the link was left, or copying has stopped
-	Joining       int           // 1 while this head lets a member in again (R9), else -1
-	Since         time.Duration // when Ver was applied here, on the Clock
+	Rate          uint64        // current copy rate in bytes per second
+	Full          bool          // the brick is full, so this member has left the link or stopped copying
+	Joining       int           // 1 while this member is the head and another is rejoining (R9), otherwise -1
+	Since         time.Duration // Clock time at which Ver was applied here
 }
 
 func (c *Config) setDefaults() {
@@ -183,14 +182,14 @@ func (c *Config) setDefaults() {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	if c.Transport == nil {
-		c.Transport = nowhere{}
+		c.Transport = noTransport{}
 	}
 	if c.Propose == nil {
 		c.Propose = func(Proposal) {}
 	}
 }
 
-// nowhere is the transport of a node that has no others.
-type nowhere struct{}
+// noTransport is the transport of a single-node cluster.
+type noTransport struct{}
 
-func (nowhere) Send(placement.NodeID, *wire.Message) bool { return false }
+func (noTransport) Send(placement.NodeID, *wire.Message) bool { return false }

@@ -9,7 +9,7 @@ import (
 	"petal/placement"
 )
 
-// Status returns the state of each link of this node, in the order of LinkID.
+// Status returns the state of each link on this node, sorted by LinkID.
 func (s *Server) Status() []LinkStatus {
 	var out []LinkStatus
 	for _, l := range s.allMembers() {
@@ -24,7 +24,7 @@ func (l *linkMember) status() LinkStatus {
 	now := l.s.now()
 	l.backfill.rate.roll(now)
 	st := LinkStatus{
-		Link: l.id, Members: slices.Clone(l.agreed.nodes), Self: l.self, Config: l.m.Config(), Filling: l.filling,
+		Link: l.id, Members: slices.Clone(l.linkView.nodes), Self: l.self, Config: l.m.Config(), Filling: l.filling,
 		Serving: l.mayServe(now, false) == wire.OK, State: l.m.State().String(), InFlight: l.used,
 		Missing: uint64(max(0, l.store.MissingCount(l.id))), Copied: l.backfill.copied, Rate: l.backfill.rate.last,
 		Joining: -1, Since: l.verSince, Full: l.full || l.backfill.full,
@@ -42,28 +42,28 @@ func (l *linkMember) status() LinkStatus {
 	return st
 }
 
-// Load returns how busy this node is, as it tells others.
+// Load returns the load that this node reports to other nodes.
 func (s *Server) Load() (l wire.Load) {
 	s.meter.fill(&l)
 	return l
 }
 
-// Damaged returns how many messages had data that did not match their checksums. Repaired returns
-// how many blocks were bad here and were restored from another member. Both count from the start of
-// the process.
+// Damaged returns the number of messages with checksum errors. Repaired returns the number of bad blocks that
+// were restored from another member. Both count from the start of the process.
 func (s *Server) Damaged() uint64  { return s.damaged.Load() }
 func (s *Server) Repaired() uint64 { return s.repaired.Load() }
 
-// Throttle counts n bytes that are about to be copied in the background, and returns 0, or after
-// what time to ask again. Config.FillRate bounds them together with missing blocks.
+// Throttle accounts for n bytes that are about to be copied in the background. It returns 0 if the copy may
+// start, and otherwise the delay before the next attempt. These bytes share Config.FillRate with the copying
+// of missing blocks.
 func (s *Server) Throttle(n int) time.Duration { return s.fill.take(s.now(), n) }
 
 // SetFillRate changes Config.FillRate.
 func (s *Server) SetFillRate(bytesPerSecond int64) { s.fill.set(bytesPerSecond) }
 
-// Close ends the node's service. Operations in flight are answered NotReady, though some may
-// still take effect, and no new ones start. The transport has to be closed before; the brick is
-// closed afterwards, and may still make records durable.
+// Close stops the Server. Operations in flight are answered with NotReady, although some may still take
+// effect, and no new operations start. Close the transport before calling Close, and the bricks afterwards;
+// they may still make records durable.
 func (s *Server) Close() {
 	if s.closed.Swap(true) {
 		return
@@ -84,7 +84,7 @@ func (s *Server) Close() {
 	s.retryAwaiting()
 }
 
-// close ends the member's service. The mutex is held.
+// close stops the member. The mutex is held.
 func (l *linkMember) close() {
 	l.dropFetches()
 	l.retryDue = true
@@ -102,7 +102,7 @@ func (s *Server) Prefetch(key placement.Key) {
 		return
 	}
 	if r, _ := d.referenceAt(key.Chunk); r != nil {
-		return // the cache knows no references
+		return // the cache does not support references
 	}
 	if l := d.member(placement.BucketOf(key.Family, key.Chunk)); l != nil {
 		l.store.Prefetch(key.Family, d.lineage, key.Chunk)

@@ -9,36 +9,34 @@ import (
 	"petal/placement"
 )
 
-// store is one of the node's bricks, with what the node knows about it. Each member has the
-// store that its link is stored on. While a link moves from one brick to another, it has a member on
-// each, and one of them is behind the other. So all knowledge of buckets and blocks belongs to the
-// brick, and the two members treat each other as if they were on two nodes.
+// store is one of the node's bricks, with the Server's state for it. While a link moves from one brick to
+// another, it has a member on each, and one lags behind the other. All state about buckets and blocks is
+// therefore kept per brick, and the two members treat each other as if they were on different nodes.
 type store struct {
 	Store
 	s              *Server
-	number         uint32 // as the cluster state has it; 0: the first
+	number         uint32 // the brick's number in the cluster state; 0 for the first
 	lostRecords    bool   // records were lost from its journal
-	leftoversFound bool   // what has been left behind on it is being discarded; under Server.mu
+	leftoversFound bool   // leftBehind has run; guarded by Server.mu
 
-	silent atomic.Bool // the drive does not answer
+	unresponsive atomic.Bool // the drive is not responding
 
 	locks   blocklock.Table
 	history history
 
-	leaving map[placement.LinkID]bool // links whose data is being discarded; under Server.mu
-	empty   map[placement.LinkID]bool // links that were discarded and not written since; under Server.mu
+	leaving map[placement.LinkID]bool // links whose data is being discarded; guarded by Server.mu
+	empty   map[placement.LinkID]bool // links that were discarded and not written since; guarded by Server.mu
 
-	inDoubt map[placement.LinkID][]*brick.Record // found when the brick was opened; a new member takes those of its link. Under Server.mu
+	inDoubt map[placement.LinkID][]*brick.Record // records found by recovery, until the link's member takes them; guarded by Server.mu
 
 	superWrites superWrites
 
-	avail       atomic.Uint64 // bytes
-	mergeRoom   atomic.Uint64 // bytes for merges, when it was last short of space
-	lowSpaceAt  atomic.Int64  // when it was last short of space
+	avail       atomic.Uint64 // free space in bytes
+	mergeRoom   atomic.Uint64 // bytes available to merges when space was last low
+	lowSpaceAt  atomic.Int64  // time at which space was last low
 	spaceSentAt atomic.Int64  // time at which the free space was last reported
 }
 
-// addStore adds a brick to the node's, with what opening it has found.
 func (s *Server) addStore(number uint32, b Store, rec *brick.Recovery) {
 	st := &store{Store: b, s: s, number: number, lostRecords: rec != nil && len(rec.Lost) > 0,
 		leaving: map[placement.LinkID]bool{}, empty: map[placement.LinkID]bool{}}
@@ -65,7 +63,7 @@ func (s *Server) Add(number uint32, b Store, rec *brick.Recovery) {
 func (s *Server) Silent(number uint32, silent bool) {
 	for _, st := range s.bricks() {
 		if st.number == number {
-			st.silent.Store(silent)
+			st.unresponsive.Store(silent)
 		}
 	}
 }
@@ -78,7 +76,7 @@ func (s *Server) Remove(number uint32) {
 	s.stores = slices.DeleteFunc(slices.Clone(s.stores), func(st *store) bool { return st.number == number })
 }
 
-// bricks returns all stores, the first brick's first.
+// bricks returns all stores, starting with brick 0.
 func (s *Server) bricks() []*store {
 	s.mu.Lock()
 	defer s.mu.Unlock()

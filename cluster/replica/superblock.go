@@ -10,18 +10,17 @@ import (
 	"petal/placement"
 )
 
-// superWrites are the changes of links in the brick's superblock that have to be written (R14). All
-// changes that come while one write is in progress, and all that one Apply brings, go with the next
-// write: a start or a failure changes all links of a node at once, and each write takes two
-// syncs. Only the caller that asked for a change waits for it.
+// superWrites batches changes to the link versions in the brick's superblock (R14). A start or a failure
+// changes all links of a node together, and each write takes two syncs. So all changes from one Apply, and
+// all that arrive during a write, go into the next write. Only the caller that requested a change waits for
+// it.
 type superWrites struct {
 	mu      sync.Mutex
 	waiting []linkVersionChange
-	held    int  // above 0 while an Apply gathers changes
-	writing bool // or about to
+	held    int  // positive while an Apply is collecting changes
+	writing bool // a write is running or scheduled
 }
 
-// linkVersionChange is a change of a link's entry in the superblock.
 type linkVersionChange struct {
 	id     placement.LinkID
 	change func(*brick.LinkVersion)
@@ -37,7 +36,7 @@ func (st *store) updateLinkVersion(id placement.LinkID, change func(*brick.LinkV
 	st.startSuperWrite()
 }
 
-// holdSuperWrites puts off all changes until releaseSuperWrites.
+// holdSuperWrites defers all changes until releaseSuperWrites.
 func (st *store) holdSuperWrites() {
 	st.superWrites.mu.Lock()
 	st.superWrites.held++
@@ -50,7 +49,8 @@ func (st *store) releaseSuperWrites() {
 	st.startSuperWrite()
 }
 
-// startSuperWrite starts to write the waiting changes, and releases the mutex, which is held.
+// startSuperWrite starts writing the waiting changes. The caller holds superWrites.mu, and startSuperWrite
+// releases it.
 func (st *store) startSuperWrite() {
 	x := &st.superWrites
 	begin := !x.writing && x.held == 0 && len(x.waiting) > 0
@@ -73,7 +73,7 @@ func (st *store) writeSuper() {
 			w.change(&m)
 			sb.Links[w.id] = m
 		}
-		// Entries of links that do not lie here any more are of no use, and the superblock has room for a limited number.
+		// Delete the entries of links that have left this brick, because the superblock has limited room.
 		v := st.s.view.Load()
 		maps.DeleteFunc(sb.Links, func(id placement.LinkID, _ brick.LinkVersion) bool { return v.onBrick(id, st.number) == nil })
 		return nil
@@ -86,7 +86,7 @@ func (st *store) writeSuper() {
 	st.startSuperWrite()
 }
 
-// shortVer returns a version in the superblock's form.
+// shortVer converts a version to the superblock's 32 bits. It returns 0 (unknown) on overflow.
 func shortVer(ver uint64) uint32 {
 	if ver > math.MaxUint32 {
 		return 0

@@ -15,43 +15,43 @@ import (
 	"petal/placement"
 )
 
-// task is what a node does about one operation, or about one record that
-// another member sent. It is pooled; so its func values are made once.
+// task is the state of one operation on this node, or of one record received from another member. Tasks are
+// pooled, so their func values are allocated only once.
 //
-//	Do -> block lock -> (rest of the blocks read) -> admitted -> committed -> done
-//	          |                  |                      |  \-> discarded -> done
-//	          '------------------'----------------------'--> refused
+//	Do -> block lock -> (read-modify-write) -> admitted -> committed -> done
+//	          |                  |                |  \-> discarded -> done
+//	          '------------------'----------------'--> refused
 //
-// From admitted on it belongs to its link member too, until the machine has named its
-// record for the last time (Commit, Discard) and the brick has (Done).
+// An admitted task has two users. The machine uses it until EffectCommit or EffectDiscard, and the brick
+// until it calls the record's Done.
 type task struct {
 	s       *Server
 	l       *linkMember
 	d       *diskView
-	op      *Op // the operation to answer; nil: none
+	op      *Op // the operation to answer, or nil
 	result  wire.Status
 	bucket  placement.Bucket
 	ver     uint64        // link version on arrival; the op is admitted under no other
-	arrived time.Duration // when the op came; 0: its coordinator is in this process
+	arrived time.Duration // arrival time of the op; 0 if its coordinator is in this process
 
 	lock blocklock.Lock
-	held bool // the lock is held
+	held bool // the block lock is held
 
 	rec        *brick.Record // &ownRec, or a record that recovery has found
 	ownRec     brick.Record
-	buf        *slab.Buf // its data: a reference
-	ref        uint64    // in the link member's table
+	buf        *slab.Buf // a reference to the record's data
+	ref        uint64    // index in linkMember.tasks + 1
 	ackedEarly bool      // committed in the brick before it was durable (write-back)
 	mapped     bool      // the blocks that it writes are already allocated
-	watch      *Watch    // of a MoveSeals, from before it read the seals
+	watch      *Watch    // for MoveSeals; started before the seals were read
 	users      atomic.Int32
 
-	reader blockReader // reads blocks for it
+	reader blockReader
 
-	next        *task // in one of the link member's lists, or of the node's
+	next        *task // link in a taskList
 	retry       func(*task)
-	parkedSince time.Duration // when the task began to wait
-	vver        uint64        // of the op
+	parkedSince time.Duration // time at which the task began to wait
+	vver        uint64        // the op's VVer
 	cancels     []func(wire.Status, placement.NodeID)
 }
 
@@ -83,14 +83,14 @@ func (t *task) recycle() {
 	tasks.Put(t)
 }
 
-// unuse releases the task for one of its two users, the machine and the brick.
-func (t *task) unuse() {
+// unref drops one of the task's users, and recycles the task after the last.
+func (t *task) unref() {
 	if t.users.Add(-1) == 0 {
 		t.recycle()
 	}
 }
 
-// reply ends a task that has no record in flight, and answers its operation with st.
+// reply answers the operation with st and recycles the task, which must have no record in flight.
 func (t *task) reply(st wire.Status) {
 	t.release()
 	t.answer(st)
@@ -109,7 +109,7 @@ func (t *task) release() {
 	}
 }
 
-// answer gives the operation back to its caller with the status st.
+// answer completes the operation with status st.
 func (t *task) answer(st wire.Status) {
 	op := t.op
 	if op == nil {
@@ -124,10 +124,10 @@ func (t *task) answer(st wire.Status) {
 	op.Done(op)
 }
 
-// finish ends an admitted task whose record is committed or given up. No mutex is held.
+// finish completes an admitted task whose record is committed or abandoned. No mutex is held.
 func (t *task) finish() {
 	if t.ackedEarly {
-		t.unuse()
+		t.unref()
 		return
 	}
 	t.release()
@@ -137,7 +137,7 @@ func (t *task) finish() {
 	for _, f := range cancels {
 		f(st, 0)
 	}
-	t.unuse()
+	t.unref()
 }
 
 // begin starts an operation that writes.
@@ -150,8 +150,8 @@ func (t *task) begin() {
 	}
 }
 
-// locked continues when the task has the block lock: every earlier write of the blocks that was
-// admitted here is committed.
+// locked continues once the task holds the block lock. At that point, all earlier writes to these blocks that
+// were admitted here are committed.
 func (t *task) locked() {
 	op := t.op
 	switch {
@@ -159,13 +159,13 @@ func (t *task) locked() {
 		t.background()
 	case op.Kind == CompareAndWrite:
 		t.reader.start(op.first(), op.count(), (*task).compare)
-	case op.Kind == Zero && (op.head() || op.tail()):
+	case op.Kind == Zero && (op.partialFirst() || op.partialLast()):
 		t.reader.start(op.first(), op.count(), (*task).zeroEdges)
 	case op.Kind == Zero:
 		t.submit(brick.Zero, nil)
-	case op.head():
+	case op.partialFirst():
 		t.reader.start(op.first(), 1, (*task).mergeFirst)
-	case op.tail():
+	case op.partialLast():
 		t.reader.start(op.first()+op.count()-1, 1, (*task).mergeLast)
 	default:
 		t.rec.Sum = op.Sum
@@ -173,22 +173,22 @@ func (t *task) locked() {
 	}
 }
 
-// submit makes the task's record: it writes buf to the blocks of the operation, or zeros. It takes
+// submit builds and admits the task's record, which writes buf or zeros to the operation's blocks. It takes
 // over the reference to buf.
 func (t *task) submit(kind brick.Kind, buf *slab.Buf) {
 	op, r := t.op, t.rec
 	t.buf = buf
 	r.Kind, r.Buf, r.Key, r.Mask, r.Link, r.Bucket, r.Op = kind, buf, op.Key, op.mask(), t.l.id, t.bucket, op.ID
 	r.Key.Node, r.Merge = t.d.target(), t.d.merges && meta.MovingMerges.In(t.s.view.Load().release)
-	if kind == brick.Write && t.d.yields && t.l.nearlyFull() && !t.hasSpace() {
+	if kind == brick.Write && t.d.lowPriority && t.l.nearlyFull() && !t.hasSpace() {
 		t.reply(wire.NoSpace)
 		return
 	}
 	t.admit()
 }
 
-// admit asks the machine for the record's place in the order and hands the record to the brick.
-// Nothing before this point has to be undone if it fails.
+// admit gets a stamp for the record from the machine and appends the record to the brick. If it fails, no
+// earlier step has to be undone.
 func (t *task) admit() {
 	l, s := t.l, t.s
 	now := s.now()
@@ -204,7 +204,7 @@ func (t *task) admit() {
 	case ackedEarly:
 		t.release()
 		t.answer(wire.OK)
-		t.unuse()
+		t.unref()
 	case tookEffect:
 		t.reply(wire.OK)
 	case lowOnSpace:
@@ -218,12 +218,12 @@ func (t *task) admit() {
 	}
 }
 
-// admitLocked and similar functions return these beside the statuses of wire.
+// admitLocked and similar functions return these values in addition to the statuses of package wire.
 const (
 	admitted   wire.Status = 0xff - iota // the task is in progress, or parked
-	ackedEarly                           // and the write is acknowledged and visible already
-	lowOnSpace                           // a member has no space for it, if it needs any
-	tookEffect                           // the op took effect before (R12)
+	ackedEarly                           // the task is in progress, and the write is already visible and may be acknowledged
+	lowOnSpace                           // another member has no space for new blocks
+	tookEffect                           // an earlier attempt of the op took effect (R12)
 )
 
 func (t *task) admitLocked(now time.Duration) wire.Status {
@@ -264,7 +264,7 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 			s.lazy.give(t.buf)
 		}
 		if err == syscall.ENOSPC && l.store.Freeing() && l.park(t, (*task).admit, now) == admitted {
-			return admitted // space is being freed; but an operation that has waited for long gets NoSpace
+			return admitted // wait for space to be freed; an operation that has waited too long gets NoSpace
 		}
 		return s.statusOf(err)
 	}
@@ -286,7 +286,6 @@ func (t *task) admitLocked(now time.Duration) wire.Status {
 	return admitted
 }
 
-// record returns the task's record in the machine's form.
 func (t *task) record() link.Record {
 	r := t.rec
 	return link.Record{Bucket: r.Bucket, Stamp: r.Stamp(), Excluded: r.Excluded, Ref: t.ref}
@@ -297,7 +296,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 	l := t.l
 	if t.rec.Lazy {
 		if err != nil {
-			first := err // so that err itself stays off the heap
+			first := err // the copy keeps err off the heap
 			t.s.lazy.lost.CompareAndSwap(nil, &first)
 		}
 		t.s.lazy.give(t.buf)
@@ -314,7 +313,7 @@ func (t *task) durable(_ *brick.Record, err error) {
 		l.stepAt(&link.Event{Kind: link.EventDurable, Rec: t.record()}, now)
 	}
 	l.unlockAndRun()
-	t.unuse()
+	t.unref()
 }
 
 // checkAge returns TooOld if the operation has been in flight for too long (R13). An operation of a
@@ -329,14 +328,14 @@ func (t *task) checkAge(now time.Duration) wire.Status {
 	return wire.OK
 }
 
-// diskChanged reports whether the virtual disk has a newer version than the operation: what its
-// coordinator has based it on may not hold any more (R1).
+// diskChanged reports whether the disk's version has changed since the coordinator created the operation, so
+// that the operation may have become invalid (R1).
 func (t *task) diskChanged() bool {
 	d := t.s.view.Load().disk(t.op.Key)
 	return d == nil || d.vver != t.op.VVer
 }
 
-// statusOf turns an error of the brick into a status.
+// statusOf converts an error of the brick to a status.
 func (s *Server) statusOf(err error) wire.Status {
 	switch err {
 	case nil:

@@ -11,11 +11,11 @@ import (
 	"petal/placement"
 )
 
-// throttle is a token bucket on the node's clock. It allows rate bytes per second, and a tenth of
-// a second's worth at once.
+// throttle is a token bucket on the node's clock. It allows rate bytes per second, in bursts of up to a tenth
+// of a second's worth.
 type throttle struct {
 	mu   sync.Mutex
-	rate int64 // bytes per second; below 0: no bound
+	rate int64 // bytes per second; negative means no limit
 	have float64
 	at   time.Duration
 }
@@ -26,7 +26,7 @@ func (x *throttle) set(rate int64) {
 	x.mu.Unlock()
 }
 
-// take takes n bytes and returns 0, or returns after what time to ask again.
+// take consumes n bytes and returns 0, or returns the delay before the next attempt.
 func (x *throttle) take(now time.Duration, n int) time.Duration {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -44,23 +44,22 @@ func (x *throttle) take(now time.Duration, n int) time.Duration {
 	return 0
 }
 
-// All background copying yields to hosts. While a node has host I/O, few chunks at a time are copied to or
-// from it. Otherwise enough are copied to keep the drive and the network busy.
+// Background copying yields to hosts. While a node has host I/O, only a few chunks are copied to or from it
+// concurrently. Otherwise enough are copied to keep the drive and the network busy.
 const (
 	copiesIdle = 32
 	copiesBusy = 2
-	// hostsFor is how long hosts are considered active after an operation.
-	hostsFor = 100 * time.Millisecond
-	// copyQueueMax bounds how many wait in a copyQueue.
+	// hostActiveFor is how long hosts are considered active after an operation.
+	hostActiveFor = 100 * time.Millisecond
+	// copyQueueMax is the maximum number of waiters in a copyQueue.
 	copyQueueMax = 4096
 )
 
-// copyQueue limits how many chunks are copied at a time. Those that wait continue in the order in
-// which they came.
+// copyQueue limits the number of chunks that are copied concurrently. Waiters are served oldest first.
 type copyQueue struct {
 	mu      sync.Mutex
 	in      int
-	waiting []waiter // by since
+	waiting []waiter // sorted by since
 }
 
 type waiter struct {
@@ -68,9 +67,9 @@ type waiter struct {
 	again func()
 }
 
-// room reports whether a copy that came at the time since may start: there is a free place, and no
-// earlier one waits. If not, again is called when there may be a place, or never, if too many wait.
-// A caller that gets no place has to call next, because an earlier one may be waiting for that.
+// room reports whether a copy that was requested at time since may start, which requires a free slot and no
+// older waiter. If not, again is called when a slot may be free, unless the queue is full. A caller that is
+// refused must call next, because an older waiter may be able to start.
 func (x *copyQueue) room(most int, since time.Duration, again func()) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -84,14 +83,14 @@ func (x *copyQueue) room(most int, since time.Duration, again func()) bool {
 	return false
 }
 
-// enter takes a place.
+// enter takes a slot.
 func (x *copyQueue) enter() {
 	x.mu.Lock()
 	x.in++
 	x.mu.Unlock()
 }
 
-// leave gives a place back. The caller has to call the functions that it returns, without locks.
+// leave frees a slot. The caller must call the returned functions without holding locks.
 func (x *copyQueue) leave(most int) (again []func()) {
 	x.mu.Lock()
 	x.in--
@@ -99,9 +98,8 @@ func (x *copyQueue) leave(most int) (again []func()) {
 	return x.next(most)
 }
 
-// next takes as many waiting copies out of the queue as there are places, and returns their
-// functions, which the caller has to call without locks. A copy that is called and does not take
-// its place has to call next again, or else no other might start.
+// next dequeues one waiter for each free slot and returns their functions, which the caller must call without
+// holding locks. A waiter that does not take its slot must call next again, or the queue may stall.
 func (x *copyQueue) next(most int) (again []func()) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -117,18 +115,18 @@ func (x *copyQueue) next(most int) (again []func()) {
 
 // hostActive records the time of host I/O.
 func (s *Server) hostActive(now time.Duration) {
-	if last := s.lastHostIO.Load(); int64(now)-last > int64(hostsFor/10) {
+	if last := s.lastHostIO.Load(); int64(now)-last > int64(hostActiveFor/10) {
 		s.lastHostIO.Store(int64(now))
 	}
 }
 
-// HostsAtWork reports whether a host has read or written here a moment ago.
+// HostsAtWork reports whether this node has served host I/O very recently.
 func (s *Server) HostsAtWork() bool {
 	last := s.lastHostIO.Load()
-	return last != 0 && s.now()-time.Duration(last) < hostsFor
+	return last != 0 && s.now()-time.Duration(last) < hostActiveFor
 }
 
-// copyLimit returns how many chunks may be copied at a time, to this node or from it.
+// copyLimit returns the number of chunks that may be copied concurrently in each direction.
 func (s *Server) copyLimit() int {
 	if s.HostsAtWork() {
 		return copiesBusy
@@ -136,11 +134,11 @@ func (s *Server) copyLimit() int {
 	return copiesIdle
 }
 
-// rateMeter is bytes per second over the last seconds.
+// rateMeter measures throughput over intervals of at least a second.
 type rateMeter struct {
 	since time.Duration
 	bytes uint64
-	last  uint64 // per second
+	last  uint64 // bytes per second in the last interval
 }
 
 func (m *rateMeter) add(now time.Duration, n uint64) {
@@ -155,9 +153,7 @@ func (m *rateMeter) roll(now time.Duration) {
 	}
 }
 
-func blocks(m placement.Mask) int      { return bits.OnesCount16(uint16(m)) }
-func chunkBytes(m placement.Mask) int  { return blocks(m) * placement.BlockSize }
-func firstBlock(m placement.Mask) int  { return bits.TrailingZeros16(uint16(m)) }
-func lastBlock(m placement.Mask) int   { return bits.Len16(uint16(m)) - 1 }
-func rank(m placement.Mask, i int) int { return bits.OnesCount16(uint16(m) & (1<<i - 1)) }
-func checksum(b []byte) uint32         { return crc32.Checksum(b, castagnoli) }
+func chunkBytes(m placement.Mask) int { return m.Len() * placement.BlockSize }
+func firstBlock(m placement.Mask) int { return bits.TrailingZeros16(uint16(m)) }
+func lastBlock(m placement.Mask) int  { return bits.Len16(uint16(m)) - 1 }
+func checksum(b []byte) uint32        { return crc32.Checksum(b, castagnoli) }

@@ -11,23 +11,22 @@ import (
 	"petal/placement"
 )
 
-// view is the part of the cluster state that this node needs. It is immutable; Apply makes the
-// next one.
+// view is the part of the cluster state that this node needs. It is immutable; Apply builds a new one.
 type view struct {
-	index    uint64      // of raft
-	state    *meta.State // that it was taken from
-	parts    [256]part   // by the number of the family
-	newDisks []*diskView // those that the view before did not have
+	index    uint64      // raft index
+	state    *meta.State // the state from which the view was built
+	parts    [256]part   // indexed by family number, modulo the length
+	newDisks []*diskView // disks that were added or changed since the previous view
 	gmaps    map[uint32]*placement.GMap
-	// release is the lowest among the nodes.
+	// release is the lowest release of any node.
 	release uint32
-	links   []linkView // those that this node is a member of, by LinkID: one for each member
-	// version returns the agreed version of any link: 0 if there is no such link yet, the
-	// greatest number if its placement has been removed.
+	links   []linkView // one entry for each member on this node, sorted by LinkID
+	// version returns the version of any link in the cluster state. It returns 0 if the link does not exist
+	// yet, and math.MaxUint64 if its gmap has been removed.
 	version func(placement.LinkID) uint64
 }
 
-// part is what a view has of some families. Views share the parts that have not changed.
+// part holds the disks of a subset of the families. Successive views share unchanged parts.
 type part struct {
 	disks    map[diskKey]*diskView
 	families map[placement.Family]*familyView
@@ -35,21 +34,20 @@ type part struct {
 
 // familyView is a disk's family of epochs.
 type familyView struct {
-	gmap uint32 // by which its chunks are spread
+	gmap uint32
 	next placement.Epoch
 	// seen is the highest epoch of any received record. If it is not below next, this node's cluster state is
 	// out of date.
 	seen *atomic.Uint32
 }
 
-// in reports whether the family is there, and spread by that gmap.
+// in reports whether the family exists and uses the gmap.
 func (f *familyView) in(gmap uint32) bool { return f != nil && f.gmap == gmap }
 
-// behind reports whether this node has a record of an epoch that it does not know yet. It must serve no read
-// until it does, because the record may have been acknowledged.
+// behind reports whether this node has a record of an epoch that its cluster state does not contain yet. It
+// must serve no reads of the family until it has caught up, because the record may have been acknowledged.
 func (f *familyView) behind() bool { return f.seen.Load() >= uint32(f.next) }
 
-// clone returns a copy that may be changed.
 func (p *part) clone() part {
 	n := part{disks: maps.Clone(p.disks), families: maps.Clone(p.families)}
 	if n.disks == nil {
@@ -61,7 +59,7 @@ func (p *part) clone() part {
 	return n
 }
 
-// setFamily brings the part up to a change of a family.
+// setFamily updates the part after a family has changed.
 func (p *part) setFamily(now *meta.Family) {
 	f := &familyView{gmap: now.GMap, next: now.NextEpoch, seen: new(atomic.Uint32)}
 	if old := p.families[now.ID]; old != nil {
@@ -80,49 +78,49 @@ func (p *part) setFamily(now *meta.Family) {
 
 func (v *view) part(f placement.Family) *part { return &v.parts[f%placement.Family(len(v.parts))] }
 
-// diskKey names a virtual disk by its first epoch, which never changes.
+// diskKey identifies a disk by its family and first epoch, which snapshots do not change.
 type diskKey struct {
 	family placement.Family
 	epoch  placement.Epoch
 }
 
-// diskView is a virtual disk in use.
+// diskView describes a disk, a snapshot or a merge as a target of operations.
 type diskView struct {
-	vver      uint64
-	held      bool              // new writes wait for a cut
-	readsHeld bool              // and so do reads
-	lineage   []placement.Epoch // the current epoch and its ancestors, newest first
-	layers    []layer           // the references along the lineage, youngest first
-	own       int               // number of epochs in lineage that only this disk has written to
-	into      placement.Epoch   // epoch that receives the writes of a merge; 0 for other disks
-	merges    bool              // it is a merge that removes the child epoch
-	yields    bool              // background work writes it, and leaves the last space of a brick to hosts
-	over      []brick.Over      // for a merge that keeps the children: the epochs through which the parent is read
-	family    *familyView
-	gmap      *placement.GMap
-	routes    routeTable
+	vver        uint64
+	held        bool              // new writes wait for a cut
+	readsHeld   bool              // reads wait too
+	lineage     []placement.Epoch // the current epoch and its ancestors, newest first
+	layers      []layer           // the references along the lineage, youngest first
+	own         int               // number of epochs in lineage that only this disk has written to
+	into        placement.Epoch   // epoch that receives the writes of a merge; 0 for other disks
+	merges      bool              // the target is a merge that removes the child epoch
+	lowPriority bool              // the writes are background work, and must leave a brick's last free space to hosts
+	over        []brick.Over      // for a merge that keeps the children: the epochs through which the parent is read
+	family      *familyView
+	gmap        *placement.GMap
+	routes      routeTable
 }
 
 // target returns the epoch that receives the disk's writes.
 func (d *diskView) target() placement.Epoch { return cmp.Or(d.into, d.lineage[0]) }
 
-// routeTable has, by position, the members that operations on the links of a gmap go to; nil if
-// this node is no member of the link. All disks of a gmap share one.
+// routeTable maps each link position of a gmap to the member that receives its operations, or to nil if this
+// node has no member. All disks of a gmap share one table.
 type routeTable []atomic.Pointer[linkMember]
 
-// linkView is a link as agreed.
+// linkView is a link's entry in the cluster state, as seen by one member.
 type linkView struct {
 	id      placement.LinkID
-	nodes   []placement.NodeID // its members, by slot; 0: none
+	nodes   []placement.NodeID // indexed by slot; 0 for an empty slot
 	self    placement.Member
-	brick   uint32 // of this node's, on which it lies
+	brick   uint32 // the brick that stores this member's copy
 	config  placement.Config
 	filling placement.Members
-	parity  bool // it has shard places
-	fenced  bool // this node is to stop serving (docs/internals/protocol.md, Exclusion)
+	parity  bool // the link stores erasure-coded shards
+	fenced  bool // this member must stop serving (docs/internals/protocol.md, Exclusion)
 }
 
-// node returns the member in a slot, 0 if there is none.
+// node returns the node in a slot, or 0 if the slot is empty.
 func (l *linkView) node(m placement.Member) placement.NodeID {
 	if int(m) < len(l.nodes) {
 		return l.nodes[m]
@@ -137,8 +135,8 @@ func (l *linkView) same(o *linkView) bool {
 	return l.config == o.config && l.filling == o.filling && l.fenced == o.fenced && l.self == o.self && l.brick == o.brick && slices.Equal(l.nodes, o.nodes)
 }
 
-// members returns a link as each of this node's members sees it. There is none, one, or two while
-// the link moves between bricks.
+// members returns the views of this node's members of a link. There are two while the link moves between
+// bricks, and otherwise at most one.
 func (v *view) members(id placement.LinkID) []linkView {
 	from, _ := slices.BinarySearchFunc(v.links, id, func(l linkView, id placement.LinkID) int { return compareLinks(l.id, id) })
 	to := from
@@ -159,16 +157,15 @@ func (v *view) onBrick(id placement.LinkID, brick uint32) *linkView {
 	return nil
 }
 
-// hasSoleCopy reports whether a link is stored on that brick of this node of which no other member has
-// everything.
+// hasSoleCopy reports whether the brick holds an in-sync copy of any link that has no other complete copy.
 func (v *view) hasSoleCopy(brick uint32) bool {
 	return slices.ContainsFunc(v.links, func(l linkView) bool {
 		return l.brick == brick && l.config.InSync.Has(l.self) && l.config.InSync&^l.filling.With(l.self) == 0
 	})
 }
 
-// preference says how well this member is suited for operations, compared with the node's other
-// member: the head takes all of them, and a member that has never been complete is the last choice.
+// preference ranks the two members of a link on one node for routing. The head is best because it can serve
+// every operation, followed by a complete member in sync.
 func (l *linkView) preference() int {
 	switch {
 	case l.config.Head == l.self:
@@ -181,8 +178,8 @@ func (l *linkView) preference() int {
 	return 0
 }
 
-// see notes the epoch of a record that is about to be taken.
-func (v *view) see(k placement.Key) {
+// noteEpoch updates familyView.seen for a record that is about to be appended.
+func (v *view) noteEpoch(k placement.Key) {
 	f := v.part(k.Family).families[k.Family]
 	if f == nil || k.Node < f.next {
 		return
