@@ -60,8 +60,8 @@ func TestPairs(t *testing.T) {
 	}
 }
 
-// A CPU budget is made of files of one of two kinds, or is refused with a reason;
-// for a process that is not there no group is left behind.
+// TestHold checks that a CPU budget is written for cgroup v1 and v2, is refused with a reason otherwise, and
+// leaves no group behind if the process does not exist.
 func TestHold(t *testing.T) {
 	mounts := map[string]string{
 		"v1":         "tmpfs /sys/fs/cgroup tmpfs rw 0 0\ncgroup /sys/fs/cgroup/cpu,cpuacct cgroup rw,nosuid,cpu,cpuacct 0 0\n",
@@ -70,7 +70,8 @@ func TestHold(t *testing.T) {
 		"no control": "cgroup2 /elsewhere cgroup2 rw 0 0\ncgroup /sys/fs/cgroup/cpuset cgroup rw,cpuset 0 0\n",
 		"none":       "proc /proc proc rw 0 0\nshort\n",
 	}
-	for name, want := range map[string]cpuGroups{"v1": {root: "/sys/fs/cgroup/cpu,cpuacct"}, "hybrid": {root: "/sys/fs/cgroup/cpu"}, "v2": {root: "/sys/fs/cgroup", v2: true}} {
+	for name, want := range map[string]cpuGroups{"v1": {root: "/sys/fs/cgroup/cpu,cpuacct"}, "hybrid": {root: "/sys/fs/cgroup/cpu"},
+		"v2": {root: "/sys/fs/cgroup", v2: true}} {
 		got, err := findGroups(mounts[name], controllersOf)
 		if err != nil || got != want {
 			t.Errorf("%s: %+v, %v", name, got, err)
@@ -88,7 +89,7 @@ func TestHold(t *testing.T) {
 	if left, _ := os.ReadDir(root); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
 	}
-	// A plain directory takes the files as a control group would.
+	// A plain directory stands in for the control group.
 	pid := filepath.Join(t.TempDir(), "pid")
 	if err := os.WriteFile(pid, []byte("4711\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -98,7 +99,8 @@ func TestHold(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, want := range map[string]string{"some/cpu.cfs_quota_us": "3125", "some/cpu.cfs_period_us": "25000", "some/cpu.max": "3125 25000", "some/cgroup.procs": "4711", "cgroup.subtree_control": "+cpu"} {
+	for name, want := range map[string]string{"some/cpu.cfs_quota_us": "3125", "some/cpu.cfs_period_us": "25000",
+		"some/cpu.max": "3125 25000", "some/cgroup.procs": "4711", "cgroup.subtree_control": "+cpu"} {
 		if got, _ := os.ReadFile(filepath.Join(root, name)); string(got) != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
 		}
@@ -127,8 +129,7 @@ func judged(ratio float64, jobs ...load.Job) *load.Result {
 	return r
 }
 
-// Verdicts are drawn from the right jobs, and a figure that falls short is said
-// to.
+// TestVerdicts checks that verdicts use the right jobs and report missed goals.
 func TestVerdicts(t *testing.T) {
 	all, held := load.StandardJobs(), heldJobs(4)
 	read1, write1, read32, write32, mix, write1M := all[0], all[1], all[2], all[3], all[4], all[8]
@@ -165,7 +166,8 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// Without Ceph its pair is left out, which is an error only if no other was chosen.
+// TestCephNotInstalled checks that Ceph's pair is skipped without Ceph, and that this is an error only if it
+// is the only pair.
 func TestCephNotInstalled(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	err := run(context.Background(), []string{"-nodes", "4", "-only", "ceph", "-dir", t.TempDir()})
@@ -177,7 +179,7 @@ func TestCephNotInstalled(t *testing.T) {
 	}
 }
 
-// The daemons end with their parent, and it ends with any of them.
+// TestCephParent checks that the daemons exit with their parent, and that the parent exits with any of them.
 func TestCephParent(t *testing.T) {
 	for _, last := range []string{"sleep 60", "false"} {
 		c := &ceph{setting: &setting{dir: t.TempDir()}}
@@ -199,7 +201,7 @@ func TestCephParent(t *testing.T) {
 			}
 		}
 		c.parent.stop()
-		// Each child has the directory as its own, for as long as it lives.
+		// A live child has the directory as its working directory.
 		links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 		for _, link := range links {
 			if dir, _ := os.Readlink(link); dir == c.dir {
@@ -212,8 +214,9 @@ func TestCephParent(t *testing.T) {
 func TestTables(t *testing.T) {
 	result := &load.Result{Jobs: []load.JobResult{
 		{
-			Job:    load.Job{Name: "4k random read, depth 1"},
-			Disks:  []load.JobOnDisk{{IOPS: 30000, CPUPerIO: 10, Read: load.Latency{P50: 20, P99: 40, Max: 90}}, {IOPS: 15000, CPUPerIO: 40, Read: load.Latency{P50: 50, P99: 400, Max: 900}}},
+			Job: load.Job{Name: "4k random read, depth 1"},
+			Disks: []load.JobOnDisk{{IOPS: 30000, CPUPerIO: 10, Read: load.Latency{P50: 20, P99: 40, Max: 90}},
+				{IOPS: 15000, CPUPerIO: 40, Read: load.Latency{P50: 50, P99: 400, Max: 900}}},
 			Ratios: []load.RatioToDisk{{Disk: 1, IOPS: 2.01, CPU: 0.25}},
 		},
 		{
@@ -243,7 +246,8 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// A server that does not come up is an error with what it said, not a hang.
+// TestServerThatDoesNotStart checks that a failed start returns an error with the server's output instead of
+// hanging.
 func TestServerThatDoesNotStart(t *testing.T) {
 	o, err := parse([]string{"-gotgt", "/bin/false", "-petal", "/bin/false"})
 	if err != nil {
@@ -263,7 +267,8 @@ func TestGotgtIsNotTakenForWriteThrough(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := start(context.Background(), "gotgt", &setting{options: o, dir: t.TempDir(), port: 1}); err == nil || !strings.Contains(err.Error(), "write cache") {
+	_, err = start(context.Background(), "gotgt", &setting{options: o, dir: t.TempDir(), port: 1})
+	if err == nil || !strings.Contains(err.Error(), "write cache") {
 		t.Errorf("error is %v", err)
 	}
 }

@@ -33,10 +33,10 @@ var cephPrograms = []string{"ceph-mon", "ceph-osd", "monmaptool", "ceph", "rbd",
 // tgtRBDModule lets tgtd serve an image.
 const tgtRBDModule = "/usr/lib/tgt/backing-store/bs_rbd.so"
 
-// errNotInstalled marks a peer that a machine need not have.
+// errNotInstalled marks an optional peer that is not installed.
 var errNotInstalled = errors.New("not installed")
 
-// cephInstalled says what is lacking, if anything.
+// cephInstalled returns an error that lists the missing parts of Ceph, if any.
 func cephInstalled() error {
 	var lacking []string
 	for _, program := range cephPrograms {
@@ -53,9 +53,9 @@ func cephInstalled() error {
 	return fmt.Errorf("%w: %s; Debian's packages are %s", errNotInstalled, strings.Join(lacking, ", "), cephPackages)
 }
 
-// cephConf is ceph.conf, given the cluster's id, the monitor's address, the
-// directory and an OSD's size. What it does not name is Ceph's default, the
-// OSDs' memory target of 4 GiB too.
+// cephConf is the template for ceph.conf. Its arguments are the cluster ID, the monitor's address, the
+// directory and the size of an OSD. All other settings keep Ceph's defaults, including the OSD memory target
+// of 4 GiB.
 const cephConf = `[global]
 fsid = %[1]s
 mon host = %[2]s
@@ -71,7 +71,7 @@ osd data = %[3]s/osd$id
 run dir = %[3]s
 crash dir = %[3]s/crash
 keyring = %[3]s/keyring
-# An OSD answers "ceph tell" only if it has one. Relative, as a socket's path is short.
+# An OSD answers "ceph tell" only if it has this socket. The path is relative to keep it short.
 admin socket = $name.$pid.asok
 log file = ""
 mon cluster log file = ""
@@ -89,15 +89,15 @@ osd pool default pg autoscale mode = off
 rbd cache = false
 `
 
-// cephQuiet are the subsystems on the way of a read or write. Their debug logs
-// are kept in memory even if they are written nowhere, unless switched off.
+// cephQuiet lists the subsystems on the I/O path. Unless they are switched off, their debug logs are kept in
+// memory even when they are not written.
 const cephQuiet = `asok auth bdev bluefs bluestore buffer context crush finisher heartbeatmap
 	lockdep mon monc ms objclass objecter optracker osd paxos perfcounter rados rbd rocksdb throttle timer tp`
 
-// parentScript starts each line that it reads as a child, because CPU time is
-// counted for one process with its descendants. If one of them ends, all do, so
-// that no degraded cluster is measured; so they do on SIGTERM and at the end of
-// the input. It runs in a process group of its own, which is what 0 names.
+// parentScript starts each input line as a child process, because CPU time is measured for one process and
+// its descendants. If one child exits, all are killed, so that a degraded cluster is never measured. They are
+// also killed on SIGTERM and at the end of the input. The script runs in its own process group, which "kill
+// 0" refers to.
 const parentScript = `trap 'kill -KILL 0' TERM
 while read -r line; do
 	{ $line </dev/null; echo "$line: ended with status $?"; kill -KILL 0; } &
@@ -112,8 +112,8 @@ type ceph struct {
 	osds   []string // their UUIDs
 }
 
-// startCeph starts a monitor, the OSDs and a tgtd that serves an RBD image with
-// two copies. The monitor has the port after the setting's.
+// startCeph starts a monitor, the OSDs, and a tgtd that serves an RBD image with two copies. The monitor
+// listens on s.port+1.
 func startCeph(ctx context.Context, s *setting) (*server, error) {
 	if s.writeBack {
 		return nil, errors.New("it is set up for write-through only")
@@ -127,7 +127,7 @@ func startCeph(ctx context.Context, s *setting) (*server, error) {
 	if err := c.startParent(); err != nil {
 		return nil, err
 	}
-	// Ceph's tools wait long for a daemon that is no more.
+	// Ceph's tools would wait a long time for a daemon that has died.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -174,9 +174,8 @@ func (c *ceph) format(ctx context.Context) error {
 	return c.runAll(ctx, steps...)
 }
 
-// writeZeros makes a file of which every block has been written. BlueStore
-// expects a device and puts new data in new places: in a sparse file it would
-// pay for the file system's allocation all through the measurement.
+// writeZeros creates a fully written file. BlueStore expects a device and writes new data to new places, so
+// in a sparse file it would pay for block allocation throughout the measurement.
 func writeZeros(ctx context.Context, path string, size int64) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -201,7 +200,7 @@ func newUUID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
-// startParent starts the shell whose children the daemons are.
+// startParent starts the shell that is the parent of the daemons.
 func (c *ceph) startParent() error {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -216,7 +215,7 @@ func (c *ceph) startParent() error {
 	c.parent, c.input = v, w
 	v.after = append(v.after, func() {
 		w.Close()
-		// The children hold their ports and files a little longer than it lives.
+		// The children hold their ports and files slightly longer than the parent lives.
 		for end := time.Now().Add(10 * time.Second); syscall.Kill(-v.pid, 0) == nil && time.Now().Before(end); {
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -224,7 +223,7 @@ func (c *ceph) startParent() error {
 	return nil
 }
 
-// spawn has the parent start a daemon. The line is split at spaces.
+// spawn makes the parent start a daemon. The line is split at spaces.
 func (c *ceph) spawn(line string) error {
 	_, err := fmt.Fprintln(c.input, line)
 	return err
@@ -250,7 +249,7 @@ func (c *ceph) makeImage(ctx context.Context) error {
 	if err := c.runAll(ctx, fmt.Sprintf("ceph osd pool create rbd %d", cephGroups)); err != nil {
 		return err
 	}
-	// `ceph pg stat` would need a manager; the OSDs know as much themselves.
+	// `ceph pg stat` would need a manager, so ask the OSDs directly.
 	err := c.awaitCount(ctx, "ceph tell osd.* dump_pgstate_history", `"currently":\s*"Started/Primary/Active/Clean"`,
 		cephGroups, "placement groups are active and clean")
 	if err != nil {
@@ -261,7 +260,7 @@ func (c *ceph) makeImage(ctx context.Context) error {
 
 // export starts tgtd with the image as LUN 1.
 func (c *ceph) export(ctx context.Context) error {
-	// A thread waits for each command; the default of 16 would halve the deepest jobs.
+	// Each command occupies a thread; the default of 16 would halve the queue depth of the deepest jobs.
 	if err := c.spawn("tgtd --nr_iothreads 32 " + strings.Join(c.tgtdArgs(), " ")); err != nil {
 		return err
 	}
@@ -271,7 +270,7 @@ func (c *ceph) export(ctx context.Context) error {
 	return c.parent.configureTGTD(ctx, c.setting, "--bstype rbd -b rbd/bench")
 }
 
-// awaitCount runs a command until its output matches a pattern so many times.
+// awaitCount runs a command until its output matches pattern exactly want times.
 func (c *ceph) awaitCount(ctx context.Context, line, pattern string, want int, what string) error {
 	re := regexp.MustCompile(pattern)
 	for {

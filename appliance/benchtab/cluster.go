@@ -8,13 +8,12 @@ import (
 	"strconv"
 )
 
-// deadNode is the one that dies; not the first, which the others join.
+// deadNode is the node that is killed. It is not the first node, which the others join.
 const deadNode = 3
 
-// startCluster starts a cluster with a mirrored disk, reached at its first node,
-// and at those of v.portals. If dead, one node is killed once the disk is there, and no supervisor
-// tells; what the cluster does about it is over before the first measured job,
-// since the region is written in whole before.
+// startCluster starts a cluster with a mirrored disk, reachable at the first node and at the result's
+// portals. If dead is set, the cluster runs without a supervisor and one node is killed once the disk exists.
+// Failover is complete before the first measured job, because the whole region is written first.
 func startCluster(ctx context.Context, s *setting, dead bool, flags ...string) (*server, error) {
 	nodes := s.options.nodes
 	if dead {
@@ -46,7 +45,7 @@ func startCluster(ctx context.Context, s *setting, dead bool, flags ...string) (
 			}
 			v.after = append(v.after, release)
 		}
-		v.notes = append(v.notes, fmt.Sprintf("%s: each node is held to %g cores", filepath.Base(s.dir), s.options.cpu))
+		v.notes = append(v.notes, fmt.Sprintf("%s: each node is limited to %g cores", filepath.Base(s.dir), s.options.cpu))
 	}
 	if !dead {
 		return v, nil

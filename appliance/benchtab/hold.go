@@ -10,22 +10,21 @@ import (
 	"strings"
 )
 
-// cpuPeriodMicros is over what time a CPU budget is reckoned: short, so that a
-// node that has used its part up stands still for less than it takes to be missed.
+// cpuPeriodMicros is the accounting period of a CPU budget. It is short, so that a throttled node is never
+// stalled long enough to be declared down.
 const cpuPeriodMicros = 25_000
 
-// cpuGroups is where control groups with the cpu controller can be made.
+// cpuGroups is a cgroup hierarchy with the cpu controller.
 type cpuGroups struct {
 	root string // where the hierarchy is mounted
 	v2   bool
 }
 
-// errNoGroups says what is missing, and what to do without.
 var errNoGroups = errors.New("a CPU budget for each node needs control groups with the cpu controller, version 1 or 2, and none is mounted; " +
-	"the other pairs need none: --only names one (make bench ONLY=)")
+	"the other pairs do not need them: select one with --only (make bench ONLY=)")
 
-// findGroups looks for the cpu controller in a list of mounts as /proc/mounts has
-// it. controllers returns the cgroup.controllers of a version 2 hierarchy.
+// findGroups looks for the cpu controller in mounts, which has the format of /proc/mounts. controllers
+// returns the cgroup.controllers file of a version 2 hierarchy.
 func findGroups(mounts string, controllers func(root string) string) (cpuGroups, error) {
 	for line := range strings.Lines(mounts) {
 		f := strings.Fields(line)
@@ -42,7 +41,7 @@ func findGroups(mounts string, controllers func(root string) string) (cpuGroups,
 	return cpuGroups{}, errNoGroups
 }
 
-// groups finds this machine's.
+// groups returns this machine's hierarchy.
 func groups() (cpuGroups, error) {
 	mounts, err := os.ReadFile("/proc/mounts")
 	if err != nil {
@@ -54,7 +53,7 @@ func groups() (cpuGroups, error) {
 	})
 }
 
-// budget is what to write into which files of a group.
+// budget returns the file names and contents that limit a group to the given number of cores.
 func (g cpuGroups) budget(cores float64) [][2]string {
 	quota := strconv.Itoa(int(cores * cpuPeriodMicros))
 	if g.v2 {
@@ -63,17 +62,17 @@ func (g cpuGroups) budget(cores float64) [][2]string {
 	return [][2]string{{"cpu.cfs_period_us", strconv.Itoa(cpuPeriodMicros)}, {"cpu.cfs_quota_us", quota}}
 }
 
-// hold gives the process whose id is in pidFile a group of its own that may use
-// so many cores; release removes it when the process has ended.
+// hold moves the process named in pidFile into a new group that is limited to the given number of cores. Call
+// release after the process has exited, to remove the group.
 func (g cpuGroups) hold(pidFile, name string, cores float64) (release func(), err error) {
 	pid, err := os.ReadFile(pidFile)
 	if err != nil {
 		return nil, err
 	}
 	explain := func(err error) error {
-		return fmt.Errorf("a CPU budget for each node: %w (is this root, and may it change %s?)", err, g.root)
+		return fmt.Errorf("cannot set a CPU budget: %w (this needs root and write access to %s)", err, g.root)
 	}
-	if g.v2 { // the children of the root have only the controllers that are passed on
+	if g.v2 { // child groups get only the controllers that the root delegates
 		if err := os.WriteFile(filepath.Join(g.root, "cgroup.subtree_control"), []byte("+cpu"), 0o644); err != nil {
 			return nil, explain(err)
 		}
@@ -82,7 +81,7 @@ func (g cpuGroups) hold(pidFile, name string, cores float64) (release func(), er
 	if err := os.Mkdir(group, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, explain(err)
 	}
-	release = func() { os.Remove(group) } // refused while it has processes: then it stays
+	release = func() { os.Remove(group) } // fails, and leaves the group, if it still has processes
 	for _, f := range append(g.budget(cores), [2]string{"cgroup.procs", strings.TrimSpace(string(pid))}) {
 		if err := os.WriteFile(filepath.Join(group, f[0]), []byte(f[1]), 0o644); err != nil {
 			release()

@@ -7,31 +7,31 @@ import (
 	"petal/target/initiator/load"
 )
 
-// What is to be reached, as multiples of the peer's figure in the same run.
+// Performance goals, as multiples of the peer's result in the same run.
 const (
-	// One node beside tgtd.
+	// One node compared with tgtd.
 	goalThrough   = 1.5 // IOPS, write-through
 	goalSyncBound = 1.0 // IOPS of 4 KiB writes at depth 1, where both wait for the disk's sync
 	goalCPU       = 0.5 // CPU per I/O, write-through, at depths above 1
 	goalBack      = 1.2 // IOPS, write-back
 
-	// A cluster beside one node, however many nodes it has: a write has two
-	// copies anyway.
+	// A cluster compared with one node. The goals do not depend on the number of nodes, because a write
+	// always has two copies.
 	goalWriteCPU = 3.0 // CPU per I/O of all nodes together, at depths above 1
 	goalReadCPU  = 2.5
 	goalLatency  = 2.0 // the median at depth 1
 
-	// A cluster beside Ceph: IOPS of 4 KiB at depth 32.
+	// A cluster compared with Ceph: 4 KiB IOPS at depth 32.
 	goalCephWrite = 15.0
 	goalCephRead  = 5.0
 )
 
-// goalDegraded is what a cluster with a dead node is to read, of the share that
-// the living nodes are.
+// goalDegraded is the read goal for a cluster with a dead node, as a fraction of the surviving nodes' share
+// of the healthy result.
 const goalDegraded = 0.85
 
-// heldJobs are those of the pair with CPU budgets: sessions on all nodes that
-// live, as many on each, whether one is dead or not.
+// heldJobs returns the jobs for the pair with CPU budgets. The sessions divide evenly among the live nodes,
+// with or without a dead node.
 func heldJobs(nodes int) []load.Job {
 	sessions := nodes * (nodes - 1)
 	return []load.Job{
@@ -42,7 +42,7 @@ func heldJobs(nodes int) []load.Job {
 	}
 }
 
-// verdicts are a pair's figures beside what is to be reached, in words.
+// verdicts compares a pair's results with the goals, one line for each.
 func (p *pair) verdicts(nodes int) (out []string) {
 	if p.Result == nil {
 		return nil
@@ -105,14 +105,15 @@ func besideHealthy(j load.JobResult, nodes int) string {
 	if j.Job.ReadPercent != 100 {
 		return line + " (each write has one copy less to make)"
 	}
-	return fmt.Sprintf("%s, %.0f %% of the ideal %.0f %% (wanted %.0f %%): %s", line, 100*share/ideal, 100*ideal, 100*goalDegraded, word(share >= goalDegraded*ideal))
+	return fmt.Sprintf("%s, %.0f %% of the ideal %.0f %% (wanted %.0f %%): %s",
+		line, 100*share/ideal, 100*ideal, 100*goalDegraded, word(share >= goalDegraded*ideal))
 }
 
 func atLeast(j load.JobResult, what string, ratio, goal float64) string {
 	return fmt.Sprintf("%s: %.2f times %s (wanted %g at least): %s", j.Job.Name, ratio, what, goal, word(ratio >= goal))
 }
 
-// atMost does not take 0 for good: that is the ratio of what was not measured.
+// atMost treats a ratio of 0 as a miss, because it means that nothing was measured.
 func atMost(j load.JobResult, what string, ratio, goal float64) string {
 	return fmt.Sprintf("%s: %.2f times %s (wanted %g at most): %s", j.Job.Name, ratio, what, goal, word(ratio > 0 && ratio <= goal))
 }

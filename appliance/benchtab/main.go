@@ -1,45 +1,36 @@
-// Command benchtab is `make bench`: it starts petal and other iSCSI targets on
-// loopback ports, with their data on the same file system, runs the standard
-// jobs on petal and on one of them in alternation, and prints a table.
+// Command benchtab implements `make bench`. It starts petal and other iSCSI targets on loopback ports, with
+// their data on the same file system. It runs the standard jobs alternately on petal and on one other target,
+// and prints a table.
 //
-//	pair                     durability of an acknowledged write
-//	petal  / tgtd            on stable storage, both (WCE=0)
-//	petal  / tgtd            in a volatile cache, both (WCE=1)
-//	petal  / gotgt           in a volatile cache, both (gotgt has nothing else)
+//	pair                     where an acknowledged write is
+//	petal  / tgtd            on stable storage (WCE=0)
+//	petal  / tgtd            in a volatile cache (WCE=1)
+//	petal  / gotgt           in a volatile cache (gotgt has no other mode)
 //
-// With --nodes N the first of each pair is a cluster of N nodes with a mirrored
-// disk, reached at one of its nodes, and the pairs are others:
+// With --nodes N, the first of each pair is a cluster of N nodes with a mirrored disk, accessed through one
+// node:
 //
-//	cluster        / petal   what the second copy and the network cost
+//	cluster        / petal   the cost of the second copy and the network
 //	cluster-plain  / petal   the same without TLS between the nodes
 //	cluster        / tgtd
-//	cluster        / ceph    an RBD image with two copies on four OSDs, behind tgtd;
-//	                         left out where Ceph is not installed
-//	cluster-dead   / cluster one node of N dead, every node held to --cpu: on shared
-//	                         cores a dead node's part would go to the living.
-//	                         Sessions through all living nodes, as many on each
+//	cluster        / ceph    an RBD image with two copies on four OSDs, behind tgtd; skipped if Ceph is not installed
+//	cluster-dead   / cluster one node is dead, and sessions are spread evenly over the others. Every node is limited
+//	                         to --cpu, because otherwise the survivors would inherit the dead node's CPU time.
 //
-// What makes the pairs comparable:
+// These rules keep the comparison fair:
 //
-//   - The region is written once in whole on both before anything is measured
-//     (no job measures first allocation), then read once in whole: it is
-//     smaller than either server's cache, so reads are served from memory by
-//     both.
-//   - Jobs alternate from server to server, in rounds, and who comes first
-//     changes. A ratio is the median of the rounds' ratios.
-//   - WCE is read from the disks, and with strace at hand tgtd is seen to call
-//     fdatasync once a write while WCE is 0.
-//   - tgtd is given larger bursts than its defaults, as petal has them, unless
-//     --stock-tgtd is set.
-//   - Ceph has no RBD cache, so what it acknowledges is durable. Its debug logs
-//     are off, its OSDs' files are written in whole before, and its CPU time is
-//     that of the monitor, the OSDs and tgtd together.
+//   - The whole region is written and then read once before measuring, so no job measures first allocation.
+//     The region is smaller than either target's cache, so both serve reads from memory.
+//   - Jobs alternate between the targets in rounds, and the order changes. A ratio is the median of the
+//     rounds' ratios.
+//   - WCE is read from the disks. If strace is installed, it verifies that tgtd calls fdatasync for each
+//     write while WCE is 0.
+//   - tgtd gets the same large burst lengths as petal, unless --stock-tgtd is set.
+//   - Ceph runs without the RBD cache, so acknowledged writes are durable. Its debug logs are off, its OSD
+//     files are fully written in advance, and its CPU time includes the monitor, the OSDs and tgtd.
 //
-// Under a table, its figures are held against what petal is to reach: one node
-// beside tgtd, a cluster beside one node, beside Ceph, and with a node dead.
-//
-// The load generator runs on the same machine and takes its share of the
-// cores, the same for both.
+// Below each table, the results are compared with petal's goals (judge.go). The load generator runs on the
+// same machine and competes equally with both targets for the cores.
 package main
 
 import (
@@ -58,7 +49,6 @@ import (
 	"petal/target/initiator/load"
 )
 
-// options are the command line.
 type options struct {
 	petal, gotgt string
 	dir          string
@@ -87,12 +77,12 @@ func parse(args []string) (*options, error) {
 	f.IntVar(&o.rounds, "rounds", 5, "rounds")
 	f.Int64Var(&o.size, "size", 1<<30, "bytes of the region, a multiple of 1 MiB")
 	f.IntVar(&o.port, "port", 13260, "first of three TCP ports on 127.0.0.1")
-	f.IntVar(&o.nodes, "nodes", 1, "measure a cluster of so many nodes instead of one")
-	f.Float64Var(&o.cpu, "cpu", 0.125, "cores that each node may use where one of them is dead")
-	f.BoolVar(&o.quick, "quick", false, "a short look: 256 MiB, 2 rounds, 2 s a job")
+	f.IntVar(&o.nodes, "nodes", 1, "measure a cluster of this many nodes instead of a single node")
+	f.Float64Var(&o.cpu, "cpu", 0.125, "cores that each node may use in the pair with a dead node")
+	f.BoolVar(&o.quick, "quick", false, "a short run: 256 MiB, 2 rounds, 2 s per job")
 	f.BoolVar(&o.json, "json", false, "print JSON in place of the tables")
 	f.BoolVar(&o.stock, "stock-tgtd", false, "leave tgtd's negotiation defaults")
-	f.StringVar(&o.subject, "subject", "petal", "who is compared with the others: petal, tgtd or gotgt")
+	f.StringVar(&o.subject, "subject", "petal", "the target that is compared with the others: petal, tgtd or gotgt")
 	f.StringVar(&o.only, "only", "", "run only the pairs whose name contains this")
 	f.StringVar(&o.jobs, "jobs", "", "run only the jobs whose name contains this")
 	f.BoolVar(&o.keep, "keep", false, "leave the servers' data and logs in place")
@@ -100,7 +90,7 @@ func parse(args []string) (*options, error) {
 		return nil, err
 	}
 	if f.NArg() > 0 {
-		return nil, fmt.Errorf("%q is no flag", f.Arg(0))
+		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if o.quick {
 		o.time, o.rounds, o.size = 2*time.Second, 2, 256<<20
@@ -120,7 +110,7 @@ type pair struct {
 	WriteBack bool         `json:"write_back"`
 	Subject   string       `json:"subject"`
 	Peer      string       `json:"peer"`
-	Held      bool         `json:"held,omitempty"` // each node of both has a CPU budget of its own
+	Held      bool         `json:"held,omitempty"` // each node on both sides has a CPU budget
 	Notes     []string     `json:"notes,omitempty"`
 	Left      string       `json:"left_out,omitempty"` // why it was not run
 	Verdicts  []string     `json:"verdicts,omitempty"`
@@ -183,7 +173,7 @@ func run(ctx context.Context, args []string) error {
 			if ctx.Err() != nil {
 				return err
 			}
-			// The others are still worth having; the exit code tells.
+			// Continue with the other pairs; the exit code reports the failure.
 			p.Left = err.Error()
 			fmt.Fprintf(os.Stderr, "%s: %v\n", p.Name, err)
 			if failed == nil && fails(err, len(list)) {
@@ -204,15 +194,14 @@ func run(ctx context.Context, args []string) error {
 	return errors.Join(err, failed)
 }
 
-// fails says whether a pair's error is that of the whole run of so many pairs.
+// fails reports whether an error in one pair fails a run of the given number of pairs.
 func fails(err error, pairs int) bool {
 	return pairs == 1 || !errors.Is(err, errNotInstalled)
 }
 
-// warmup comes before every measurement.
 const warmup = 500 * time.Millisecond
 
-// config is the pair's load, as yet without the servers.
+// config returns the pair's load configuration, without the targets.
 func (p *pair) config(o *options) load.Config {
 	c := load.Config{
 		Rounds: o.rounds, Time: o.time / time.Duration(o.rounds), Warmup: warmup, Seed: 1,
@@ -227,7 +216,7 @@ func (p *pair) config(o *options) load.Config {
 		jobs = heldJobs(o.nodes)
 	}
 	for _, j := range jobs {
-		// Names are made by Run, from the job; match on the same text.
+		// Run derives job names from Describe, so match on the same text.
 		if strings.Contains(j.Describe(), o.jobs) {
 			c.Jobs = append(c.Jobs, j)
 		}
@@ -272,7 +261,7 @@ func (p *pair) run(ctx context.Context, o *options) error {
 	p.Verdicts = p.verdicts(o.nodes)
 	for _, d := range r.Disks {
 		if d.WriteCache != p.WriteBack {
-			return fmt.Errorf("%s says WCE=%t, wanted is %t", d.URL, d.WriteCache, p.WriteBack)
+			return fmt.Errorf("%s reports WCE=%t, want %t", d.URL, d.WriteCache, p.WriteBack)
 		}
 		if d.ErrorCount > 0 {
 			return fmt.Errorf("%s: %d I/O errors, the first: %s", d.URL, d.ErrorCount, d.Errors[0].Error)

@@ -19,30 +19,30 @@ import (
 	"petal/target/initiator"
 )
 
-// setting is what a server is to be started with.
+// setting holds the parameters for starting a server.
 type setting struct {
 	options   *options
 	dir       string // made by start
 	port      int    // on 127.0.0.1
 	writeBack bool
-	held      bool      // each node has a CPU budget of its own
+	held      bool      // each node has a CPU budget
 	env       []string  // added to the environment of its programs
 	stdin     io.Reader // of the process that is launched
 }
 
-// server is one that runs.
+// server is a running iSCSI target.
 type server struct {
 	url     string
-	portals []string // further ones, of a cluster
-	pid     int      // whose CPU time counts, with its descendants
+	portals []string // additional portals of a cluster
+	pid     int      // CPU time is measured for this process and its descendants
 	notes   []string
-	end     syscall.Signal // that ends it
+	end     syscall.Signal // the signal that stops it
 	cmd     *exec.Cmd
 	done    chan struct{} // closed when it has ended
-	after   []func()      // to be called then
+	after   []func()      // called after it has exited
 }
 
-// startLimit bounds how long a server may take to serve.
+// startLimit is the time that a server may take to start.
 const startLimit = 60 * time.Second
 
 func start(ctx context.Context, name string, s *setting) (*server, error) {
@@ -84,7 +84,7 @@ func (s *setting) launch(program string, args ...string) (*server, error) {
 	v := &server{end: syscall.SIGTERM, cmd: exec.Command(program, args...), done: make(chan struct{})}
 	v.cmd.Stdout, v.cmd.Stderr, v.cmd.Dir = log, log, s.dir
 	v.cmd.Stdin, v.cmd.Env = s.stdin, append(v.cmd.Environ(), s.env...)
-	v.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is ours to handle
+	v.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // benchtab handles Ctrl-C itself
 	if err := v.cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (s *setting) runAll(ctx context.Context, lines ...string) error {
 	return nil
 }
 
-// stop ends the server and waits for that.
+// stop stops the server and waits for it to exit.
 func (v *server) stop() {
 	v.cmd.Process.Signal(v.end)
 	select {
@@ -133,7 +133,7 @@ func (v *server) stop() {
 	}
 }
 
-// await calls try until it succeeds, the server ends or ctx does.
+// await calls try until it succeeds, the server exits, or ctx is done.
 func (v *server) await(ctx context.Context, s *setting, try func() error) error {
 	for {
 		err := try()
@@ -142,16 +142,15 @@ func (v *server) await(ctx context.Context, s *setting, try func() error) error 
 		}
 		select {
 		case <-v.done:
-			return fmt.Errorf("it ended at its start:\n%s", s.logTail())
+			return fmt.Errorf("the server exited during startup:\n%s", s.logTail())
 		case <-ctx.Done():
 			v.stop()
-			return fmt.Errorf("it does not serve: %w\n%s", err, s.logTail())
+			return fmt.Errorf("the server did not become ready: %w\n%s", err, s.logTail())
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
-// logTail is the end of the server's log.
 func (s *setting) logTail() string {
 	data, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 	return tail(data)
@@ -161,7 +160,6 @@ func tail(data []byte) string {
 	return string(bytes.TrimSpace(data[max(0, len(data)-2000):]))
 }
 
-// login tries a login.
 func login(ctx context.Context, url string) error {
 	u, err := initiator.ParseURL(url)
 	if err != nil {
@@ -176,14 +174,14 @@ func login(ctx context.Context, url string) error {
 	return err
 }
 
-// startPetal starts `petal demo` with a disk of its own.
+// startPetal starts `petal demo` with one disk.
 func startPetal(ctx context.Context, s *setting, nodes int, flags ...string) (*server, error) {
 	binary, err := filepath.Abs(s.options.petal)
 	if err != nil {
 		return nil, err
 	}
 	dir := filepath.Join(s.dir, "data")
-	// Room for the region and nothing else that matters.
+	// The disk is just large enough for the region.
 	args := append([]string{"demo", "--nodes", strconv.Itoa(nodes), "--dir", dir, "--port", strconv.Itoa(s.port),
 		"--size", strconv.FormatInt(s.options.size, 10) + "B"}, flags...)
 	v, err := s.launch(binary, args...)
@@ -215,7 +213,7 @@ func startPetal(ctx context.Context, s *setting, nodes int, flags ...string) (*s
 	return v, nil
 }
 
-// startGotgt starts gotgt, built first if need be.
+// startGotgt starts gotgt, building it first if necessary.
 func startGotgt(ctx context.Context, s *setting) (*server, error) {
 	binary, err := filepath.Abs(s.options.gotgt)
 	if s.options.gotgt == "" {
@@ -256,7 +254,7 @@ func (s *setting) file() (string, error) {
 	return path, errors.Join(f.Truncate(s.options.size), f.Close())
 }
 
-// portOpen reports whether something listens on the setting's port.
+// portOpen returns nil if a process listens on the setting's port.
 func (s *setting) portOpen() error {
 	c, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port)))
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 	"petal/target/initiator/load"
 )
 
-// machine says what the figures were measured on.
+// machine describes the hardware, kernel and file system of the measurement.
 func machine(dir string) []string {
 	var u unix.Utsname
 	unix.Uname(&u)
@@ -25,7 +25,8 @@ func machine(dir string) []string {
 	}
 	var fs unix.Statfs_t
 	if unix.Statfs(dir, &fs) == nil {
-		names := map[int64]string{unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", unix.TMPFS_MAGIC: "tmpfs: no durability"}
+		names := map[int64]string{unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs",
+			unix.TMPFS_MAGIC: "tmpfs: no durability"}
 		name, ok := names[int64(fs.Type)]
 		if !ok {
 			name = fmt.Sprintf("type %#x", fs.Type)
@@ -35,7 +36,7 @@ func machine(dir string) []string {
 	return m
 }
 
-// firstAfter is what follows "key" and a colon in a file of /proc.
+// firstAfter returns the value of the first "key: value" line in a file of /proc.
 func firstAfter(path, key string) string {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -53,7 +54,8 @@ func firstAfter(path, key string) string {
 func writeTables(w io.Writer, o *options, machine []string, list []*pair) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s.\n", strings.Join(machine, "; "))
-	fmt.Fprintf(&b, "Each job %v on each server in %d rounds that alternate; ratios are medians of the rounds' ratios. Region %d MiB, written and read once in whole before: reads come from memory on both.\n",
+	fmt.Fprintf(&b, "Each job runs for %v on each server, in %d alternating rounds; ratios are medians of the rounds' ratios. "+
+		"The region of %d MiB is written and read once in advance, so both servers read from memory.\n",
 		o.time, o.rounds, o.size>>20)
 	for _, p := range list {
 		fmt.Fprintf(&b, "\n### %s\n\n", p.Name)
@@ -83,7 +85,7 @@ func (p *pair) table(b *strings.Builder) {
 	}
 }
 
-// latency is p50 / p99 of a job, of reads and writes if it has both.
+// latency formats a job's p50 / p99, separately for reads and writes if it has both.
 func latency(d load.JobOnDisk) string {
 	one := func(l load.Latency) string { return fmt.Sprintf("%.0f / %.0f us", l.P50, l.P99) }
 	switch {

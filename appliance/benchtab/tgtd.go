@@ -21,14 +21,14 @@ const tgtdTarget = "iqn.2026-11.tgtd:bench"
 // off` sets it; tgtd then calls fdatasync after every write.
 const cachingOff = "mode_page=8:0:18:0x10:0:0xff:0xff:0:0:0xff:0xff:0xff:0xff:0x80:0x14:0:0:0:0:0:0"
 
-// tgtdLimits are what we raise in tgtd beyond its defaults (8 KiB segments, 64
-// KiB first burst, R2T for everything), which would cost it the larger jobs.
+// tgtdLimits raise tgtd's defaults (8 KiB segments, 64 KiB first burst, R2T for everything), which would slow
+// it down in jobs with large blocks.
 var tgtdLimits = [][2]string{
 	{"MaxRecvDataSegmentLength", "262144"}, {"MaxXmitDataSegmentLength", "262144"},
 	{"FirstBurstLength", "262144"}, {"MaxBurstLength", "16776192"}, {"InitialR2T", "No"},
 }
 
-// startTGTD starts Debian's tgtd with a file as LUN 1. It wants root.
+// startTGTD starts Debian's tgtd with a file as LUN 1. It needs root.
 func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	file, err := s.file()
 	if err != nil {
@@ -38,7 +38,7 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.end = syscall.SIGKILL // it takes no notice of SIGTERM
+	v.end = syscall.SIGKILL // tgtd ignores SIGTERM
 	if err := v.await(ctx, s, s.portOpen); err != nil {
 		return nil, err
 	}
@@ -57,8 +57,8 @@ func startTGTD(ctx context.Context, s *setting) (*server, error) {
 	return v, nil
 }
 
-// control is tgtd's control port. It names a socket, which no two of ours may
-// share, and must be below 32768.
+// control returns tgtd's control port. The number names a socket, so it must be unique among the tgtd
+// processes, and below 32768.
 func (s *setting) control() string {
 	return strconv.Itoa(s.port % 32768)
 }
@@ -67,8 +67,8 @@ func (s *setting) tgtdArgs() []string {
 	return []string{"-f", "-C", s.control(), "--iscsi", "portal=127.0.0.1:" + strconv.Itoa(s.port)}
 }
 
-// configureTGTD gives a running tgtd its target. store is what tgtadm is told of
-// the backing store of LUN 1.
+// configureTGTD creates the target in a running tgtd. store holds the tgtadm arguments for the backing store
+// of LUN 1.
 func (v *server) configureTGTD(ctx context.Context, s *setting, store string) error {
 	admin := "tgtadm -C " + s.control() + " --lld iscsi "
 	steps := []string{
@@ -88,7 +88,7 @@ func (v *server) configureTGTD(ctx context.Context, s *setting, store string) er
 	return s.runAll(ctx, steps...)
 }
 
-// countSyncs watches with strace that tgtd syncs what it acknowledges.
+// countSyncs verifies with strace that tgtd syncs the writes that it acknowledges.
 func (v *server) countSyncs(ctx context.Context, s *setting) (string, error) {
 	if _, err := exec.LookPath("strace"); err != nil {
 		return "tgtd's fdatasync was not watched: strace is not installed", nil
@@ -113,7 +113,7 @@ func (v *server) countSyncs(ctx context.Context, s *setting) (string, error) {
 			break
 		}
 	}
-	trace.Wait() // its status is the signal's
+	trace.Wait() // the exit status only reflects the signal
 	if err != nil {
 		return "", err
 	}

@@ -56,8 +56,8 @@ func controllerArgs(t *testing.T, settings string, cluster apiVersions) map[stri
 	return args
 }
 
-// TestChartGroupSnapshots checks when csi-snapshotter gets its feature gate. Without the gate it ignores group
-// snapshots. With the gate it waits for their resource definitions, and makes no snapshots at all until then.
+// TestChartGroupSnapshots checks when csi-snapshotter gets its feature gate. Without the gate it ignores
+// group snapshots. With the gate it takes no snapshots at all until their resource definitions exist.
 func TestChartGroupSnapshots(t *testing.T) {
 	const single, group = "snapshot.storage.k8s.io/v1", "groupsnapshot.storage.k8s.io/v1"
 	for _, c := range []struct {

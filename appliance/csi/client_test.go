@@ -19,7 +19,7 @@ const (
 	manyRead  = spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
 )
 
-// client calls a driver as Kubernetes does. Its own methods end the test if a call fails.
+// client calls a driver as Kubernetes does. Its helper methods fail the test if a call fails.
 type client struct {
 	t *testing.T
 	spec.ControllerClient
@@ -30,7 +30,8 @@ type client struct {
 
 func connect(t *testing.T, socket string) client {
 	t.Helper()
-	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
+	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +46,7 @@ func (c client) ok(_ any, err error) {
 	}
 }
 
-// refuses returns a check of a call's results: it has failed with a code, and says a text.
+// refuses returns a function that checks that a call failed with code and a message that contains text.
 func (c client) refuses(code codes.Code, text string) func(any, error) {
 	return func(_ any, err error) {
 		c.t.Helper()
@@ -55,7 +56,7 @@ func (c client) refuses(code codes.Code, text string) func(any, error) {
 	}
 }
 
-// capability is for a file system, or for a raw volume if that is "raw".
+// capability returns a capability for a file system, or for a raw volume if fsType is "raw".
 func capability(fsType string, mode spec.VolumeCapability_AccessMode_Mode) *spec.VolumeCapability {
 	c := &spec.VolumeCapability{AccessMode: &spec.VolumeCapability_AccessMode{Mode: mode}}
 	if c.AccessType = (&spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{FsType: fsType}}); fsType == "raw" {
@@ -64,14 +65,16 @@ func capability(fsType string, mode spec.VolumeCapability_AccessMode_Mode) *spec
 	return c
 }
 
-// newVolume asks for a volume, which is made of a snapshot or a volume if from has the ID of one.
+// newVolume returns a request for a volume. from is empty, or the ID of a snapshot or volume to clone.
 func newVolume(name string, size int64, from string, parameters map[string]string) *spec.CreateVolumeRequest {
 	r := &spec.CreateVolumeRequest{Name: name, CapacityRange: &spec.CapacityRange{RequiredBytes: size}, Parameters: parameters,
 		VolumeCapabilities: []*spec.VolumeCapability{capability("", oneNode)}}
 	if strings.Contains(from, "@") {
-		r.VolumeContentSource = &spec.VolumeContentSource{Type: &spec.VolumeContentSource_Snapshot{Snapshot: &spec.VolumeContentSource_SnapshotSource{SnapshotId: from}}}
+		r.VolumeContentSource = &spec.VolumeContentSource{
+			Type: &spec.VolumeContentSource_Snapshot{Snapshot: &spec.VolumeContentSource_SnapshotSource{SnapshotId: from}}}
 	} else if from != "" {
-		r.VolumeContentSource = &spec.VolumeContentSource{Type: &spec.VolumeContentSource_Volume{Volume: &spec.VolumeContentSource_VolumeSource{VolumeId: from}}}
+		r.VolumeContentSource = &spec.VolumeContentSource{
+			Type: &spec.VolumeContentSource_Volume{Volume: &spec.VolumeContentSource_VolumeSource{VolumeId: from}}}
 	}
 	return r
 }
@@ -105,8 +108,8 @@ func (c client) deleteSnapshot(ids ...string) {
 }
 
 func (c client) publish(volume, node string, use *spec.VolumeCapability) (map[string]string, error) {
-	told, err := c.ControllerPublishVolume(c.t.Context(), &spec.ControllerPublishVolumeRequest{VolumeId: volume, NodeId: node, VolumeCapability: use})
-	return told.GetPublishContext(), err
+	published, err := c.ControllerPublishVolume(c.t.Context(), &spec.ControllerPublishVolumeRequest{VolumeId: volume, NodeId: node, VolumeCapability: use})
+	return published.GetPublishContext(), err
 }
 
 func (c client) unpublish(volume, node string) {

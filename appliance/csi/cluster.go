@@ -17,22 +17,23 @@ import (
 	"petal/appliance/config"
 )
 
-// nodePatience is how long a node may take to show that it is in touch with the majority.
-const nodePatience = 5 * time.Second
+// nodeTimeout is how long a petal node may take to confirm that it can reach the majority.
+const nodeTimeout = 5 * time.Second
 
-// cluster finds a node of petal that answers. Its methods may be called concurrently.
+// cluster finds a petal node that responds. It is safe for concurrent use.
 type cluster struct {
 	addresses []string
 	tokenFile string
 	log       *slog.Logger
-	first     atomic.Int64 // index of the address to begin with
+	first     atomic.Int64 // index of the address to try first
 }
 
-// client reads the token each time, so that a Secret may change while the driver runs.
+// client returns a client for address. It reads the token each time, so that the Secret can change while the
+// driver runs.
 func (c *cluster) client(address string) (*api.Client, error) {
 	token, err := os.ReadFile(c.tokenFile)
 	if err != nil {
-		return nil, fmt.Errorf("the access token: %w; `petal access create NAME --role operator` makes one", err)
+		return nil, fmt.Errorf("cannot read the access token: %w; create one with `petal access create NAME --role operator`", err)
 	}
 	text, err := config.Token(token)
 	if err != nil {
@@ -42,12 +43,12 @@ func (c *cluster) client(address string) (*api.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.tokenFile, err)
 	}
-	client.OnWarning = func(text string) { c.log.Warn("petal warns", "node", address, "text", text) }
+	client.OnWarning = func(text string) { c.log.Warn("warning from petal", "node", address, "text", text) }
 	return client, nil
 }
 
-// ask runs f at a node that knows all changes made so far, so that "not found" is the truth. If that
-// node fails meanwhile, f is begun again at the next one.
+// ask runs f on a node that has applied all changes made so far, so that "not found" can be trusted. If that
+// node fails during the call, f is restarted on the next node.
 func ask[T any](ctx context.Context, c *cluster, f func(*api.Client) (T, error)) (none T, _ error) {
 	var failures []string
 	first := int(c.first.Load())
@@ -67,22 +68,22 @@ func ask[T any](ctx context.Context, c *cluster, f func(*api.Client) (T, error))
 			return none, err
 		}
 		c.first.Store(int64((at + 1) % len(c.addresses)))
-		c.log.Warn("a node of petal does not serve the driver", "node", c.addresses[at], "error", explain(err))
+		c.log.Warn("a petal node is unavailable", "node", c.addresses[at], "error", explain(err))
 		if failures = append(failures, c.addresses[at]+": "+explain(err)); ctx.Err() != nil {
 			break
 		}
 	}
-	return none, status.Error(codes.Unavailable, "no node of petal serves the driver: "+strings.Join(failures, "; "))
+	return none, status.Error(codes.Unavailable, "no petal node is available: "+strings.Join(failures, "; "))
 }
 
-// tell is ask for what has no answer.
-func tell(ctx context.Context, c *cluster, f func(*api.Client) error) error {
+// perform is like ask, for a function that returns no value.
+func perform(ctx context.Context, c *cluster, f func(*api.Client) error) error {
 	_, err := ask(ctx, c, func(petal *api.Client) (struct{}, error) { return struct{}{}, f(petal) })
 	return err
 }
 
 func catchUp(ctx context.Context, client *api.Client) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, nodePatience, &api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("no answer for %v", nodePatience)})
+	ctx, cancel := context.WithTimeoutCause(ctx, nodeTimeout, &api.Error{Kind: api.Unreachable, Message: fmt.Sprintf("no answer for %v", nodeTimeout)})
 	defer cancel()
 	return client.Sync(ctx)
 }
@@ -92,7 +93,7 @@ func isKind(err error, kind api.Kind) bool {
 	return ok && e.Kind == kind
 }
 
-// unlessMissing returns nil for what says that a thing is not there.
+// unlessMissing returns err, or nil if err is a NotFound error.
 func unlessMissing(err error) error {
 	if isKind(err, api.NotFound) {
 		return nil
@@ -112,10 +113,10 @@ var codeOfKind = map[api.Kind]codes.Code{
 	api.Invalid: codes.InvalidArgument, api.NotFound: codes.NotFound, api.InUse: codes.FailedPrecondition,
 	api.NoSpace: codes.ResourceExhausted, api.Unavailable: codes.Unavailable, api.Unreachable: codes.Unavailable,
 	api.Unauthorized: codes.Unauthenticated, api.Forbidden: codes.PermissionDenied,
-	api.Exists: codes.Aborted, // an earlier try has got through meanwhile; the next one finds what it has made
+	api.Exists: codes.Aborted, // an earlier attempt has completed in the meantime; a retry finds its result
 }
 
-// asStatus gives an error the code by which Kubernetes decides whether to try again.
+// asStatus converts an error to a gRPC status, whose code Kubernetes uses to decide whether to retry.
 func asStatus(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
@@ -133,7 +134,7 @@ func invalid(format string, args ...any) error {
 	return status.Errorf(codes.InvalidArgument, format, args...)
 }
 
-// require takes pairs of a field's name and its value, and refuses the first that is empty.
+// require takes pairs of field name and value, and returns an error for the first empty value.
 func require(pairs ...string) error {
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] == "" {

@@ -16,7 +16,7 @@ import (
 	"petal/appliance/api"
 )
 
-// controller serves all that needs petal's API.
+// controller implements the CSI services that need petal's API.
 type controller struct {
 	spec.UnimplementedControllerServer
 	spec.UnimplementedGroupControllerServer
@@ -28,7 +28,7 @@ type controller struct {
 
 func newController(conf Config) (*controller, error) {
 	if !validPrefix.MatchString(conf.Prefix) {
-		return nil, fmt.Errorf("prefix %q: use 1 to 10 of a-z and 0-9", conf.Prefix)
+		return nil, fmt.Errorf("prefix %q: use 1 to 10 characters from a-z and 0-9", conf.Prefix)
 	}
 	if slices.Contains(conf.Nodes, "") {
 		return nil, fmt.Errorf("nodes %q: an address is empty", conf.Nodes)
@@ -63,7 +63,7 @@ func (c *controller) ControllerGetCapabilities(context.Context, *spec.Controller
 	return out, nil
 }
 
-// disk returns the disk of a volume. To the driver, other disks are not there.
+// disk returns the disk of a volume. Disks that this driver did not create are reported as not found.
 func (c *controller) disk(ctx context.Context, petal *api.Client, id string) (api.Disk, error) {
 	if !c.owns(id) {
 		return api.Disk{}, errNoVolume(id)
@@ -72,20 +72,20 @@ func (c *controller) disk(ctx context.Context, petal *api.Client, id string) (ap
 }
 
 func errNoVolume(id string) error {
-	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("volume %q: this driver has made none of that ID", id)}
+	return &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("volume %q was not created by this driver", id)}
 }
 
-// DeleteVolume deletes the disk. If Kubernetes still has snapshots of it, the disk gets another name
-// instead, and goes with the last of them.
+// DeleteVolume deletes the disk. If Kubernetes still has snapshots of it, the disk is renamed instead, and is
+// deleted with its last snapshot.
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
 	if err := require("volume ID", r.VolumeId); err != nil || !c.owns(r.VolumeId) {
 		return &spec.DeleteVolumeResponse{}, err
 	}
-	return &spec.DeleteVolumeResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+	return &spec.DeleteVolumeResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		if err := unlessMissing(c.deleteVolume(ctx, petal, r.VolumeId)); err != nil {
 			return err
 		}
-		return c.reap(ctx, petal, r.VolumeId) // its last snapshot may have gone meanwhile
+		return c.reap(ctx, petal, r.VolumeId) // its last snapshot may have been deleted in the meantime
 	})
 }
 
@@ -113,15 +113,16 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 		case kindSingle, kindGroup:
 			kept = true
 			d.Snapshots--
-		case kindClone: // of a clone that was given up
+		case kindClone: // left over from an abandoned clone
 			if err := unlessMissing(petal.DeleteSnapshot(ctx, id, s.Name)); err != nil {
 				return err
 			}
 			d.Snapshots--
 		}
 	}
-	if d.Snapshots > 0 { // also if it is kept: nothing would delete a disk that is left with only these
-		return status.Errorf(codes.FailedPrecondition, "volume %s has snapshots which Kubernetes has not made: delete them and their schedule first; see `petal snapshot list %[1]s`", id)
+	if d.Snapshots > 0 { // fail even if kept is set: nothing would delete the disk once only these snapshots remain
+		return status.Errorf(codes.FailedPrecondition,
+			"volume %s has snapshots that Kubernetes did not create: delete them and their schedule first; see `petal snapshot list %[1]s`", id)
 	}
 	if kept {
 		_, err = petal.ChangeDisk(ctx, id, api.DiskChange{Name: new(id + goneSuffix)})
@@ -130,7 +131,7 @@ func (c *controller) deleteVolume(ctx context.Context, petal *api.Client, id str
 	return petal.DeleteDisk(ctx, id, api.DeleteDisk{})
 }
 
-// reap deletes what is left of a deleted volume, unless that has snapshots.
+// reap deletes the disk of a deleted volume if it has no snapshots left.
 func (c *controller) reap(ctx context.Context, petal *api.Client, id string) error {
 	d, err := petal.Disk(ctx, id+goneSuffix)
 	if err == nil && d.Snapshots == 0 {
@@ -156,18 +157,18 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, r *spec.Control
 		if err == nil {
 			d, err = conform(ctx, petal, d, size, class{})
 		}
-		// The paths and the multipath map of a raw volume have to learn its size, too.
+		// Even a raw volume needs node expansion, to resize its paths and its multipath map.
 		return &spec.ControllerExpandVolumeResponse{CapacityBytes: int64(d.Size), NodeExpansionRequired: true}, err
 	})
 }
 
-// ControllerModifyVolume changes limits at once, and a scheme in the background.
+// ControllerModifyVolume changes limits immediately, and the scheme in the background.
 func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.ControllerModifyVolumeRequest) (*spec.ControllerModifyVolumeResponse, error) {
 	want, err := parseClass(nil, r.MutableParameters)
 	if err := cmp.Or(require("volume ID", r.VolumeId), err); err != nil {
 		return nil, err
 	}
-	return &spec.ControllerModifyVolumeResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+	return &spec.ControllerModifyVolumeResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		d, err := c.disk(ctx, petal, r.VolumeId)
 		if err == nil {
 			_, err = conform(ctx, petal, d, 0, want)
@@ -176,7 +177,7 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.Control
 	})
 }
 
-// conform gives a disk at least a size, and the limits and the scheme of a class.
+// conform grows a disk to at least size bytes, and applies the limits and the scheme of a class.
 func conform(ctx context.Context, petal *api.Client, d api.Disk, size uint64, want class) (api.Disk, error) {
 	var change api.DiskChange
 	if size > d.Size {
@@ -206,8 +207,10 @@ func conform(ctx context.Context, petal *api.Client, d api.Disk, size uint64, wa
 	return petal.ChangeDisk(ctx, d.Name, change)
 }
 
-// ValidateVolumeCapabilities confirms capabilities, and no parameters.
-func (c *controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.ValidateVolumeCapabilitiesRequest) (*spec.ValidateVolumeCapabilitiesResponse, error) {
+// ValidateVolumeCapabilities confirms capabilities. It does not confirm parameters.
+func (c *controller) ValidateVolumeCapabilities(
+	ctx context.Context, r *spec.ValidateVolumeCapabilitiesRequest,
+) (*spec.ValidateVolumeCapabilitiesResponse, error) {
 	if len(r.VolumeCapabilities) == 0 {
 		return nil, invalid("the request has no volume capabilities")
 	}
@@ -220,7 +223,8 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.Val
 	if err := checkUses(r.VolumeCapabilities); err != nil {
 		return &spec.ValidateVolumeCapabilitiesResponse{Message: status.Convert(err).Message()}, nil
 	}
-	return &spec.ValidateVolumeCapabilitiesResponse{Confirmed: &spec.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: r.VolumeCapabilities}}, nil
+	confirmed := &spec.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: r.VolumeCapabilities}
+	return &spec.ValidateVolumeCapabilitiesResponse{Confirmed: confirmed}, nil
 }
 
 // ListVolumes lists the volumes by ID, each with the nodes that it is published to.
@@ -252,8 +256,8 @@ func (c *controller) ListVolumes(ctx context.Context, r *spec.ListVolumesRequest
 	})
 }
 
-// GetCapacity tells how much data still fits in the scheme of a class. Disks are thin, so a volume may
-// be greater than that. All sites draw on the same space.
+// GetCapacity reports how much data still fits with the scheme of a class. Disks are thin-provisioned, so a
+// volume may be larger. All sites share the same space.
 func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest) (*spec.GetCapacityResponse, error) {
 	want, err := parseClass(r.Parameters, nil)
 	if err != nil {
@@ -270,8 +274,8 @@ func (c *controller) GetCapacity(ctx context.Context, r *spec.GetCapacityRequest
 	return out, err
 }
 
-// available returns the bytes that fit in a scheme. Where the cluster chooses it, they are those of
-// the choice that takes most space.
+// available returns the number of bytes that fit with a scheme. If the cluster chooses the scheme, available
+// assumes the choice that needs the most space.
 func available(space api.Space, scheme string) uint64 {
 	var figures []uint64
 	for _, x := range space.Capacity {

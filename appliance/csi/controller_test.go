@@ -20,8 +20,8 @@ import (
 
 const hostA, hostB = "iqn.2026-11.test:a", "iqn.2026-11.test:b"
 
-// TestController has what csi-sanity does not look at, against a real cluster. Each part has a
-// controller with its own prefix, and leaves nothing.
+// TestController checks what csi-sanity does not cover, against a real cluster. Each subtest has a controller
+// with its own prefix, and must leave nothing behind.
 func TestController(t *testing.T) {
 	p := startPetal(t)
 	for _, part := range []struct {
@@ -38,7 +38,7 @@ func TestController(t *testing.T) {
 	}
 }
 
-// testAccess: before, while and after a volume is published, only its host gets in.
+// testAccess checks that a host can log in only while the volume is published to it.
 func testAccess(t *testing.T, p *petal, c client) {
 	id := c.create("v", mib, "", nil)
 	shutOut := func(when string, hosts ...string) {
@@ -50,9 +50,9 @@ func testAccess(t *testing.T, p *petal, c client) {
 		}
 	}
 	shutOut("to a new volume", hostA)
-	told, err := c.publish(id, hostA, capability("", oneNode))
-	if check(t, err); told[wwidKey] != p.disk(t, id).WWID || strings.Count(told[portalsKey], ",") != 2 {
-		t.Errorf("the node is told %v", told)
+	published, err := c.publish(id, hostA, capability("", oneNode))
+	if check(t, err); published[wwidKey] != p.disk(t, id).WWID || strings.Count(published[portalsKey], ",") != 2 {
+		t.Errorf("publish context: %v", published)
 	}
 	disk, err := p.login(t, id, hostA)
 	check(t, err)
@@ -62,14 +62,15 @@ func testAccess(t *testing.T, p *petal, c client) {
 	shutOut("beside another host", hostB)
 	check(t, disk.Write(t.Context(), 0, make([]byte, 512)))
 	c.unpublish(id, hostA)
-	if logins, err := p.Logins(t.Context(), told[targetKey]); err != nil || len(logins) > 0 || disk.Write(t.Context(), 0, make([]byte, 512)) == nil {
+	if logins, err := p.Logins(t.Context(), published[targetKey]); err != nil || len(logins) > 0 || disk.Write(t.Context(), 0, make([]byte, 512)) == nil {
 		t.Errorf("the host can still write: %v, %v", logins, err)
 	}
 	shutOut("after it was unpublished", hostA, hostB)
 	c.delete(id)
 }
 
-// testModes: hosts share a volume as readers or as writers, and the disk keeps readers from writing.
+// testModes checks that hosts share a volume as readers or as writers, and that the disk rejects writes from
+// readers.
 func testModes(t *testing.T, p *petal, c client) {
 	id := c.create("v", mib, "", nil)
 	c.refuses(codes.InvalidArgument, "several nodes")(c.publish(id, hostA, capability("ext4", manyWrite)))
@@ -94,10 +95,10 @@ func testModes(t *testing.T, p *petal, c client) {
 	for _, readerFirst := range []bool{true, false} { // of ReadWriteMany
 		for _, reads := range []bool{readerFirst, !readerFirst} {
 			host := map[bool]string{true: hostA, false: hostB}[reads]
-			told, err := c.ControllerPublishVolume(t.Context(),
+			published, err := c.ControllerPublishVolume(t.Context(),
 				&spec.ControllerPublishVolumeRequest{VolumeId: id, NodeId: host, VolumeCapability: capability("raw", manyWrite), Readonly: reads})
-			if check(t, err); (told.PublishContext[readOnlyKey] == "true") != reads {
-				t.Errorf("%s is told %v", host, told)
+			if check(t, err); (published.PublishContext[readOnlyKey] == "true") != reads {
+				t.Errorf("publish context of %s: %v", host, published)
 			}
 		}
 		disk, err := p.login(t, id, hostB)
@@ -108,7 +109,7 @@ func testModes(t *testing.T, p *petal, c client) {
 	c.delete(id)
 }
 
-// testForeign: the driver leaves alone what people and other controllers have made.
+// testForeign checks that the driver does not touch objects created by administrators or other controllers.
 func testForeign(t *testing.T, p *petal, c client) {
 	ctx, other := t.Context(), p.serve(t, Config{Prefix: "other"})
 	const lookalike = "foreign-data-123456"
@@ -129,9 +130,9 @@ func testForeign(t *testing.T, p *petal, c client) {
 		c.delete(id)
 		c.deleteSnapshot(id)
 	}
-	c.refuses(codes.FailedPrecondition, "Kubernetes has not made")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
+	c.refuses(codes.FailedPrecondition, "Kubernetes did not create")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
 	beside := c.snapshot("s", ours)
-	c.refuses(codes.FailedPrecondition, "Kubernetes has not made")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
+	c.refuses(codes.FailedPrecondition, "Kubernetes did not create")(c.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: ours}))
 	c.deleteSnapshot(beside)
 
 	check(t, p.DeleteSnapshot(ctx, theirs, "s"))
@@ -140,18 +141,21 @@ func testForeign(t *testing.T, p *petal, c client) {
 	c.delete(ours)
 }
 
-// testClass: parameters reach the disk, and a volume that can't have them is not left behind.
+// testClass checks that parameters are applied to the disk, and that no volume is left behind if they cannot
+// be.
 func testClass(t *testing.T, p *petal, c client) {
 	ctx, class := t.Context(), map[string]string{"scheme": "mirror3", "blockSize": "4096", "iops": "500", "bandwidth": "2MiB", "burst": "1m", "paths": "2"}
 	made, err := c.CreateVolume(ctx, newVolume("Any name/ü", mib+1, "", class))
 	check(t, err)
 	id := made.Volume.VolumeId
-	if d := p.disk(t, id); d.Size != mib+4096 || d.Scheme != "mirror3" || d.BlockSize != 4096 || *d.Limits != (api.Limits{IOPS: 500, Bandwidth: 2 * mib, Burst: 60}) {
+	if d := p.disk(t, id); d.Size != mib+4096 || d.Scheme != "mirror3" || d.BlockSize != 4096 ||
+		*d.Limits != (api.Limits{IOPS: 500, Bandwidth: 2 * mib, Burst: 60}) {
 		t.Errorf("%+v, %+v", d, d.Limits)
 	}
-	told, err := c.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{VolumeId: id, NodeId: hostA, VolumeCapability: capability("", oneNode), VolumeContext: made.Volume.VolumeContext})
-	if check(t, err); strings.Count(told.PublishContext[portalsKey], ",") != 1 {
-		t.Errorf("the node is told %v", told)
+	published, err := c.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{VolumeId: id, NodeId: hostA,
+		VolumeCapability: capability("", oneNode), VolumeContext: made.Volume.VolumeContext})
+	if check(t, err); strings.Count(published.PublishContext[portalsKey], ",") != 1 {
+		t.Errorf("publish context: %v", published)
 	}
 	c.unpublish(id, hostA)
 	c.ok(c.ControllerModifyVolume(ctx, &spec.ControllerModifyVolumeRequest{VolumeId: id, MutableParameters: map[string]string{"iops": "none"}}))
@@ -194,7 +198,7 @@ func withDisk(t *testing.T, p *petal, c client, volume string, use func(*initiat
 	c.unpublish(volume, hostA)
 }
 
-// testOutlive: snapshots outlive their volume, under their IDs.
+// testOutlive checks that snapshots keep their IDs after their volume is deleted.
 func testOutlive(t *testing.T, p *petal, c client) {
 	ctx, id, data := t.Context(), c.create("v", mib, "", nil), bytes.Repeat([]byte("petal 1."), 512)
 	withDisk(t, p, c, id, func(d *initiator.Disk) { check(t, d.Write(ctx, 8, data)) })
@@ -204,7 +208,8 @@ func testOutlive(t *testing.T, p *petal, c client) {
 	if list, err := c.ListVolumes(ctx, &spec.ListVolumesRequest{}); err != nil || len(list.Entries) != 0 {
 		t.Errorf("volumes: %v, %v", list, err)
 	}
-	if list, err := c.ListSnapshots(ctx, &spec.ListSnapshotsRequest{SourceVolumeId: id}); err != nil || len(list.Entries) != 1 || list.Entries[0].Snapshot.SnapshotId != first {
+	if list, err := c.ListSnapshots(ctx, &spec.ListSnapshotsRequest{SourceVolumeId: id}); err != nil ||
+		len(list.Entries) != 1 || list.Entries[0].Snapshot.SnapshotId != first {
 		t.Errorf("snapshots: %v, %v", list, err)
 	}
 	c.refuses(codes.NotFound, id)(c.publish(id, hostA, capability("", oneNode)))
@@ -220,7 +225,7 @@ func testOutlive(t *testing.T, p *petal, c client) {
 	c.delete(restored)
 }
 
-// testGroup: a group is one cut, and goes as a whole.
+// testGroup checks that a group snapshot is atomic and can only be deleted as a whole.
 func testGroup(t *testing.T, p *petal, c client) {
 	ctx, a, b := t.Context(), c.create("a", mib, "", nil), c.create("b", mib, "", nil)
 	create := func(volumes ...string) (*spec.CreateVolumeGroupSnapshotResponse, error) {
@@ -245,7 +250,8 @@ func testGroup(t *testing.T, p *petal, c client) {
 	c.ok(c.GetVolumeGroupSnapshot(ctx, &spec.GetVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids}))
 	c.delete(c.create("restored", 0, ids[1], nil))
 	c.refuses(codes.InvalidArgument, "part of the group")(c.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: ids[0]}))
-	c.refuses(codes.InvalidArgument, ids[1])(c.DeleteVolumeGroupSnapshot(ctx, &spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids[:1]}))
+	c.refuses(codes.InvalidArgument, ids[1])(c.DeleteVolumeGroupSnapshot(ctx,
+		&spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids[:1]}))
 	c.ok(c.DeleteVolumeGroupSnapshot(ctx, &spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group, SnapshotIds: ids}))
 }
 
@@ -270,7 +276,7 @@ func textOf[M rangesMessage](stream interface{ Recv() (M, error) }, err error) (
 	return text, err
 }
 
-// testChanges: the ranges of snapshots are those that a host has written and discarded.
+// testChanges checks that the reported ranges match what a host wrote and discarded.
 func testChanges(t *testing.T, p *petal, c client) {
 	ctx, id, other := t.Context(), c.create("v", mib, "", nil), c.create("other", mib, "", nil)
 	var first, second string
@@ -288,7 +294,8 @@ func testChanges(t *testing.T, p *petal, c client) {
 	blank := c.snapshot("blank", other)
 	c.delete(id, other)
 	allocated := func(id string, from int64, most int32) (string, error) {
-		return textOf[*spec.GetMetadataAllocatedResponse](c.GetMetadataAllocated(ctx, &spec.GetMetadataAllocatedRequest{SnapshotId: id, StartingOffset: from, MaxResults: most}))
+		return textOf[*spec.GetMetadataAllocatedResponse](c.GetMetadataAllocated(ctx,
+			&spec.GetMetadataAllocatedRequest{SnapshotId: id, StartingOffset: from, MaxResults: most}))
 	}
 	delta := func(base, id string) (string, error) {
 		return textOf[*spec.GetMetadataDeltaResponse](c.GetMetadataDelta(ctx, &spec.GetMetadataDeltaRequest{BaseSnapshotId: base, TargetSnapshotId: id}))
@@ -311,7 +318,7 @@ func testChanges(t *testing.T, p *petal, c client) {
 	c.deleteSnapshot(first, second, blank)
 }
 
-// testCutShort cuts each call short after one request to petal, then after two, until it gets through.
+// testCutShort interrupts each call after one API request, then after two, and so on until it succeeds.
 func testCutShort(t *testing.T, p *petal, _ client) {
 	g := newGate(t, p.addresses[0])
 	ctx, c := t.Context(), p.serve(t, Config{Prefix: "cut", Nodes: []string{g.address}})
@@ -347,7 +354,8 @@ func testCutShort(t *testing.T, p *petal, _ client) {
 	again(func() (any, error) { return c.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: id + "@s"}) })
 }
 
-// testToken: a token that may too little is named, and another one counts without a restart.
+// testToken checks that a token with too few rights is reported, and that a new token takes effect without a
+// restart.
 func testToken(t *testing.T, p *petal, _ client) {
 	file := p.newToken(t, api.Viewer)
 	c := p.serve(t, Config{Prefix: "token", TokenFile: file})
@@ -358,7 +366,8 @@ func testToken(t *testing.T, p *petal, _ client) {
 	c.delete(c.create("v", mib, "", nil))
 }
 
-// testDeadNode: the driver goes on without its node, and believes none that is cut off from the others.
+// testDeadNode checks that the driver fails over from a dead node, and does not trust a node without a
+// majority.
 func testDeadNode(t *testing.T, p *petal, c client) {
 	id := c.create("v", mib, "", nil)
 	eventually(t, "all three nodes vote", func() bool {

@@ -12,7 +12,7 @@ import (
 	"petal/appliance/api"
 )
 
-// creation is one try to make a volume, at one node of petal.
+// creation is one attempt to create a volume, on one petal node.
 type creation struct {
 	*controller
 	petal   *api.Client
@@ -21,7 +21,7 @@ type creation struct {
 	class   class
 }
 
-// CreateVolume makes a disk that no host may log in to, or completes what an earlier try has begun.
+// CreateVolume creates a disk that no host may log in to yet, or completes an earlier attempt.
 func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeRequest) (*spec.CreateVolumeResponse, error) {
 	want, err := parseClass(r.Parameters, r.MutableParameters)
 	if err := cmp.Or(require("name", r.Name), checkUses(r.VolumeCapabilities), err); err != nil {
@@ -44,17 +44,17 @@ func (c *controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeReque
 		VolumeContext: volumeContext(r.Parameters), ContentSource: r.VolumeContentSource, AccessibleTopology: topology}}, nil
 }
 
-// topologyOf says where a volume can be used. Every node of petal serves every disk, so that is
-// everywhere, unless the class keeps the volume to one site.
+// topologyOf returns where a volume can be used. Every petal node serves every disk, so there is no
+// restriction unless the class names a site.
 func (c *controller) topologyOf(want class, asked *spec.TopologyRequirement) ([]*spec.Topology, error) {
 	inSite := func(t *spec.Topology) bool { return t.GetSegments()[siteKey] == want.site }
 	switch {
 	case want.site == "":
 		return nil, nil
 	case !c.topology:
-		return nil, invalid("parameter site is %q, but the driver knows of no sites: install its chart with `sites`", want.site)
+		return nil, invalid("parameter site is %q, but the driver has no sites configured: install its chart with `sites`", want.site)
 	case len(asked.GetRequisite()) > 0 && !slices.ContainsFunc(asked.Requisite, inSite):
-		return nil, status.Errorf(codes.ResourceExhausted, "the class is for site %q, and the volume is wanted elsewhere", want.site)
+		return nil, status.Errorf(codes.ResourceExhausted, "the class is for site %q, but the volume is requested in another site", want.site)
 	}
 	return []*spec.Topology{{Segments: map[string]string{siteKey: want.site}}}, nil
 }
@@ -75,13 +75,13 @@ func (c creation) run(ctx context.Context) (api.Disk, error) {
 		d, err = conform(ctx, c.petal, d, size, c.class)
 	}
 	if fresh && (isKind(err, api.Invalid) || isKind(err, api.NoSpace)) {
-		// After such an answer Kubernetes takes it that there is no volume, and never deletes one.
+		// After these errors Kubernetes assumes that no volume exists, and never deletes it.
 		return d, cmp.Or(c.petal.DeleteDisk(ctx, c.id, api.DeleteDisk{}), err)
 	}
 	return d, err
 }
 
-// checkSame refuses a disk that another request has made.
+// checkSame returns an error if the existing disk does not match the request.
 func (c creation) checkSame(d api.Disk) error {
 	r, differs := c.request, ""
 	snapshot := r.VolumeContentSource.GetSnapshot().GetSnapshotId()
@@ -89,7 +89,7 @@ func (c creation) checkSame(d api.Disk) error {
 	switch blank := r.VolumeContentSource == nil; {
 	case blank && d.Clone:
 		differs = "other contents"
-	case !blank && !d.Clone && c.class.scheme == "": // a clone that was copied to its class's scheme is none any more
+	case !blank && !d.Clone && c.class.scheme == "": // a disk stops being a clone once it is copied to its class's scheme
 		differs = "other contents"
 	case snapshot != "" && d.From != "" && snapshot != volumeOf(from)+"@"+name:
 		differs = "other contents"
@@ -103,7 +103,7 @@ func (c creation) checkSame(d api.Disk) error {
 	default:
 		return nil
 	}
-	return status.Errorf(codes.AlreadyExists, "volume %q is there already, as disk %s, with %s", r.Name, d.Name, differs)
+	return status.Errorf(codes.AlreadyExists, "volume %q already exists as disk %s, with %s", r.Name, d.Name, differs)
 }
 
 func (c creation) make(ctx context.Context) (api.Disk, error) {
@@ -130,7 +130,7 @@ func (c creation) make(ctx context.Context) (api.Disk, error) {
 	return c.petal.CreateDisk(ctx, disk)
 }
 
-// checkPortals refuses a class whose volumes no host could attach.
+// checkPortals rejects a class whose volumes no host could attach.
 func (c creation) checkPortals(ctx context.Context) error {
 	if c.class.site == "" && !c.class.network.IsValid() {
 		return nil
@@ -142,7 +142,8 @@ func (c creation) checkPortals(ctx context.Context) error {
 	return err
 }
 
-// source returns the snapshot to make a clone of, as DISK@NAME. Of a volume it makes one.
+// source returns the snapshot to clone, as DISK@NAME. If the source is a volume, it takes a snapshot of it
+// first.
 func (c creation) source(ctx context.Context) (string, error) {
 	source := c.request.VolumeContentSource
 	if source.GetSnapshot() != nil {
@@ -164,7 +165,8 @@ func (c creation) source(ctx context.Context) (string, error) {
 		err = c.checkSource(d.Size, d.BlockSize)
 	}
 	if err == nil {
-		_, err = c.petal.CreateSnapshots(ctx, api.NewSnapshots{Disks: []string{d.Name}, Name: c.cloneSnapshot(), Labels: map[string]string{kindLabel: kindClone}})
+		_, err = c.petal.CreateSnapshots(ctx,
+			api.NewSnapshots{Disks: []string{d.Name}, Name: c.cloneSnapshot(), Labels: map[string]string{kindLabel: kindClone}})
 	}
 	if isKind(err, api.Exists) {
 		err = nil
@@ -174,13 +176,13 @@ func (c creation) source(ctx context.Context) (string, error) {
 
 func (c creation) checkSource(size uint64, blockSize int) error {
 	if c.class.blockSize != 0 && c.class.blockSize != blockSize {
-		return invalid("the source has blocks of %d bytes, and the class asks for %d: choose a class like that of the source", blockSize, c.class.blockSize)
+		return invalid("the source has blocks of %d bytes, but the class asks for %d: use a class with the same block size", blockSize, c.class.blockSize)
 	}
 	_, err := sizeFor(c.request.CapacityRange, size)
 	return err
 }
 
-// cloneSnapshot is the name of the snapshot that a source volume has while it is cloned.
+// cloneSnapshot returns the name of the temporary snapshot of a volume that is being cloned.
 func (c creation) cloneSnapshot() string { return "for:" + c.id }
 
 func (c creation) dropCloneSnapshot(ctx context.Context) error {

@@ -1,18 +1,17 @@
-// Package csi is petal's driver for Kubernetes, by the Container Storage Interface. It is a module of
-// its own, so that gRPC and the modules of Kubernetes never become dependencies of petal.
-// docs/kubernetes.md is its manual.
+// Package csi is petal's Container Storage Interface driver for Kubernetes. It is a separate module, so that
+// gRPC and the Kubernetes modules never become dependencies of petal. docs/kubernetes.md is its manual.
 //
-// The controller talks to the cluster through package api and keeps nothing itself:
+// The controller keeps no state. It maps CSI objects to objects of petal's API:
 //
-//	volume             a disk, with a target of its own; its name is the volume's ID (names.go)
-//	published to       the initiators in that target's access list; a node's ID is its initiator name
+//	volume             a disk with its own target; the disk's name is the volume ID (names.go)
+//	published nodes    the initiators in the target's access list; a node ID is an initiator name
 //	snapshot           a snapshot with the label "csi"; its ID is DISK@NAME
-//	group snapshot     the snapshots of one name and one moment; its ID is that name
-//	deleted volume     whose snapshots are still there: the disk under the name ID.gone
+//	group snapshot     snapshots taken together under one name; its ID is that name
+//	deleted volume     a disk renamed to ID.gone, kept as long as it has snapshots
 //
-// Each call is a sequence of requests that may be cut short anywhere and begun again, at any node.
-// Kubernetes may send the calls about publishing, about snapshots and about volumes to three
-// different controllers, so these never rely on a common lock.
+// Each call is a sequence of API requests that can be interrupted at any point and restarted on any petal
+// node. Kubernetes may send publish, snapshot and volume calls to three different controllers, so these calls
+// never rely on a shared lock.
 //
-// The node service has no token, and never talks to the API. It attaches disks through package host.
+// The node service has no token and never uses the API. It attaches disks through package host.
 package csi

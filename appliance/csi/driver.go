@@ -20,31 +20,30 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Name is that of the driver, which storage classes name as their provisioner.
+// Name is the driver's name, which storage classes use as their provisioner.
 const Name = "csi.petal"
 
-// siteKey is the key of the topology, and so a label of the nodes of Kubernetes.
+// siteKey is the topology key, and therefore a label on Kubernetes nodes.
 const siteKey = Name + "/site"
 
-// Config says what a driver serves: the controller if it has Nodes, the node service if it has a
-// StateDir, or both.
+// Config configures a driver. Nodes enables the controller and StateDir the node service; both may be set.
 type Config struct {
 	Socket  string // path of the unix socket to listen on
 	Version string
 	Log     *slog.Logger
 
 	Nodes     []string // addresses of petal's API, with or without a port
-	TokenFile string   // holds an access token of the role operator
-	Prefix    string   // of the names of its disks; each cluster of Kubernetes needs its own
-	Topology  bool     // the node services have sites
+	TokenFile string   // file with an access token for the operator role
+	Prefix    string   // prefix of disk names; each Kubernetes cluster needs a different one
+	Topology  bool     // the node services are configured with sites
 
-	StateDir string // for a note of each attached volume; it has to outlive the process
+	StateDir string // holds a note for each attached volume; must survive restarts
 	HostRoot string // root directory of the machine, if the driver runs in a container
-	Site     string // of this machine; may be empty
+	Site     string // site of this machine; may be empty
 }
 
-// Serve runs a driver until ctx ends, and then waits for the calls that are under way. Whoever can
-// open the socket may do everything.
+// Serve runs a driver until ctx is done, and then waits for the calls in flight. Any process that can open
+// the socket has full access.
 func Serve(ctx context.Context, conf Config) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -53,7 +52,7 @@ func Serve(ctx context.Context, conf Config) error {
 		return err
 	}
 	if info, err := os.Lstat(conf.Socket); err == nil && info.Mode().Type() == fs.ModeSocket {
-		os.Remove(conf.Socket) // of a driver that was killed; if this fails, so does Listen
+		os.Remove(conf.Socket) // left by a driver that was killed; if this fails, so does Listen
 	}
 	l, err := net.Listen("unix", conf.Socket)
 	if err != nil {
@@ -94,9 +93,9 @@ func newServer(ctx context.Context, conf Config) (*grpc.Server, error) {
 	return server, nil
 }
 
-// calls does what all calls have in common. Those about one thing take turns, since Kubernetes
-// repeats a call that it has given up while that may still run. The log has no requests, which may
-// hold secrets.
+// calls serializes and logs gRPC calls. Calls about the same object run one at a time, because Kubernetes
+// retries a call that has timed out while the first one may still be running. Requests are not logged,
+// because they may contain secrets.
 type calls struct {
 	log  *slog.Logger
 	mu   sync.Mutex
@@ -139,7 +138,7 @@ func (c *calls) stream(server any, s grpc.ServerStream, info *grpc.StreamServerI
 	return c.ended(info.FullMethod, "", began, handle(server, s))
 }
 
-// enter waits until no other call has the subject.
+// enter waits until no other call is working on subject, and then claims it.
 func (c *calls) enter(ctx context.Context, subject string) (leave func(), err error) {
 	for {
 		c.mu.Lock()
@@ -160,7 +159,7 @@ func (c *calls) enter(ctx context.Context, subject string) (leave func(), err er
 		select {
 		case <-ended:
 		case <-ctx.Done():
-			return nil, status.Errorf(codes.Aborted, "an earlier call about %q has not ended yet", subject)
+			return nil, status.Errorf(codes.Aborted, "an earlier call about %q is still running", subject)
 		}
 	}
 }
@@ -185,7 +184,7 @@ func (i *identity) GetPluginInfo(context.Context, *spec.GetPluginInfoRequest) (*
 	return &spec.GetPluginInfoResponse{Name: Name, VendorVersion: i.conf.Version}, nil
 }
 
-// Probe does not ask petal: starting the driver again would not bring a cluster back.
+// Probe does not contact petal, because restarting the driver would not fix an unavailable cluster.
 func (i *identity) Probe(context.Context, *spec.ProbeRequest) (*spec.ProbeResponse, error) {
 	return &spec.ProbeResponse{Ready: wrapperspb.Bool(true)}, nil
 }
@@ -205,8 +204,8 @@ func (i *identity) GetPluginCapabilities(context.Context, *spec.GetPluginCapabil
 	return &spec.GetPluginCapabilitiesResponse{Capabilities: list}, nil
 }
 
-// page returns the part of a list that a request asks for, and the token of the rest. The list is
-// sorted by ID, and a token names the last ID before, so entries may come and go between pages.
+// page returns the requested page of a list that is sorted by ID, and the token for the next page. A token
+// holds the last ID returned, so entries may be added and removed between pages.
 func page[T any](list []T, id func(T) string, token string, most int32) (part []T, next string, err error) {
 	const mark = "after:"
 	after, ok := strings.CutPrefix(token, mark)
@@ -214,7 +213,7 @@ func page[T any](list []T, id func(T) string, token string, most int32) (part []
 	case most < 0:
 		return nil, "", invalid("max_entries is %d: it can't be negative", most)
 	case token != "" && !ok:
-		return nil, "", status.Errorf(codes.Aborted, "%q is no token of this driver: begin the list again", token)
+		return nil, "", status.Errorf(codes.Aborted, "%q is not a token from this driver: restart the listing", token)
 	}
 	for len(list) > 0 && id(list[0]) <= after {
 		list = list[1:]

@@ -20,11 +20,11 @@ import (
 
 var fullOutage = flag.Bool("full-outage", false, "TestGuestOutage cuts the network until multipath gives up, which takes two minutes")
 
-// startWithOnePath is a quicker start: each path takes a guest seconds.
+// startWithOnePath is a faster variant of start, because each path takes seconds in a guest.
 func (c client) startWithOnePath(volume string, use *spec.VolumeCapability) *pod {
 	c.t.Helper()
 	p := c.newPod(volume, use, nil)
-	p.told[portalsKey], _, _ = strings.Cut(p.told[portalsKey], ",")
+	p.published[portalsKey], _, _ = strings.Cut(p.published[portalsKey], ",")
 	c.ok(p.stage())
 	c.ok(p.mount(false))
 	return p
@@ -45,7 +45,7 @@ func (p *pod) unmount() {
 // cut makes all I/O of the volume fail. The function that it returns ends the outage, and waits until
 // the device can be read again.
 func (p *pod) cut() (restore func()) {
-	dev, _ := host.Disk{WWID: p.told[wwidKey]}.Device()
+	dev, _ := host.Disk{WWID: p.published[wwidKey]}.Device()
 	paths, _ := filepath.Glob("/sys/block/" + filepath.Base(dev.Path()) + "/slaves/*/device/state")
 	set := func(state, route string) {
 		if *fullOutage {
@@ -57,7 +57,7 @@ func (p *pod) cut() (restore func()) {
 		}
 	}
 	if set("offline", "add"); !*fullOutage {
-		p.ok(exec.Command("multipathd", "disablequeueing", "map", "3"+p.told[wwidKey]).Output())
+		p.ok(exec.Command("multipathd", "disablequeueing", "map", "3"+p.published[wwidKey]).Output())
 	}
 	return func() {
 		set("running", "del")
@@ -116,8 +116,8 @@ func TestGuestReader(t *testing.T) {
 	reader := writer.another()
 	c.ok(reader.mount(true))
 	c.ok(reader.mount(true))
-	c.refuses(codes.AlreadyExists, "not this volume in this way")(reader.mount(false))
-	c.refuses(codes.AlreadyExists, "not this volume in this way")(writer.mount(true))
+	c.refuses(codes.AlreadyExists, "has different options")(reader.mount(false))
+	c.refuses(codes.AlreadyExists, "has different options")(writer.mount(true))
 
 	data := writer.write(true)
 	reader.verify(data)

@@ -46,10 +46,10 @@ func TestGuestSanity(t *testing.T) {
 // pod is a volume in use.
 type pod struct {
 	client
-	volume, node    string
-	staging, target string
-	use             *spec.VolumeCapability
-	secrets, told   map[string]string
+	volume, node       string
+	staging, target    string
+	use                *spec.VolumeCapability
+	secrets, published map[string]string
 }
 
 // newPod publishes a volume to this machine.
@@ -57,21 +57,24 @@ func (c client) newPod(volume string, use *spec.VolumeCapability, secrets map[st
 	c.t.Helper()
 	info, err := c.NodeGetInfo(c.t.Context(), &spec.NodeGetInfoRequest{})
 	c.ok(nil, err)
-	dir := filepath.Join("/run/kubelet", volume) // not one that the test removes, with what is mounted in it
+	dir := filepath.Join("/run/kubelet", volume) // not a temporary directory, whose cleanup would delete what is mounted in it
 	p := &pod{client: c, volume: volume, node: info.NodeId, staging: dir + "/staging", target: dir + "/target", use: use, secrets: secrets}
 	c.ok(nil, os.MkdirAll(p.staging, 0o700))
-	told, err := c.ControllerPublishVolume(c.t.Context(), &spec.ControllerPublishVolumeRequest{VolumeId: volume, NodeId: p.node, VolumeCapability: use, Secrets: secrets})
+	published, err := c.ControllerPublishVolume(c.t.Context(),
+		&spec.ControllerPublishVolumeRequest{VolumeId: volume, NodeId: p.node, VolumeCapability: use, Secrets: secrets})
 	c.ok(nil, err)
-	p.told = told.PublishContext
+	p.published = published.PublishContext
 	return p
 }
 
 func (p *pod) stage() (any, error) {
-	return p.NodeStageVolume(p.t.Context(), &spec.NodeStageVolumeRequest{VolumeId: p.volume, PublishContext: p.told, StagingTargetPath: p.staging, VolumeCapability: p.use, Secrets: p.secrets})
+	return p.NodeStageVolume(p.t.Context(), &spec.NodeStageVolumeRequest{VolumeId: p.volume, PublishContext: p.published,
+		StagingTargetPath: p.staging, VolumeCapability: p.use, Secrets: p.secrets})
 }
 
 func (p *pod) mount(readOnly bool) (any, error) {
-	return p.NodePublishVolume(p.t.Context(), &spec.NodePublishVolumeRequest{VolumeId: p.volume, StagingTargetPath: p.staging, TargetPath: p.target, VolumeCapability: p.use, Readonly: readOnly})
+	return p.NodePublishVolume(p.t.Context(), &spec.NodePublishVolumeRequest{VolumeId: p.volume, StagingTargetPath: p.staging,
+		TargetPath: p.target, VolumeCapability: p.use, Readonly: readOnly})
 }
 
 func (c client) start(volume, fsType string) *pod {
@@ -91,7 +94,7 @@ func (p *pod) stop() {
 	p.ok(nil, os.Remove(filepath.Dir(p.staging)))
 }
 
-// rawOffset is where data is in raw volumes: far from where signatures are.
+// rawOffset is where tests write in raw volumes, far from any file system signature.
 const rawOffset = 5 * mib
 
 func (p *pod) open(flags int) (f *os.File, offset int64, err error) {
@@ -136,13 +139,13 @@ func (p *pod) size() int64 {
 	return stats.Usage[0].Total
 }
 
-// sessions counts those of the volume.
-func (p *pod) sessions() int { return host.Sessions()[p.told[targetKey]] }
+// sessions counts the volume's sessions.
+func (p *pod) sessions() int { return host.Sessions()[p.published[targetKey]] }
 
-// sizes are about the least that each kind of volume takes.
+// sizes are close to the minimum for each kind of volume.
 var sizes = map[string]int64{"ext4": 16 * mib, "raw": 16 * mib, "xfs": 320 * mib}
 
-// TestGuestCycles takes volumes through their lives, ten at a time. No call is repeated.
+// TestGuestCycles takes volumes through their life cycle, ten at a time, without retrying any call.
 func TestGuestCycles(t *testing.T) {
 	numbers := make(chan int)
 	var wg sync.WaitGroup
@@ -201,7 +204,8 @@ func TestGuestGrow(t *testing.T) {
 			p := c.start(c.create("grow-"+kind, sizes[kind], "", map[string]string{"blockSize": "4096"}), kind)
 			data, want := p.write(true), &spec.CapacityRange{RequiredBytes: 2 * sizes[kind]}
 			c.ok(c.ControllerExpandVolume(t.Context(), &spec.ControllerExpandVolumeRequest{VolumeId: p.volume, CapacityRange: want}))
-			c.ok(c.NodeExpandVolume(t.Context(), &spec.NodeExpandVolumeRequest{VolumeId: p.volume, VolumePath: p.target, StagingTargetPath: p.staging, CapacityRange: want}))
+			c.ok(c.NodeExpandVolume(t.Context(),
+				&spec.NodeExpandVolumeRequest{VolumeId: p.volume, VolumePath: p.target, StagingTargetPath: p.staging, CapacityRange: want}))
 			if p.size() <= sizes[kind] {
 				t.Errorf("it has %d bytes", p.size())
 			}
@@ -212,14 +216,14 @@ func TestGuestGrow(t *testing.T) {
 	}
 }
 
-// TestGuestLatePath has the node service find that a volume lacks a path.
+// TestGuestLatePath checks that the node service adds a missing path.
 func TestGuestLatePath(t *testing.T) {
 	t.Parallel()
 	c := connect(t, *socket)
 	p := c.newPod(c.create("late", 16*mib, "", nil), capability("raw", oneNode), nil)
-	portals := strings.Split(p.told[portalsKey], ",")
+	portals := strings.Split(p.published[portalsKey], ",")
 	c.ok(p.stage())
-	c.ok(exec.Command("iscsiadm", "-m", "node", "-T", p.told[targetKey], "-p", portals[0], "--logout").Output())
+	c.ok(exec.Command("iscsiadm", "-m", "node", "-T", p.published[targetKey], "-p", portals[0], "--logout").Output())
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	(&node{notes: notes(*state), log: log}).addPaths(t.Context(), newCalls(log), p.volume, host.Sessions())
 	if n := p.sessions(); n != len(portals) {
@@ -229,7 +233,7 @@ func TestGuestLatePath(t *testing.T) {
 	c.delete(p.volume)
 }
 
-// TestGuestKeepsData asks for a file system on a volume with raw data, in which blkid finds nothing.
+// TestGuestKeepsData checks that a volume with raw data that blkid does not recognize is not formatted.
 func TestGuestKeepsData(t *testing.T) {
 	t.Parallel()
 	c := connect(t, *socket)
@@ -239,7 +243,7 @@ func TestGuestKeepsData(t *testing.T) {
 	p.use = capability("ext4", oneNode)
 	c.refuses(codes.FailedPrecondition, "is not staged at")(p.mount(false))
 	c.ok(c.NodeUnpublishVolume(t.Context(), &spec.NodeUnpublishVolumeRequest{VolumeId: p.volume, TargetPath: p.target}))
-	c.refuses(codes.FailedPrecondition, "holds data, but no file system")(p.stage())
+	c.refuses(codes.FailedPrecondition, "holds data, but no known file system")(p.stage())
 	if n := p.sessions(); n != 0 {
 		t.Errorf("%d sessions after staging has failed", n)
 	}
@@ -258,15 +262,15 @@ func TestGuestReadOnly(t *testing.T) {
 	c := connect(t, *socket)
 	p := c.start(c.create("read", 16*mib, "", nil), "")
 	data := p.write(false)
-	c.refuses(codes.AlreadyExists, "not this volume in this way")(p.mount(true))
+	c.refuses(codes.AlreadyExists, "has different options")(p.mount(true))
 	p.stop()
 
 	account := map[string]string{userKey: "kubernetes", secretKey: rand.Text()}
 	p = c.newPod(p.volume, capability("xfs", manyRead), account)
 	p.secrets = nil
-	c.refuses(codes.Internal, "no portal")(p.stage())
+	c.refuses(codes.Internal, "at any portal")(p.stage())
 	p.secrets = account
-	c.refuses(codes.FailedPrecondition, "holds ext4, and not xfs")(p.stage())
+	c.refuses(codes.FailedPrecondition, "holds ext4, not xfs")(p.stage())
 	p.use = capability("", manyRead)
 	c.ok(p.stage())
 	c.ok(p.mount(false))
@@ -277,8 +281,8 @@ func TestGuestReadOnly(t *testing.T) {
 	c.delete(p.volume)
 }
 
-// TestGuestShutOut unpublishes a volume in use, as Kubernetes does with a machine that it has given up.
-// It runs alone, and may take minutes: multipathd has writes wait again whenever it loses a path.
+// TestGuestShutOut unpublishes a volume in use, as Kubernetes does for a machine that it considers lost. It
+// runs alone and may take minutes, because multipathd queues writes again whenever it loses a path.
 func TestGuestShutOut(t *testing.T) {
 	c := connect(t, *socket)
 	p := c.start(c.create("shut-out", 16*mib, "", nil), "raw")
@@ -290,7 +294,7 @@ func TestGuestShutOut(t *testing.T) {
 		}
 	}
 	c.unpublish(p.volume, p.node)
-	c.ok(exec.Command("multipathd", "disablequeueing", "map", "3"+p.told[wwidKey]).Output()) // or the write waits for 90 s
+	c.ok(exec.Command("multipathd", "disablequeueing", "map", "3"+p.published[wwidKey]).Output()) // or the write waits for 90 s
 	f, offset, err := p.open(os.O_WRONLY | os.O_SYNC)
 	c.ok(nil, err)
 	if _, err := f.WriteAt(make([]byte, len(data)), offset); err == nil {

@@ -11,7 +11,7 @@ import (
 	"petal/appliance/api"
 )
 
-// maxRanges is how many ranges one message has at most.
+// maxRanges limits the number of ranges in one message.
 const maxRanges = 4096
 
 // GetMetadataAllocated lists the ranges of a snapshot that hold data. The rest reads as zeros.
@@ -19,9 +19,11 @@ func (c *controller) GetMetadataAllocated(r *spec.GetMetadataAllocatedRequest, s
 	if err := require("snapshot ID", r.SnapshotId); err != nil {
 		return err
 	}
-	return c.listRanges(stream.Context(), r.SnapshotId, "", &ranges{next: r.StartingOffset, most: r.MaxResults, send: func(size int64, list []*spec.BlockMetadata) error {
-		return stream.Send(&spec.GetMetadataAllocatedResponse{BlockMetadataType: spec.BlockMetadataType_VARIABLE_LENGTH, VolumeCapacityBytes: size, BlockMetadata: list})
-	}})
+	send := func(size int64, list []*spec.BlockMetadata) error {
+		return stream.Send(&spec.GetMetadataAllocatedResponse{
+			BlockMetadataType: spec.BlockMetadataType_VARIABLE_LENGTH, VolumeCapacityBytes: size, BlockMetadata: list})
+	}
+	return c.listRanges(stream.Context(), r.SnapshotId, "", &ranges{next: r.StartingOffset, most: r.MaxResults, send: send})
 }
 
 // GetMetadataDelta lists the ranges that were written or discarded between two snapshots of a volume.
@@ -29,16 +31,18 @@ func (c *controller) GetMetadataDelta(r *spec.GetMetadataDeltaRequest, stream sp
 	if err := require("base snapshot ID", r.BaseSnapshotId, "target snapshot ID", r.TargetSnapshotId); err != nil {
 		return err
 	}
-	return c.listRanges(stream.Context(), r.TargetSnapshotId, r.BaseSnapshotId, &ranges{next: r.StartingOffset, most: r.MaxResults, send: func(size int64, list []*spec.BlockMetadata) error {
-		return stream.Send(&spec.GetMetadataDeltaResponse{BlockMetadataType: spec.BlockMetadataType_VARIABLE_LENGTH, VolumeCapacityBytes: size, BlockMetadata: list})
-	}})
+	send := func(size int64, list []*spec.BlockMetadata) error {
+		return stream.Send(&spec.GetMetadataDeltaResponse{
+			BlockMetadataType: spec.BlockMetadataType_VARIABLE_LENGTH, VolumeCapacityBytes: size, BlockMetadata: list})
+	}
+	return c.listRanges(stream.Context(), r.TargetSnapshotId, r.BaseSnapshotId, &ranges{next: r.StartingOffset, most: r.MaxResults, send: send})
 }
 
-// ranges sends ranges in messages, from an offset on. It leaves out what it has had, so another node
-// may begin the list again.
+// ranges batches ranges into messages. It skips ranges that it has already seen, so the listing can be
+// restarted on another node.
 type ranges struct {
-	next int64 // offset before which nothing is wanted any more
-	most int32 // ranges in a message; 0: any number
+	next int64 // ranges that end at or before this offset are skipped
+	most int32 // ranges per message; 0 means maxRanges
 	send func(size int64, list []*spec.BlockMetadata) error
 
 	size    int64 // of the snapshot
@@ -65,12 +69,13 @@ func (r *ranges) flush() error {
 	return r.send(r.size, list)
 }
 
-// listRanges sends at least one message, from which the caller learns the size.
+// listRanges sends the ranges of a snapshot. It always sends at least one message, so that the caller learns
+// the size.
 func (c *controller) listRanges(ctx context.Context, id, baseID string, out *ranges) error {
 	if out.most < 0 {
 		return invalid("max_results is %d: it can't be negative", out.most)
 	}
-	return tell(ctx, c.cluster, func(petal *api.Client) error {
+	return perform(ctx, c.cluster, func(petal *api.Client) error {
 		s, err := c.snapshot(ctx, petal, id)
 		var base api.Snapshot
 		if err == nil && baseID != "" {

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// Disks have no labels, so the name says which are volumes:
+// Disks have no labels, so volumes are recognized by their names:
 //
 //	PREFIX-NAME-CHECK    k8s-pvc-0b1f0c52-7a6e-4c0b-9d55-3f2f5c1d8e11-6b955a
 //
-// CHECK is a digest of all before it, so that a disk which somebody calls k8s-data is none.
+// CHECK is a digest of the preceding text, so that a disk that an administrator named k8s-data is not
+// mistaken for a volume.
 const (
 	maxVolumeName   = 40 // leaves room for prefix, check and goneSuffix in the 63 bytes of a disk's name
 	maxSnapshotName = 63
@@ -25,8 +26,9 @@ var (
 	notPlain    = regexp.MustCompile(`[^a-z0-9]+`)
 )
 
-// shortName returns a name that petal takes, of at most limit bytes. A name that is one stays as it
-// is. Others end with a dot and a digest, which no name of the first kind does.
+// shortName converts name to a valid petal name of at most limit bytes. A plain name that fits is unchanged.
+// Any other name gets a dot and a digest at its end; plain names have no dot, so the two kinds cannot
+// collide.
 func shortName(name string, limit int) string {
 	if len(name) <= limit && plainName.MatchString(name) {
 		return name
@@ -42,22 +44,22 @@ func checkDigits(text string) string {
 	return fmt.Sprintf("%x", sum[:3])
 }
 
-// volumeID returns the ID of the volume that Kubernetes has given a name.
+// volumeID returns the volume ID for a name that Kubernetes has chosen.
 func volumeID(prefix, name string) string {
 	text := prefix + "-" + shortName(name, maxVolumeName)
 	return text + "-" + checkDigits(text)
 }
 
-// isVolumeID reports whether volumeID has made id, with any prefix.
+// isVolumeID reports whether id is a result of volumeID, with any prefix.
 func isVolumeID(id string) bool {
 	m := volumeForm.FindStringSubmatch(id)
 	return m != nil && m[2] == checkDigits(m[1])
 }
 
-// owns reports whether id is that of a volume of this controller.
+// owns reports whether id is a volume ID with this controller's prefix.
 func (c *controller) owns(id string) bool {
 	return strings.HasPrefix(id, c.prefix+"-") && isVolumeID(id)
 }
 
-// volumeOf returns the ID of the volume that a disk is, or was.
+// volumeOf returns the volume ID for a disk, even if the volume has been deleted.
 func volumeOf(disk string) string { return strings.TrimSuffix(disk, goneSuffix) }

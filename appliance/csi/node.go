@@ -56,7 +56,8 @@ func (n *node) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesReq
 		spec.NodeServiceCapability_RPC_EXPAND_VOLUME,
 		spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
 	} {
-		out.Capabilities = append(out.Capabilities, &spec.NodeServiceCapability{Type: &spec.NodeServiceCapability_Rpc{Rpc: &spec.NodeServiceCapability_RPC{Type: can}}})
+		out.Capabilities = append(out.Capabilities,
+			&spec.NodeServiceCapability{Type: &spec.NodeServiceCapability_Rpc{Rpc: &spec.NodeServiceCapability_RPC{Type: can}}})
 	}
 	return out, nil
 }
@@ -83,7 +84,7 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 		}
 		keep = dev.IsAt(dir) || note.Remount != "" && dev.Busy()
 	}
-	if err != nil && !keep { // the kubelet does not unstage what has failed for good
+	if err != nil && !keep { // the kubelet does not unstage a volume whose staging failed permanently
 		if err := n.detach(context.WithoutCancel(ctx), r.VolumeId, note); err != nil {
 			n.log.Warn("a volume that could not be staged stays attached", "volume", r.VolumeId, "error", err)
 		}
@@ -94,21 +95,21 @@ func (n *node) NodeStageVolume(ctx context.Context, r *spec.NodeStageVolumeReque
 	return &spec.NodeStageVolumeResponse{}, err
 }
 
-// noteStaging notes a volume before anything is done for it.
+// noteStaging records a volume before any work is done for it.
 func (n *node) noteStaging(r *spec.NodeStageVolumeRequest) (note, error) {
 	if !isVolumeID(r.VolumeId) {
 		return note{}, errNoVolume(r.VolumeId)
 	}
-	told := r.PublishContext
-	disk := host.Disk{Target: told[targetKey], WWID: told[wwidKey], Portals: strings.Split(told[portalsKey], ",")}
+	published := r.PublishContext
+	disk := host.Disk{Target: published[targetKey], WWID: published[wwidKey], Portals: strings.Split(published[portalsKey], ",")}
 	if err := disk.Check(); err != nil {
-		return note{}, invalid("the publish context of volume %s: %v", r.VolumeId, err)
+		return note{}, invalid("invalid publish context for volume %s: %v", r.VolumeId, err)
 	}
 	now, _, err := n.notes.read(r.VolumeId)
 	if err != nil {
 		return now, err
 	}
-	now.Disk, now.ReadOnly = disk, told[readOnlyKey] == "true"
+	now.Disk, now.ReadOnly = disk, published[readOnlyKey] == "true"
 	return now, n.notes.write(r.VolumeId, now)
 }
 
@@ -120,14 +121,14 @@ func (n *node) mountStaged(ctx context.Context, r *spec.NodeStageVolumeRequest, 
 	case !mounted:
 		return n.fs.MountDevice(ctx, dev, dir, kind, options)
 	case !dev.IsAt(dir):
-		return status.Errorf(codes.AlreadyExists, "something else than volume %s is mounted at %s", r.VolumeId, dir)
+		return status.Errorf(codes.AlreadyExists, "something other than volume %s is mounted at %s", r.VolumeId, dir)
 	case slices.Contains(options, "ro"):
 		return nil
 	}
-	return n.fs.Fill(dev, dir) // an earlier try may not have come so far
+	return n.fs.Fill(dev, dir) // an earlier attempt may have stopped before this step
 }
 
-// NodeUnstageVolume leaves nothing of a volume on the machine.
+// NodeUnstageVolume unmounts and detaches a volume, and removes its note.
 func (n *node) NodeUnstageVolume(ctx context.Context, r *spec.NodeUnstageVolumeRequest) (*spec.NodeUnstageVolumeResponse, error) {
 	if err := require("volume ID", r.VolumeId, "staging target path", r.StagingTargetPath); err != nil {
 		return nil, err
@@ -153,7 +154,7 @@ func (n *node) detach(ctx context.Context, volume string, note note) error {
 	return n.notes.remove(volume)
 }
 
-// attached returns the device of a staged volume. If there is none, the error has the code given.
+// attached returns the note and the device of a staged volume, or an error with the given code.
 func (n *node) attached(volume string, code codes.Code) (note, host.Device, error) {
 	note, staged, err := n.notes.read(volume)
 	if err != nil {
@@ -188,10 +189,10 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	switch {
 	case err != nil:
 		return nil, err
-	case !given.IsAt(source): // or the pod would write to the machine's own disk
+	case !given.IsAt(source): // otherwise the pod would write to the machine's local drive
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is not staged at %q", r.VolumeId, source)
 	case u.onePod && note.OnlyAt != r.TargetPath && dev.Serves(note.OnlyAt):
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is for one pod, and is published at %s", r.VolumeId, note.OnlyAt)
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is limited to one pod and is already published at %s", r.VolumeId, note.OnlyAt)
 	case u.onePod:
 		note.OnlyAt = r.TargetPath
 		if err := n.notes.write(r.VolumeId, note); err != nil {
@@ -201,7 +202,7 @@ func (n *node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	return &spec.NodePublishVolumeResponse{}, n.bind(given, source, r.TargetPath, u.block, readOnly)
 }
 
-// bind makes source appear at target.
+// bind bind-mounts source at target.
 func (n *node) bind(dev host.Device, source, target string, block, readOnly bool) error {
 	options := []string{"bind"}
 	readOnly = readOnly && !block
@@ -211,7 +212,7 @@ func (n *node) bind(dev host.Device, source, target string, block, readOnly bool
 	mounted, err := n.fs.IsMountPoint(target)
 	switch {
 	case mounted && (!dev.IsAt(target) || !block && isReadOnly(target) != (readOnly || isReadOnly(source))):
-		return status.Errorf(codes.AlreadyExists, "something is mounted at %s already, but not this volume in this way", target)
+		return status.Errorf(codes.AlreadyExists, "%s is already a mount of another volume, or has different options", target)
 	case mounted:
 		return nil
 	case errors.Is(err, fs.ErrNotExist) && block:
@@ -256,7 +257,7 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// NodeGetVolumeStats tells what the file system holds, or the size of a raw volume.
+// NodeGetVolumeStats reports the usage of the file system, or the size of a raw volume.
 func (n *node) NodeGetVolumeStats(_ context.Context, r *spec.NodeGetVolumeStatsRequest) (*spec.NodeGetVolumeStatsResponse, error) {
 	_, dev, err := n.at(r.VolumeId, r.VolumePath)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 	"petal/appliance/csi/host"
 )
 
-// note is what the node service remembers of a volume from staging to unstaging, since the later
-// calls name only its ID. It has no secrets.
+// note is the node service's record of a volume from staging to unstaging. It is needed because later calls
+// pass only the volume ID. It contains no secrets.
 type note struct {
 	host.Disk
 	ReadOnly bool   `json:"read_only,omitempty"` // this machine may only read
-	OnlyAt   string `json:"only_at,omitempty"`   // where a volume for one pod was published last
-	Remount  string `json:"remount,omitempty"`   // the staging path, from the unmount of a failed file system until it is mounted again
+	OnlyAt   string `json:"only_at,omitempty"`   // path at which a single-pod volume was last published
+	Remount  string `json:"remount,omitempty"`   // staging path of a failed file system that is waiting to be remounted
 }
 
 // notes is a directory with a file for each note.
@@ -26,7 +26,7 @@ type notes string
 
 func (n notes) file(volume string) string { return filepath.Join(string(n), volume+".json") }
 
-// volumes lists those that have a note.
+// volumes returns the IDs of the volumes that have a note.
 func (n notes) volumes() (ids []string) {
 	files, _ := os.ReadDir(string(n))
 	for _, f := range files {
@@ -57,7 +57,7 @@ func (n notes) read(volume string) (out note, found bool, err error) {
 	return out, true, nil
 }
 
-// write replaces a note. After a power cut it is the old one or the new one.
+// write replaces a note atomically, even across a power failure.
 func (n notes) write(volume string, x note) error {
 	f, err := os.Create(n.file(volume) + ".new")
 	if err != nil {

@@ -21,33 +21,33 @@ import (
 	"petal/placement"
 )
 
-// class is what the parameters of a storage class say.
+// class holds the parsed parameters of a storage class.
 type class struct {
 	scheme    string // empty: the cluster's default
 	blockSize int    // 0: the cluster's default
 	limits    api.LimitsChange
-	paths     int          // sessions of a host, at most
-	network   netip.Prefix // of the portals that hosts use; the zero value: any
-	site      string       // of the hosts that may use a volume and the nodes that they log in to; empty: any
+	paths     int          // limit on sessions per host
+	network   netip.Prefix // subnet of the portals that hosts use; zero means any
+	site      string       // restricts both the hosts and the nodes that they log in to; empty means any
 }
 
 const (
-	defaultPaths = 4 // as many as discovery names
+	defaultPaths = 4 // the number of portals that discovery reports
 	maxPaths     = 16
 )
 
-// stage says when a parameter counts.
+// stage is the point at which a parameter takes effect.
 type stage int
 
 const (
 	atCreation   stage = iota
 	atAnyTime          // a VolumeAttributesClass may set it, too
-	atPublishing       // it travels in the volume's context
+	atPublishing       // passed in the volume context
 )
 
 var parameters = map[string]struct {
-	counts stage
-	parse  func(c *class, text string) error
+	when  stage
+	parse func(c *class, text string) error
 }{
 	"scheme": {atAnyTime, func(c *class, text string) error {
 		c.scheme = text
@@ -66,7 +66,7 @@ var parameters = map[string]struct {
 		return parseLimit(&c.limits.IOPS, text, "a number such as 5000", func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
 	}},
 	"bandwidth": {atAnyTime, func(c *class, text string) error {
-		return parseLimit(&c.limits.Bandwidth, text, "bytes a second, such as 200MiB", config.ParseSize)
+		return parseLimit(&c.limits.Bandwidth, text, "bytes per second, such as 200MiB", config.ParseSize)
 	}},
 	"burst": {atAnyTime, func(c *class, text string) error {
 		return parseLimit(&c.limits.Burst, text, "whole seconds, such as 30s", parseSeconds)
@@ -85,7 +85,7 @@ var parameters = map[string]struct {
 	}},
 	"site": {atPublishing, func(c *class, text string) error {
 		if c.site = text; text == "" {
-			return errors.New("name a site of `petal node list`, or leave the parameter out")
+			return errors.New("use a site from `petal node list`, or omit the parameter")
 		}
 		return nil
 	}},
@@ -108,25 +108,26 @@ func parseSeconds(text string) (uint64, error) {
 	return uint64(d / time.Second), err
 }
 
-// isForeign reports whether Kubernetes has added a parameter for its own ends.
+// isForeign reports whether a parameter was added by Kubernetes for its own use.
 func isForeign(key string) bool {
 	return strings.HasPrefix(key, "csi.storage.k8s.io/") || strings.HasPrefix(key, "storage.kubernetes.io/")
 }
 
-// parseClass parses the parameters of a storage class, and those of an attributes class, which win.
+// parseClass parses the parameters of a storage class and of an attributes class. The attributes class takes
+// precedence.
 func parseClass(fixed, mutable map[string]string) (class, error) {
 	c := class{paths: defaultPaths}
 	return c, cmp.Or(c.set(fixed, false), c.set(mutable, true))
 }
 
 func (c *class) set(values map[string]string, onlyMutable bool) error {
-	known := slices.DeleteFunc(slices.Sorted(maps.Keys(parameters)), func(key string) bool { return onlyMutable && parameters[key].counts != atAnyTime })
+	known := slices.DeleteFunc(slices.Sorted(maps.Keys(parameters)), func(key string) bool { return onlyMutable && parameters[key].when != atAnyTime })
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if isForeign(key) {
 			continue
 		}
 		if !slices.Contains(known, key) {
-			return invalid("parameter %q is not known here: there are %s", key, strings.Join(known, ", "))
+			return invalid("parameter %q is not supported here: use %s", key, strings.Join(known, ", "))
 		}
 		if err := parameters[key].parse(c, values[key]); err != nil {
 			return invalid("parameter %s is %q: %v", key, values[key], err)
@@ -138,21 +139,21 @@ func (c *class) set(values map[string]string, onlyMutable bool) error {
 // volumeContext returns the parameters that publishing needs.
 func volumeContext(values map[string]string) map[string]string {
 	out := maps.Clone(values)
-	maps.DeleteFunc(out, func(key, _ string) bool { return parameters[key].counts != atPublishing })
+	maps.DeleteFunc(out, func(key, _ string) bool { return parameters[key].when != atPublishing })
 	return out
 }
 
-// noParameters refuses those of a class of snapshots.
+// noParameters rejects any parameter of a snapshot class.
 func noParameters(values map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if !isForeign(key) {
-			return invalid("parameter %q is not known here: snapshots have none", key)
+			return invalid("parameter %q is not supported: snapshots have no parameters", key)
 		}
 	}
 	return nil
 }
 
-// allows reports whether a disk of that scheme is what the class asks for.
+// allows reports whether scheme satisfies the class.
 func (c class) allows(scheme string) bool {
 	return c.scheme == "" || c.scheme == scheme || strings.HasPrefix(scheme, c.scheme+":")
 }
@@ -162,7 +163,7 @@ const (
 	sizeStep    = 4096 // suits both block sizes
 )
 
-// sizeFor returns the bytes of a volume that has to hold at least least.
+// sizeFor returns a volume size in bytes that is within r and is no smaller than least.
 func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 	if r.GetRequiredBytes() < 0 || r.GetLimitBytes() < 0 {
 		return 0, invalid("a capacity can't be negative")
@@ -171,7 +172,7 @@ func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 	want := cmp.Or(max(uint64(r.GetRequiredBytes()), least), min(defaultSize, limit/sizeStep*sizeStep), sizeStep)
 	size := (want + sizeStep - 1) / sizeStep * sizeStep
 	if size > limit {
-		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, and may have %d at most", size, limit)
+		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, but its limit is %d", size, limit)
 	}
 	return size, nil
 }
@@ -180,19 +181,19 @@ func sizeFor(r *spec.CapacityRange, least uint64) (uint64, error) {
 type use struct {
 	block    bool
 	fsType   string // empty: what the volume has, or ext4
-	shared   bool   // by several hosts
+	shared   bool   // used by several hosts
 	readOnly bool
 	onePod   bool
 
 	manyWriters bool // other hosts may write, even if this one only reads
 }
 
-// parseUse refuses the ways of using a volume that would damage it.
+// parseUse parses a capability, and rejects uses that would corrupt the volume.
 func parseUse(c *spec.VolumeCapability) (use, error) {
 	u := use{block: c.GetBlock() != nil, fsType: c.GetMount().GetFsType()}
 	switch {
 	case !u.block && c.GetMount() == nil:
-		return u, invalid("the request has no volume capability that says block or mount")
+		return u, invalid("the request has no volume capability of type block or mount")
 	case u.fsType != "" && u.fsType != "ext4" && u.fsType != "xfs":
 		return u, invalid("file system %q: use ext4 or xfs", u.fsType)
 	}
@@ -206,7 +207,7 @@ func parseUse(c *spec.VolumeCapability) (use, error) {
 		u.shared, u.readOnly = true, true
 	case spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER:
 		if u.shared, u.manyWriters = true, true; !u.block {
-			return u, invalid("ext4 and XFS break when several nodes write to them: use ReadWriteOnce, or volumeMode Block")
+			return u, invalid("ext4 and XFS become corrupt when several nodes write to them: use ReadWriteOnce, or volumeMode Block")
 		}
 	default:
 		return u, invalid("access mode %v is not supported", mode)
@@ -214,7 +215,6 @@ func parseUse(c *spec.VolumeCapability) (use, error) {
 	return u, nil
 }
 
-// checkUses is parseUse for each of a list.
 func checkUses(list []*spec.VolumeCapability) error {
 	for _, c := range list {
 		if _, err := parseUse(c); err != nil {

@@ -21,7 +21,7 @@ import (
 	"petal/appliance/csi/host"
 )
 
-// Volumes are found by their IDs, so these can never change.
+// TestVolumeID checks that IDs never change, because existing volumes are found by them.
 func TestVolumeID(t *testing.T) {
 	for name, want := range map[string]string{
 		"pvc-0b1f0c52-7a6e-4c0b-9d55-3f2f5c1d8e11": "k8s-pvc-0b1f0c52-7a6e-4c0b-9d55-3f2f5c1d8e11-6b955a",
@@ -52,13 +52,13 @@ func FuzzNames(f *testing.F) {
 func TestBadParameters(t *testing.T) {
 	c := client{t: t}
 	for _, x := range [][3]string{
-		{"replicas", "3", "there are bandwidth, blockSize, burst, iops, network, paths, scheme, site"},
+		{"replicas", "3", "use bandwidth, blockSize, burst, iops, network, paths, scheme, site"},
 		{"scheme", "raid5", "use stripe"}, {"blockSize", "1024", "512 or 4096"}, {"iops", "-1", "a number"}, {"bandwidth", "fast", "200MiB"},
-		{"burst", "1.5s", "whole seconds"}, {"paths", "0", "1 to 16"}, {"network", "192.0.2.1", "a subnet"}, {"site", "", "name a site"},
+		{"burst", "1.5s", "whole seconds"}, {"paths", "0", "1 to 16"}, {"network", "192.0.2.1", "a subnet"}, {"site", "", "use a site"},
 	} {
 		c.refuses(codes.InvalidArgument, x[2])(parseClass(map[string]string{x[0]: x[1], "csi.storage.k8s.io/pv/name": "x"}, nil))
 	}
-	c.refuses(codes.InvalidArgument, "there are bandwidth, burst, iops, scheme")(parseClass(nil, map[string]string{"blockSize": "512"}))
+	c.refuses(codes.InvalidArgument, "use bandwidth, burst, iops, scheme")(parseClass(nil, map[string]string{"blockSize": "512"}))
 	c.refuses(codes.InvalidArgument, "ext4 or xfs")(parseUse(capability("btrfs", oneNode)))
 	c.refuses(codes.InvalidArgument, "not supported")(parseUse(capability("raw", spec.VolumeCapability_AccessMode_MULTI_NODE_SINGLE_WRITER)))
 }
@@ -146,11 +146,11 @@ func TestTopology(t *testing.T) {
 	if got, err := with.topologyOf(class{site: "a"}, in("a")); len(got) != 1 || got[0].Segments[siteKey] != "a" {
 		t.Errorf("%v, %v", got, err)
 	}
-	c.refuses(codes.ResourceExhausted, "elsewhere")(with.topologyOf(class{site: "a"}, in("b")))
+	c.refuses(codes.ResourceExhausted, "another site")(with.topologyOf(class{site: "a"}, in("b")))
 	c.refuses(codes.InvalidArgument, "no sites")((&controller{}).topologyOf(class{site: "a"}, nil))
 }
 
-// A list that another node begins again has no range twice.
+// TestRangesBegunAgain checks that a listing that restarts on another node repeats no range.
 func TestRangesBegunAgain(t *testing.T) {
 	var got []int64
 	r := &ranges{most: 1, send: func(_ int64, list []*spec.BlockMetadata) error { got = append(got, list[0].ByteOffset); return nil }}
@@ -170,7 +170,7 @@ func TestCallsTakeTurns(t *testing.T) {
 		leave, err := calls.enter(ctx, "a")
 		check(t, err)
 		client{t: t}.ok(calls.enter(ctx, "b"))
-		client{t: t}.refuses(codes.Aborted, "has not ended")(calls.enter(ctx, "a"))
+		client{t: t}.refuses(codes.Aborted, "is still running")(calls.enter(ctx, "a"))
 		time.AfterFunc(time.Minute, leave)
 		client{t: t}.ok(calls.enter(t.Context(), "a"))
 	})

@@ -7,11 +7,11 @@ import (
 	"petal/appliance/csi/host"
 )
 
-// pathsInterval is how often the node service looks for paths that volumes lack.
+// pathsInterval is how often the node service checks for missing paths.
 const pathsInterval = 30 * time.Second
 
-// keepPaths gives volumes the paths to nodes that were down when they were staged, until ctx ends.
-// open-iscsi only brings back sessions that it has had.
+// keepPaths adds paths to petal nodes that were down when a volume was staged, until ctx is done. open-iscsi
+// only restores sessions that were established before.
 func (n *node) keepPaths(ctx context.Context, calls *calls) {
 	for {
 		select {
@@ -26,8 +26,8 @@ func (n *node) keepPaths(ctx context.Context, calls *calls) {
 	}
 }
 
-// addPaths logs a volume in at the portals that answer again. It leaves one alone that has no session,
-// as after a restart of the machine: the kubelet stages those that it still needs.
+// addPaths logs in to the portals of a volume that respond again. It skips a volume without any session, as
+// after a reboot, because the kubelet stages the volumes that it still needs.
 func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessions map[string]int) {
 	note, _, _ := n.notes.read(volume)
 	if have := sessions[note.Target]; have == 0 || have >= len(note.Portals) {
@@ -39,13 +39,13 @@ func (n *node) addPaths(ctx context.Context, calls *calls, volume string, sessio
 		return
 	}
 	defer leave()
-	had := host.Sessions()[note.Target] // these may be at other portals, which are dead now
+	had := host.Sessions()[note.Target] // these sessions may be to other portals, which have since failed
 	if had == 0 || len(portals) == 0 {
 		return
 	}
 	if err := n.host.Login(note.Disk, portals); err != nil {
 		n.log.Warn("a volume has fewer paths than it should", "volume", volume, "error", err)
 	} else if has := host.Sessions()[note.Target]; has > had {
-		n.log.Info("a volume has got more paths", "volume", volume, "paths", has)
+		n.log.Info("added paths to a volume", "volume", volume, "paths", has)
 	}
 }

@@ -62,7 +62,7 @@ func startPetal(t *testing.T) *petal {
 	return p
 }
 
-// freePort returns a port for a demo. It is below those that the kernel hands out.
+// freePort returns a port for a demo, below the kernel's ephemeral range.
 func freePort(t *testing.T) int {
 	for range 1000 {
 		port := 10000 + rand.IntN(20000)
@@ -103,7 +103,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// serve starts a controller. Unless conf says otherwise, it has all nodes and the operator's token.
+// serve starts a controller. By default it gets all nodes and the operator's token.
 func (p *petal) serve(t *testing.T, conf Config) client {
 	t.Helper()
 	conf.Socket, conf.Log = filepath.Join(t.TempDir(), "s"), slog.New(slog.NewTextHandler(t.Output(), nil))
@@ -122,7 +122,7 @@ func (p *petal) serve(t *testing.T, conf Config) client {
 	return connect(t, conf.Socket)
 }
 
-// disk returns a disk, which has to be there.
+// disk returns a disk, which must exist.
 func (p *petal) disk(t *testing.T, name string) api.Disk {
 	t.Helper()
 	check(t, p.Sync(t.Context()))
@@ -164,7 +164,7 @@ func (p *petal) login(t *testing.T, volume, host string) (*initiator.Disk, error
 	return initiator.OpenDisk(t.Context(), s)
 }
 
-// gate passes so many requests on to a node, and breaks off the later ones.
+// gate forwards a limited number of requests to a node, and aborts the rest.
 type gate struct {
 	address string
 	left    atomic.Int64
@@ -187,7 +187,7 @@ func newGate(t *testing.T, to string) *gate {
 	return g
 }
 
-// pass passes one connection on, which the API's client makes for each request.
+// pass forwards one connection. The API client opens one for each request.
 func (g *gate) pass(from net.Conn, address string) {
 	defer from.Close()
 	if g.left.Add(-1) < 0 {

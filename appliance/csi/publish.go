@@ -17,7 +17,7 @@ import (
 	"petal/appliance/api"
 )
 
-// The keys of what the controller tells the node service, and of the secrets of both.
+// Keys of the publish context, which the controller passes to the node service, and of the CHAP secrets.
 const (
 	targetKey   = "target"
 	wwidKey     = "wwid"
@@ -27,11 +27,12 @@ const (
 	secretKey   = "secret"
 )
 
-// nobody is the name of a group without initiators. It stays in the access list of each volume's
-// target, because an empty list admits everybody.
+// nobody returns the name of an empty initiator group. The group stays in the access list of each volume's
+// target, because an empty list admits every initiator.
 func (c *controller) nobody() string { return c.prefix + "-nobody" }
 
-// makeNobody makes that group if it is missing. A group can only be made with a member.
+// makeNobody creates the empty group if it is missing. A new group needs a member, so it adds one and removes
+// it again.
 func (c *controller) makeNobody(ctx context.Context, petal *api.Client) error {
 	founder := []string{"iqn.2026-11.petal.csi:nobody"}
 	groups, err := petal.Groups(ctx)
@@ -52,12 +53,12 @@ func isInitiator(name string) bool {
 	return strings.HasPrefix(name, "iqn.") || strings.HasPrefix(name, "eui.") || strings.HasPrefix(name, "naa.")
 }
 
-// hostsOf returns the initiators that a target's access list names, without its groups.
+// hostsOf returns the initiators in a target's access list, without the groups.
 func hostsOf(t api.Target) []string {
 	return slices.DeleteFunc(slices.Clone(t.Initiators), func(name string) bool { return !isInitiator(name) })
 }
 
-// ControllerPublishVolume lets a host log in, and tells it where.
+// ControllerPublishVolume allows a host to log in, and returns the portals that it should use.
 func (c *controller) ControllerPublishVolume(ctx context.Context, r *spec.ControllerPublishVolumeRequest) (*spec.ControllerPublishVolumeResponse, error) {
 	u, badUse := parseUse(r.VolumeCapability)
 	want, badClass := parseClass(volumeContext(r.VolumeContext), nil)
@@ -92,12 +93,12 @@ func checkSecrets(secrets map[string]string) error {
 		return invalid("the Secret for CHAP needs the keys %q and %q", userKey, secretKey)
 	}
 	if strings.ContainsFunc(secrets[userKey]+secrets[secretKey], unicode.IsControl) {
-		return invalid("the Secret for CHAP has a line end or another control character: make it with --from-literal")
+		return invalid("the Secret for CHAP contains a newline or another control character: create it with --from-literal")
 	}
 	return nil
 }
 
-// admit adds a host to the access list, after the disk has become fit for the use.
+// admit prepares the disk for the requested use, and then adds the host to the access list.
 func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.ControllerPublishVolumeRequest, host string, u use) (none api.Share, _ error) {
 	d, err := c.disk(ctx, petal, r.VolumeId)
 	if err != nil {
@@ -107,13 +108,13 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 	if err != nil {
 		return none, err
 	}
-	if u.manyWriters && u.readOnly { // the disk stays as the other hosts need it, and the node service refuses writes
+	if u.manyWriters && u.readOnly { // leave the disk as the other hosts need it; the node service rejects writes
 		u.readOnly = d.ReadOnly && len(hostsOf(t)) > 0
 	}
 	if err := checkAdmission(d, hostsOf(t), host, u); err != nil {
 		return none, err
 	}
-	if err := awaitShutOut(ctx, petal, t); err != nil { // unpublishing may have failed in that
+	if err := awaitShutOut(ctx, petal, t); err != nil { // an earlier unpublish may have failed at this step
 		return none, err
 	}
 	if d.ReadOnly != u.readOnly {
@@ -129,39 +130,40 @@ func (c *controller) admit(ctx context.Context, petal *api.Client, r *spec.Contr
 	return petal.ShareDisk(ctx, d.Name, append(hostsOf(t), host, c.nobody()))
 }
 
-// ownTarget returns the target of a volume. If there are other ways to the disk, or other disks in
-// the target, its access list does not say who has the volume.
+// ownTarget returns the target of a volume. It fails if the disk has several targets or the target has
+// several disks, because the access list then does not show which hosts use the volume.
 func ownTarget(ctx context.Context, petal *api.Client, d api.Disk) (t api.Target, err error) {
 	if len(d.Exports) == 1 {
 		if t, err = petal.Target(ctx, d.Exports[0].Target); err != nil || len(t.LUNs) == 1 {
 			return t, err
 		}
 	}
-	return t, status.Errorf(codes.FailedPrecondition, "volume %s has to be the only disk of exactly one target: see `petal disk show %[1]s`, and `petal target map` and `unmap`", d.Name)
+	return t, status.Errorf(codes.FailedPrecondition,
+		"volume %s has to be the only disk of exactly one target: see `petal disk show %[1]s`, and `petal target map` and `unmap`", d.Name)
 }
 
-// checkAdmission says whether a host may join those that have a disk. They are all readers or all
-// writers, as the disk's flag tells.
+// checkAdmission returns an error if host may not use a disk alongside the current hosts. These are either
+// all readers or all writers, according to the disk's read-only flag.
 func checkAdmission(d api.Disk, hosts []string, host string, u use) error {
 	others := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == host })
 	how := map[bool]string{true: "reading only", false: "writing"}[d.ReadOnly]
 	switch {
 	case len(others) > 0 && (!u.shared || d.ReadOnly != u.readOnly):
-		return status.Errorf(codes.FailedPrecondition, "volume %s is published to node %s, for %s: that has to end first", d.Name, others[0], how)
+		return status.Errorf(codes.FailedPrecondition, "volume %s is published to node %s, for %s: unpublish it there first", d.Name, others[0], how)
 	case len(hosts) > 0 && d.ReadOnly != u.readOnly:
 		return status.Errorf(codes.AlreadyExists, "volume %s is published to this node already, for %s", d.Name, how)
 	}
 	return nil
 }
 
-// ControllerUnpublishVolume takes a host out of the access list, or all hosts. It returns when their
-// sessions have ended, so a machine that Kubernetes has given up cannot write any more.
+// ControllerUnpublishVolume removes one host, or all hosts, from the access list. It returns only after their
+// sessions have ended, so that a machine that Kubernetes considers lost cannot write any more.
 func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.ControllerUnpublishVolumeRequest) (*spec.ControllerUnpublishVolumeResponse, error) {
 	if err := require("volume ID", r.VolumeId); err != nil {
 		return nil, err
 	}
 	leaves := func(host string) bool { return r.NodeId == "" || host == strings.ToLower(r.NodeId) }
-	return &spec.ControllerUnpublishVolumeResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+	return &spec.ControllerUnpublishVolumeResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		d, err := c.disk(ctx, petal, r.VolumeId)
 		if err != nil || len(d.Exports) == 0 {
 			return unlessMissing(err)
@@ -177,14 +179,14 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, r *spec.Cont
 	})
 }
 
-// shutOutPatience is longer than the cluster needs to give up a node that does not answer.
-const shutOutPatience = 30 * time.Second
+// shutOutTimeout is longer than the cluster needs to declare an unresponsive node down.
+const shutOutTimeout = 30 * time.Second
 
-// awaitShutOut returns nil when all nodes that serve have said that only the hosts of a target's
-// access list have sessions. A session is listed until the last of its commands has ended.
+// awaitShutOut waits until every serving node reports that only hosts in the target's access list have
+// sessions. A session is listed until its last command has completed.
 func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
 	asking, obstacle := *petal, ""
-	asking.OnWarning = func(text string) { obstacle = text } // of a node that did not answer
+	asking.OnWarning = func(text string) { obstacle = text } // a node did not answer
 	for began := time.Now(); ; {
 		obstacle = ""
 		logins, err := asking.Logins(ctx, t.Name)
@@ -196,8 +198,8 @@ func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
 		if err != nil || obstacle == "" {
 			return err
 		}
-		if time.Since(began) > shutOutPatience {
-			return status.Errorf(codes.Unavailable, "target %s may still be written by a machine that has lost it: %s", t.Name, obstacle)
+		if time.Since(began) > shutOutTimeout {
+			return status.Errorf(codes.Unavailable, "target %s may still be written by a host whose access was revoked: %s", t.Name, obstacle)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -207,8 +209,9 @@ func awaitShutOut(ctx context.Context, petal *api.Client, t api.Target) error {
 	}
 }
 
-// choosePortals returns the portals at which hosts log in to a volume. They are of as many nodes and
-// sites as possible, with nodes that serve first. Volumes differ in their choice, which spreads the load.
+// choosePortals returns the portals that hosts use for a volume. It spreads them over as many nodes and sites
+// as possible, and prefers nodes that are serving. The choice differs between volumes, which balances the
+// load.
 func choosePortals(nodes []api.Node, want class, volume string) ([]string, error) {
 	type candidate struct {
 		portal               string
@@ -236,7 +239,8 @@ func choosePortals(nodes []api.Node, want class, volume string) ([]string, error
 		inSite[n.Site] += min(len(portals), 1)
 	}
 	if len(list) == 0 {
-		return nil, status.Errorf(codes.FailedPrecondition, "no portal suits volume %s: compare the parameters site and network of its class with `petal node list`", volume)
+		return nil, status.Errorf(codes.FailedPrecondition,
+			"no portal suits volume %s: compare the parameters site and network of its class with `petal node list`", volume)
 	}
 	slices.SortStableFunc(list, func(a, b candidate) int { return cmp.Or(a.ofNode-b.ofNode, a.away-b.away, a.ofSite-b.ofSite) })
 	var out []string

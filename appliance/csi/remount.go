@@ -20,15 +20,16 @@ func stagedOptions(c *spec.VolumeCapability, readOnly bool) []string {
 	return options
 }
 
-// remountFailed mounts the file system at the staging path dir again if it has failed, as it does when an outage
-// lasts longer than multipath waits. The kubelet does not stage a volume again for a pod that replaces another.
+// remountFailed remounts the file system at the staging path dir if it has failed, which happens when an
+// outage lasts longer than multipath queues I/O. The kubelet does not stage a volume again for a replacement
+// pod.
 //
-// While anything still has the failed file system open, a new mount would get the same one. The call then
-// fails, and the kubelet repeats it. The note keeps the fact that dir has to be mounted again.
+// While any process has the failed file system open, a new mount would get the same failed instance. The call
+// then fails, and the kubelet retries it. The note records that dir must be remounted.
 func (n *node) remountFailed(ctx context.Context, volume string, note *note, dev host.Device, dir, kind string, options []string) error {
 	inUse := func(how string) error {
 		return status.Errorf(codes.FailedPrecondition, "the file system of volume %s has failed after I/O errors, and is still in use %s: "+
-			"delete the pods that used it during the outage, and it is mounted again", volume, how)
+			"delete the pods that used it during the outage, and it will be remounted", volume, how)
 	}
 	switch failed, elsewhere, err := dev.Failed(dir); {
 	case err != nil:

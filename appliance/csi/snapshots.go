@@ -20,22 +20,23 @@ const (
 	kindLabel  = "csi"
 	kindSingle = "snapshot"
 	kindGroup  = "group"
-	kindClone  = "clone" // is there only while a volume is cloned
+	kindClone  = "clone" // exists only while a volume is being cloned
 )
 
-// maxGroup is how many disks petal cuts at one moment.
+// maxGroup is the number of disks that petal can snapshot atomically.
 const maxGroup = 256
 
 func snapshotID(s api.Snapshot) string { return volumeOf(s.Disk) + "@" + s.Name }
 
-// knows reports whether a snapshot is one that Kubernetes has.
+// knows reports whether Kubernetes requested the snapshot.
 func (c *controller) knows(s api.Snapshot) bool {
 	kind := s.Labels[kindLabel]
 	return c.owns(volumeOf(s.Disk)) && (kind == kindSingle || kind == kindGroup)
 }
 
-// atDisk calls f with the name of a volume's disk, and with that of a deleted one if something is not
-// found. Disks only go from the first name to the second, so it can't miss one.
+// atDisk calls f with the name of a volume's disk and, if that returns NotFound, with the name that the disk
+// has after the volume is deleted. Disks are only renamed in that direction, so a concurrent rename cannot
+// hide one.
 func atDisk[T any](volume string, f func(disk string) (T, error)) (T, error) {
 	answer, err := f(volume)
 	if isKind(err, api.NotFound) {
@@ -46,7 +47,8 @@ func atDisk[T any](volume string, f func(disk string) (T, error)) (T, error) {
 	return answer, err
 }
 
-// snapshot returns the snapshot of an ID. To the driver, those that it has not made are not there.
+// snapshot returns the snapshot with an ID. Snapshots that this driver did not create are reported as not
+// found.
 func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string) (api.Snapshot, error) {
 	if volume, name, _ := strings.Cut(id, "@"); c.owns(volume) && name != "" && name[0] != '.' {
 		s, err := atDisk(volume, func(disk string) (api.Snapshot, error) { return petal.Snapshot(ctx, disk, name) })
@@ -54,10 +56,10 @@ func (c *controller) snapshot(ctx context.Context, petal *api.Client, id string)
 			return s, err
 		}
 	}
-	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q: this driver has made none of that ID", id)}
+	return api.Snapshot{}, &api.Error{Kind: api.NotFound, Message: fmt.Sprintf("snapshot %q was not created by this driver", id)}
 }
 
-// snapshots returns those that match, by ID.
+// snapshots returns the driver's snapshots that match, sorted by ID.
 func (c *controller) snapshots(ctx context.Context, petal *api.Client, match func(api.Snapshot) bool) ([]api.Snapshot, error) {
 	list, err := petal.Snapshots(ctx, "")
 	list = slices.DeleteFunc(list, func(s api.Snapshot) bool { return !match(s) || !c.knows(s) })
@@ -70,15 +72,16 @@ func named(kind, name string) func(api.Snapshot) bool {
 }
 
 func describeSnapshot(s api.Snapshot) *spec.Snapshot {
-	out := &spec.Snapshot{SnapshotId: snapshotID(s), SourceVolumeId: volumeOf(s.Disk), SizeBytes: int64(s.Size), CreationTime: timestamppb.New(s.Created), ReadyToUse: true}
+	out := &spec.Snapshot{SnapshotId: snapshotID(s), SourceVolumeId: volumeOf(s.Disk), SizeBytes: int64(s.Size),
+		CreationTime: timestamppb.New(s.Created), ReadyToUse: true}
 	if s.Labels[kindLabel] == kindGroup {
 		out.GroupSnapshotId = s.Name
 	}
 	return out
 }
 
-// cut makes snapshots of volumes at one moment, or returns those that an earlier try has made.
-func (c *controller) cut(ctx context.Context, kind, name string, volumes []string) ([]api.Snapshot, error) {
+// takeSnapshots snapshots volumes atomically, or returns the snapshots from an earlier attempt.
+func (c *controller) takeSnapshots(ctx context.Context, kind, name string, volumes []string) ([]api.Snapshot, error) {
 	volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
 	short := shortName(name, maxSnapshotName)
 	return ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
@@ -88,7 +91,7 @@ func (c *controller) cut(ctx context.Context, kind, name string, volumes []strin
 		}
 		if len(made) > 0 {
 			if len(made) != len(volumes) || slices.ContainsFunc(made, func(s api.Snapshot) bool { return !slices.Contains(volumes, volumeOf(s.Disk)) }) {
-				return nil, status.Errorf(codes.AlreadyExists, "snapshot %q is there already, of other volumes", name)
+				return nil, status.Errorf(codes.AlreadyExists, "snapshot %q already exists for other volumes", name)
 			}
 			return made, nil
 		}
@@ -99,7 +102,8 @@ func (c *controller) cut(ctx context.Context, kind, name string, volumes []strin
 	})
 }
 
-// deleteSnapshot deletes a snapshot if it is there, and a deleted volume's disk with its last one.
+// deleteSnapshot deletes a snapshot if it exists. With the last snapshot of a deleted volume, it also deletes
+// the disk.
 func (c *controller) deleteSnapshot(ctx context.Context, petal *api.Client, volume, name string) error {
 	_, err := atDisk(volume, func(disk string) (any, error) { return nil, petal.DeleteSnapshot(ctx, disk, name) })
 	if err := unlessMissing(err); err != nil {
@@ -108,32 +112,32 @@ func (c *controller) deleteSnapshot(ctx context.Context, petal *api.Client, volu
 	return c.reap(ctx, petal, volume)
 }
 
-// CreateSnapshot returns a snapshot that can be used at once.
+// CreateSnapshot returns a snapshot that is ready to use.
 func (c *controller) CreateSnapshot(ctx context.Context, r *spec.CreateSnapshotRequest) (*spec.CreateSnapshotResponse, error) {
 	if err := cmp.Or(require("name", r.Name, "source volume ID", r.SourceVolumeId), noParameters(r.Parameters)); err != nil {
 		return nil, err
 	}
-	made, err := c.cut(ctx, kindSingle, r.Name, []string{r.SourceVolumeId})
+	made, err := c.takeSnapshots(ctx, kindSingle, r.Name, []string{r.SourceVolumeId})
 	if err != nil {
 		return nil, err
 	}
 	return &spec.CreateSnapshotResponse{Snapshot: describeSnapshot(made[0])}, nil
 }
 
-// DeleteSnapshot leaves the volumes that were made of the snapshot as they are.
+// DeleteSnapshot deletes a snapshot. Volumes that were created from it are not affected.
 func (c *controller) DeleteSnapshot(ctx context.Context, r *spec.DeleteSnapshotRequest) (*spec.DeleteSnapshotResponse, error) {
 	volume, _, _ := strings.Cut(r.SnapshotId, "@")
 	if err := require("snapshot ID", r.SnapshotId); err != nil || !c.owns(volume) {
 		return &spec.DeleteSnapshotResponse{}, err
 	}
-	return &spec.DeleteSnapshotResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+	return &spec.DeleteSnapshotResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		switch s, err := c.snapshot(ctx, petal, r.SnapshotId); {
 		case isKind(err, api.NotFound):
-			return c.reap(ctx, petal, volume) // an earlier try may not have come so far
+			return c.reap(ctx, petal, volume) // an earlier attempt may have stopped before this step
 		case err != nil:
 			return err
 		case s.Labels[kindLabel] == kindGroup:
-			return invalid("snapshot %s is part of the group snapshot %s: delete that", r.SnapshotId, s.Name)
+			return invalid("snapshot %s is part of the group snapshot %s: delete the group snapshot instead", r.SnapshotId, s.Name)
 		default:
 			return c.deleteSnapshot(ctx, petal, volume, s.Name)
 		}
@@ -148,7 +152,7 @@ func (c *controller) GetSnapshot(ctx context.Context, r *spec.GetSnapshotRequest
 	return &spec.GetSnapshotResponse{Snapshot: describeSnapshot(s)}, err
 }
 
-// ListSnapshots lists snapshots by ID, also those of deleted volumes.
+// ListSnapshots lists snapshots by ID, including those of deleted volumes.
 func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsRequest) (*spec.ListSnapshotsResponse, error) {
 	list, err := ask(ctx, c.cluster, func(petal *api.Client) ([]api.Snapshot, error) {
 		return c.snapshots(ctx, petal, func(s api.Snapshot) bool {
@@ -166,9 +170,12 @@ func (c *controller) ListSnapshots(ctx context.Context, r *spec.ListSnapshotsReq
 	return out, err
 }
 
-func (c *controller) GroupControllerGetCapabilities(context.Context, *spec.GroupControllerGetCapabilitiesRequest) (*spec.GroupControllerGetCapabilitiesResponse, error) {
+func (c *controller) GroupControllerGetCapabilities(
+	context.Context, *spec.GroupControllerGetCapabilitiesRequest,
+) (*spec.GroupControllerGetCapabilitiesResponse, error) {
 	can := &spec.GroupControllerServiceCapability_RPC{Type: spec.GroupControllerServiceCapability_RPC_CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT}
-	return &spec.GroupControllerGetCapabilitiesResponse{Capabilities: []*spec.GroupControllerServiceCapability{{Type: &spec.GroupControllerServiceCapability_Rpc{Rpc: can}}}}, nil
+	list := []*spec.GroupControllerServiceCapability{{Type: &spec.GroupControllerServiceCapability_Rpc{Rpc: can}}}
+	return &spec.GroupControllerGetCapabilitiesResponse{Capabilities: list}, nil
 }
 
 func describeGroup(members []api.Snapshot) *spec.VolumeGroupSnapshot {
@@ -179,22 +186,22 @@ func describeGroup(members []api.Snapshot) *spec.VolumeGroupSnapshot {
 	return out
 }
 
-// CreateVolumeGroupSnapshot makes all snapshots at one moment, or none.
+// CreateVolumeGroupSnapshot snapshots all volumes atomically.
 func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, r *spec.CreateVolumeGroupSnapshotRequest) (*spec.CreateVolumeGroupSnapshotResponse, error) {
 	if err := cmp.Or(require("name", r.Name), noParameters(r.Parameters)); err != nil {
 		return nil, err
 	}
 	if n := len(r.SourceVolumeIds); n == 0 || n > maxGroup {
-		return nil, invalid("a group snapshot of %d volumes: it takes 1 to %d", n, maxGroup)
+		return nil, invalid("the request has %d volumes; a group snapshot takes 1 to %d", n, maxGroup)
 	}
-	made, err := c.cut(ctx, kindGroup, r.Name, r.SourceVolumeIds)
+	made, err := c.takeSnapshots(ctx, kindGroup, r.Name, r.SourceVolumeIds)
 	if err != nil {
 		return nil, err
 	}
 	return &spec.CreateVolumeGroupSnapshotResponse{GroupSnapshot: describeGroup(made)}, nil
 }
 
-// members returns the snapshots of a group. If the caller lists them, it has to know them all.
+// members returns the snapshots of a group. If listed is not empty, it must include all of them.
 func (c *controller) members(ctx context.Context, petal *api.Client, group string, listed []string) ([]api.Snapshot, error) {
 	members, err := c.snapshots(ctx, petal, named(kindGroup, group))
 	for _, s := range members {
@@ -217,7 +224,7 @@ func (c *controller) GetVolumeGroupSnapshot(ctx context.Context, r *spec.GetVolu
 	case err != nil:
 		return nil, err
 	case len(members) == 0:
-		return nil, status.Errorf(codes.NotFound, "group snapshot %q is not there", r.GroupSnapshotId)
+		return nil, status.Errorf(codes.NotFound, "group snapshot %q does not exist", r.GroupSnapshotId)
 	case len(members) < len(r.SnapshotIds):
 		return nil, invalid("group snapshot %s has %d snapshots, and the request names %d", r.GroupSnapshotId, len(members), len(r.SnapshotIds))
 	}
@@ -229,14 +236,14 @@ func (c *controller) DeleteVolumeGroupSnapshot(ctx context.Context, r *spec.Dele
 	if err := require("group snapshot ID", r.GroupSnapshotId); err != nil {
 		return nil, err
 	}
-	return &spec.DeleteVolumeGroupSnapshotResponse{}, tell(ctx, c.cluster, func(petal *api.Client) error {
+	return &spec.DeleteVolumeGroupSnapshotResponse{}, perform(ctx, c.cluster, func(petal *api.Client) error {
 		members, err := c.members(ctx, petal, r.GroupSnapshotId, r.SnapshotIds)
 		for _, s := range members {
 			if err := c.deleteSnapshot(ctx, petal, volumeOf(s.Disk), s.Name); err != nil {
 				return err
 			}
 		}
-		for _, id := range r.SnapshotIds { // an earlier try may have deleted a snapshot, and not its disk
+		for _, id := range r.SnapshotIds { // an earlier attempt may have deleted a snapshot but not its disk
 			if volume, _, _ := strings.Cut(id, "@"); err == nil && c.owns(volume) {
 				err = c.reap(ctx, petal, volume)
 			}

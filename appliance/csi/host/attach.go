@@ -15,10 +15,10 @@ import (
 	"time"
 )
 
-// Disk says where a disk is found. It is the only one of its target.
+// Disk describes how to reach a disk, which must be the only disk of its target.
 type Disk struct {
 	Target  string   `json:"target"`
-	WWID    string   `json:"wwid"`    // as petal tells it: 32 hexadecimal digits
+	WWID    string   `json:"wwid"`    // 32 hexadecimal digits, as petal reports it
 	Portals []string `json:"portals"` // ADDRESS:PORT
 }
 
@@ -28,28 +28,28 @@ var (
 	validPortal = regexp.MustCompile(`^[0-9A-Za-z\[][0-9A-Za-z.:\]-]{2,270}$`)
 )
 
-// Check refuses what is not fit to be an argument of iscsiadm or multipath.
+// Check rejects values that are not safe to pass to iscsiadm or multipath.
 func (d Disk) Check() error {
 	switch {
 	case !validTarget.MatchString(d.Target):
 		return fmt.Errorf("%q is not the name of a target", d.Target)
 	case !validWWID.MatchString(d.WWID):
-		return fmt.Errorf("%q is no WWID", d.WWID)
+		return fmt.Errorf("%q is not a WWID", d.WWID)
 	case len(d.Portals) == 0:
 		return errors.New("it has no portals")
 	}
 	for _, p := range d.Portals {
 		if _, _, err := net.SplitHostPort(p); err != nil || !validPortal.MatchString(p) {
-			return fmt.Errorf("portal %q is no ADDRESS:PORT", p)
+			return fmt.Errorf("portal %q is not of the form ADDRESS:PORT", p)
 		}
 	}
 	return nil
 }
 
-// multipathID is the WWID as multipath writes it, after the digit that stands for NAA.
+// multipathID returns the WWID in multipath's form, with the leading 3 that means NAA.
 func (d Disk) multipathID() string { return "3" + d.WWID }
 
-// Account is one of CHAP. The zero value logs in without authentication.
+// Account is a CHAP account. The zero value logs in without authentication.
 type Account struct{ User, Secret string }
 
 // Exit codes of iscsiadm.
@@ -59,8 +59,8 @@ const (
 	nothingFound  = 21
 )
 
-// iscsiadm runs that for the records of a disk's target. It goes through those of all targets, and fails
-// if another one is deleted meanwhile, so it gets several tries.
+// iscsiadm runs iscsiadm on the records of a disk's target. It retries, because iscsiadm scans the records of
+// all targets and fails if one of them is deleted concurrently.
 func (h Host) iscsiadm(d Disk, args ...string) (err error) {
 	for range 10 {
 		if err = h.run("iscsiadm", append([]string{"-m", "node", "-T", d.Target}, args...)...); err == nil || except(err, recordsFailed) != nil {
@@ -70,8 +70,8 @@ func (h Host) iscsiadm(d Disk, args ...string) (err error) {
 	return err
 }
 
-// Attach logs in at the disk's portals and returns its multipath device. One portal that answers is
-// enough; missed then says what is wrong with the others.
+// Attach logs in to the disk's portals and returns its multipath device. One working portal is enough; missed
+// reports the failures of the others.
 func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, missed, err error) {
 	if len(d.sessions()) < len(d.Portals) {
 		if err := h.prepare(d, account); err != nil {
@@ -79,7 +79,8 @@ func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, 
 		}
 		answering, silent, refused := d.probe()
 		if missed = errors.Join(refused, h.Login(d, append(answering, silent...))); len(d.sessions()) == 0 {
-			return dev, nil, fmt.Errorf("no portal lets this machine log in to %s; is iscsid running? `petal events` tells of refusals: %w", d.Target, missed)
+			return dev, nil, fmt.Errorf("cannot log in to %s at any portal; check that iscsid runs, and see `petal events` for refused logins: %w",
+				d.Target, missed)
 		}
 	}
 	began := time.Now()
@@ -88,13 +89,13 @@ func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, 
 			return fmt.Errorf("target %s shows no disk with the WWID %s", d.Target, d.WWID)
 		}
 		want := len(d.sessions())
-		if time.Since(began) > pathPatience {
+		if time.Since(began) > pathTimeout {
 			want = 1
 		}
 		var found bool
 		if dev, found = d.Device(); !found || !dev.ready(want) {
-			return fmt.Errorf("disk %s has paths, and no multipath device: is multipathd running? "+
-				"On Red Hat's family it needs /etc/multipath.conf to exist. See `multipath -v3`", d.multipathID())
+			return fmt.Errorf("disk %s has paths but no multipath device: is multipathd running? "+
+				"On Red Hat systems it needs /etc/multipath.conf to exist. See `multipath -v3`", d.multipathID())
 		}
 		return nil
 	})
@@ -102,19 +103,19 @@ func (h Host) Attach(ctx context.Context, d Disk, account Account) (dev Device, 
 }
 
 const (
-	pathPatience   = 30 * time.Second // for a map to get all its paths, and not only one
-	portalPatience = 5 * time.Second  // for a portal to take a connection
+	pathTimeout   = 30 * time.Second // wait for all paths of a map before accepting just one
+	portalTimeout = 5 * time.Second  // wait for a portal to accept a connection
 )
 
-// probe sorts the portals by how they take a connection. iscsiadm would need 15 s to give up even one
-// that refuses it.
+// probe classifies the portals by trying to connect to each. iscsiadm would take 15 s to give up even on a
+// portal that refuses the connection.
 func (d Disk) probe() (answering, silent []string, refused error) {
 	errs := make([]error, len(d.Portals))
 	var wg sync.WaitGroup
 	for i, portal := range d.Portals {
 		wg.Go(func() {
 			var conn net.Conn
-			if conn, errs[i] = net.DialTimeout("tcp", portal, portalPatience); errs[i] == nil {
+			if conn, errs[i] = net.DialTimeout("tcp", portal, portalTimeout); errs[i] == nil {
 				conn.Close()
 			}
 		})
@@ -130,7 +131,7 @@ func (d Disk) probe() (answering, silent []string, refused error) {
 	return answering, silent, refused
 }
 
-// Login logs in at those of some portals that have no session yet, with the account that Attach had.
+// Login logs in to each of the portals that has no session yet, with the account that was passed to Attach.
 func (h Host) Login(d Disk, portals []string) (err error) {
 	if len(portals) == len(d.Portals) {
 		return except(h.iscsiadm(d, "--login"), sessionExists)
@@ -150,15 +151,14 @@ func Sessions() map[string]int {
 	return count
 }
 
-// Answering returns the portals that take a connection at present. It may take seconds.
+// Answering returns the portals that currently accept a connection. It may take several seconds.
 func (d Disk) Answering() []string {
 	answering, _, _ := d.probe()
 	return answering
 }
 
-// prepare makes the disk known to multipath, whatever its find_multipaths says, and to open-iscsi.
-// The sessions do not come back by themselves when the machine starts, and a portal that is silent
-// holds a login up only once.
+// prepare registers the disk with multipath, regardless of find_multipaths, and with open-iscsi. It
+// configures the sessions not to be restored at boot, and a silent portal to delay a login only once.
 func (h Host) prepare(d Disk, account Account) error {
 	if err := h.run("multipath", "-a", d.multipathID()); err != nil {
 		return err
@@ -181,8 +181,8 @@ func (h Host) prepare(d Disk, account Account) error {
 	return h.iscsiadm(d, args...)
 }
 
-// Detach writes out what the machine holds of a disk, and removes its map, its sessions and what
-// open-iscsi has noted of it. It fails, and leaves the paths alone, while the disk is in use.
+// Detach flushes a disk and removes its multipath map, its sessions and its open-iscsi records. If the disk
+// is in use, Detach fails and leaves the paths alone.
 func (h Host) Detach(ctx context.Context, d Disk) error {
 	if err := h.removeMap(ctx, d); err != nil {
 		return err
@@ -193,7 +193,7 @@ func (h Host) Detach(ctx context.Context, d Disk) error {
 		}
 		err := h.iscsiadm(d, "--logout")
 		if len(d.sessions()) > 0 {
-			return cmp.Or(err, fmt.Errorf("the sessions with %s do not end", d.Target))
+			return cmp.Or(err, fmt.Errorf("cannot log out of %s", d.Target))
 		}
 		return nil
 	}); err != nil {
@@ -202,13 +202,13 @@ func (h Host) Detach(ctx context.Context, d Disk) error {
 	if err := except(h.iscsiadm(d, "-o", "delete"), nothingFound); err != nil {
 		return err
 	}
-	if err := h.removeMap(ctx, d); err != nil { // multipathd makes it again for a path that has come late
+	if err := h.removeMap(ctx, d); err != nil { // multipathd recreates the map for a path that appeared late
 		return err
 	}
-	return except(h.run("multipath", "-w", d.multipathID()), 1) // it was not in the list
+	return except(h.run("multipath", "-w", d.multipathID()), 1) // 1: the WWID was not registered
 }
 
-// removeMap tries for a while, because udev opens a device after each change.
+// removeMap removes the disk's multipath map. It retries, because udev opens a device after each change.
 func (h Host) removeMap(ctx context.Context, d Disk) error {
 	return await(ctx, func() error {
 		dev, found := d.Device()
@@ -221,13 +221,14 @@ func (h Host) removeMap(ctx context.Context, d Disk) error {
 		dev.flush()
 		err := h.run("multipath", "-f", dev.mapName())
 		if _, found := d.Device(); found {
-			return fmt.Errorf("device %s is still in use: %w", dev.Path(), cmp.Or(err, errors.New("its map stays")))
+			return fmt.Errorf("device %s is still in use: %w", dev.Path(), cmp.Or(err, errors.New("its multipath map was not removed")))
 		}
 		return nil
 	})
 }
 
-// Grow has the paths and the map of a disk take on its present size, which is least bytes or more.
+// Grow resizes the paths and the map of a disk to the disk's current size, which must be no smaller than
+// least bytes.
 func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
 	return await(ctx, func() error {
 		size := int64(0)
@@ -239,7 +240,7 @@ func (h Host) Grow(ctx context.Context, d Disk, dev Device, least int64) error {
 			size = max(size, sizeOf(path))
 		}
 		if at := slices.IndexFunc(paths, func(path string) bool { return sizeOf(path) < max(size, least) }); at >= 0 {
-			return fmt.Errorf("path %s still has %d bytes, and not %d: is its node down?", filepath.Base(paths[at]), sizeOf(paths[at]), max(size, least))
+			return fmt.Errorf("path %s still has %d bytes instead of %d: is its node down?", filepath.Base(paths[at]), sizeOf(paths[at]), max(size, least))
 		}
 		var err error
 		if dev.Size() < size {
@@ -259,7 +260,7 @@ func (d Disk) sessions() []string {
 	return slices.DeleteFunc(glob(sessionDirs), func(dir string) bool { return attribute(dir, "targetname") != d.Target })
 }
 
-// paths returns the directories in /sys of the SCSI disks that are this one.
+// paths returns the directories in /sys of the SCSI devices that lead to this disk.
 func (d Disk) paths() (dirs []string) {
 	for _, session := range d.sessions() {
 		for _, dir := range glob(session + "/device/target*/*:*/block/*") {
@@ -271,7 +272,7 @@ func (d Disk) paths() (dirs []string) {
 	return dirs
 }
 
-// sizeOf returns the bytes of the block device with that directory in /sys.
+// sizeOf returns the size in bytes of the block device whose directory in /sys is dir.
 func sizeOf(dir string) int64 {
 	sectors, _ := strconv.ParseInt(attribute(dir, "size"), 10, 64)
 	return sectors * 512

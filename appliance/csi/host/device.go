@@ -15,7 +15,7 @@ import (
 	"petal/target/scsi"
 )
 
-// Device is the multipath device of an attached disk, or a read-only view of that.
+// Device is the multipath device of an attached disk, or a read-only view of it.
 type Device struct{ dir string } // in /sys
 
 // Device returns the disk's multipath device, if it has one.
@@ -28,20 +28,20 @@ func (d Disk) Device() (dev Device, found bool) {
 	return Device{}, false
 }
 
-// Path returns the name of the device's file.
+// Path returns the device's path in /dev.
 func (d Device) Path() string { return "/dev/" + filepath.Base(d.dir) }
 
-// Size returns the device's bytes.
+// Size returns the size in bytes.
 func (d Device) Size() int64 { return sizeOf(d.dir) }
 
 func (d Device) mapName() string { return attribute(d.dir, "dm/name") }
 
-// ready reports whether the device can be used, with so many paths or more.
+// ready reports whether the device is usable and has at least the given number of paths.
 func (d Device) ready(paths int) bool {
 	return d.Size() > 0 && attribute(d.dir, "dm/suspended") == "0" && len(glob(d.dir+"/slaves/*")) >= paths && d.IsAt(d.Path())
 }
 
-// IsAt reports whether a path is a file of this device, or lies in the file system that is on it.
+// IsAt reports whether path is a device file for d, or is in the file system on d.
 func (d Device) IsAt(path string) bool {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err == unix.EIO { // XFS has shut down
@@ -61,8 +61,8 @@ func (d Device) hasNumber(number uint64) bool {
 	return attribute(d.dir, "dev") == fmt.Sprintf("%d:%d", unix.Major(number), unix.Minor(number))
 }
 
-// flush writes out what the kernel holds of the device. That fails only if no path is left, as when
-// the host has been shut out. The disk has to be let go then, too.
+// flush writes back the kernel's cache of the device. It ignores errors: they occur only if no path is left,
+// as when the host's access was revoked, and the disk must be detached even then.
 func (d Device) flush() {
 	if f, err := os.Open(d.Path()); err == nil {
 		f.Sync()
@@ -70,8 +70,8 @@ func (d Device) flush() {
 	}
 }
 
-// blank reports whether no block of the device holds data. Disks are thin, so petal knows that
-// without reading them.
+// blank reports whether no block of the device holds data. It asks for the provisioning status instead of
+// reading the blocks.
 func (d Device) blank(ctx context.Context) (bool, error) {
 	f, err := os.Open(d.Path())
 	if err != nil {
@@ -80,7 +80,7 @@ func (d Device) blank(ctx context.Context) (bool, error) {
 	defer f.Close()
 	blockSize, err := strconv.ParseUint(attribute(d.dir, "queue/logical_block_size"), 10, 32)
 	if err != nil {
-		return false, fmt.Errorf("the block size of %s: %w", d.Path(), err)
+		return false, fmt.Errorf("cannot read the block size of %s: %w", d.Path(), err)
 	}
 	for at, end := uint64(0), uint64(d.Size())/blockSize; at < end; {
 		var s scsi.LBAStatus
@@ -115,16 +115,17 @@ type sgHeader struct {
 const (
 	sgIO         = 0x2285
 	sgFromDevice = -3
-	sgInfoCheck  = 1 // something has gone wrong
+	sgInfoCheck  = 1 // the command did not complete normally
 )
 
-// lbaStatus describes the blocks from lba on that are alike, or some of them.
+// lbaStatus returns the provisioning status of a run of blocks that starts at lba.
 func lbaStatus(f *os.File, lba uint64) (scsi.LBAStatus, error) {
 	data, cdb := make([]byte, scsi.LBAStatusHeaderLen+scsi.LBAStatusLen), make([]byte, 16)
 	cdb[0], cdb[1] = byte(scsi.OpServiceActionIn16), byte(scsi.SAGetLBAStatus)
 	binary.BigEndian.PutUint64(cdb[2:], lba)
 	binary.BigEndian.PutUint32(cdb[10:], uint32(len(data)))
-	h := &sgHeader{interfaceID: 'S', direction: sgFromDevice, cdb: &cdb[0], cdbLen: uint8(len(cdb)), data: &data[0], dataLen: uint32(len(data)), timeoutMillis: 30_000}
+	h := &sgHeader{interfaceID: 'S', direction: sgFromDevice, cdb: &cdb[0], cdbLen: uint8(len(cdb)),
+		data: &data[0], dataLen: uint32(len(data)), timeoutMillis: 30_000}
 	var pinned runtime.Pinner
 	pinned.Pin(h.cdb)
 	pinned.Pin(h.data)

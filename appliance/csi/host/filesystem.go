@@ -12,13 +12,12 @@ import (
 	utilexec "k8s.io/utils/exec"
 )
 
-// ErrContents is wrapped by errors which say that a disk does not hold what was asked for.
-var ErrContents = errors.New("it is left as it is")
+// ErrContents is wrapped by errors that report unexpected contents on a disk.
+var ErrContents = errors.New("the disk was not changed")
 
-// FileSystems makes, mounts and grows ext4 and XFS, by the programs in the process's own PATH.
+// FileSystems creates, mounts and grows ext4 and XFS file systems, using the programs in this process's PATH.
 type FileSystems struct{ *mount.SafeFormatAndMount }
 
-// NewFileSystems returns the FileSystems of this process.
 func NewFileSystems() FileSystems {
 	return FileSystems{mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), utilexec.New())}
 }
@@ -29,11 +28,11 @@ var formats = map[string][]string{
 	"xfs":  {"-q", "-K"},
 }
 
-// MountDevice mounts the file system of a device, in its whole size, and makes it first if the device is
-// blank. An empty kind takes either, and makes ext4.
+// MountDevice mounts the file system on a device and grows it to the size of the device. If the device is
+// blank, it creates the file system first. An empty kind accepts ext4 or XFS, and creates ext4.
 //
-// FormatAndMount of mount-utils formats whatever blkid does not recognise: raw data, a damaged
-// superblock, or a disk that could not be read just then. So it is not used.
+// It avoids FormatAndMount of mount-utils, which formats any device that blkid does not recognize: raw data,
+// a damaged superblock, or a disk that was briefly unreadable.
 func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind string, options []string) error {
 	readOnly := slices.Contains(options, "ro")
 	found, err := f.GetDiskFormat(dev.Path())
@@ -43,10 +42,10 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 		kind = cmp.Or(kind, "ext4")
 		err = format(ctx, dev, kind, readOnly)
 	case formats[found] == nil || kind != "" && kind != found:
-		err = fmt.Errorf("the disk holds %s, and not %s: %w", found, cmp.Or(kind, "ext4 or xfs"), ErrContents)
+		err = fmt.Errorf("the disk holds %s, not %s: %w", found, cmp.Or(kind, "ext4 or xfs"), ErrContents)
 	default:
 		if kind = found; kind == "ext4" && !readOnly {
-			err = except(run("e2fsck", exec.Command("e2fsck", "-p", dev.Path())), 1, 2) // it has mended something
+			err = except(run("e2fsck", exec.Command("e2fsck", "-p", dev.Path())), 1, 2) // 1 and 2: errors were repaired
 		}
 	}
 	if err != nil {
@@ -57,7 +56,8 @@ func (f FileSystems) MountDevice(ctx context.Context, dev Device, dir, kind stri
 	}
 	if err := f.Mount(dev.Path(), dir, kind, options); err != nil {
 		if readOnly {
-			return fmt.Errorf("%w; if the file system was not unmounted, as in a snapshot of a volume in use, restore it as ReadWriteOnce, let a pod mount that once, and clone it", err)
+			return fmt.Errorf("%w; if the file system was not unmounted, as in a snapshot of a volume in use, "+
+				"restore it as ReadWriteOnce, let a pod mount that once, and clone it", err)
 		}
 		return err
 	}
@@ -72,15 +72,15 @@ func format(ctx context.Context, dev Device, kind string, readOnly bool) error {
 	case err != nil:
 		return err
 	case !blank:
-		return fmt.Errorf("the disk holds data, but no file system that is known: %w", ErrContents)
+		return fmt.Errorf("the disk holds data, but no known file system: %w", ErrContents)
 	case readOnly:
-		return fmt.Errorf("the disk is blank, and is only to be read: %w", ErrContents)
+		return fmt.Errorf("the disk is blank and cannot be formatted because it is read-only: %w", ErrContents)
 	}
 	return run("mkfs."+kind, exec.Command("mkfs."+kind, append(slices.Clip(formats[kind]), dev.Path())...))
 }
 
-// Fill grows the file system that is mounted at dir to the size of its device. It gets several tries,
-// because resize2fs may miss the mount while others come and go, and then finds the device busy.
+// Fill grows the file system that is mounted at dir to the size of its device. It retries, because resize2fs
+// can miss the mount while other mounts change, and then reports the device as busy.
 func (f FileSystems) Fill(dev Device, dir string) (err error) {
 	for range 5 {
 		if _, err = mount.NewResizeFs(f.Exec).Resize(dev.Path(), dir); err == nil {

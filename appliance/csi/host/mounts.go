@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mounts returns the mounts of the device's file system that this process sees: the one at dir, or nil,
-// and the places of the others. It does not ask the file system, which may have failed.
+// mounts returns the mounts of the device's file system that this process can see: the mount at dir (or nil),
+// and the mount points of the others. It does not access the file system, which may have failed.
 func (d Device) mounts(dir string) (at *mountinfo.Info, others []string, err error) {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(filepath.Clean(dir))); err == nil {
 		dir = filepath.Join(parent, filepath.Base(dir))
@@ -32,11 +32,11 @@ func (d Device) mounts(dir string) (at *mountinfo.Info, others []string, err err
 	return at, others, err
 }
 
-// Failed reports whether the device's file system is mounted at dir and has stopped after I/O errors. It
-// then works again only after it has been unmounted everywhere. elsewhere lists its other mounts.
+// Failed reports whether the device's file system is mounted at dir and has stopped after I/O errors. Such a
+// file system recovers only after it is unmounted everywhere. elsewhere lists its other mounts.
 //
-// XFS shuts down and fails every call. ext4 aborts its journal, and becomes read-only only when it next
-// needs the journal. So Failed creates a file without a name, which leaves nothing behind.
+// XFS shuts down and fails every call. ext4 aborts its journal, but turns read-only only when it next needs
+// the journal. Failed therefore probes by creating an unnamed temporary file.
 func (d Device) Failed(dir string) (failed bool, elsewhere []string, err error) {
 	at, elsewhere, err := d.mounts(dir)
 	if at == nil {

@@ -32,13 +32,14 @@ func (d Device) ReadOnly() (Device, error) {
 	return views[0], nil
 }
 
-// Serves is like IsAt, and also accepts a file of the device that ReadOnly returns.
+// Serves is like IsAt, but also accepts the device that ReadOnly returns.
 func (d Device) Serves(path string) bool {
 	return d.IsAt(path) || slices.ContainsFunc(d.views(), func(v Device) bool { return v.IsAt(path) })
 }
 
-// views returns the loop devices that ReadOnly has made. The kubelet makes some of its own, from files of the
-// device outside /dev. The file name in /sys is of no use here: it changes when the driver's container is replaced.
+// views returns the loop devices that ReadOnly has created. The kubelet creates loop devices too, but from
+// device files outside /dev. The backing file name in /sys cannot be used, because it changes when the
+// driver's container is replaced.
 func (d Device) views() (found []Device) {
 	for _, dir := range glob("/sys/block/loop*/loop") {
 		view := Device{filepath.Dir(dir)}

@@ -1,43 +1,43 @@
-# docs/kubernetes.md of petal explains these.
+# petal's docs/kubernetes.md explains these values.
 
 # Required: the image that was built from petal's Containerfile.
 image: ""
 imagePullSecrets: []
 
-# Required: the addresses at which nodes of petal serve their API (admin.listen). Name several.
+# Required: the API addresses (admin.listen) of petal nodes. List several, for failover.
 nodes: []
 
-# A Secret in the chart's namespace. Its key "token" holds an access token of the role operator.
+# A Secret in the chart's namespace. Its key "token" holds an access token for the operator role.
 tokenSecret: petal-token
 
-# The names of the driver's disks begin with this. Each cluster of Kubernetes that uses the same
-# cluster of petal needs its own. Never change it while there are volumes.
+# The prefix of the names of the driver's disks. Kubernetes clusters that share a petal cluster
+# need different prefixes. Never change it while volumes exist.
 prefix: k8s
 
-# A storage class of this name is made; "": none.
+# The name of the storage class to create, or "" for none.
 storageClass:
   name: petal
   default: false
   parameters: {}
 
-# The values of siteLabel on the machines that use volumes, which are petal's names of the sites.
-# Without any, there is no topology.
+# The values of siteLabel on the machines that use volumes. They must match petal's site names.
+# If the list is empty, topology is disabled.
 sites: []
 siteLabel: topology.kubernetes.io/zone
 
 # Needs the resource definitions and the snapshot controller of kubernetes-csi/external-snapshotter.
 snapshots: false
 
-# With snapshots: VolumeGroupSnapshots, too. They need the resource definitions groupsnapshot.storage.k8s.io/v1,
-# and stay off if Helm finds that the cluster lacks these. `helm template` cannot find that out.
+# Also enables VolumeGroupSnapshots if snapshots are on. They need the resource definitions groupsnapshot.storage.k8s.io/v1,
+# and stay off if Helm finds that the cluster lacks them. `helm template` cannot detect that.
 groupSnapshots: true
 
-# Changed blocks for backup programs. Needs snapshots, and the resource definition of
+# Changed block tracking for backup programs. Needs snapshots, and the resource definition of
 # kubernetes-csi/external-snapshot-metadata.
 snapshotMetadata:
-  # A Secret of the type kubernetes.io/tls, for petal-csi-metadata.NAMESPACE; "": off.
+  # A Secret of the type kubernetes.io/tls, for petal-csi-metadata.NAMESPACE, or "" to disable the feature.
   tlsSecret: ""
-  # The certificate of the authority that has signed it, as PEM.
+  # The certificate of the authority that signed it, in PEM format.
   authority: ""
 
 replicas: 2

@@ -20,14 +20,14 @@ var version = "dev"
 func main() {
 	conf := csi.Config{Version: version, Log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
 	flag.StringVar(&conf.Socket, "socket", "/csi/csi.sock", "listen on this unix socket")
-	flag.Func("nodes", "serve the controller, through the API of petal's nodes at these `addresses`, separated by commas", func(list string) error {
+	flag.Func("nodes", "run the controller, using the petal nodes at these comma-separated `addresses`", func(list string) error {
 		conf.Nodes = config.Words(list)
 		return nil
 	})
-	flag.StringVar(&conf.TokenFile, "token-file", "/etc/petal/token", "controller: `file` with an access token of the role operator")
-	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: the names of its disks begin with this")
+	flag.StringVar(&conf.TokenFile, "token-file", "/etc/petal/token", "controller: `file` with an access token for the operator role")
+	flag.StringVar(&conf.Prefix, "prefix", "k8s", "controller: prefix of the names of its disks")
 	flag.BoolVar(&conf.Topology, "topology", false, "controller: the node services have sites")
-	flag.StringVar(&conf.StateDir, "state", "", "serve the node service, which notes attached volumes in this `directory`")
+	flag.StringVar(&conf.StateDir, "state", "", "run the node service, which records attached volumes in this `directory`")
 	flag.StringVar(&conf.HostRoot, "host-root", "", "node service: the machine's root `directory`, if this is a container")
 	flag.StringVar(&conf.Site, "site", "", "node service: the site of this machine")
 	onlyVersion := flag.Bool("version", false, "print the version")

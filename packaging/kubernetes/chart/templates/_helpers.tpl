@@ -2,7 +2,7 @@
 {{ required "image: name the image that was built from petal's Containerfile" .Values.image | quote }}
 {{- end }}
 
-{{/* What all containers of the controller have. */}}
+{{/* Settings shared by all containers of the controller. */}}
 {{- define "petal.confined" -}}
 securityContext:
   allowPrivilegeEscalation: false

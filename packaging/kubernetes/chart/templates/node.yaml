@@ -25,10 +25,10 @@ spec:
         {{- end }}
       tolerations:
         - operator: Exists
-      hostNetwork: true # the sockets of iscsid and multipathd
-      hostPID: true # the machine's root directory, as /proc/1/root
-      hostIPC: true # the semaphores by which the device mapper waits for udev
-      terminationGracePeriodSeconds: 300 # mkfs is not cut short
+      hostNetwork: true # for the sockets of iscsid and multipathd
+      hostPID: true # for the machine's root directory, as /proc/1/root
+      hostIPC: true # for the semaphores with which the device mapper waits for udev
+      terminationGracePeriodSeconds: 300 # lets a running mkfs finish
       containers:
         - name: driver
           image: {{ include "petal.image" $ }}

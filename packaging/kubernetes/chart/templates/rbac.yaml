@@ -51,7 +51,7 @@ rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [petal-chap], verbs: [get]}
   {{- if .Values.sites }}
   - {apiGroups: [storage.k8s.io], resources: [csistoragecapacities], verbs: [get, list, watch, create, update, patch, delete]}
-  # The provisioner finds its Deployment, which owns those.
+  # The provisioner looks up its Deployment, which owns the capacity objects.
   - {apiGroups: [""], resources: [pods], verbs: [get]}
   - {apiGroups: [apps], resources: [replicasets], verbs: [get]}
   {{- end }}
