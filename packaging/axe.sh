@@ -1,6 +1,6 @@
 #!/bin/bash
 # axe.sh [fetch]: prints the path of axe-core, with which the tests check that the dashboard is
-# accessible, and fetches it first if told to. Debian does not have it, so it comes by npm, once.
+# accessible, and with "fetch" downloads it first. Debian has no package, so it is fetched once with npm.
 set -euo pipefail
 version=4.14.1
 sum=29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c

@@ -1,7 +1,7 @@
 #!/bin/bash
-# bare.sh [COMMAND...]: `make test`, or another command, on a Debian that has nothing but git,
-# make and Go, and petal's packages if they were made. It is made by debootstrap and gone
-# afterwards, with all that was started in it. Go's toolchain and modules are this machine's.
+# bare.sh [COMMAND...]: runs `make test`, or another command, on a fresh Debian with only git, make,
+# Go, and petal's packages if they were built. The system is created with debootstrap and removed
+# afterwards, with all its processes. It uses this machine's Go toolchain and modules.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then
@@ -13,17 +13,17 @@ fi
 root=$(mktemp -d "${TMPDIR:-/tmp}/petal-bare.XXXXXX")
 trap 'rm -rf --one-file-system "$root"' EXIT
 packaging/debian.sh "$root" git,make,ca-certificates
-mkdir -p "$root/usr/local/go" "$root/root/go/pkg/mod" "$root/bare" # the last tells trial.sh where it is
+mkdir -p "$root/usr/local/go" "$root/root/go/pkg/mod" "$root/bare" # trial.sh checks for /bare
 git clone -q . "$root/petal"
 install -D -t "$root/petal/bin" $(compgen -G 'bin/petal[-_]*.???') 2>/dev/null || true
 
 git ls-files '*go.mod' | while read -r module; do go -C "$(dirname "$module")" mod download; done
 
-# The mounts and processes are those of namespaces that end with this command.
+# The mounts and processes live in namespaces that end with this command.
 go=$(go env GOROOT) modules=$(go env GOMODCACHE)
 unshare --mount --pid --fork --kill-child bash -euc '
 	root=$1 go=$2 modules=$3; shift 3
-	mount --bind "$root" "$root" # unshare --mount in there wants its root to be a mount
+	mount --bind "$root" "$root" # unshare --mount inside needs its root to be a mount point
 	mount -t proc proc "$root/proc"
 	mount --rbind /sys "$root/sys"
 	mount --rbind /dev "$root/dev"

@@ -1,6 +1,6 @@
 #!/bin/bash
-# booted.sh: petal's packages on a Debian that systemd has booted, in a kernel and with disks of its
-# own (User-mode Linux, see guest.sh). TestSystemd has the steps.
+# booted.sh: tests petal's packages on a Debian booted by systemd, with its own kernel and
+# drives (User-mode Linux, see guest.sh). TestSystemd has the steps.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "$(id -u)" != 0 ] || ! command -v debootstrap >/dev/null; then

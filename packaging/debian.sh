@@ -1,9 +1,9 @@
 #!/bin/bash
-# debian.sh DIR PACKAGES: makes a small Debian in DIR by debootstrap, with the packages (NAME,NAME).
-# It is this machine's release, and reaches Debian's packages as this machine does.
+# debian.sh DIR PACKAGES: creates a minimal Debian in DIR with debootstrap, with the packages (NAME,NAME).
+# It uses this machine's Debian release and package sources.
 set -euo pipefail
 root=$1 packages=$2
-chmod 755 "$root" # other users live there, too
+chmod 755 "$root" # users other than root need access
 sources=$(apt-get indextargets --format '$(REPO_URI) $(RELEASE) $(COMPONENT)' 'Created-By: Packages' 'Origin: Debian' | sort -u)
 release=$(. /etc/os-release && echo "$VERSION_CODENAME")
 mirror=$(awk -v release="$release" '$2 == release && $3 == "main" { print $1; exit }' <<<"$sources")

@@ -1,7 +1,7 @@
 #!/bin/bash
-# The Debian packages that `make test` drives petal with. As root what is missing
-# is installed; otherwise it is named, with the tests that will be skipped. Those with
-# services that take disks or ports are not installed: see guest.sh.
+# Checks for the Debian packages that `make test` needs. As root, it installs the missing ones;
+# otherwise it lists them with the tests that will be skipped. Packages whose services claim
+# drives or ports are not installed: see guest.sh.
 set -u
 # command package tests
 needs=(
@@ -16,7 +16,7 @@ needs=(
 )
 have() {
 	case $1 in
-	block-iscsi) compgen -G '/usr/lib*/qemu/block-iscsi.so' >/dev/null || compgen -G '/usr/lib/*/qemu/block-iscsi.so' >/dev/null ;; # a module of qemu-img, no command
+	block-iscsi) compgen -G '/usr/lib*/qemu/block-iscsi.so' >/dev/null || compgen -G '/usr/lib/*/qemu/block-iscsi.so' >/dev/null ;; # a qemu-img module, not a command
 	*.h) [ -e "/usr/include/$1" ] ;;
 	*) command -v "$1" >/dev/null ;;
 	esac

@@ -1,9 +1,9 @@
 #!/bin/bash
-# go test with these arguments, for make test. The output ends with the first thing that has failed.
+# Runs go test with the given arguments, and repeats the first failure at the end of the output.
 set -uo pipefail
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
-# The tests take and drop much memory. Leaving it with the process saves the page faults.
+# The tests allocate and free a lot of memory. Keeping it in the process avoids page faults.
 export GODEBUG=madvdontneed=0${GODEBUG:+,$GODEBUG}
 go test -vet=off -timeout 30m "$@" 2>&1 | tee "$log" && exit
 echo

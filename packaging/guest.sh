@@ -1,9 +1,9 @@
 #!/bin/bash
 # guest.sh [fetch]: prints the directory with the root file system of the guests that
-# appliance/integration starts, and makes it first if told to: User-mode Linux, a Linux
-# kernel that runs as a process, and the programs of a host with iSCSI disks. They are
-# Debian's packages, unpacked and not installed: none of their services ever runs on this
-# machine, and what this machine has set up is not in the guest. About 80 MB are fetched, once.
+# appliance/integration starts, and with "fetch" creates it first. It holds User-mode Linux (a
+# kernel that runs as a process) and the tools of an iSCSI host. The Debian packages are
+# unpacked, not installed, so their services never run on this machine, and the guest does
+# not inherit this machine's configuration. About 80 MB are fetched, once.
 set -euo pipefail
 packages="user-mode-linux open-iscsi multipath-tools sg3-utils ddpt xfsprogs e2fsprogs util-linux mount
 	ocfs2-tools sanlock lvm2-lockd udev busybox-static base-files bash coreutils diffutils findutils grep sed mawk"

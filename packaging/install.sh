@@ -1,6 +1,6 @@
 #!/bin/bash
-# Installs bin/petal with all that belongs to it below $DESTDIR. The packages are made of
-# the tree that this makes: what is new here is in them, too.
+# Installs bin/petal and its supporting files below $DESTDIR. The packages are built from
+# the resulting tree, so a file added here is packaged too.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${DESTDIR:=}" "${PREFIX:=/usr/local}" "${PETAL:=bin/petal}"
@@ -9,7 +9,7 @@ doc=$PREFIX/share/doc/petal
 
 # put MODE SOURCE DESTINATION
 put() { install -D -m "$1" "$2" "$DESTDIR$3"; }
-# made MODE DESTINATION: a file of what comes in
+# made MODE DESTINATION: installs standard input as a file
 made() { put "$1" /dev/stdin "$2"; }
 
 put 755 "$PETAL" "$PREFIX/bin/petal"
@@ -37,12 +37,12 @@ for file in alerts.yml grafana.json; do
 	put 644 "packaging/monitoring/$file" "$PREFIX/share/petal/monitoring/$file"
 done
 
-# An example, since it is for hosts, and changes how they treat other disks, too.
+# Installed only as an example, because it is for hosts and also affects their other disks.
 put 644 packaging/multipath/petal.conf "$doc/examples/multipath.conf"
 put 644 packaging/copyright "$doc/copyright"
 gzip -9nc CHANGELOG.md | made 644 "$doc/CHANGELOG.md.gz"
 
-# The manual. Its links lead to where the files are installed, and those to source code become plain text.
+# The manual. Links are rewritten to the installed paths, and links to source code become plain text.
 for page in README.md ARCHITECTURE.md docs/*.md docs/internals/*.md; do
 	sed -E -e 's|\]\(((\.\./)*CHANGELOG\.md)[^)]*\)|](\1.gz)|g' \
 		-e 's|\]\(\.\./packaging/multipath/petal\.conf\)|](../examples/multipath.conf)|g' \

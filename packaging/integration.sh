@@ -1,7 +1,7 @@
 #!/bin/bash
-# The tests that run bin/petal as real processes, or those whose names match the pattern $1.
-# They mostly wait, so several run at a time, each with a network of its own. That takes root;
-# others have one network, and run them one by one. The output ends with what has failed.
+# Runs the integration tests, or those whose names match the pattern $1. They mostly wait, so
+# several run at a time, each in its own network namespace. That needs root; for other users
+# they run one by one. The output ends with a summary of the failures.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PETAL_BIN=$PWD/bin/petal
@@ -33,8 +33,8 @@ one() {
 export -f one
 ordered | xargs -r -P $at_a_time -I TEST bash -c "one '$logs' TEST" && exit
 
-# complaints LOG LINES prints the first lines of a test's failures. With -v they look like what it
-# merely logs, so the line of source that each names tells them apart.
+# complaints LOG LINES prints the first lines of a test's failures. With -v, failures look like
+# ordinary log lines, so they are recognized by the source line that they refer to.
 complaints() {
 	awk -v most="$2" '
 		function source(at,  part, line, n) {

@@ -1,13 +1,13 @@
-# The deb and the rpm, made of the tree of install.sh in bin/package (see `make deb`).
+# The deb and the rpm, built from the tree that install.sh creates in bin/package (see `make deb`).
 name: petal
 arch: ${ARCH}
 version: ${VERSION}
 version_schema: none
 maintainer: Petal maintainers <maintainers@petal.invalid>
 description: |
-  virtual disks over iSCSI that keep what they were given
-  Petal makes the disks of one or of many machines into virtual disks, mirrored
-  over the machines, and serves them to any iSCSI initiator.
+  replicated virtual disks over iSCSI
+  Petal pools the drives of one or more machines into virtual disks, mirrors
+  them across the machines, and serves them to any iSCSI initiator.
 license: Apache-2.0
 section: admin
 priority: optional

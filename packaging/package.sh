@@ -1,5 +1,5 @@
 #!/bin/bash
-# What `make deb` and `make rpm` pack with bin/nfpm: the tree bin/package, and bin/changelog.gz.
+# Prepares the input of bin/nfpm for `make deb` and `make rpm`: the tree bin/package, and bin/changelog.gz.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 rm -rf bin/package
@@ -10,7 +10,7 @@ go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}
 		find "$dir" -maxdepth 1 -iregex '.*/\(licen[cs]e\|copying\|notice\|patents\)[^/]*' -type f | sort |
 			while read -r file; do printf '\n==== %s %s: %s\n\n' "$module" "$version" "${file##*/}"; cat "$file"; done
 	done | cat - appliance/web/static/lib/LICENCES | gzip -9n >"$doc/licences.gz"
-# What Debian's tools read; what has changed is told by CHANGELOG.md.gz.
+# Debian's tools require this changelog. The real one is CHANGELOG.md.gz.
 gzip -9n >bin/changelog.gz <<.
 petal ($VERSION) unstable; urgency=medium
 

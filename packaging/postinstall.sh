@@ -1,12 +1,12 @@
 #!/bin/sh
-# After an installation or an upgrade (deb: configure; rpm: 1 or 2). A running node goes on:
-# when storage is restarted is not for a package manager to say.
+# Runs after an installation or an upgrade (deb: configure; rpm: 1 or 2). It does not restart a
+# running node, because the administrator must choose when storage restarts.
 set -e
 systemd-sysusers petal.conf
 systemd-tmpfiles --create petal.conf
 point_to_setup() {
 	cat <<.
-petal: run \`petal setup\` as root. It asks which disks hold the data, and sets up the node.
+petal: run \`petal setup\` as root. It asks which drives should hold the data, and sets up the node.
 The manual is in /usr/share/doc/petal; begin with README.md.
 .
 }
@@ -17,8 +17,8 @@ fi
 systemctl daemon-reload
 if systemctl --quiet is-active petal; then
 	cat <<.
-petal: the node goes on with the version that it runs. It takes the new one when you restart it,
-in a cluster one node after the other, each when \`petal cluster status\` says that all is well:
+petal: the node keeps running the old version until you restart it. In a cluster, restart one node
+at a time, and wait until \`petal cluster status\` reports a healthy cluster before each restart:
     systemctl restart petal
 .
 elif ! systemctl --quiet is-enabled petal; then

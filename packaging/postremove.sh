@@ -1,5 +1,5 @@
 #!/bin/sh
-# After a removal (deb: remove, purge; rpm: 0). Data goes only by hand.
+# Runs after a removal (deb: remove, purge; rpm: 0). It never deletes data.
 set -e
 case $1 in
 remove | purge | 0) ;;
@@ -7,12 +7,12 @@ remove | purge | 0) ;;
 esac
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 [ "$1" != remove ] || exit 0
-if [ "$1" = purge ]; then # what petal setup has written beside petal.toml
+if [ "$1" = purge ]; then # the other files that petal setup wrote
 	rm -f /etc/petal/petal.toml.* /etc/systemd/system/petal.service.d/setup.conf
 	rmdir /etc/systemd/system/petal.service.d 2>/dev/null || true
 fi
 rmdir /var/lib/petal 2>/dev/null || [ ! -d /var/lib/petal ] || cat <<.
-petal: the data is still in /var/lib/petal, on disks that are mounted there, and in bricks that petal.toml had elsewhere.
-To delete it for good, unmount and wipe such disks, take them out of /etc/fstab, and:
+petal: the data is still in /var/lib/petal, on drives mounted there, and in any other bricks that petal.toml listed.
+To delete it permanently, unmount and wipe those drives, remove them from /etc/fstab, and run:
     rm -r /var/lib/petal && userdel petal
 .

@@ -1,6 +1,6 @@
 #!/bin/bash
 # prometheus.sh [fetch]: prints the directory with the programs prometheus and promtool, and
-# makes it first if told to. They are of Debian's package, unpacked and not installed, so that
+# with "fetch" creates it first. Debian's package is unpacked, not installed, so that
 # its service never runs on this machine. About 20 MB are fetched, once.
 set -euo pipefail
 release=$(. /etc/os-release && echo "$ID-${VERSION_ID:-}")
@@ -15,7 +15,7 @@ if [ ! -d "$dir" ]; then
 	trap 'rm -rf "$new"' EXIT
 	packages=prometheus
 	if apt-cache show promtool 2>/dev/null | grep -x 'Package: promtool' >/dev/null; then
-		packages+=" promtool" # later releases of Debian have it apart
+		packages+=" promtool" # later releases of Debian package it separately
 	fi
 	(cd "$new" && apt-get -qq -o APT::Sandbox::User=root download $packages) >&2
 	for deb in "$new"/*.deb; do dpkg-deb --extract "$deb" "$new/root"; done

@@ -1,12 +1,12 @@
 #!/bin/bash
 # released.sh COMMIT: prints the path of a binary of a released commit, and builds it first from the
-# repository's history if need be.
+# repository's history if necessary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=$1
 bin=$PWD/bin/petal-$commit
 if [ ! -x "$bin" ]; then
-	git cat-file -e "$commit^{commit}" 2>/dev/null || { echo "no history here with commit $commit (git fetch --unshallow)" >&2; exit 1; }
+	git cat-file -e "$commit^{commit}" 2>/dev/null || { echo "commit $commit is not in this clone (git fetch --unshallow)" >&2; exit 1; }
 	src=$(mktemp -d "${TMPDIR:-/tmp}/petal-released.XXXXXX")
 	trap 'rm -rf "$src"' EXIT
 	git archive "$commit" | tar -x -C "$src"

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Lints petal's packages, installs, upgrades and removes them, and runs a node from what they
-# install, without systemd. Only for a machine that is thrown away: `make trial` starts it by
+# install, without systemd. Use it only on a disposable machine: `make trial` runs it through
 # bare.sh.
 set -euo pipefail
-[ -d /bare ] || { echo "run this by \`make trial\`" >&2; exit 1; }
+[ -d /bare ] || { echo "run this with \`make trial\`" >&2; exit 1; }
 deb=$(ls "$PWD"/bin/petal_*.deb) rpm=$(ls "$PWD"/bin/petal-*.rpm) trial=$(mktemp -d)
 export DEBIAN_FRONTEND=noninteractive PETAL_ADMIN=/run/petal/admin.sock
 log=$trial/log
@@ -11,11 +11,11 @@ step() { echo "== $*" >&2; }
 fail() { echo "FAILED: $*" >&2; tail -n 200 "$log" >&2; exit 1; }
 trap 'fail "line $LINENO"' ERR
 apt() { apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-confdef "$@" >"$log" 2>&1; }
-# kept: what must outlive everything but a hand that deletes it
+# kept: data that must survive every package operation
 kept() { [ -d /var/lib/petal/brick ] && [ "$(stat -c '%U %a' /var/lib/petal)" = "petal 700" ]; }
 said() { grep -q "$1" "$log" || fail "no word of \"$1\""; }
 
-# The node has a loopback interface of its own.
+# The node runs in its own network namespace.
 start() {
 	install -d -o petal -m 700 /run/petal
 	unshare --net bash -c 'ip link set lo up && exec setpriv --reuid petal --regid petal --clear-groups /usr/bin/petal serve' >"$trial/node" 2>&1 &
@@ -95,4 +95,4 @@ rpm -e petal >"$log" 2>&1
 said "still in /var/lib/petal"
 kept
 [ ! -e /usr/bin/petal ]
-echo "petal's packages install, upgrade, run and go" >&2
+echo "petal's packages install, upgrade, run and uninstall correctly" >&2
