@@ -6,13 +6,13 @@ import (
 	"net/netip"
 )
 
-// OwnAddresses returns the addresses of this machine that others can reach. On a machine without
-// a network these are the loopback addresses.
+// OwnAddresses returns this machine's IP addresses that other machines can reach. If there are none, it
+// returns the loopback addresses.
 func OwnAddresses(only4 bool) (out []string, err error) {
 	var loopback []string
 	all, err := net.InterfaceAddrs()
 	if err != nil {
-		return nil, fmt.Errorf("this machine's addresses cannot be listed: %w", err)
+		return nil, fmt.Errorf("cannot list this machine's addresses: %w", err)
 	}
 	for _, a := range all {
 		n, ok := a.(*net.IPNet)

@@ -1,13 +1,11 @@
-// Package config reads petal.toml, the configuration file of a node. It says where the node
-// stores its data, where it listens, and how much memory it may use.
+// Package config reads petal.toml, the configuration file of a node. The file sets where the node stores its
+// data, where it listens, and how much memory it may use.
 //
-// It parses, fills in defaults and validates; it does not look at the disk or
-// the network. What the
-// cluster agrees on (disks, targets, access lists, CHAP secrets) is not in this
-// file but in the node's own state, changed with `petal disk` and `petal target`.
+// The package parses the file, fills in defaults and validates the values; it does not inspect drives or the
+// network. Disks, targets, access lists and CHAP secrets are part of the cluster state, not of this file.
 //
-// Every problem is an [Error] that names the line, the key, the value and what
-// to write instead; all problems of a file are reported at once.
+// Every problem is an [Error] that names the line, the key, the value and what to write instead. All problems
+// in a file are reported together.
 package config
 
 import (
@@ -24,7 +22,7 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// The limits of the values, which Load checks.
+// Limits that Load enforces.
 const (
 	MinCache   = 64 << 20  // bytes
 	MinJournal = 256 << 20 // bytes: four segments
@@ -32,10 +30,10 @@ const (
 	MaxPortals = 16 // an initiator uses at most four per host and disk
 	MaxBricks  = 64
 	MaxPeers   = 64
-	// MaxPortalGroup leaves room for the server's number in the 16 bits of a
-	// target portal group tag: (group - 1) x 4096 + server.
+	// MaxPortalGroup leaves room for the node ID in the 16-bit target portal group tag, which is (group - 1)
+	// x 4096 + node ID.
 	MaxPortalGroup = 15
-	maxFile        = 1 << 20 // bytes of a petal.toml
+	maxFile        = 1 << 20 // size limit of petal.toml in bytes
 )
 
 // Defaults of the values that do not depend on the machine.
@@ -53,10 +51,10 @@ const (
 	DefaultPortalGroup  = 1
 	DefaultResyncRate   = 1 << 30 // bytes per second
 	DefaultColdAfter    = 4 * time.Hour
-	// DefaultCertificateLife is the default of package pki.
+	// DefaultCertificateLife must match the default in package pki.
 	DefaultCertificateLife = 365 * 24 * time.Hour
 	shortestCertificate    = 10 * time.Second
-	longestCertificate     = 20 * 365 * 24 * time.Hour // as long as the authority's
+	longestCertificate     = 20 * 365 * 24 * time.Hour // the lifetime of the certificate authority
 	fractionOfMemory       = 8                         // the cache uses an eighth of the memory
 	shortestNop            = time.Second
 	longestTimeout         = 10 * time.Minute
@@ -81,20 +79,20 @@ type Config struct {
 	Log     Log
 	Source  Source
 
-	// AcceptLoss starts a node whose journal has lost acknowledged writes. It applies to one start
+	// AcceptLoss lets a node start although its journal has lost acknowledged writes. It applies to one start
 	// only (serve --accept-loss), so the file has no key for it.
 	AcceptLoss bool
 	// AcceptLossOf does the same for single bricks, given by path.
 	AcceptLossOf []string
 }
 
-// Source says where a configuration was read.
+// Source records the file that a configuration was read from.
 type Source struct {
 	File  string
-	Lines map[string]int // by dotted key, "brick[1].path"
+	Lines map[string]int // line numbers by dotted key, such as "brick[1].path"
 }
 
-// Blame returns an Error about a key, with the number of its line if it has one.
+// Blame returns an Error about a key, with the key's line number if the file sets it.
 func (s Source) Blame(key, value, problem, advice string) Error {
 	e := Error{File: s.File, Line: s.Lines[key], Key: key, Problem: problem, Advice: advice}
 	if value != "" {
@@ -105,32 +103,31 @@ func (s Source) Blame(key, value, problem, advice string) Error {
 
 // Node holds the settings of the node itself.
 type Node struct {
-	Name  string        // its name in the cluster, shown in status and metrics
-	Named bool          // Name was configured, and is not just the host's name
+	Name  string        // unique in the cluster
+	Named bool          // Name was configured, not taken from the host name
 	Dir   string        // directory for the node's own state; absolute
-	Drain time.Duration // how long commands in flight may take to end when the node stops
+	Drain time.Duration // time that commands in flight get to complete when the node stops
 }
 
-// Cluster holds the settings for the cluster. Without Listen the node runs alone, as a cluster of
-// its own.
+// Cluster holds the settings of [cluster]. Without Listen the node runs as a single-node cluster.
 type Cluster struct {
 	Listen    string   // host:port for the other nodes; empty if there are none
-	Advertise string   // host:port at which they reach this node; if empty, Listen
-	Peers     []string // host:port where other nodes may be, in addition to the addresses that the cluster knows
+	Advertise string   // host:port that the other nodes connect to; if empty, Listen
+	Peers     []string // host:port of other nodes, tried in addition to the addresses in the cluster state
 	Site      string   // copies of the same data are placed in different sites if possible
-	Hosts     []string // names of the initiators that stand in Site; one may end with *
+	Hosts     []string // names of the initiators located in Site; a name may end with *
 	Plain     bool     // connect to the other nodes without TLS
 	Witness   bool     // the node votes and stores no data
 
 	CertificateLife time.Duration // the lifetime of certificates that this node signs
-	ResyncRate      int64         // bytes per second at which the node copies data that it lacks
+	ResyncRate      int64         // limit in bytes per second for copying data that the node has missed
 	ColdAfter       time.Duration // how often the node seals what was written to disks with parity
 }
 
 // MakeWitness makes the node a witness, which only votes: it has no portals and no bricks.
 func (c *Config) MakeWitness() { c.Cluster.Witness, c.Portals, c.Bricks = true, nil, nil }
 
-// Address returns the address at which other nodes reach this one, or an empty string.
+// Address returns the address that other nodes connect to, or "" if there is none.
 func (c Cluster) Address() string {
 	if c.Advertise != "" {
 		return c.Advertise
@@ -141,43 +138,42 @@ func (c Cluster) Address() string {
 // TimeNames lists the keys of the intervals in [time], in the order of Time.Intervals.
 var TimeNames = [...]string{"lease", "renewal", "guard", "collect", "tick", "heartbeat", "election", "admission", "command", "complain", "barrier", "replace"}
 
-// Time holds the intervals that the protocol between the nodes uses. They must be the same at all
-// nodes of a cluster.
+// Time holds the intervals of the protocol between nodes. They must be the same on all nodes of a cluster.
 type Time struct {
-	Scale     float64                       // all intervals are multiplied by it
+	Scale     float64                       // multiplies all intervals
 	Intervals [len(TimeNames)]time.Duration // in the order of TimeNames; 0 means the default
 }
 
-// Brick is one disk's directory.
+// Brick is petal's directory on one drive.
 type Brick struct {
 	Path     string // absolute; nothing else may use it
 	Journal  int64  // bytes
-	Capacity int64  // the most bytes it may use, including the journal; 0 means the space of its file system
+	Capacity int64  // limit in bytes, including the journal; 0 means the size of the file system
 }
 
 // Portal is an address at which initiators log in.
 type Portal struct {
 	Listen    string // host:port; an empty host means every address
 	Advertise string // host:port that discovery reports; if empty, the address that the initiator used
-	Group     uint16 // 1 to MaxPortalGroup: portals of one group make one SCSI port
+	Group     uint16 // 1 to MaxPortalGroup; the portals of a group form one SCSI port
 }
 
 // ISCSI holds the timers and names of the iSCSI target.
 type ISCSI struct {
 	IQNBase      string        // targets are named IQNBase:NAME unless specified otherwise
-	NopInterval  time.Duration // silence after which a session is pinged
-	NopTimeout   time.Duration // if a ping is not answered for this long, the connection ends
+	NopInterval  time.Duration // idle time after which a session is pinged
+	NopTimeout   time.Duration // time to answer a ping before the connection is closed
 	LoginTimeout time.Duration // for the whole login phase
 }
 
-// Admin holds the addresses for operators.
+// Admin holds the addresses for administration and monitoring.
 type Admin struct {
 	Socket  string // unix socket, mode 0600
 	Metrics string // host:port for Prometheus; if empty, metrics are only on the socket
-	Listen  string // host:port for administration over the network; if empty, there is none
+	Listen  string // host:port for the API and the dashboard; if empty, they are disabled
 
-	Certificate string // PEM file that browsers are shown at Listen; if empty, the cluster signs one
-	Key         string // PEM file with its key; if empty, that is in Certificate
+	Certificate string // PEM file with the certificate for Listen; if empty, the cluster signs one
+	Key         string // PEM file with the private key; if empty, the key is in Certificate
 }
 
 // Log holds the settings of the log.
@@ -201,14 +197,14 @@ func Load(path string) (*Config, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, Errors{{File: path, Problem: "there is no such file",
-			Advice: "write one with `petal config example > " + path + "`, or start without it: `petal serve --dir DIR`"}}
+			Advice: "create it with `petal config example > " + path + "`, or start without it: `petal serve --dir DIR`"}}
 	}
 	if err != nil {
 		return nil, err
 	}
 	if info.Size() > maxFile {
-		return nil, Errors{{File: path, Problem: fmt.Sprintf("%d bytes is too long for a configuration", info.Size()),
-			Advice: "is this the right file?"}}
+		return nil, Errors{{File: path, Problem: fmt.Sprintf("the file is too large for a configuration (%d bytes)", info.Size()),
+			Advice: "check that this is the right file"}}
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -247,12 +243,11 @@ func Parse(name, text string) (*Config, error) {
 	return c, nil
 }
 
-// syntaxError converts the decoder's error to an Error.
 func syntaxError(name, text string, err error) Error {
-	e := Error{File: name, Problem: err.Error(), Advice: "strings need quotes; `petal config example` prints a whole file that is right"}
+	e := Error{File: name, Problem: err.Error(), Advice: "strings need quotes; `petal config example` prints a complete, valid file"}
 	var parse toml.ParseError
 	if errors.As(err, &parse) {
-		// If the error is a newline, the decoder counts it as a line of its own.
+		// The decoder's line number is one too high if the error is at a newline, so count the lines here.
 		e.Line, e.Problem = 1+strings.Count(text[:min(parse.Position.Start, len(text))], "\n"), parse.Message
 		if e.Problem == "" {
 			e.Problem = err.Error()
@@ -261,9 +256,9 @@ func syntaxError(name, text string, err error) Error {
 		case strings.Contains(line, "\u00a0"):
 			e.Advice = "this line has a no-break space, which looks like a space: type it again"
 		case strings.ContainsAny(line, "\u201c\u201d\u201e\u2018\u2019"):
-			e.Advice = `this line has curly quotes, which some editors make: write straight ones, "..."`
+			e.Advice = `this line has curly quotes, which some editors insert: use straight quotes, "..."`
 		case strings.Contains(e.Problem, "already been defined"):
-			e.Advice = "it is further up in the file, too: keep one of the two, with what both say"
+			e.Advice = "it also appears earlier in the file: combine the settings and keep one of the two"
 		case strings.HasPrefix(line, "```"):
 			e.Advice = "remove the line: it is Markdown around the file"
 		}

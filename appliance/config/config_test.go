@@ -18,7 +18,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the wanted messages in testdata")
 
-// TestBad checks that every sample fails with exactly the messages in its head ("#! " lines).
+// TestBad checks that every sample fails with exactly the messages in its "#! " lines.
 func TestBad(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.toml")
 	if err != nil || len(files) < 25 {
@@ -74,7 +74,7 @@ func TestExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p := shown.Portals; len(p) != 1 || p[0].Listen != DefaultPortal {
-		t.Errorf("who takes the example as it is opens new disks to everybody at %+v", p)
+		t.Errorf("the unmodified example exposes new disks to the network at %+v", p)
 	}
 	all := Uncommented()
 	c, err := Parse("example, uncommented", all)
@@ -99,7 +99,8 @@ func TestExample(t *testing.T) {
 	if c.ISCSI != def.ISCSI || c.Log != def.Log || c.Node.Drain != def.Node.Drain || c.Bricks[0].Journal != def.Bricks[0].Journal {
 		t.Errorf("the example's defaults are not the defaults:\n%+v\n%+v", c, def)
 	}
-	if c.Admin.Socket != DefaultSocket || c.Node.Dir != DefaultDir || c.Time.Scale != 1 || c.Cluster.Plain || c.Cluster.Witness || c.Portals[0].Group != def.Portals[0].Group {
+	if c.Admin.Socket != DefaultSocket || c.Node.Dir != DefaultDir || c.Time.Scale != 1 ||
+		c.Cluster.Plain || c.Cluster.Witness || c.Portals[0].Group != def.Portals[0].Group {
 		t.Errorf("the example's defaults are not the defaults:\n%+v\n%+v", c, def)
 	}
 }
@@ -154,8 +155,9 @@ format = "json"
 		t.Fatal(err)
 	}
 	want := &Config{
-		Node:    Node{Name: "n1", Named: true, Dir: "/d", Drain: 5 * time.Second},
-		Cluster: Cluster{Listen: "0.0.0.0:3259", Advertise: "10.1.0.1:3259", Peers: []string{"10.1.0.2:3259", "[2001:db8::3]:3259"}, Site: "rack-1", Plain: true, CertificateLife: 24 * time.Hour, ResyncRate: 10 << 20, ColdAfter: time.Hour},
+		Node: Node{Name: "n1", Named: true, Dir: "/d", Drain: 5 * time.Second},
+		Cluster: Cluster{Listen: "0.0.0.0:3259", Advertise: "10.1.0.1:3259", Peers: []string{"10.1.0.2:3259", "[2001:db8::3]:3259"},
+			Site: "rack-1", Plain: true, CertificateLife: 24 * time.Hour, ResyncRate: 10 << 20, ColdAfter: time.Hour},
 		Time:    Time{Scale: 2, Intervals: [len(TimeNames)]time.Duration{0: 3 * time.Second, 11: time.Hour}},
 		Portals: []Portal{{Listen: "[::1]:3260", Group: 1}, {Listen: "10.0.0.1:3261", Advertise: "192.0.2.1:3260", Group: 2}},
 		Bricks:  []Brick{{Path: "/b1", Journal: 300e6, Capacity: 1 << 30}, {Path: "/b2", Journal: DefaultJournal}},
@@ -278,7 +280,7 @@ func TestChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := Changes(a, a); len(got) > 0 {
-		t.Errorf("the same differs in %v", got)
+		t.Errorf("equal configurations differ in %v", got)
 	}
 	if diff := cmp.Diff([]string{"node.name", "time.scale", "portal", "log.level"}, Changes(a, b)); diff != "" {
 		t.Error(diff)

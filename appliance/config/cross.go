@@ -17,7 +17,8 @@ func (r *reader) crossCheck(c *Config) {
 	r.checkMail(c.Notify)
 	for i, b := range c.Bricks {
 		if b.Capacity != 0 && b.Capacity <= b.Journal {
-			r.fail(fmt.Sprintf("brick[%d].capacity", i), FormatSize(uint64(b.Capacity)), bad("make the capacity larger or the journal smaller", "no more than its journal of %s", FormatSize(uint64(b.Journal))))
+			r.fail(fmt.Sprintf("brick[%d].capacity", i), FormatSize(uint64(b.Capacity)),
+				bad("make the capacity larger or the journal smaller", "must be larger than the journal (%s)", FormatSize(uint64(b.Journal))))
 		}
 	}
 }
@@ -25,7 +26,7 @@ func (r *reader) crossCheck(c *Config) {
 // place is an address or a directory, with the key that sets it.
 type place struct{ key, at string }
 
-// checkAddresses refuses addresses if the node can't listen on all of them at once.
+// checkAddresses rejects listen addresses that conflict with each other.
 func (r *reader) checkAddresses(c *Config) {
 	all := []place{{"cluster.listen", c.Cluster.Listen}, {"admin.metrics", c.Admin.Metrics}, {"admin.listen", c.Admin.Listen}}
 	for i, p := range c.Portals {
@@ -36,9 +37,9 @@ func (r *reader) checkAddresses(c *Config) {
 			if !Overlap(p.at, other.at) {
 				continue
 			}
-			what, advice := "listens there already", "remove one of the two"
+			what, advice := "already uses this address", "remove one of the two"
 			if p.at != other.at {
-				what, advice = fmt.Sprintf("listens at %s: one takes in the other", other.at), "choose another port, or name single addresses in both"
+				what, advice = fmt.Sprintf("listens at %s, which overlaps this address", other.at), "choose another port, or use specific addresses in both"
 			}
 			r.fail(p.key, p.at, bad(advice, "%s %s", other.key, what))
 			break
@@ -46,10 +47,9 @@ func (r *reader) checkAddresses(c *Config) {
 	}
 }
 
-// Overlap reports whether two addresses (host:port) can't both be listened on. That is so if the
-// ports are equal and the hosts are equal or one includes the other. An empty host and [::]
-// include all addresses, and 0.0.0.0 includes those of IPv4. A text that is no address overlaps
-// nothing.
+// Overlap reports whether a process cannot listen on both addresses (host:port), because the ports are equal
+// and one host equals or includes the other. An empty host and [::] include all addresses, and 0.0.0.0
+// includes all IPv4 addresses. An invalid address overlaps nothing.
 func Overlap(a, b string) bool {
 	x, xPort, ok := hostOf(a)
 	y, yPort, also := hostOf(b)
@@ -76,7 +76,7 @@ func (r *reader) checkPaths(c *Config) {
 		key, path := fmt.Sprintf("brick[%d].path", i), filepath.Clean(b.Path)
 		for j, other := range c.Bricks[:i] {
 			if o := filepath.Clean(other.Path); within(path, o) || within(o, path) {
-				r.fail(key, b.Path, bad("give every brick a directory of its own, each on its own disk", "brick[%d].path is %s", j, thereOr(o, path)))
+				r.fail(key, b.Path, bad("give each brick a separate directory on a separate drive", "brick[%d].path is %s", j, describeConflict(o, path)))
 				break
 			}
 		}
@@ -84,14 +84,14 @@ func (r *reader) checkPaths(c *Config) {
 		first, _, _ := strings.Cut(below, "/")
 		switch {
 		case path == dir:
-			r.fail(key, b.Path, bad("use a directory below it: \""+dir+"/brick\"", "this is node.dir, which is not a brick"))
+			r.fail(key, b.Path, bad("use a directory below it: \""+dir+"/brick\"", "node.dir cannot also be a brick"))
 		case within(dir, path):
-			r.fail(key, b.Path, bad("use a directory that nothing else is in: \""+path+"/brick\"", "node.dir is in it: %s", dir))
+			r.fail(key, b.Path, bad("use a directory that contains nothing else: \""+path+"/brick\"", "the brick would contain node.dir (%s)", dir))
 		case inside && slices.Contains(ownDirs, first):
 			r.fail(key, b.Path, bad("use \""+dir+"/brick\"", "the node keeps its own state there"))
 		}
 		if within(filepath.Clean(c.Admin.Socket), path) {
-			r.fail("admin.socket", c.Admin.Socket, bad("put it elsewhere: \""+DefaultSocket+"\"", "nothing else may be in %s, a brick's directory", key))
+			r.fail("admin.socket", c.Admin.Socket, bad("put it elsewhere: \""+DefaultSocket+"\"", "the socket must not be inside a brick (%s)", key))
 		}
 	}
 	if filepath.Clean(c.Admin.Socket) == dir {
@@ -102,9 +102,9 @@ func (r *reader) checkPaths(c *Config) {
 // within reports whether a clean path is dir or lies below it.
 func within(path, dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") }
 
-func thereOr(other, path string) string {
+func describeConflict(other, path string) string {
 	if other == path {
-		return "there already"
+		return "the same directory"
 	}
-	return other + ": one is in the other"
+	return other + ", and one brick must not contain another"
 }

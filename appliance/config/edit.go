@@ -17,7 +17,7 @@ func AddBrick(name, text string, b Brick) (string, error) {
 	lines, eol := textLines(text)
 	from, to := lastTable(lines, "brick")
 	add := BrickLines(b)
-	if from < 0 { // without any table there is a default brick, which must be written out when a second one is added
+	if from < 0 { // the default brick applies only while the file has no [[brick]], so write it out too
 		add, to = append(BrickLines(Brick{Path: now.Bricks[0].Path}), append([]string{""}, add...)...), len(lines)
 	}
 	if to > 0 && lines[to-1] != "" {
@@ -63,7 +63,7 @@ func DropBrick(name, text, path string) (string, error) {
 }
 
 // errByHand means that the file has an unusual form that these functions can't edit.
-var errByHand = bad("edit it by hand", "its [[brick]] tables are written in a way that only people should change")
+var errByHand = bad("edit it by hand", "petal cannot safely edit the [[brick]] tables in the form in which they are written")
 
 // BrickLines returns the lines that describe a brick in petal.toml.
 func BrickLines(b Brick) []string {
@@ -77,7 +77,7 @@ func BrickLines(b Brick) []string {
 	return lines
 }
 
-// textLines returns the lines of a text, and the characters that end them.
+// textLines splits text into lines and returns the line ending that it uses.
 func textLines(text string) (lines []string, eol string) {
 	eol = "\n"
 	if strings.Contains(text, "\r\n") {
@@ -86,7 +86,7 @@ func textLines(text string) (lines []string, eol string) {
 	return strings.Split(strings.TrimSuffix(text, eol), eol), eol
 }
 
-// lastTable returns the lines of the last table of a list. from is negative if there is none.
+// lastTable returns the line range of the last [[name]] table. from is negative if there is none.
 func lastTable(lines []string, name string) (from, to int) {
 	for i := len(lines) - 1; i >= 0; i-- {
 		if m := arrayLine.FindStringSubmatch(lines[i]); m != nil && m[1] == name {
@@ -96,8 +96,8 @@ func lastTable(lines []string, name string) (from, to int) {
 	return -1, 0
 }
 
-// tableAt returns the lines of the table that begins at line from, up to its last key. Comments
-// and empty lines after that belong to the next table.
+// tableAt returns the line range of the table that begins at line from, up to its last key. Comments and
+// empty lines after that key belong to the next table.
 func tableAt(lines []string, from int) (int, int) {
 	if from < 0 {
 		return -1, 0

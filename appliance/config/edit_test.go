@@ -52,7 +52,7 @@ func TestEditDefaultBrick(t *testing.T) {
 // TestEditRefuses checks that a file that can't be edited safely is refused.
 func TestEditRefuses(t *testing.T) {
 	wrong := Errors{}
-	if _, err := AddBrick("f", edited, Brick{Path: "/a/b"}); !errors.As(err, &wrong) || !strings.Contains(err.Error(), "one is in the other") {
+	if _, err := AddBrick("f", edited, Brick{Path: "/a/b"}); !errors.As(err, &wrong) || !strings.Contains(err.Error(), "must not contain another") {
 		t.Errorf("a brick in another: %v", err)
 	}
 	if _, err := AddBrick("f", "brick = [{path = \"/a\"}]\n", Brick{Path: "/b"}); err == nil {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Error is one problem of a configuration.
+// Error is one problem in a configuration.
 type Error struct {
 	File    string `json:"file"`
 	Line    int    `json:"line,omitempty"`  // from 1; 0 if the problem has no line
@@ -36,11 +36,9 @@ func (e Error) Error() string {
 	return b.String()
 }
 
-// Hint returns the advice.
 func (e Error) Hint() string { return e.Advice }
 
-// Errors holds all problems of one file, in the order of its lines. When it is returned as an
-// error, it is never empty.
+// Errors holds all problems in one file, in line order. When it is returned as an error, it is never empty.
 type Errors []Error
 
 func (e Errors) Error() string {
@@ -62,7 +60,7 @@ func (e Errors) sorted() Errors {
 	return e
 }
 
-// problem is what a setter finds wrong with a value. reader adds key and line.
+// problem describes an invalid value. The reader adds the key and the line.
 type problem struct{ text, hint string }
 
 func (p problem) Error() string { return p.text }

@@ -5,7 +5,7 @@ import (
 	"regexp"
 )
 
-// Example is petal.toml.example: It contains every key with its meaning and default. The file is
+// Example is petal.toml.example, which lists every key with its meaning and default. The file is
 // valid, also when all keys are uncommented.
 //
 //go:embed petal.toml.example

@@ -25,7 +25,6 @@ func HintOf(err error) string {
 // UsageError reports an invalid command line.
 type UsageError struct{ Text, Advice string }
 
-// Usage returns a UsageError.
 func Usage(text, hint string) error { return UsageError{text, hint} }
 
 func (e UsageError) Error() string { return e.Text }

@@ -2,8 +2,8 @@ package config
 
 import "encoding/json"
 
-// MarshalJSON returns every key of petal.toml under its name there, with the value that applies:
-// the configured one or the default. Sizes are bytes.
+// MarshalJSON encodes every key of petal.toml with its effective value, whether configured or default. Sizes
+// are in bytes.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	tree := map[string]any{}
 	for _, g := range groups {

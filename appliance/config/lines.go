@@ -12,9 +12,9 @@ var (
 	keyLine   = regexp.MustCompile(`^\s*"?([\w.-]+)"?\s*=`)
 )
 
-// keyLines maps dotted keys ("brick[1].path") to the numbers of their lines. The decoder reports
-// lines only for syntax errors. So keyLines reads the text again and looks at the beginning of
-// each line. Keys of an inline table get the line of the table's own key.
+// keyLines maps dotted keys ("brick[1].path") to line numbers. The decoder reports lines only for syntax
+// errors, so keyLines scans the beginning of each line itself. Keys of an inline table get the line of the
+// table's key.
 func keyLines(text string) map[string]int {
 	lines := map[string]int{}
 	counts := map[string]int{}

@@ -10,7 +10,6 @@ import (
 	"time"
 )
 
-// DefaultGather is the default of notify.gather.
 const DefaultGather = 10 * time.Second
 
 // MaxRecipients limits the addresses in notify.mail_to.
@@ -23,7 +22,7 @@ const (
 	MailPlain    = "none"
 )
 
-// Notify says who is told of events that need somebody.
+// Notify holds the destinations for events that need attention.
 type Notify struct {
 	Webhook Secret // a URL; empty if there is none
 
@@ -31,13 +30,13 @@ type Notify struct {
 	MailFrom         string
 	MailServer       string // host:port
 	MailTLS          string // MailStartTLS, MailTLS or MailPlain
-	MailUser         string // empty if the server wants no login
+	MailUser         string // empty if the mail server needs no login
 	MailPasswordFile string
 
 	Gather time.Duration // events within this time become one message
 }
 
-// maxPasswordFile limits the bytes of notify.mail_password_file.
+// maxPasswordFile is the size limit of notify.mail_password_file in bytes.
 const maxPasswordFile = 4 << 10
 
 // MailPassword reads the password for the mail server, which is the first line of its file. It is
@@ -61,8 +60,8 @@ func (n Notify) MailPassword() (string, error) {
 	return lines[0], nil
 }
 
-// Secret is a text that is not printed, logged or written as JSON. A conversion to string
-// reveals it.
+// Secret is a string that is hidden when it is printed, logged or encoded as JSON. Convert it to string to
+// get the value.
 type Secret string
 
 func (s Secret) String() string {
@@ -86,8 +85,8 @@ var notifyRows = []row{
 	duration("gather", func(c *Config) *time.Duration { return &c.Notify.Gather }, 100*time.Millisecond, longestTimeout),
 }
 
-// The keys whose values are left out of errors: one is a secret, and a secret is easily written
-// into the other.
+// Errors omit the values of these keys. The webhook URL is a secret, and it is an easy mistake to write the
+// password in place of its file name.
 const (
 	webhookKey      = "notify.webhook"
 	passwordFileKey = "notify.mail_password_file"
@@ -103,7 +102,7 @@ var (
 var webhook = row{"webhook", func(c *Config, value any) error {
 	s, _ := value.(string)
 	if u, err := url.Parse(s); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" {
-		return bad(`write one URL in quotes, such as "https://chat.example.com/hooks/SECRET"`, "this is not a URL of HTTP or HTTPS")
+		return bad(`write one URL in quotes, such as "https://chat.example.com/hooks/SECRET"`, "this is not an HTTP or HTTPS URL")
 	}
 	c.Notify.Webhook = Secret(s)
 	return nil
@@ -121,7 +120,7 @@ var mailTo = row{"mail_to", func(c *Config, value any) error {
 	c.Notify.MailTo = nil
 	for i, s := range list {
 		if err := checkMailbox(s); err != nil {
-			return bad(err.(problem).hint, "number %d: %v", i+1, err)
+			return bad(err.(problem).hint, "item %d: %v", i+1, err)
 		}
 		c.Notify.MailTo = append(c.Notify.MailTo, s)
 	}
@@ -133,7 +132,7 @@ func mailPasswordFile() row {
 	set := r.set
 	r.set = func(c *Config, value any) error {
 		if set(c, value) != nil {
-			return bad(`put the password into a file, and name that: "/etc/petal/mail-password"`, "this is not the whole path of a file")
+			return bad(`put the password in a file, such as "/etc/petal/mail-password", and give its path`, "this is not the absolute path of a file")
 		}
 		return nil
 	}
@@ -157,14 +156,14 @@ func checkMailServer(s string) error {
 
 func checkMailTLS(s string) error {
 	if s != MailStartTLS && s != MailTLS && s != MailPlain {
-		return bad(`write "starttls" (usually port 587), "tls" (465) or "none"`, "no such way")
+		return bad(`write "starttls" (usually port 587), "tls" (465) or "none"`, "unknown TLS mode")
 	}
 	return nil
 }
 
 func checkMailUser(s string) error {
 	if !mailUser.MatchString(s) {
-		return bad("leave the key out if the server wants no login", "a user has 1 to 255 characters that can be printed")
+		return bad("omit the key if the mail server needs no login", "a user name must have 1 to 255 printable characters")
 	}
 	return nil
 }
@@ -182,6 +181,6 @@ func (r *reader) checkMail(n Notify) {
 	needs("mail_user", n.MailUser != "", "mail_password_file", n.MailPasswordFile != "")
 	needs("mail_password_file", n.MailPasswordFile != "", "mail_user", n.MailUser != "")
 	if n.MailUser != "" && n.MailTLS == MailPlain {
-		r.fail("notify.mail_tls", n.MailTLS, bad(`write "starttls" or "tls", or leave mail_user out`, "the password would cross the network in the clear"))
+		r.fail("notify.mail_tls", n.MailTLS, bad(`write "starttls" or "tls", or remove mail_user`, "the password would cross the network in the clear"))
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestWebhookIsSecret checks that neither a configuration nor its errors show it.
+// TestWebhookIsSecret checks that neither a configuration nor its errors show the webhook URL.
 func TestWebhookIsSecret(t *testing.T) {
 	const url = "https://chat.example.com/hooks/hush"
 	c, err := Parse("x", fmt.Sprintf("[notify]\nwebhook = %q", url))
@@ -25,7 +25,8 @@ func TestWebhookIsSecret(t *testing.T) {
 	if got := Changes(c, &other); !slices.Equal(got, []string{"notify.webhook"}) {
 		t.Errorf("another URL changes %v", got)
 	}
-	for _, form := range []string{"[notify]\nwebhook = [%q]", "[notify]\nwebhook = %s", "[notify]\nwebhook = \"%s", "[notify]\nwebhook = \"x%s\"", "[notify]\nwebhook = \"%s%%zz\"",
+	for _, form := range []string{"[notify]\nwebhook = [%q]", "[notify]\nwebhook = %s", "[notify]\nwebhook = \"%s",
+		"[notify]\nwebhook = \"x%s\"", "[notify]\nwebhook = \"%s%%zz\"",
 		"[notify]\nweb_hook = %q", "notify = %q", "[notify]\nmail_to = [%q]", "[notify]\nmail_server = %q", "[notify]\nmail_password_file = \"hush%.0s\""} {
 		var errs Errors
 		if _, err := Parse("x", fmt.Sprintf(form, url)); !errors.As(err, &errs) {
@@ -44,8 +45,8 @@ func TestMailKeys(t *testing.T) {
 		"mail_server = 'example.com:25'":       "it needs notify.mail_to",
 		"mail_server = 'example.com'":          "this is not a host with a port",
 		`mail_from = "a@example.com\nBcc: c"`:  "this is not a mail address",
-		"mail_to = ['a@example.com', 'A <b>']": "number 2: this is not a mail address",
-		"mail_tls = 'ssl'":                     "no such way",
+		"mail_to = ['a@example.com', 'A <b>']": "item 2: this is not a mail address",
+		"mail_tls = 'ssl'":                     "unknown TLS mode",
 		whole + "mail_user = 'u'":              "it needs notify.mail_password_file",
 		whole + "mail_user = 'u'\nmail_password_file = '/p'\nmail_tls = 'none'": "in the clear",
 	} {

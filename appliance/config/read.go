@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// reader reads the decoded tree with the help of groups. It collects errors instead of stopping
-// at the first.
+// reader fills a Config from the decoded TOML tree. It collects all errors instead of stopping at the first.
 type reader struct {
 	config *Config
 	lines  map[string]int // dotted key -> line
@@ -24,7 +23,7 @@ func (r *reader) fail(key string, value any, err error) {
 	default:
 		e.Value = fmt.Sprint(v)
 	}
-	if key == webhookKey || key == passwordFileKey || webAddress.MatchString(e.Value) { // it may be a secret, also under a wrong key
+	if key == webhookKey || key == passwordFileKey || webAddress.MatchString(e.Value) { // the value may be a secret, even under a misspelled key
 		e.Value = ""
 	}
 	if p, ok := err.(problem); ok {
@@ -48,7 +47,7 @@ func (r *reader) readGroup(g group, value any) {
 	if g.add == nil {
 		table, ok := value.(map[string]any)
 		if !ok {
-			r.fail(g.name, value, bad("write ["+g.name+"] on a line of its own and the keys below", "this is a table, not %s", kindOf(value)))
+			r.fail(g.name, value, bad("write ["+g.name+"] on a line of its own and the keys below", "expected a table, found %s", kindOf(value)))
 			return
 		}
 		r.readTable(g, g.name, table)
@@ -56,7 +55,7 @@ func (r *reader) readGroup(g group, value any) {
 	}
 	list, ok := value.([]map[string]any)
 	if !ok {
-		r.fail(g.name, value, bad("write [["+g.name+"]] with two brackets", "there may be several, so this is a list of tables, not %s", kindOf(value)))
+		r.fail(g.name, value, bad("write [["+g.name+"]] with two brackets", "expected a list of tables, found %s", kindOf(value)))
 		return
 	}
 	for i, table := range list {
@@ -66,7 +65,7 @@ func (r *reader) readGroup(g group, value any) {
 			return
 		}
 		r.readTable(g, path, table)
-		if name := g.rows[0].name; table[name] == nil { // the first key of a list's table is required
+		if name := g.rows[0].name; table[name] == nil { // the first key of a repeated table is required
 			r.fail(path, nil, bad(fmt.Sprintf("add a line %s = \"...\"", name), "%s is missing", name))
 		}
 	}
@@ -101,7 +100,7 @@ func (r *reader) unknown(key, groupName string, value any) {
 			}
 		}
 	}
-	hint := "the keys here are " + strings.Join(same, ", ")
+	hint := "the valid keys here are " + strings.Join(same, ", ")
 	if near := Nearest(name, same); near != "" {
 		hint = fmt.Sprintf("did you mean %q?", near)
 	} else if i := slices.IndexFunc(all, func(s string) bool { return strings.HasSuffix(s, "."+name) }); i >= 0 {
@@ -117,24 +116,25 @@ func (r *reader) unknown(key, groupName string, value any) {
 func (r *reader) checkCluster(c *Config) {
 	k := c.Cluster
 	if len(k.Hosts) > 0 && k.Site == "" {
-		r.fail("cluster.hosts", nil, bad("add site = \"NAME\" to [cluster]", "these are the hosts of the node's site, and it has none"))
+		r.fail("cluster.hosts", nil, bad("add site = \"NAME\" to [cluster]", "it needs cluster.site"))
 	}
 	if k.Listen == "" {
 		for key, said := range map[string]bool{"advertise": k.Advertise != "", "plain": k.Plain, "witness": k.Witness, "peers": len(k.Peers) > 0} {
 			if said {
-				r.fail("cluster."+key, nil, bad("add listen = \"ADDRESS:PORT\" to [cluster]", "without cluster.listen there are no other nodes"))
+				r.fail("cluster."+key, nil, bad("add listen = \"ADDRESS:PORT\" to [cluster]", "it needs cluster.listen"))
 			}
 		}
 		return
 	}
 	if host, _, _ := net.SplitHostPort(k.Listen); k.Advertise == "" && (host == "" || net.ParseIP(host).IsUnspecified()) {
-		r.fail("cluster.listen", k.Listen, bad("add advertise = \"ADDRESS:PORT\" to [cluster], or listen on that address", "other nodes cannot connect to an unspecified address"))
+		r.fail("cluster.listen", k.Listen, bad("add advertise = \"ADDRESS:PORT\" to [cluster], or listen on that address",
+			"other nodes cannot connect to an unspecified address"))
 	}
 	if k.Witness && len(c.Portals) > 0 {
-		r.fail("portal[0]", nil, bad("leave [[portal]] out, or witness", "a witness serves no disks"))
+		r.fail("portal[0]", nil, bad("remove either [[portal]] or cluster.witness", "a witness serves no disks"))
 	}
 	if k.Witness && len(c.Bricks) > 0 {
-		r.fail("brick[0]", nil, bad("leave [[brick]] out, or witness", "a witness holds no data"))
+		r.fail("brick[0]", nil, bad("remove either [[brick]] or cluster.witness", "a witness holds no data"))
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// group is a table of the file. An array group may occur any number of times ([[brick]]). Its
-// rows are all the keys that exist.
+// group describes a table of the file, with one row for each valid key. An array group such as [[brick]] may
+// occur any number of times.
 type group struct {
 	name string
-	add  func(*Config) error // nil unless an array: adds the element that the rows then set
+	add  func(*Config) error // only for an array: appends the element that the rows then set
 	rows []row
 }
 
@@ -81,8 +81,8 @@ var groups = []group{
 	}},
 }
 
-// timeRows returns the keys of the intervals. Their valid values depend on each other. Package
-// cluster/times checks that, because this package must not import it.
+// timeRows returns the rows for the intervals in [time]. Package cluster/times, which this package must not
+// import, checks how the intervals relate to each other.
 func timeRows() (rows []row) {
 	for i, name := range TimeNames {
 		rows = append(rows, duration(name, func(c *Config) *time.Duration { return &c.Time.Intervals[i] }, time.Millisecond, longestInterval))
@@ -94,7 +94,7 @@ func last[T any](s []T) *T { return &s[len(s)-1] }
 
 func addPortal(c *Config) error {
 	if len(c.Portals) == MaxPortals {
-		return bad("an initiator uses at most four", "more than %d portals", MaxPortals)
+		return bad("remove some portals; an initiator uses at most four", "more than %d portals", MaxPortals)
 	}
 	c.Portals = append(c.Portals, Portal{})
 	return nil
@@ -102,7 +102,7 @@ func addPortal(c *Config) error {
 
 func addBrick(c *Config) error {
 	if len(c.Bricks) == MaxBricks {
-		return bad("start a second node for more disks", "more than %d bricks", MaxBricks)
+		return bad("start a second node for more drives", "more than %d bricks", MaxBricks)
 	}
 	c.Bricks = append(c.Bricks, Brick{})
 	return nil
@@ -113,7 +113,7 @@ func text(name string, field func(*Config) *string, check func(string) error) ro
 	return row{name, func(c *Config, value any) error {
 		s, ok := value.(string)
 		if !ok {
-			return bad(fmt.Sprintf("put it in quotes: \"%v\"", value), "a string is wanted here, this is %s", kindOf(value))
+			return bad(fmt.Sprintf("put it in quotes: \"%v\"", value), "expected a string, found %s", kindOf(value))
 		}
 		if err := check(s); err != nil {
 			return err
@@ -140,7 +140,7 @@ func toggle(name string, field func(*Config) *bool) row {
 	return row{name, func(c *Config, value any) error {
 		b, ok := value.(bool)
 		if !ok {
-			return bad("write true or false, without quotes", "true or false is wanted here, this is %s", kindOf(value))
+			return bad("write true or false, without quotes", "expected true or false, found %s", kindOf(value))
 		}
 		*field(c) = b
 		return nil
@@ -163,19 +163,19 @@ func size(name string, field func(*Config) *int64, least, most int64) row {
 			if n, err = ParseSize(v); err != nil {
 				return bad(form, "%v", err)
 			}
-			// The first release read 65G as 65GB. Values that were within the limits then are still
-			// accepted.
+			// petal 0.1 read "65G" as 65 GB. Accept values that are within the limits only under that
+			// reading.
 			if decimal, err := ParseSize(v + "B"); err == nil && n > uint64(most) && decimal <= uint64(most) {
 				n = decimal
 			}
 		default:
-			return bad(form, "a size is wanted here, this is %s", kindOf(value))
+			return bad(form, "expected a size, found %s", kindOf(value))
 		}
 		if n < uint64(least) {
-			return bad("leave the key out for the default", "less than the least possible, %s", FormatSize(uint64(least)))
+			return bad("omit the key to use the default", "must be at least %s", FormatSize(uint64(least)))
 		}
 		if n > uint64(most) {
-			return bad("leave the key out for the default", "more than the greatest possible, %s", FormatSize(uint64(most)))
+			return bad("omit the key to use the default", "must be at most %s", FormatSize(uint64(most)))
 		}
 		*field(c) = int64(n)
 		return nil
@@ -188,7 +188,7 @@ func duration(name string, field func(*Config) *time.Duration, least, most time.
 	return row{name, func(c *Config, value any) error {
 		s, ok := value.(string)
 		if !ok {
-			return bad(form, "a time in quotes is wanted here, this is %s", kindOf(value))
+			return bad(form, "expected a time in quotes, found %s", kindOf(value))
 		}
 		d, err := ParseDuration(s)
 		if err != nil {
@@ -205,7 +205,7 @@ func duration(name string, field func(*Config) *time.Duration, least, most time.
 var portalGroup = row{"group", func(c *Config, value any) error {
 	n, ok := value.(int64)
 	if !ok || n < 1 || n > MaxPortalGroup {
-		return bad("all portals of one node are normally in group 1", "a portal group of a node is a number from 1 to %d", MaxPortalGroup)
+		return bad("all portals of one node are normally in group 1", "the portal group must be a number from 1 to %d", MaxPortalGroup)
 	}
 	last(c.Portals).Group = uint16(n)
 	return nil
@@ -217,7 +217,7 @@ var scale = row{"scale", func(c *Config, value any) error {
 		f, ok = float64(n), true
 	}
 	if !ok || !(f >= leastScale && f <= greatestScale) {
-		return bad("write 1 for the times as they are, 2 for a machine half as fast", "a scale is a number from %v to %v", leastScale, greatestScale)
+		return bad("write 1 for the default timing, or 2 for a machine half as fast", "the scale must be a number from %v to %v", leastScale, greatestScale)
 	}
 	c.Time.Scale = f
 	return nil
@@ -227,12 +227,11 @@ var logLevel = row{"level", func(c *Config, value any) error {
 	const levels = "one of \"debug\", \"info\", \"warn\", \"error\""
 	s, ok := value.(string)
 	if !ok || c.Log.Level.UnmarshalText([]byte(s)) != nil || strings.ContainsAny(s, "+-") {
-		return bad("write "+levels, "no such level")
+		return bad("write "+levels, "unknown log level")
 	}
 	return nil
 }, func(c *Config) any { return strings.ToLower(c.Log.Level.String()) }}
 
-// peers is the row for a list of addresses.
 var peers = row{"peers", func(c *Config, value any) error {
 	const form = "write [\"ADDRESS:PORT\", \"ADDRESS:PORT\"]"
 	list, err := wordList(value, "addresses", form)
@@ -240,7 +239,7 @@ var peers = row{"peers", func(c *Config, value any) error {
 		return err
 	}
 	if len(list) > MaxPeers {
-		return bad("those of a majority of the voters suffice", "more than %d addresses", MaxPeers)
+		return bad("it is enough to list a majority of the voting nodes", "more than %d addresses", MaxPeers)
 	}
 	c.Cluster.Peers = nil
 	for _, s := range list {
@@ -254,34 +253,35 @@ var peers = row{"peers", func(c *Config, value any) error {
 
 func checkFormat(s string) error {
 	if s != "text" && s != "json" {
-		return bad(`write "text" or "json"`, "no such format")
+		return bad(`write "text" or "json"`, "unknown log format")
 	}
 	return nil
 }
 
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$`)
 
-// CheckNodeName checks the name of a node.
 func CheckNodeName(s string) error {
 	if len(s) > longestNodeNameBytes || !nodeName.MatchString(s) {
-		return bad("choose something like \"petal-1\"", "a node name is 1 to %d letters, digits, dots and dashes, with a letter or digit at both ends", longestNodeNameBytes)
+		return bad("choose something like \"petal-1\"",
+			"a node name is 1 to %d letters, digits, dots and dashes, with a letter or digit at both ends", longestNodeNameBytes)
 	}
 	return nil
 }
 
 func checkSite(s string) error {
 	if len(s) > longestNodeNameBytes || !nodeName.MatchString(s) {
-		return bad("choose something like \"rack-7\"", "a site is 1 to %d letters, digits, dots and dashes, with a letter or digit at both ends", longestNodeNameBytes)
+		return bad("choose something like \"rack-7\"",
+			"a site is 1 to %d letters, digits, dots and dashes, with a letter or digit at both ends", longestNodeNameBytes)
 	}
 	return nil
 }
 
 func checkPath(s string) error {
 	if !filepath.IsAbs(s) {
-		return bad("write the whole path, from /", "a relative path would depend on where the daemon is started")
+		return bad("write an absolute path, starting with /", "a relative path would depend on where the daemon is started")
 	}
 	if filepath.Clean(s) == "/" {
-		return bad("give it a directory of its own", "the root directory cannot be used")
+		return bad("use a separate directory", "the root directory cannot be used")
 	}
 	return nil
 }
@@ -292,10 +292,10 @@ func checkListen(s string) error {
 		return bad("write ADDRESS:PORT, such as \"192.0.2.10:3260\" or \"[2001:db8::10]:3260\"", "this is not an address with a port")
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
-		return bad("iSCSI's own port is 3260", "%q is not a port; ports are numbers from 1 to 65535", port)
+		return bad("the standard iSCSI port is 3260", "%q is not a port; ports are numbers from 1 to 65535", port)
 	}
 	if host != "" && net.ParseIP(host) == nil {
-		return bad("write the numeric address, so that starting needs no name service", "%q is not an IP address", host)
+		return bad("write the numeric address, so that the node can start without DNS", "%q is not an IP address", host)
 	}
 	return nil
 }
@@ -311,7 +311,7 @@ func checkReached(s, who string) error {
 		return err
 	}
 	if host, _, _ := net.SplitHostPort(s); host == "" || net.ParseIP(host).IsUnspecified() {
-		return bad("write the address that "+who+" reach", "%s cannot connect to an unspecified address", who)
+		return bad("write the address that "+who+" connect to", "%s cannot connect to an unspecified address", who)
 	}
 	return nil
 }
@@ -322,7 +322,8 @@ var iqn = regexp.MustCompile(`^iqn\.[0-9]{4}-(0[1-9]|1[0-2])\.[a-z0-9]([a-z0-9.-
 // 223 bytes) in the normalized, lower-case form that goes over the wire.
 func CheckIQN(s string) error {
 	if len(s) > 223 || !iqn.MatchString(s) {
-		return bad("a name looks like \"iqn.2026-11.com.example:storage\": a month in which you owned the domain, the domain backwards, then what you like in lower case",
+		return bad("a name looks like \"iqn.2026-11.com.example:storage\": a month in which you owned the domain, "+
+			"the domain in reverse order, then any name in lower case",
 			"this is not an iSCSI qualified name")
 	}
 	return nil

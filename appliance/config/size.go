@@ -15,7 +15,7 @@ const sizeUnits = "kmgtpe"
 
 // ParseSize parses a number of bytes and rounds fractions up. It accepts a plain number ("4096"),
 // powers of 1024 ("10GiB", and "10G" as qemu-img, lvcreate and truncate interpret it) and powers
-// of 1000 ("10GB"). Upper and lower case are equal.
+// of 1000 ("10GB"). Case is ignored.
 func ParseSize(s string) (uint64, error) {
 	text := strings.TrimSpace(s)
 	number := text[:len(text)-len(strings.TrimLeft(text, "0123456789."))]
@@ -28,7 +28,7 @@ func ParseSize(s string) (uint64, error) {
 	unit := strings.TrimSpace(text[len(number):])
 	factor, ok := sizeFactor(strings.ToLower(unit))
 	if !ok && strings.HasPrefix(unit, ",") {
-		return 0, fmt.Errorf("%q is not a size: a fraction has a point, and thousands have nothing between them", s)
+		return 0, fmt.Errorf("%q is not a size: use a decimal point, and no thousands separators", s)
 	} else if !ok {
 		return 0, fmt.Errorf("%q is not a size: unknown unit %q", s, unit)
 	}
@@ -42,7 +42,7 @@ func ParseSize(s string) (uint64, error) {
 		bytes.Add(bytes, big.NewInt(1))
 	}
 	if !bytes.IsUint64() {
-		return 0, fmt.Errorf("%q is beyond 2^64 bytes", s)
+		return 0, fmt.Errorf("%q is too large (the limit is 2^64 bytes)", s)
 	}
 	return bytes.Uint64(), nil
 }
@@ -70,8 +70,8 @@ func sizeFactor(unit string) (int64, bool) {
 	return factor, power > 0
 }
 
-// FormatSize formats n bytes in the greatest unit of 1024 that fits. It adds one decimal if that
-// is useful: "10GiB", "1.5KiB", "301MiB".
+// FormatSize formats n bytes in the largest binary unit that fits, with at most one decimal: "10GiB",
+// "1.5KiB", "301MiB". It equals phrase.CompactSize, which this package must not import.
 func FormatSize(n uint64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 	value, i := float64(n), 0
@@ -92,7 +92,7 @@ func DefaultCache() int64 {
 	if unix.Sysinfo(&info) == nil {
 		total = int64(info.Totalram) * int64(info.Unit)
 	}
-	// In a container the limit of its control group counts, not the memory of the machine.
+	// In a container, the cgroup's limit may be lower than the machine's memory.
 	if text, err := os.ReadFile("/sys/fs/cgroup/memory.max"); err == nil {
 		if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && limit > 0 {
 			total = min(total, limit)

@@ -20,7 +20,8 @@ func TestParseSize(t *testing.T) {
 			t.Errorf("ParseSize(%q) = %d, %v; want %d", c.text, got, err, c.want)
 		}
 	}
-	for _, text := range []string{"", "x", "-1", "-1GiB", "16EiB", "18446744073709551616", "1e3", "1 2", "10Gi B", "1,000", "0x10", "10XB", "1.2.3MiB", "1,5GB", ".", ".5GiB", "1/2", "1i", "1iB", "1bb", "1GBi", "0x1p3", "1_0", "99999999999999999999EiB"} {
+	for _, text := range []string{"", "x", "-1", "-1GiB", "16EiB", "18446744073709551616", "1e3", "1 2", "10Gi B", "1,000", "0x10", "10XB",
+		"1.2.3MiB", "1,5GB", ".", ".5GiB", "1/2", "1i", "1iB", "1bb", "1GBi", "0x1p3", "1_0", "99999999999999999999EiB"} {
 		if n, err := ParseSize(text); err == nil {
 			t.Errorf("ParseSize(%q) = %d, want an error", text, n)
 		}
@@ -28,7 +29,8 @@ func TestParseSize(t *testing.T) {
 }
 
 func TestFormatSize(t *testing.T) {
-	for n, want := range map[uint64]string{0: "0B", 512: "512B", 10 << 30: "10GiB", 1 << 30: "1GiB", 10e9: "9.3GiB", 1536: "1.5KiB", 1 << 62: "4EiB", 1000: "1000B",
+	for n, want := range map[uint64]string{0: "0B", 512: "512B", 10 << 30: "10GiB", 1 << 30: "1GiB", 10e9: "9.3GiB",
+		1536: "1.5KiB", 1 << 62: "4EiB", 1000: "1000B",
 		10000 << 10: "9.8MiB", 1<<30 - 1: "1GiB", 301 << 20: "301MiB", 21 << 29: "10.5GiB", math.MaxUint64: "16EiB"} {
 		if got := FormatSize(n); got != want {
 			t.Errorf("FormatSize(%d) = %q, want %q", n, got, want)
@@ -36,8 +38,8 @@ func TestFormatSize(t *testing.T) {
 	}
 }
 
-// TestOldSizesAreStillTaken checks values like "65G" that are beyond the limits, while "65GB" is
-// not. A petal.toml of the first release meant the latter.
+// TestOldSizesAreStillTaken checks that a value such as "65G" is accepted when 65 GiB exceeds the limit and
+// 65 GB does not. petal 0.1 read it as 65 GB.
 func TestOldSizesAreStillTaken(t *testing.T) {
 	for text, want := range map[string]int64{"65G": 65e9, "65GB": 65e9, "64G": 64 << 30, "1G": 1 << 30, "64GiB": 64 << 30} {
 		c, err := Parse("petal.toml", "[[brick]]\npath = \"/b\"\njournal = \""+text+"\"")

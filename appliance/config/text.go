@@ -24,12 +24,12 @@ func Text(data []byte) (string, error) {
 	case bytes.HasPrefix(data, []byte("\xfe\xff")):
 		order = binary.BigEndian
 	case bytes.IndexByte(data, 0) >= 0:
-		return "", errors.New("this is not text, or UTF-16 without a byte-order mark: save it as UTF-8")
+		return "", errors.New("this is not text, or it is UTF-16 without a byte-order mark: save it as UTF-8")
 	default:
 		return string(data), nil
 	}
 	if len(data)%2 != 0 {
-		return "", errors.New("this is UTF-16 that ends within a character: save it as UTF-8")
+		return "", errors.New("this UTF-16 text ends in the middle of a character: save it as UTF-8")
 	}
 	units := make([]uint16, len(data)/2-1)
 	for i := range units {

@@ -14,25 +14,25 @@ func Words(lists ...string) (words []string) {
 	return words
 }
 
-// invisible reports whether r is white space, or one of the formatting characters that come along
-// with text that is copied from a web page or a mail.
+// invisible reports whether r is white space or a formatting character, such as those in text copied from a
+// web page or an email.
 func invisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
-// wordList returns the words of a list in petal.toml, which is an array of strings or one string.
-// items names the words for an error, and form is the hint.
+// wordList returns the words of a list in petal.toml, which is an array of strings or one string. For errors,
+// items describes the elements and form is the hint.
 func wordList(value any, items, form string) (words []string, err error) {
 	if s, ok := value.(string); ok {
 		return Words(s), nil
 	}
 	list, ok := value.([]any)
 	if !ok {
-		return nil, bad(form, "a list of %s is wanted here, this is %s", items, kindOf(value))
+		return nil, bad(form, "expected a list of %s, found %s", items, kindOf(value))
 	}
 	for i, v := range list {
 		s, _ := v.(string)
 		some := Words(s)
 		if len(some) == 0 {
-			return nil, bad(form, "number %d is empty, or is not in quotes", i+1)
+			return nil, bad(form, "item %d is empty or is not in quotes", i+1)
 		}
 		words = append(words, some...)
 	}

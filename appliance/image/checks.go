@@ -8,7 +8,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// checkParallels refuses an image that ends within its table of blocks.
+// checkParallels rejects an image that is truncated within its block table.
 func checkParallels(f file) error {
 	const headerSize = 64
 	header, err := f.bytesAt(0, headerSize)
@@ -18,7 +18,8 @@ func checkParallels(f file) error {
 	return f.contains(headerSize, 4*uint64(binary.LittleEndian.Uint32(header[32:])))
 }
 
-// checkBochs refuses an image that ends before one of its extents does. qemu-img does not say where they are in the file.
+// checkBochs rejects an image with an extent beyond the end of the file. qemu-img does not report the file
+// offsets of extents.
 func checkBochs(f file) error {
 	const unallocated, maxExtents = 0xffffffff, 1 << 20
 	header, err := f.bytesAt(0, 84)
@@ -47,8 +48,9 @@ type qcowTables struct {
 	zstd                 bool   // the compression of clusters; otherwise deflate
 }
 
-// checkQcow refuses a qcow or qcow2 image whose tables or compressed clusters reach beyond the end of the file, or that
-// keeps its data in another file. qemu-img would open that file even to describe the image.
+// checkQcow rejects a qcow or qcow2 image whose tables or compressed clusters extend beyond the end of the
+// file. It also rejects an image with an external data file, which qemu-img would open even to describe the
+// image.
 func checkQcow(f file) error {
 	const maxL1Entries, maxL2Size = 4 << 20, 2 << 20 // as in QEMU
 	const dataFile, otherCompression, extendedL2 = 1 << 2, 1 << 3, 1 << 4

@@ -16,7 +16,7 @@ const (
 
 // A signature is a sequence of bytes at a fixed offset.
 type signature struct {
-	at    int // inTrailer: at the start of the file's last sector
+	at    int // offset in the file, or inTrailer for the start of the last sector
 	magic string
 }
 
@@ -47,14 +47,13 @@ var formats = []kind{
 
 const unpack = "unpack it first, and import the disk image in it"
 
-// decompress returns the advice for a compressed file.
 func decompress(command string) string {
 	return fmt.Sprintf("unpack it first, or if it contains a raw image, run `%s FILE | petal disk import - NAME`", command)
 }
 
 // containers are the kinds of files that may hold an image, but are not one.
 var containers = []kind{
-	{"a stream of `petal snapshot send`", "", []signature{{0, stream.Magic}}, "`petal snapshot receive` takes it"},
+	{"a stream of `petal snapshot send`", "", []signature{{0, stream.Magic}}, "`petal snapshot receive` imports it"},
 	{"an OVA archive", ".ova", nil, "unpack it with `tar -xf`, and import the .vmdk file in it"},
 	{"an OVF description of a virtual machine", ".ovf", nil, "import the .vmdk file that belongs to it"},
 	{"a file compressed with gzip", ".gz .tgz", []signature{{0, "\x1f\x8b\x08"}}, decompress("gzip -dc")},
@@ -74,7 +73,7 @@ var containers = []kind{
 	{"a VMA archive of Proxmox", ".vma", []signature{{0, "VMA\x00"}}, "unpack it with `vma extract`, and import the raw image in it"},
 }
 
-// asRaw ends the advice about a file that may be a raw image after all.
+// asRaw is appended to the advice about a file that might be a raw image after all.
 const asRaw = "; --format raw takes its bytes as they are"
 
 // refuse returns the refusal of a file that is a container of this kind.
@@ -111,19 +110,20 @@ func find(kinds []kind, ok func(kind) bool) *kind {
 	return nil
 }
 
-// byName returns a test of whether a file name has an extension of a kind.
+// byName returns a predicate that reports whether name has one of a kind's extensions.
 func byName(name string) func(kind) bool {
 	extension := strings.ToLower(filepath.Ext(name))
 	return func(k kind) bool { return slices.Contains(strings.Fields(k.extensions), extension) }
 }
 
-// LooksRaw reports whether a file name suggests neither another format than raw, nor an archive or compression.
+// LooksRaw reports whether a file name has no extension of another image format, an archive or a compressed
+// file.
 func LooksRaw(name string) bool {
 	return find(formats, byName(name)) == nil && find(containers, byName(name)) == nil
 }
 
-// detect returns the format of a file for which the user has named none. The file is an image in another format than
-// raw only if both its name and its contents say so.
+// detect returns the format of a file for which the user has specified none. It returns a format other than
+// raw only if both the name and the contents indicate one.
 func detect(name string, e ends) (string, error) {
 	named, found := find(formats, byName(name)), find(formats, e.match)
 	if strings.HasSuffix(name, "-flat.vmdk") { // a raw extent of VMware

@@ -18,19 +18,16 @@ package image
 
 import "fmt"
 
-// Refusal is the error for a file that cannot be imported as it is.
+// Refusal is the error for a file that cannot be imported in its current form.
 type Refusal struct {
 	Text, Advice string
 	Damaged      bool // the file is of the right kind, but damaged or incomplete
 }
 
-// Error names the file and says what is wrong with it.
 func (e *Refusal) Error() string { return e.Text }
 
-// Hint says what to do about the error.
 func (e *Refusal) Hint() string { return e.Advice }
 
-// damaged returns the refusal of a damaged file.
 func damaged(name, format string, args ...any) error {
 	return &Refusal{Damaged: true, Text: name + " is damaged or incomplete: " + fmt.Sprintf(format, args...),
 		Advice: "copy or download it again; `qemu-img check` shows details and can repair some formats"}

@@ -42,7 +42,7 @@ func qemuImg(t testing.TB, args ...string) {
 	}
 }
 
-// saved writes a new file in a directory of its own, whose name has a comma.
+// saved writes a file in a new directory whose name contains a comma.
 func saved(t testing.TB, name string, contents []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "a,b", name)
@@ -98,7 +98,8 @@ func wantRefusal(t *testing.T, err error, text string) {
 	}
 }
 
-// Every format that qemu-img writes is imported. Wherever its file is cut off, it is refused or still gives the right disk.
+// TestFormats checks that every format that qemu-img writes is imported, and that a truncated file is either
+// rejected or still yields the right disk.
 func TestFormats(t *testing.T) {
 	disk, cuts := sample(), 3
 	if os.Getenv("PETAL_SOAK") != "" {
@@ -150,7 +151,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// qemu-img reads these formats but does not write them, so the test builds images of one block.
+// TestReadOnlyFormats checks the formats that qemu-img cannot write, with one-block images built by hand.
 func TestReadOnlyFormats(t *testing.T) {
 	disk := sample()[:4096]
 	var packed bytes.Buffer
@@ -182,7 +183,8 @@ func TestReadOnlyFormats(t *testing.T) {
 	}
 }
 
-// A qcow2 image that ends within a table looks to qemu-img like one in which nothing was written there.
+// TestCutInTable checks that a qcow2 image truncated within a table is rejected. qemu-img would treat the
+// missing entries as unwritten.
 func TestCutInTable(t *testing.T) {
 	disk := make([]byte, 4<<20)
 	disk[3<<20] = 1
@@ -239,7 +241,7 @@ func TestOtherFilesAreRefused(t *testing.T) {
 	wantRefusal(t, err, "only an extent")
 }
 
-// The contents of a file never decide its format alone.
+// TestLookalikes checks that the contents of a file alone never decide its format.
 func TestLookalikes(t *testing.T) {
 	at := func(offset int, magic string) []byte {
 		disk := make([]byte, 8192)
@@ -306,7 +308,7 @@ func TestFileThatChanges(t *testing.T) {
 	}
 }
 
-// The parsers that run before qemu-img never panic.
+// FuzzChecks checks that the parsers that run before qemu-img never panic.
 func FuzzChecks(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "d")
 	qemuImg(f, "create", "-f", "qcow2", "-o", "cluster_size=512", path, "64K")

@@ -26,8 +26,9 @@ type nbdRequest struct {
 	Length         uint32
 }
 
-// serveNBD offers an empty disk that can only be written, in ascending order, and passes the data on. It returns nil
-// when the client leaves, for whatever reason: the client's exit status tells whether it has written everything.
+// serveNBD serves an empty, write-only disk and forwards the writes, which must be in ascending order. It
+// returns nil when the client disconnects for any reason; the client's exit status shows whether it wrote
+// everything.
 func serveNBD(conn io.ReadWriter, to io.WriterAt, size uint64) error {
 	be := binary.BigEndian
 	greeting := be.AppendUint32(be.AppendUint64([]byte(nbdGreeting), size), nbdFlags)

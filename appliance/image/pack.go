@@ -9,9 +9,10 @@ import (
 	"petal/appliance/stream"
 )
 
-// WriteStream copies the source and writes it as a stream with the header h, in which it sets the size. If h has no
-// block size, it is that of the source; for a source without one it is 4096 if the disk has a GUID partition table for
-// such blocks, and otherwise 512. The last block is filled with zeros. After an error the stream has no end.
+// WriteStream writes the source as a stream with header h, and sets the size in the header. If h has no block
+// size, the source's is used. If the source has none either, the block size is 4096 for a disk with a GUID
+// partition table for that size, and otherwise 512. The last block is padded with zeros. After an error the
+// stream has no end frame.
 func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header) error {
 	if h.BlockSize == 0 && (s.BlockSize == 512 || s.BlockSize == 4096) {
 		h.BlockSize = s.BlockSize
@@ -30,7 +31,8 @@ func (s *Source) WriteStream(ctx context.Context, to io.Writer, h stream.Header)
 	return p.w.EndAt(p.size())
 }
 
-// keepAlive is the longest time for which a packer writes nothing while it reads zeros. A node gives up on a silent sender.
+// keepAlive is the longest time that a packer stays silent while it reads zeros, because a node disconnects
+// an idle sender.
 const keepAlive = 10 * time.Second
 
 // packer turns ascending writes into a stream. It begins the stream when it has seen the start of the disk.
@@ -45,7 +47,7 @@ type packer struct {
 	sent   time.Time // when the last frame was written
 }
 
-// size returns the size of the disk in whole blocks, or 0 while it is unknown.
+// size returns the size of the disk in bytes, rounded up to whole blocks, or 0 while it is unknown.
 func (p *packer) size() uint64 {
 	block := uint64(p.h.BlockSize)
 	return (p.h.Size + block - 1) / block * block
@@ -71,7 +73,7 @@ func (p *packer) WriteAt(b []byte, offset int64) (int, error) {
 	return len(b), nil
 }
 
-// flush writes what is not zero in the window, and clears it.
+// flush writes the non-zero parts of the window and clears it.
 func (p *packer) flush() (err error) {
 	if p.w == nil {
 		if p.h.BlockSize == 0 {

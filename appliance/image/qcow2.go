@@ -21,19 +21,20 @@ const (
 //
 //	header | data, second-level table | data, second-level table | ... | first-level table | reference counts | their table
 //
-// The header is written last, so an image that was cut short is not recognized as one.
+// The header is written last, so an image that is incomplete is not recognized as qcow2.
 type qcow2 struct {
 	to   Medium
 	size uint64
-	end  uint64 // of the clusters that are written
+	end  uint64 // file offset after the last written cluster
 
 	l1, l2  []byte
-	cluster []byte // the data that is being collected
-	index   uint64 // of that cluster on the disk
-	started bool   // there is such a cluster
+	cluster []byte // the cluster being filled
+	index   uint64 // index of that cluster on the disk
+	started bool   // cluster and index are valid
 }
 
-// NewQcow2 returns a writer of a qcow2 image of a disk of size bytes. It erases the start of the medium at once.
+// NewQcow2 returns a writer for a qcow2 image of a disk of size bytes. It erases the start of the medium
+// immediately.
 func NewQcow2(to Medium, size uint64) (Writer, error) {
 	if size > maxQcow2Size {
 		return nil, fmt.Errorf("a qcow2 image holds at most 2 PiB, and the disk has %d bytes", size)
@@ -45,7 +46,7 @@ func NewQcow2(to Medium, size uint64) (Writer, error) {
 
 func divideUp(a, b uint64) uint64 { return (a + b - 1) / b }
 
-// add appends b to the image, filled up to whole clusters, and returns its offset.
+// add appends b to the image, padded to whole clusters, and returns its offset.
 func (q *qcow2) add(b []byte) (uint64, error) {
 	at := q.end
 	b = append(b, zeros[:-len(b)&(clusterSize-1)]...)
@@ -69,7 +70,7 @@ func (q *qcow2) Write(offset uint64, data []byte) error {
 	return nil
 }
 
-// flush writes the cluster that has been collected, and then its second-level table if that is complete.
+// flush writes the current cluster and, if tableToo is set, its second-level table.
 func (q *qcow2) flush(tableToo bool) error {
 	if !q.started {
 		return nil

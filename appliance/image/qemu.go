@@ -15,8 +15,8 @@ import (
 	"syscall"
 )
 
-// ErrNoQemu is the error for an image that only qemu-img can read, if that is not installed.
-var ErrNoQemu = errors.New("qemu-img is not installed, which petal needs to read this format")
+// ErrNoQemu is returned if an image needs qemu-img and qemu-img is not installed.
+var ErrNoQemu = errors.New("qemu-img is not installed, and petal needs it to read this format")
 
 // qemuImage is an image as qemu-img opens it.
 type qemuImage struct {
@@ -24,8 +24,8 @@ type qemuImage struct {
 	options string // for --image-opts
 }
 
-// path returns the absolute name of the file, without symbolic links. Names such as /dev/stdin mean another file in a
-// child process.
+// path returns the absolute path of the file with symbolic links resolved, because a name such as /dev/stdin
+// refers to a different file in a child process.
 func (f file) path() (string, error) {
 	path, err := filepath.EvalSymlinks(f.Name())
 	if err != nil {
@@ -39,7 +39,7 @@ func newQemuImage(f file, options string) (qemuImage, error) {
 	return qemuImage{f, options + ",file.filename=" + strings.ReplaceAll(path, ",", ",,")}, err
 }
 
-// openWithQemu checks an image and returns its contents. oneFile says that all of its data is in f.
+// openWithQemu checks an image and returns its contents. oneFile means that all of the image's data is in f.
 func openWithQemu(ctx context.Context, f file, options string, oneFile bool) (*Source, error) {
 	q, err := newQemuImage(f, options)
 	if err != nil {
@@ -99,7 +99,8 @@ func (f *firstBytes) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// inspect returns the size of the disk in the image. It refuses images that cannot be read by themselves.
+// inspect returns the size of the disk in the image. It rejects images that are encrypted, empty or have a
+// backing file.
 func (q qemuImage) inspect(ctx context.Context) (uint64, error) {
 	var out bytes.Buffer
 	if err := q.run(ctx, func(cmd *exec.Cmd) { cmd.Stdout = &out }, "info", "--output=json"); err != nil {
@@ -155,7 +156,7 @@ func (q qemuImage) checkRanges(list *json.Decoder) error {
 	return err
 }
 
-// convert has qemu-img write the contents of the image, in order, to an NBD server in this process.
+// convert makes qemu-img write the contents of the image, in order, to an NBD server in this process.
 func (q qemuImage) convert(ctx context.Context, to io.WriterAt, size uint64) error {
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {

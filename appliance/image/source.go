@@ -21,9 +21,9 @@ type Source struct {
 	Copy func(ctx context.Context, to io.WriterAt) error
 }
 
-// Open returns the contents of a regular file or a block device. name is what the user calls the file. format is one of
-// [Formats], or empty to choose by name and contents. f must stay open until the source is copied. A file that cannot be
-// imported gives a *Refusal, here or from Copy.
+// Open returns the contents of a regular file or a block device. name is used in messages. format is one of
+// [Formats], or empty to detect it from the name and contents. f must stay open until the source is copied.
+// If the file cannot be imported, Open or Copy returns a *Refusal.
 func Open(ctx context.Context, f *os.File, name, format string) (*Source, error) {
 	before, err := f.Stat()
 	if err != nil {
@@ -108,7 +108,7 @@ func (f file) detect() (string, error) {
 	return detect(f.name, ends{head, trailer})
 }
 
-// open checks the image for what qemu-img would overlook, and returns its contents.
+// open runs the checks that qemu-img lacks and returns the contents of the image.
 func (f file) open(ctx context.Context, format string) (*Source, error) {
 	var err error
 	switch format {
@@ -140,15 +140,15 @@ func (f file) raw(size uint64) *Source {
 		switch {
 		case errors.Is(err, unix.ENXIO):
 			return size
-		case err != nil: // this file system cannot tell
+		case err != nil: // the file system does not report holes
 			return offset
 		}
 		return max(offset, uint64(at)&^4095)
 	})
 }
 
-// FromReaderAt returns size bytes of raw data as a source. nextData returns the first offset, from its argument on, at
-// which there may be something else than zeros.
+// FromReaderAt returns size bytes of raw data as a source. nextData returns the first offset at or after its
+// argument that may hold non-zero data.
 func FromReaderAt(r io.ReaderAt, size uint64, nextData func(offset uint64) uint64) *Source {
 	return &Source{Size: size, Copy: func(ctx context.Context, to io.WriterAt) error {
 		buf := make([]byte, stream.MaxData)
@@ -166,8 +166,8 @@ func FromReaderAt(r io.ReaderAt, size uint64, nextData func(offset uint64) uint6
 	}}
 }
 
-// FromPipe returns raw data that can only be read in order. If size is not 0, the pipe must deliver exactly so many
-// bytes. If format is empty, data that looks like another format is refused.
+// FromPipe returns a source for raw data that can only be read sequentially. If size is not 0, the pipe must
+// deliver exactly size bytes. If format is empty, data that looks like another format is rejected.
 func FromPipe(r io.Reader, name, format string, size uint64) (*Source, error) {
 	const onlyRaw = "save it to a file and import that: only raw data can come from a pipe"
 	if format != "" && format != "raw" {

@@ -9,8 +9,9 @@ import (
 // vhdCookie begins the footer of a VHD image, which is its last sector. A dynamic image also starts with a copy.
 const vhdCookie = "conectix"
 
-// openVHD reads a fixed image directly. qemu-img would take a footer in the guest's first sector for the real one, and
-// it reads a differencing image as if it had no parent.
+// openVHD opens a VHD image. It reads a fixed image directly, because qemu-img would mistake a footer in the
+// guest's first sector for the real one. It rejects a differencing image, which qemu-img would read as if it
+// had no parent.
 func openVHD(ctx context.Context, f file) (*Source, error) {
 	const fixed, differencing = 2, 4
 	footer, err := f.bytesAt(f.size-min(f.size, sectorSize), sectorSize)
@@ -85,7 +86,8 @@ func vhdxItem(f file, guid string) (uint64, error) {
 
 const vhdxRegionTable = 192 << 10 // its offset in the file
 
-// checkVHDX refuses an image that ends before one of its blocks does. qemu-img does not say where they are in the file.
+// checkVHDX rejects an image with a block beyond the end of the file. qemu-img does not report the file
+// offsets of blocks.
 func checkVHDX(f file) error {
 	const hasParent, present, minBlock, maxBlock, maxSize = 1 << 33, 6, 1 << 20, 256 << 20, 64 << 40
 	parameters, err1 := vhdxItem(f, vhdxParameters)
@@ -98,7 +100,7 @@ func checkVHDX(f file) error {
 	case parameters&hasParent != 0:
 		return differencingDisk(f)
 	case block < minBlock || block > maxBlock || size > maxSize:
-		return damaged(f.name, "it has blocks of %d bytes, and a size of %d", block, size)
+		return damaged(f.name, "its block size (%d bytes) or disk size (%d bytes) is invalid", block, size)
 	}
 	// Each run of entries for 4 GiB of the disk is followed by one entry for a bitmap.
 	perRun, table := 4<<30/block, binary.LittleEndian.Uint64(region)

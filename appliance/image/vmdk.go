@@ -49,8 +49,8 @@ func openVMDK(ctx context.Context, f file) (*Source, error) {
 	return openWithQemu(ctx, f, "driver=vmdk", false)
 }
 
-// isSparseVMDK reports whether a file has the header of a sparse extent. With a capacity of zero, qemu-img would follow
-// the descriptor inside the file to other files, so that is refused.
+// isSparseVMDK reports whether a file has the header of a sparse extent. It rejects a capacity of zero, with
+// which qemu-img would follow the embedded descriptor to other files.
 func isSparseVMDK(f file) (bool, error) {
 	header, err := f.bytesAt(0, 20)
 	if err != nil {
@@ -62,7 +62,8 @@ func isSparseVMDK(f file) (bool, error) {
 	return string(header[:4]) == "KDMV" || string(header[:4]) == "COWD", nil
 }
 
-// checkNotExtent refuses a sparse file without a descriptor of its own. It is only one part of a disk.
+// checkNotExtent rejects a sparse file without an embedded descriptor, because such a file is only one part
+// of a disk.
 func checkNotExtent(f file) error {
 	header, err := f.bytesAt(0, 36)
 	if err != nil {
@@ -134,8 +135,8 @@ func (x vmdkExtent) check(descriptor, dir string) error {
 	return checkSparseExtent(f)
 }
 
-// checkSparseExtent refuses an extent that ends before one of its tables or grains does. qemu-img cannot open an extent
-// by itself, and the map of the whole image does not say in which file a grain is.
+// checkSparseExtent rejects an extent with a table or grain beyond the end of the file. qemu-img cannot open
+// a single extent, and its map of the whole image does not show which file holds a grain.
 func checkSparseExtent(f file) error {
 	const compressed, perTable, maxGrain, maxTables = 1 << 16, 512, 1 << 21, 1 << 22
 	header, err := f.bytesAt(0, 64)

@@ -2,9 +2,9 @@ package image
 
 import "io"
 
-// Writer writes the contents of a disk as an image. It may be used by one goroutine at a time.
+// Writer writes the contents of a disk as an image. It is not safe for concurrent use.
 type Writer interface {
-	// Write adds data that lies after all earlier data. What is left out is zeros.
+	// Write adds data that lies after all earlier data. Skipped ranges read as zeros.
 	Write(offset uint64, data []byte) error
 	// Finish completes the image. Until it has succeeded the image is not valid.
 	Finish() error
@@ -19,7 +19,7 @@ type Medium interface {
 
 var zeros [1 << 20]byte
 
-// sequential writes a raw image to something that cannot seek.
+// sequential writes a raw image to a destination that cannot seek.
 type sequential struct {
 	to       io.Writer
 	at, size uint64
@@ -45,18 +45,18 @@ func (s *sequential) Write(offset uint64, data []byte) error {
 
 func (s *sequential) Finish() error { return s.Write(s.size, nil) }
 
-// raw writes a raw image. It holds back the start of the disk, which has the partition table and the signatures of file
-// systems, until the rest is durable. So an image that was cut short is not recognized as a disk.
+// raw writes a raw image. It holds back the start of the disk, with the partition table and file system
+// signatures, until the rest is durable, so that an incomplete image is not mistaken for a valid disk.
 type raw struct {
 	to    Medium
 	start []byte
 	held  [][2]uint64 // the ranges of start that hold data
-	rest  Writer      // for all that lies after start; nil if zeros need not be written
+	rest  Writer      // writes everything after start; nil if zeros need not be written
 	size  uint64
 }
 
 // NewRaw returns a writer of a raw image of size bytes. If empty is true, the medium is an empty file, in which zeros
-// become holes. Otherwise every byte is written, and the start of the medium is erased at once.
+// become holes. Otherwise every byte is written, and the start of the medium is erased immediately.
 func NewRaw(to Medium, size uint64, empty bool) (Writer, error) {
 	r := &raw{to: to, start: make([]byte, min(size, uint64(len(zeros)))), size: size}
 	if empty {

@@ -8,7 +8,8 @@ import (
 	"petal/appliance/stream"
 )
 
-// The images are right, and are not recognizable until they are complete. The disk needs several tables of qcow2.
+// TestWriters checks that images are correct, and not recognizable until they are complete. The disk is large
+// enough to need several qcow2 tables.
 func TestWriters(t *testing.T) {
 	data := sample()
 	for _, c := range []struct {

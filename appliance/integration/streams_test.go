@@ -52,7 +52,8 @@ func TestStreamCutShort(t *testing.T) {
 	}
 	bad := bytes.Clone(whole)
 	bad[len(bad)-1<<20] ^= 1
-	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(bad)); err == nil || !regexp.MustCompile(`^far@monday is damaged at byte \d+, which is for offset \d+ of the disk`).MatchString(err.Error()) {
+	if _, err := n.client().Receive(ctx, "near", api.Receive{}, bytes.NewReader(bad)); err == nil ||
+		!regexp.MustCompile(`^far@monday is damaged at byte \d+ \(offset \d+ of the disk\)`).MatchString(err.Error()) {
 		t.Errorf("a flipped bit: %v", err)
 	}
 	reached, err := n.client().Reached(ctx, "near", api.Reached{ID: "7"})

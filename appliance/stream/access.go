@@ -7,8 +7,8 @@ type Access struct {
 	Initiators []string       `json:"initiators,omitempty"` // empty: all
 	Subnets    []netip.Prefix `json:"subnets,omitempty"`    // empty: all
 
-	// Accounts are keyed by initiator; "" is the account of all others. Only streams that a replication
-	// sends over TLS have them.
+	// Accounts are keyed by initiator; "" is the default account. Only streams that replication sends over
+	// TLS include them.
 	Accounts map[string]Account `json:"accounts,omitempty"`
 
 	// Closed means that the disk has rules which the stream does not carry, or that no initiator has access.

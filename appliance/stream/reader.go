@@ -10,22 +10,22 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Reader reads a stream, and checks it. It may be used by one goroutine at a time.
+// Reader reads and verifies a stream. It is not safe for concurrent use.
 type Reader struct {
 	r      io.Reader
 	Header Header
-	first  Frame // the header's, with the prefix
+	first  Frame // the header frame, including the stream's prefix
 	given  bool
 	at     int64
-	next   uint64 // the first offset on the disk that may come
+	next   uint64 // lowest disk offset that the next frame may have
 	ended  bool
 }
 
-// Frame is a part of a stream. Any number of goroutines may use it.
+// Frame is one frame of a stream. It is safe for concurrent use.
 type Frame struct {
-	// Raw is what it takes in the stream: all of them, one after the other, are the stream.
+	// Raw is the encoded frame. Concatenating Raw of all frames reproduces the stream.
 	Raw    []byte
-	Offset uint64 // where it begins on the disk; in the last one the disk's size
+	Offset uint64 // disk offset of the first extent; in the last frame, the size of the disk
 	Last   bool
 
 	header *Header
@@ -33,8 +33,8 @@ type Frame struct {
 	body   []byte
 }
 
-// NewReader reads until the stream has said what it holds. The error is ErrNoStream,
-// ErrNewer, a *Damage, or that of r.
+// NewReader reads the stream up to the end of its header. The error is ErrNoStream, ErrNewer, a *Damage, or
+// an error from r.
 func NewReader(r io.Reader) (*Reader, error) {
 	prefix := make([]byte, prefixSize)
 	if _, err := io.ReadFull(r, prefix); err == io.EOF || err == io.ErrUnexpectedEOF {
@@ -56,7 +56,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		return nil, err
 	}
 	if k != kindHeader {
-		return nil, s.damage(f.at, 0, "it does not begin with what it holds")
+		return nil, s.damage(f.at, 0, "the header is missing")
 	}
 	if err := json.Unmarshal(f.body, &s.Header); err != nil {
 		return nil, s.damage(f.at, 0, err.Error())
@@ -65,7 +65,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		s.Header.Size = uint64(MaxUnsized)
 	}
 	if h := s.Header; h.Size == 0 || h.Size > 1<<63 || h.BlockSize != 512 && h.BlockSize != 4096 || h.Size%uint64(h.BlockSize) != 0 {
-		return nil, s.damage(f.at, 0, fmt.Sprintf("there is no disk of %d bytes with blocks of %d", h.Size, h.BlockSize))
+		return nil, s.damage(f.at, 0, fmt.Sprintf("the header has an invalid disk size (%d bytes) or block size (%d)", h.Size, h.BlockSize))
 	}
 	f.Raw = append(prefix, f.Raw...)
 	s.first = f
@@ -80,8 +80,8 @@ func (s *Reader) damage(at int64, offset uint64, what string) error {
 	return &Damage{Of: of, At: at, Disk: offset, What: what}
 }
 
-// Next returns the next frame, the header's first. After the last one the error is io.EOF. A
-// stream that ends before its end is a *Damage.
+// Next returns the next frame, starting with the header frame, and io.EOF after the last one. A truncated
+// stream results in a *Damage.
 func (s *Reader) Next() (Frame, error) {
 	if !s.given {
 		s.given = true
@@ -97,22 +97,23 @@ func (s *Reader) Next() (Frame, error) {
 	case k == kindEnd && s.mayEndAt(f.Offset) && len(f.body) == 0:
 		s.ended, s.next, f.Last = true, f.Offset, true
 	case k != kindExtents:
-		return Frame{}, s.damage(f.at, f.Offset, fmt.Sprintf("a part of kind %d does not belong here", k))
+		return Frame{}, s.damage(f.at, f.Offset, fmt.Sprintf("unexpected frame of kind %d", k))
 	case f.Offset < s.next || f.Offset >= s.Header.Size:
-		return Frame{}, s.damage(f.at, f.Offset, "it is for another place on the disk")
+		return Frame{}, s.damage(f.at, f.Offset, "the frame is out of order or beyond the end of the disk")
 	default:
 		s.next = f.Offset + 1
 	}
 	return f, nil
 }
 
-// mayEndAt reports whether the disk can have the size that the end of the stream names.
+// mayEndAt reports whether size is a valid disk size for the end frame.
 func (s *Reader) mayEndAt(size uint64) bool {
 	h := s.Header
 	return size == h.Size || h.Unsized && size < h.Size && size >= max(s.next, 1) && size%uint64(h.BlockSize) == 0
 }
 
-// Size returns the size of the disk in bytes. Of a stream that is Unsized, it is only right after the last frame.
+// Size returns the size of the disk in bytes. For an Unsized stream the result is valid only after the last
+// frame.
 func (s *Reader) Size() uint64 {
 	if s.ended {
 		return s.next
@@ -120,7 +121,7 @@ func (s *Reader) Size() uint64 {
 	return s.Header.Size
 }
 
-// frame reads a frame and checks its sums.
+// frame reads a frame and verifies its checksums.
 func (s *Reader) frame() (kind, Frame, error) {
 	f := Frame{header: &s.Header, at: s.at}
 	head := make([]byte, frameSize)
@@ -130,11 +131,11 @@ func (s *Reader) frame() (kind, Frame, error) {
 	length := binary.LittleEndian.Uint32(head[4:])
 	switch {
 	case sum(head[:28]) != binary.LittleEndian.Uint32(head[28:]):
-		return 0, f, s.damage(s.at, s.next, "what it says of itself does not match its checksum")
+		return 0, f, s.damage(s.at, s.next, "the frame header does not match its checksum")
 	case binary.LittleEndian.Uint64(head[8:]) != uint64(s.at):
-		return 0, f, s.damage(s.at, s.next, "something is missing before it, or too much")
+		return 0, f, s.damage(s.at, s.next, "data is missing or was inserted before this point")
 	case length > maxBody:
-		return 0, f, s.damage(s.at, s.next, fmt.Sprintf("it has %d bytes, and may have %d", length, maxBody))
+		return 0, f, s.damage(s.at, s.next, fmt.Sprintf("the frame is too large (%d bytes; the limit is %d)", length, maxBody))
 	}
 	f.Offset = binary.LittleEndian.Uint64(head[16:])
 	f.Raw = append(make([]byte, 0, frameSize+length), head...)[:frameSize+length]
@@ -143,7 +144,7 @@ func (s *Reader) frame() (kind, Frame, error) {
 		return 0, f, err
 	}
 	if sum(f.body) != binary.LittleEndian.Uint32(head[24:]) {
-		return 0, f, s.damage(f.at, f.Offset, "its contents do not match their checksum")
+		return 0, f, s.damage(f.at, f.Offset, "the data does not match its checksum")
 	}
 	s.at += int64(len(f.Raw))
 	return kind(binary.LittleEndian.Uint32(head)), f, nil
@@ -152,7 +153,7 @@ func (s *Reader) frame() (kind, Frame, error) {
 func (s *Reader) fill(b []byte, f Frame) error {
 	_, err := io.ReadFull(s.r, b)
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		return s.damage(f.at, f.Offset, "the stream ends here, before its end")
+		return s.damage(f.at, f.Offset, "the stream is truncated")
 	}
 	return err
 }
@@ -161,7 +162,7 @@ var decoder = sync.OnceValue(func() *zstd.Decoder {
 	return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true), zstd.WithDecoderMaxWindow(maxPlain)))
 })
 
-// Extents unpacks what a frame holds: none in the first and the last.
+// Extents decompresses the extents of a frame. The header and end frames have none.
 func (f Frame) Extents() ([]Extent, error) {
 	if f.Last || f.at == prefixSize {
 		return nil, nil
@@ -171,12 +172,12 @@ func (f Frame) Extents() ([]Extent, error) {
 	}
 	plain, err := decoder().DecodeAll(f.body, make([]byte, 0, maxPlain))
 	if err != nil {
-		return bad("its contents can't be unpacked: " + err.Error())
+		return bad("the data cannot be decompressed: " + err.Error())
 	}
 	var list []Extent
 	for at := f.Offset; len(plain) > 0; {
 		if len(plain) < 16 || len(list) == MaxExtents {
-			return bad("its list of extents makes no sense")
+			return bad("the list of extents is invalid")
 		}
 		length := binary.LittleEndian.Uint64(plain[8:])
 		x := Extent{Offset: binary.LittleEndian.Uint64(plain), Length: length &^ zeros}
@@ -185,9 +186,9 @@ func (f Frame) Extents() ([]Extent, error) {
 		switch {
 		case x.Offset < at || len(list) == 0 && x.Offset != at || x.Length == 0 || x.Offset > f.header.Size || x.Length > f.header.Size-x.Offset,
 			x.Offset%block != 0 || x.Length%block != 0:
-			return bad(fmt.Sprintf("an extent of %d bytes at offset %d does not belong here", x.Length, x.Offset))
+			return bad(fmt.Sprintf("invalid extent of %d bytes at offset %d", x.Length, x.Offset))
 		case length&zeros == 0 && x.Length > uint64(len(plain)):
-			return bad("its data are cut short")
+			return bad("the data of an extent is truncated")
 		case length&zeros == 0:
 			x.Data, plain = plain[:x.Length:x.Length], plain[x.Length:]
 		}
@@ -195,7 +196,7 @@ func (f Frame) Extents() ([]Extent, error) {
 		list = append(list, x)
 	}
 	if len(list) == 0 {
-		return bad("it is empty")
+		return bad("the frame has no extents")
 	}
 	return list, nil
 }

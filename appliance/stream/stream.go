@@ -15,24 +15,22 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Version is what this release writes. It reads these:
-//
-//	1  the first
+// Version is the format version that Writer writes, and the newest that Reader accepts.
 const Version = 1
 
-// Magic is how every stream begins.
+// Magic is the signature at the start of every stream.
 const Magic = "PETALDSK"
 
 const (
 	prefixSize = 16
 	frameSize  = 32
-	zeros      = 1 << 63 // in an extent's length
+	zeros      = 1 << 63 // flag in an extent's length: the extent is all zeros
 
-	maxPlain = MaxData + 16*MaxExtents // bytes of a frame's body, unpacked
-	maxBody  = 2 * MaxData             // and as it is stored
+	maxPlain = MaxData + 16*MaxExtents // size limit of a frame's body, decompressed
+	maxBody  = 2 * MaxData             // size limit of a frame's body as stored
 )
 
-// MaxData is how many bytes of data, and how many extents, one frame may take.
+// Limits on the bytes of data and the number of extents in one frame.
 const (
 	MaxData    = 1 << 20
 	MaxExtents = 4096
@@ -46,29 +44,29 @@ const (
 	kindEnd     kind = 3
 )
 
-// Header says what a stream holds.
+// Header describes the contents of a stream.
 type Header struct {
 	Disk      string    `json:"disk"`
 	Snapshot  string    `json:"snapshot"`
-	ID        string    `json:"id"` // of these contents; no others have it
+	ID        string    `json:"id"` // uniquely identifies the snapshot's contents
 	Size      uint64    `json:"size"`
 	BlockSize int       `json:"block_size"`
-	Created   time.Time `json:"created"`            // the snapshot
-	Since     string    `json:"since,omitempty"`    // the snapshot that it builds on; empty: it is all there
-	SinceID   string    `json:"since_id,omitempty"` // of that
-	Cut       string    `json:"cut,omitempty"`      // other snapshots of the same moment have the same
-	From      uint64    `json:"from,omitempty"`     // what lies before it has come with an earlier stream
+	Created   time.Time `json:"created"`            // when the snapshot was taken
+	Since     string    `json:"since,omitempty"`    // base snapshot of an incremental stream; empty for a full one
+	SinceID   string    `json:"since_id,omitempty"` // ID of the base snapshot
+	Cut       string    `json:"cut,omitempty"`      // shared by snapshots that were taken together
+	From      uint64    `json:"from,omitempty"`     // disk offset at which this stream resumes an interrupted one
 	Access    *Access   `json:"access,omitempty"`   // nil: the disk has no access rules
 
-	// Unsized says that only the end of the stream tells the size. A Writer needs Size to be 0 then, which makes
-	// earlier releases refuse the stream at once. A Reader sets Size to MaxUnsized.
+	// Unsized means that only the end frame has the size of the disk. A Writer then needs Size to be 0, which
+	// makes older versions of petal reject the stream immediately. A Reader sets Size to MaxUnsized.
 	Unsized bool `json:"unsized,omitempty"`
 }
 
-// MaxUnsized is the greatest size, in bytes, of a disk in a stream that is Unsized.
+// MaxUnsized is the size limit, in bytes, of the disk in an Unsized stream.
 const MaxUnsized int64 = 1 << 50
 
-// String names what it holds as people do.
+// String names the contents, such as "data@monday since sunday".
 func (h Header) String() string {
 	text := h.Disk
 	if h.Snapshot != "" {
@@ -80,53 +78,51 @@ func (h Header) String() string {
 	return text
 }
 
-// Extent is a part of a disk and what it holds.
+// Extent is a range of a disk with its contents.
 type Extent struct {
 	Offset, Length uint64 // bytes
 	Data           []byte // nil: zeros
 }
 
-// Damage says that a stream is not as it was written.
+// Damage is the error for a corrupt or truncated stream.
 type Damage struct {
-	Of   string // what it should hold, as far as that is known
-	At   int64  // where the damaged frame begins in the stream
-	Disk uint64 // where its contents begin on the disk
+	Of   string // name of the stream's contents, if known
+	At   int64  // offset of the damaged frame in the stream
+	Disk uint64 // disk offset of the frame's contents
 	What string
 }
 
-// Error names what is damaged, and where.
 func (e *Damage) Error() string {
 	of := e.Of
 	if of == "" {
 		of = "the stream"
 	}
 	if e.Disk > 0 {
-		return fmt.Sprintf("%s is damaged at byte %d, which is for offset %d of the disk: %s", of, e.At, e.Disk, e.What)
+		return fmt.Sprintf("%s is damaged at byte %d (offset %d of the disk): %s", of, e.At, e.Disk, e.What)
 	}
 	return fmt.Sprintf("%s is damaged at byte %d: %s", of, e.At, e.What)
 }
 
-// Hint says what to do about it.
-func (e *Damage) Hint() string { return "take another copy of it, or send the snapshot again" }
+func (e *Damage) Hint() string { return "use another copy of the stream, or send the snapshot again" }
 
-// Errors of what is no stream that this release can read.
+// Errors for input that this version of petal cannot read.
 var (
-	ErrNoStream = errors.New("this is no stream of `petal snapshot send`")
-	ErrNewer    = errors.New("a newer release of petal has written this stream: upgrade this one")
+	ErrNoStream = errors.New("this is not a stream from `petal snapshot send`")
+	ErrNewer    = errors.New("this stream was written by a newer version of petal: upgrade petal to read it")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func sum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// Writer writes a stream. It may be used by one goroutine at a time.
+// Writer writes a stream. It is not safe for concurrent use.
 type Writer struct {
 	w    io.Writer
 	at   uint64
 	size uint64
 }
 
-// NewWriter begins a stream.
+// NewWriter writes the prefix and the header frame of a stream to w.
 func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	prefix := binary.LittleEndian.AppendUint32([]byte(Magic), Version)
 	prefix = binary.LittleEndian.AppendUint32(prefix, sum(prefix))
@@ -157,16 +153,17 @@ func (w *Writer) frame(k kind, offset uint64, body []byte) error {
 	return err
 }
 
-// Add appends a frame that Pack has made.
+// Add appends a frame of extents.
 func (w *Writer) Add(p Packed) error { return w.frame(kindExtents, p.offset, p.body) }
 
-// End says that the stream is whole. It does not close what it was written to.
+// End writes the end frame, which marks the stream as complete. It does not close the underlying writer.
 func (w *Writer) End() error { return w.EndAt(w.size) }
 
-// EndAt is End with the size of the disk in bytes, which must be that of the header unless the stream is Unsized.
+// EndAt is like End, with the size of the disk in bytes. The size must match the header unless the stream is
+// Unsized.
 func (w *Writer) EndAt(size uint64) error { return w.frame(kindEnd, size, nil) }
 
-// Packed are extents as they are stored.
+// Packed is the compressed body of an extent frame.
 type Packed struct {
 	offset uint64
 	body   []byte
@@ -183,8 +180,7 @@ func must[T any](x T, err error) T {
 	return x
 }
 
-// Pack packs extents, at least one, at most MaxExtents and MaxData bytes. Any number of
-// goroutines may call it.
+// Pack compresses 1 to MaxExtents extents with at most MaxData bytes of data. It is safe for concurrent use.
 func Pack(list []Extent) Packed {
 	n := 0
 	for _, x := range list {
@@ -203,12 +199,12 @@ func Pack(list []Extent) Packed {
 	return Packed{list[0].Offset, encoder().EncodeAll(plain, make([]byte, 0, n/2))}
 }
 
-// splitSize is in what parts data is looked at for zeros.
+// splitSize is the granularity, in bytes, at which Split detects zeros.
 const splitSize = 4096
 
 var zeroBlock [splitSize]byte
 
-// Split cuts the data at an offset of a disk into what is zero and what is not.
+// Split divides data, which starts at the given disk offset, into zero and non-zero extents.
 func Split(offset uint64, data []byte) iter.Seq[Extent] {
 	zero := func(at int) bool {
 		block := data[at:min(at+splitSize, len(data))]

@@ -16,12 +16,13 @@ import (
 
 var header = Header{Disk: "data", Snapshot: "monday", ID: "7", Size: 64 << 20, BlockSize: 512, Created: time.Unix(1e9, 0).UTC(), Since: "sunday", SinceID: "6"}
 
-// extents are some of each kind, in frames.
+// extents returns sample frames with every kind of extent.
 func extents() [][]Extent {
 	random := make([]byte, 16<<10)
 	rand.NewChaCha8([32]byte{1}).Read(random)
 	return [][]Extent{
-		{{Offset: 0, Length: 4096, Data: bytes.Repeat([]byte("a"), 4096)}, {Offset: 8192, Length: 16 << 20}, {Offset: 32 << 20, Length: 512, Data: random[:512]}},
+		{{Offset: 0, Length: 4096, Data: bytes.Repeat([]byte("a"), 4096)}, {Offset: 8192, Length: 16 << 20},
+			{Offset: 32 << 20, Length: 512, Data: random[:512]}},
 		{{Offset: 40 << 20, Length: 16 << 10, Data: random}},
 		{{Offset: 64<<20 - 512, Length: 512}},
 	}
@@ -83,21 +84,21 @@ func TestRoundTrip(t *testing.T) {
 	if diff := cmp.Diff(header, h); diff != "" {
 		t.Error(diff)
 	}
-	if !reflect.DeepEqual(want, frames) { // cmp would think about a MiB for seconds
-		t.Errorf("%d frames are others than the %d that were written", len(frames), len(want))
+	if !reflect.DeepEqual(want, frames) { // cmp takes seconds to compare a MiB
+		t.Errorf("%d frames differ from the %d that were written", len(frames), len(want))
 	}
 	if !bytes.Equal(raw, b) {
 		t.Error("the frames are not the stream")
 	}
 }
 
-// TestFlippedBit: wherever a bit is another one, the stream is refused, and the error names what
-// it should hold and where it is damaged.
+// TestFlippedBit checks that a flipped bit anywhere is detected, and that the error names the contents and
+// the position.
 func TestFlippedBit(t *testing.T) {
 	b := written(t, extents())
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range 1000 {
-		at := i // all of the first bytes, and some of the others
+		at := i // every byte at the start, and a sample of the rest
 		if i > 700 {
 			at = random.IntN(len(b))
 		}
@@ -116,7 +117,7 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// TestCutShort: a stream whose end is missing is refused, and so is one that lacks a part.
+// TestCutShort checks that a truncated stream and a stream with a missing frame are rejected.
 func TestCutShort(t *testing.T) {
 	b := written(t, extents())
 	for n := range len(b) {
@@ -143,7 +144,7 @@ func TestCutShort(t *testing.T) {
 	}
 }
 
-// TestOthers: what is no stream, and what a later release has written, is told apart from damage.
+// TestOthers checks that other file types and newer versions are not reported as damage.
 func TestOthers(t *testing.T) {
 	for _, text := range []string{"", "PETALDSK", strings.Repeat("x", 100)} {
 		if _, err := NewReader(strings.NewReader(text)); err != ErrNoStream {
@@ -160,7 +161,7 @@ func TestOthers(t *testing.T) {
 	}
 }
 
-// TestMakesNoSense: what has good checksums and can't be is refused, too.
+// TestMakesNoSense checks that invalid extents are rejected even if their checksums are correct.
 func TestMakesNoSense(t *testing.T) {
 	block := make([]byte, 512)
 	for name, frames := range map[string][][]Extent{
@@ -185,7 +186,7 @@ func TestMakesNoSense(t *testing.T) {
 	}
 }
 
-// FuzzReader feeds the parser with anything, also behind checksums that are right.
+// FuzzReader feeds the parser arbitrary input, with and without valid checksums.
 func FuzzReader(f *testing.F) {
 	f.Add(written(f, extents()[:1]), false)
 	f.Add([]byte(`{"size":4096,"block_size":512}`), true)

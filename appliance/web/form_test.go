@@ -55,7 +55,7 @@ func TestFormsTakeWhatPeopleType(t *testing.T) {
 		return url.Values{"name": {" web "}, "size": {size}, "block": {"4096"}, "hosts": {"iqn.a, iqn.b\tgroup"}}
 	}
 	w := s.send("POST", "/ui/do/create", create("1,5 GB"))
-	s.expect(w, 422, "a fraction has a point")
+	s.expect(w, 422, "use a decimal point")
 	s.expect(w, 422, `value="iqn.a, iqn.b`)
 	s.expect(s.send("POST", "/ui/do/create", create(strings.Repeat("1", maxForm))), 422, "longer than 64")
 	s.expect(s.send("POST", "/ui/do/resize?disk=data", url.Values{"size": {"500"}, "confirm": {"data"}}), 422, "500 has no unit")
