@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"petal/appliance/api"
-	"petal/appliance/stream"
 	"petal/target/initiator"
 )
 
